@@ -1,7 +1,6 @@
 //! Time to connect a container to its network, including DNS.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,95 +15,99 @@ use types::network::{
 };
 use types::{Meta, NetworkId, NodeId, ServiceId, TaskId};
 
-use crate::results::Results;
+use crate::results::{Results, measure_ms, milliseconds};
 
 /// Number of containers. They are connected one after the other and remain until the end.
 const CONTAINERS: u32 = 50;
-
 /// Number of services on the network. Their tasks run on another node.
 const SERVICES: u32 = 100;
 const TASKS_PER_SERVICE: u32 = 3;
+const NETWORK_NAME: &str = "net";
+const OWN_ADDRESS: &str = "10.77.0.1";
 
-/// IDs of the network and of both nodes.
-const NETWORK: u128 = 1;
-const OWN_NODE: u128 = 1;
-const OTHER_NODE: u128 = 2;
-
-pub(crate) fn one_container(programs: &Programs, results: &mut Results) -> Result<()> {
+pub(crate) fn measure_connections(programs: &Programs, results: &mut Results) -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let dir = dir.path();
     let node = Namespace::new()?;
-    node.ip("link add eth0 type veth peer name eth1")?;
-    node.ip("addr add 10.77.0.1/24 dev eth0")?;
+    node.ip("link add eth0 type veth peer name eth1")?; // Simulates the node's network card.
+    node.ip(&format!("addr add {OWN_ADDRESS}/24 dev eth0"))?;
     node.ip("link set eth0 up")?;
     node.ip("link set eth1 up")?;
-    let options = network::Options::new(dir.join("network"));
+    let options = network::Options::new(dir.path().join("network"));
     let network = node.inside(|| NetworkHandle::open(options).context("opening the network"))?;
     network.set_view(Arc::new(network_view()?));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (datapath, supervisor) = Datapath::new(datapath_client::Options {
         program: ProgramSource::Path(programs.swarmd.with_file_name("swarm-datapath")),
-        socket: dir.join("datapath.sock"),
+        socket: dir.path().join("datapath.sock"),
     });
-    let mut background = tokio::task::JoinSet::new();
+    let mut background = tokio::task::JoinSet::new(); // Ends the supervisor when it is dropped.
     background.spawn_on(supervisor.run(CancellationToken::new()), runtime.handle());
     runtime.block_on(datapath.set_network(NetworkRecords {
-        network: NetworkId::from_number(NETWORK),
-        name: "net".to_owned(),
+        network: network_id(),
+        name: NETWORK_NAME.to_owned(),
         sets: Vec::new(),
     }))?;
     let containers = (0..CONTAINERS).map(|_| Namespace::new()).collect::<Result<Vec<_>>>()?;
     let mut total_times = Vec::new();
     let mut dns_times = Vec::new();
     for (number, container) in (0..).zip(&containers) {
-        let (total, dns) = runtime.block_on(connect(&network, &datapath, number, container))?;
-        total_times.push(total.as_secs_f64() * 1000.0);
-        dns_times.push(dns.as_secs_f64() * 1000.0);
+        let times = runtime.block_on(connect(&network, &datapath, number, container))?;
+        total_times.push(milliseconds(times.total));
+        dns_times.push(milliseconds(times.dns));
     }
     // The first container also creates the bridge and starts the datapath process.
-    results.add("attach.first", "ms", vec![total_times.remove(0)]);
-    results.add("attach.one", "ms", total_times);
-    results.add("attach.names", "ms", dns_times.split_off(1));
+    results.add("attach.first", "ms", total_times[..1].to_vec());
+    results.add("attach.one", "ms", total_times[1..].to_vec());
+    results.add("attach.names", "ms", dns_times[1..].to_vec());
     let mut release_times = Vec::new();
     for number in 0..CONTAINERS {
-        let start = Instant::now();
-        runtime.block_on(network.release(task_id(number)))?;
-        release_times.push(start.elapsed().as_secs_f64() * 1000.0);
+        release_times.push(measure_ms(|| Ok(runtime.block_on(network.release(task_id(number)))?))?);
     }
     results.add("attach.release", "ms", release_times);
     runtime.block_on(datapath.end())?;
     Ok(())
 }
 
-/// Connects a container as the daemon does. Returns the total time and the time for DNS.
+struct ConnectionTimes {
+    total: Duration,
+    dns: Duration,
+}
+
+fn network_id() -> NetworkId {
+    NetworkId::from_number(1)
+}
+
+fn other_node_id() -> NodeId {
+    NodeId::from_number(2)
+}
+
+/// Connects a container as the daemon does. The datapath, which serves DNS, calls it a sandbox.
 async fn connect(
     network: &NetworkHandle,
     datapath: &Datapath,
     number: u32,
     container: &Namespace,
-) -> Result<(Duration, Duration)> {
+) -> Result<ConnectionTimes> {
     let task = task_id(number);
     let attachment = NetworkAttachment {
-        network: NetworkId::from_number(NETWORK),
+        network: network_id(),
         addresses: vec![format!("10.0.1.{}/24", number + 10).parse()?],
         aliases: Vec::new(),
     };
     let namespace = container.fd().try_clone_to_owned()?;
     let pid = container.pid();
     let start = Instant::now();
-    let request = NetworkRequest::new("web.1".to_owned(), vec![attachment], Vec::new());
+    let host_ports = Vec::new();
+    let request = NetworkRequest::new("web.1".to_owned(), vec![attachment], host_ports);
     network.reserve(task, request).await?;
     network.attach(task, pid).await?;
-    let connected = start.elapsed();
-    let dns_settings = SandboxView {
-        networks: vec![NetworkId::from_number(NETWORK)],
-        dns_port: 53,
-        ..SandboxView::default()
-    };
+    let attach_time = start.elapsed();
+    let dns_settings =
+        SandboxView { networks: vec![network_id()], dns_port: 53, ..SandboxView::default() };
     let id = task.as_str().parse()?;
     datapath.set_sandbox(id, Arc::new(namespace), dns_settings).await?;
     let total = start.elapsed();
-    Ok((total, total.saturating_sub(connected)))
+    Ok(ConnectionTimes { total, dns: total.saturating_sub(attach_time) })
 }
 
 /// The ID of a task on this node. The offset keeps it apart from the remote tasks.
@@ -114,47 +117,45 @@ fn task_id(number: u32) -> TaskId {
 
 /// This node's view of the cluster: one overlay network, whose services run on another node.
 fn network_view() -> Result<NetworkInputs> {
-    let subnet = |range: &str, gateway: &str| -> Result<Subnet> {
-        Ok(Subnet { subnet: range.parse()?, gateway: gateway.parse()?, vni: 4096 })
-    };
+    let subnet = Subnet { subnet: "10.0.0.0/16".parse()?, gateway: "10.0.0.1".parse()?, vni: 4096 };
     let network = types::Network {
-        id: NetworkId::from_number(NETWORK),
+        id: network_id(),
         meta: Meta::default(),
         spec: NetworkSpec {
-            name: "net".to_owned(),
+            name: NETWORK_NAME.to_owned(),
             driver: NetworkDriver::Overlay,
             ..NetworkSpec::default()
         },
-        subnets: vec![subnet("10.0.0.0/16", "10.0.0.1")?],
+        subnets: vec![subnet],
     };
     let (services, tasks) = remote_endpoints()?;
     let peer = Peer {
-        node: NodeId::from_number(OTHER_NODE),
+        node: other_node_id(),
         index: 2,
         data_path: vec!["10.77.0.2".parse()?],
         wireguard_keys: Vec::new(),
         alive: true,
     };
-    let own_address: IpAddr = "10.77.0.1".parse()?;
+    let own_id = NodeId::from_number(1);
     let table = EndpointTable {
         settings: Some(NetworkSettings {
             index: 1,
-            data_path_port: 4789,
+            data_path_port: 4789, // The standard port of VXLAN.
             proxy: None,
             gossip_keys: Vec::new(),
         }),
-        networks: BTreeMap::from([(NetworkId::from_number(NETWORK), Arc::new(network))]),
+        networks: BTreeMap::from([(network_id(), Arc::new(network))]),
         tasks,
         services,
-        peers: BTreeMap::from([(NodeId::from_number(OTHER_NODE), Arc::new(peer))]),
+        peers: BTreeMap::from([(other_node_id(), Arc::new(peer))]),
     };
-    Ok(NetworkInputs::new(NodeId::from_number(OWN_NODE), vec![own_address], Arc::new(table)))
+    Ok(NetworkInputs::new(own_id, vec![OWN_ADDRESS.parse()?], Arc::new(table)))
 }
 
-/// Services of the network and their tasks.
 type RemoteEndpoints =
     (BTreeMap<ServiceId, Arc<ServiceEndpoint>>, BTreeMap<TaskId, Arc<TaskEndpoint>>);
 
+/// The third byte of an address is 1 for local tasks, 2 for virtual IPs and 3 to 5 for other tasks.
 fn remote_endpoints() -> Result<RemoteEndpoints> {
     let address = |third_byte: u32, fourth_byte: u32| -> Result<ipnet::IpNet> {
         Ok(format!("10.0.{third_byte}.{fourth_byte}/16").parse()?)
@@ -172,7 +173,7 @@ fn remote_endpoints() -> Result<RemoteEndpoints> {
             routing: types::endpoint_table::Routing::default(),
             ports: Vec::new(),
             virtual_ips: vec![VirtualIp {
-                network: NetworkId::from_number(NETWORK),
+                network: network_id(),
                 address: address(2, number + 1)?,
             }],
             aliases: Vec::new(),
@@ -183,11 +184,11 @@ fn remote_endpoints() -> Result<RemoteEndpoints> {
                 task: TaskId::from_number(u128::from(number * TASKS_PER_SERVICE + slot) + 1),
                 service,
                 slot: slot.into(),
-                node: NodeId::from_number(OTHER_NODE),
+                node: other_node_id(),
                 name: format!("s{number}.{slot}"),
                 hostname: String::new(),
                 attachments: vec![NetworkAttachment {
-                    network: NetworkId::from_number(NETWORK),
+                    network: network_id(),
                     addresses: vec![address(3 + slot, number + 1)?],
                     aliases: Vec::new(),
                 }],

@@ -7,24 +7,27 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use harness::image::ImageRecipe;
-use harness::{Lab, LabOptions, Programs, TIMEOUT, run};
+use harness::{Lab, Programs, TIMEOUT, run};
 use sha2::{Digest as _, Sha256};
 
-use crate::images::seconds;
+use crate::images::seconds_after_sync;
 use crate::results::Results;
+use crate::{SwarmSize, busybox_swarm};
 
 const RUNS: usize = 3;
 /// Runs of the build without a change, which is short.
 const UNCHANGED_RUNS: usize = 15;
 /// Repetitions of starting a new image on another node. The target applies to the slowest one.
 const ELSEWHERE_RUNS: usize = 10;
+/// The number of files in the result `files10000`.
 const SMALL_FILES: usize = 10_000;
 const FILES_PER_DIRECTORY: usize = 100;
-const SMALL_BYTES: u64 = 1 << 10;
-const LARGE_BYTES: u64 = 500_000_000;
-const CHANGE_BYTES: u64 = 1_000_000;
-
+const SMALL_FILE_BYTES: u64 = 1 << 10;
+/// The size of the file in the result `file500`.
+const LARGE_FILE_BYTES: u64 = 500_000_000;
+const CHANGED_LAYER_BYTES: u64 = 1_000_000;
+const HASH_BUFFER_BYTES: usize = 128 << 10;
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const COPY_ALL: &str = "FROM scratch\nCOPY . /\n";
 const THREE_STEPS: &str = r#"FROM busybox:1
 SHELL ["/bin/busybox", "sh", "-c"]
@@ -33,6 +36,7 @@ RUN echo 1 >/a
 RUN echo 2 >/b
 RUN echo 3 >/c
 "#;
+/// Takes three seconds if the stages run in parallel, and nine otherwise.
 const THREE_STAGES: &str = r#"FROM busybox:1 AS base
 SHELL ["/bin/busybox", "sh", "-c"]
 COPY data /
@@ -48,23 +52,22 @@ COPY --from=b /b /
 COPY --from=c /c /
 "#;
 
-pub(crate) fn images(programs: &Programs, results: &mut Results) -> Result<()> {
-    let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
-    lab.form_swarm(1, 1)?; // One manager and one worker.
-    lab.load_image(&ImageRecipe::busybox())?;
+pub(crate) fn measure_builds(programs: &Programs, results: &mut Results) -> Result<()> {
+    let lab = busybox_swarm(programs, SwarmSize { managers: 1, workers: 1 })?;
     let command = || Ok(lab.node(0).ctl_command(&["build"]));
-    let large = measure("build", lab.dir(), &command, results)?;
-    results.add("build.file500.floor", "s", repeat(RUNS, || time_hash(&large))?);
-    let copies = repeat(RUNS, || time_copy(&large, lab.dir()))?;
+    let large_file = measure("build", lab.dir(), &command, results)?;
+    // A build must at least hash the file, so that time is its lower bound, the floor.
+    results.add("build.file500.floor", "s", repeat(RUNS, || time_hash(&large_file))?);
+    let copies = repeat(RUNS, || time_copy(&large_file, lab.dir()))?;
     results.add("build.file500.copy", "s", copies);
-    results.overhead("build.file500", "build.file500.floor");
+    results.add_overhead("build.file500", "build.file500.floor");
     let stages = time_build(command()?, &new_context(lab.dir(), THREE_STAGES)?)?;
     results.add("build.stages3", "s", vec![stages]);
-    results.add("build.runs_elsewhere", "s", runs_elsewhere(&lab)?);
+    results.add("build.runs_elsewhere", "s", time_starts_on_other_node(&lab)?);
     Ok(())
 }
 
-/// Measures a build command that takes the flags of `docker build`, and whose engine has the image
+/// Measures a command that takes the flags of `docker build`. Its daemon must have the image
 /// `busybox:1`. Returns the path of the large file, so that the caller can time hashing it.
 pub(crate) fn measure(
     name: &str,
@@ -73,45 +76,45 @@ pub(crate) fn measure(
     results: &mut Results,
 ) -> Result<PathBuf> {
     let build = |context: &Path| time_build(command()?, context);
-    let mut add = |result: &str, runs| results.add(&format!("{name}.{result}"), "s", runs);
+    let mut add = |case: &str, runs| results.add(&format!("{name}.{case}"), "s", runs);
 
     let unchanged = new_context(dir, THREE_STEPS)?;
     build(&unchanged)?; // Fills the cache.
     add("unchanged", repeat(UNCHANGED_RUNS, || build(&unchanged))?);
 
     let many = new_context(dir, COPY_ALL)?;
-    // The context already has the file `data`.
+    // The numbers start at 1, because the context already has one file, `data`.
     for number in 1..SMALL_FILES {
-        let dir = many.join((number / FILES_PER_DIRECTORY).to_string());
-        fs::create_dir_all(&dir)?;
-        write_random(&dir.join(number.to_string()), SMALL_BYTES)?;
+        let subdirectory = many.join((number / FILES_PER_DIRECTORY).to_string());
+        fs::create_dir_all(&subdirectory)?;
+        write_random(&subdirectory.join(number.to_string()), SMALL_FILE_BYTES)?;
     }
     add("files10000", vec![build(&many)?]);
-    let changed = repeat(RUNS, || {
-        write_random(&many.join("data"), SMALL_BYTES)?;
+    let changed_seconds = repeat(RUNS, || {
+        write_random(&many.join("data"), SMALL_FILE_BYTES)?;
         build(&many)
-    });
-    add("one_changed", changed?);
+    })?;
+    add("one_changed", changed_seconds);
 
-    let mut large = dir.join("large");
-    write_random(&large, LARGE_BYTES)?;
-    let times = repeat(RUNS, || {
-        // A new path and new first bytes make every cache treat it as a new file.
+    let mut large_file = dir.join("large");
+    write_random(&large_file, LARGE_FILE_BYTES)?;
+    let large_seconds = repeat(RUNS, || {
+        // The file moves to a new context and gets new first bytes, so that no cache applies.
         let context = new_context(dir, COPY_ALL)?;
-        fs::rename(&large, context.join("data"))?;
-        large = context.join("data");
-        write_random(&large, SMALL_BYTES)?;
+        fs::rename(&large_file, context.join("data"))?;
+        large_file = context.join("data");
+        write_random(&large_file, SMALL_FILE_BYTES)?;
         build(&context)
-    });
-    add("file500", times?);
-    Ok(large)
+    })?;
+    add("file500", large_seconds);
+    Ok(large_file)
 }
 
 /// Creates a build context with a new path and new content, so that no cache applies to it.
 fn new_context(dir: &Path, dockerfile: &str) -> Result<PathBuf> {
     let context = tempfile::tempdir_in(dir)?.keep();
     fs::write(context.join("Dockerfile"), dockerfile)?;
-    write_random(&context.join("data"), SMALL_BYTES)?;
+    write_random(&context.join("data"), SMALL_FILE_BYTES)?;
     Ok(context)
 }
 
@@ -119,16 +122,15 @@ fn new_context(dir: &Path, dockerfile: &str) -> Result<PathBuf> {
 fn time_build(mut command: Command, context: &Path) -> Result<f64> {
     rustix::fs::syncfs(File::open(context)?)?;
     command.args(["--quiet", "--tag", "bench:1"]).arg(context);
-    seconds(|| run(&mut command).map(drop))
+    seconds_after_sync(|| run(&mut command).map(drop))
 }
 
-/// Time for one pass of SHA-256 over a file.
 fn time_hash(path: &Path) -> Result<f64> {
     let file = File::open(path)?;
     let mut hasher = Sha256::new();
     rustix::fs::syncfs(&file)?;
-    seconds(|| {
-        io::copy(&mut BufReader::with_capacity(128 << 10, &file), &mut hasher)?;
+    seconds_after_sync(|| {
+        io::copy(&mut BufReader::with_capacity(HASH_BUFFER_BYTES, &file), &mut hasher)?;
         std::hint::black_box(hasher.finalize_reset());
         Ok(())
     })
@@ -138,11 +140,11 @@ fn time_hash(path: &Path) -> Result<f64> {
 fn time_copy(path: &Path, dir: &Path) -> Result<f64> {
     let target = tempfile::tempdir_in(dir)?.keep().join("copy");
     rustix::fs::syncfs(File::open(dir)?)?;
-    seconds(|| Ok(fs::copy(path, &target).map(drop)?))
+    seconds_after_sync(|| Ok(fs::copy(path, &target).map(drop)?))
 }
 
-/// Times from the end of a build until its image answers on another node, which has all but one layer.
-fn runs_elsewhere(lab: &Lab) -> Result<Vec<f64>> {
+/// Seconds from the end of a build until its image answers on a node that has all but one layer.
+fn time_starts_on_other_node(lab: &Lab) -> Result<Vec<f64>> {
     let manager = lab.node(0);
     let worker = lab.node(1);
     let context = lab.dir().join("web");
@@ -156,28 +158,28 @@ fn runs_elsewhere(lab: &Lab) -> Result<Vec<f64>> {
     fs::write(context.join("Dockerfile"), dockerfile)?;
     let mut port = 8000;
     let mut times = repeat(ELSEWHERE_RUNS + 1, || {
-        port += 1;
-        write_random(&context.join("data"), CHANGE_BYTES)?;
+        port += 1; // The services of earlier runs still use their ports.
+        write_random(&context.join("data"), CHANGED_LAYER_BYTES)?;
         manager.ctl(&["build", "--tag", "web:1", &context.to_string_lossy()])?;
         let create = format!(
-            "service create --detach --network host --env PORT={port} --constraint node.hostname=={} web:1",
+            "service create --detach --network host --env PORT={port} \
+             --constraint node.hostname=={} web:1",
             worker.name()
         );
         let start = Instant::now();
-        manager.ctl(&create.split(' ').collect::<Vec<_>>())?;
+        manager.try_run(&create)?;
         while lab.fetch(worker.address(), port, "/").is_err() {
             ensure!(start.elapsed() < TIMEOUT, "the image does not answer");
-            std::thread::sleep(Duration::from_millis(2));
+            std::thread::sleep(POLL_INTERVAL);
         }
         Ok(start.elapsed().as_secs_f64())
     })?;
-    // The first run also transfers the program.
-    times.remove(0);
+    times.remove(0); // The first run also transfers the program.
     Ok(times)
 }
 
-fn repeat(runs: usize, mut run: impl FnMut() -> Result<f64>) -> Result<Vec<f64>> {
-    (0..runs).map(|_| run()).collect()
+fn repeat(runs: usize, mut measure_once: impl FnMut() -> Result<f64>) -> Result<Vec<f64>> {
+    (0..runs).map(|_| measure_once()).collect()
 }
 
 /// Overwrites the start of a file, which is created if missing.

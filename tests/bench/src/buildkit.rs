@@ -18,11 +18,12 @@ pub(crate) fn compare(programs: &Programs, results: &mut Results) -> Result<()> 
     let docker = Docker::with(node, Client::DebianCli, &[Client::DebianBuildx])
         .context("failed to download Docker's clients")?;
     measure("buildkit", lab.dir(), &|| Ok(docker.command(&["build"])), results)?;
-    for result in ["unchanged", "files10000", "one_changed", "file500"] {
-        let ours = format!("build.{result}");
-        let theirs = format!("buildkit.{result}");
-        results.ratio(&theirs, &ours);
-        results.pair(&ours, &theirs);
+    // `measure` adds a result for each of these cases, for both BuildKit and swarmd.
+    for case in ["unchanged", "files10000", "one_changed", "file500"] {
+        let ours = format!("build.{case}");
+        let theirs = format!("buildkit.{case}");
+        results.add_ratio(&theirs, &ours); // How many times as long BuildKit takes.
+        results.pair_with_docker(&ours, &theirs); // Prints both in the summary of the rounds.
     }
     Ok(())
 }

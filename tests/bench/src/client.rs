@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 use harness::Node;
 use hyper_util::rt::TokioIo;
 use proto::control::control_client::ControlClient;
@@ -18,22 +18,14 @@ use proto::objects::{
 use tonic::transport::{Channel, Endpoint};
 
 /// The task state RUNNING as a number in protobuf messages. Later states have higher numbers.
-pub(crate) const RUNNING: u32 = 512;
+pub(crate) const RUNNING: u32 = types::TaskState::Running as u32;
+/// Timeout of each condition. Starting 1,000 containers takes a minute on a busy machine.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(crate) fn is_running(task: &Task) -> bool {
     task.status.as_ref().is_some_and(|status| status.state == RUNNING)
 }
 
-/// Timeout of each condition. Starting 1,000 containers takes a minute on a busy machine.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
-
-/// Interval between two checks: 1 % of the elapsed time. So polling distorts a result by about 1 %,
-/// and the measured engine spends little processor time on answering.
-pub(crate) fn poll_interval(start: Instant) -> Duration {
-    Duration::from_millis(3).max(start.elapsed() / 100)
-}
-
-/// A client with its own async runtime.
 pub(crate) struct Client {
     runtime: tokio::runtime::Runtime,
     control: ControlClient,
@@ -52,7 +44,8 @@ pub(crate) async fn channel(socket: PathBuf) -> Result<Channel> {
     Ok(Endpoint::from_static("http://local").connect_with_connector(connector).await?)
 }
 
-/// A service with idle tasks and no restart delay.
+/// A service whose tasks idle, because the image `web:1` only waits for requests. The empty restart
+/// policy has no delay, whereas an absent one would have the default delay.
 pub(crate) fn spec_with_replicas(name: &str, replicas: u64) -> ServiceSpec {
     ServiceSpec {
         name: name.to_owned(),
@@ -66,41 +59,71 @@ pub(crate) fn spec_with_replicas(name: &str, replicas: u64) -> ServiceSpec {
     }
 }
 
-/// A request that creates a service. There is no registry that could resolve the image.
-pub(crate) fn creation(spec: ServiceSpec) -> CreateServiceRequest {
-    CreateServiceRequest {
-        spec: Some(spec),
-        image: Some(ImageOptions { no_resolve: true, ..ImageOptions::default() }),
-    }
+pub(crate) fn create_request(spec: ServiceSpec) -> CreateServiceRequest {
+    CreateServiceRequest { spec: Some(spec), image: Some(image_options()) }
+}
+
+/// The lab has no registry that could resolve an image.
+fn image_options() -> ImageOptions {
+    ImageOptions { no_resolve: true, ..ImageOptions::default() }
+}
+
+/// Creates `count` services through several connections at once, and returns the time for that.
+pub(crate) fn create_concurrently(
+    node: &Node,
+    clients: usize,
+    count: usize,
+    spec_with_name: fn(&str) -> ServiceSpec,
+) -> Result<Duration> {
+    single_thread_runtime()?.block_on(async {
+        let mut writers = tokio::task::JoinSet::new();
+        let start = Instant::now();
+        for first_number in 0..clients {
+            let control = connect(node.socket()).await?;
+            writers.spawn(async move {
+                for number in (first_number..count).step_by(clients) {
+                    let request = create_request(spec_with_name(&format!("s{number}")));
+                    control.create_service(request).await?;
+                }
+                anyhow::Ok(())
+            });
+        }
+        while let Some(result) = writers.join_next().await {
+            result??;
+        }
+        Ok(start.elapsed())
+    })
+}
+
+pub(crate) fn single_thread_runtime() -> Result<tokio::runtime::Runtime> {
+    Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?)
 }
 
 pub(crate) fn on_networks(mut spec: ServiceSpec, networks: &[&str]) -> ServiceSpec {
-    if let Some(task) = &mut spec.task {
-        let attach = |target: String| NetworkAttachmentSpec { target, ..Default::default() };
-        task.networks = networks.iter().map(|network| attach((*network).to_owned())).collect();
-    }
+    let attach =
+        |target: &str| NetworkAttachmentSpec { target: target.into(), ..Default::default() };
+    spec.task.get_or_insert_default().networks = networks.iter().copied().map(attach).collect();
     spec
 }
 
 impl Client {
     pub(crate) fn new(node: &Node) -> Result<Self> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let runtime = single_thread_runtime()?;
         let control = runtime.block_on(connect(node.socket()))?;
         Ok(Self { runtime, control })
     }
 
     pub(crate) fn create(&mut self, spec: ServiceSpec) -> Result<()> {
-        let request = self.control.create_service(creation(spec));
-        self.runtime.block_on(request)?;
+        self.runtime.block_on(self.control.create_service(create_request(spec)))?;
         Ok(())
     }
 
-    /// Like [`Self::create`], but fails after `limit`.
-    pub(crate) fn try_create(&mut self, spec: ServiceSpec, limit: Duration) -> Result<()> {
+    /// Like [`Self::create`], but both the daemon and this client give up after `limit`.
+    pub(crate) fn create_within(&mut self, spec: ServiceSpec, limit: Duration) -> Result<()> {
         // In gRPC's timeout header, `m` means milliseconds.
         let timeout = format!("{}m", limit.as_millis()).parse()?;
         let control = self.control.clone().with_metadata("grpc-timeout", timeout);
-        let call = control.create_service(creation(spec));
+        let call = control.create_service(create_request(spec));
         self.runtime.block_on(async { tokio::time::timeout(limit, call).await })??;
         Ok(())
     }
@@ -109,22 +132,20 @@ impl Client {
     /// service between the read and the update, which the code `Aborted` reports.
     pub(crate) fn update(&mut self, spec: &ServiceSpec) -> Result<()> {
         self.wait("an update", |client| {
-            let key = spec.name.clone();
-            let found = client.control.get_service(GetServiceRequest { key });
-            let view = client.runtime.block_on(found)?.service;
+            let request = GetServiceRequest { key: spec.name.clone() };
+            let view = client.runtime.block_on(client.control.get_service(request))?.service;
             let service = view.and_then(|view| view.service).context("a service")?;
-            let CreateServiceRequest { spec, image } = creation(spec.clone());
-            let update = client.control.update_service(UpdateServiceRequest {
+            let call = client.control.update_service(UpdateServiceRequest {
                 id: service.id,
                 version: service.meta.context("a version")?.version,
-                spec,
-                rollback: false,
-                rollback_to: None,
-                image,
+                spec: Some(spec.clone()),
+                image: Some(image_options()),
+                ..UpdateServiceRequest::default()
             });
-            match client.runtime.block_on(update) {
+            match client.runtime.block_on(call) {
+                Ok(_) => Ok(true),
                 Err(status) if status.code() == tonic::Code::Aborted => Ok(false),
-                updated => Ok(updated.map(|_| true)?),
+                Err(status) => Err(status.into()),
             }
         })
     }
@@ -148,28 +169,23 @@ impl Client {
         Ok(self.runtime.block_on(self.control.list_tasks(request))?.tasks)
     }
 
-    /// Number of nodes in state READY.
-    pub(crate) fn nodes_ready(&mut self) -> Result<usize> {
-        let response =
-            self.runtime.block_on(self.control.list_nodes(ListNodesRequest::default()))?;
-        let ready = proto::objects::NodeState::Ready;
-        let state = |view: &proto::control::NodeView| {
-            view.node.as_ref().and_then(|node| node.status.as_ref()).map(|status| status.state())
-        };
-        Ok(response.nodes.iter().filter(|view| state(view) == Some(ready)).count())
+    fn nodes(&mut self) -> Result<Vec<proto::objects::Node>> {
+        let call = self.control.list_nodes(ListNodesRequest::default());
+        Ok(self.runtime.block_on(call)?.nodes.into_iter().filter_map(|view| view.node).collect())
+    }
+
+    pub(crate) fn ready_node_count(&mut self) -> Result<usize> {
+        let statuses = self.nodes()?.into_iter().filter_map(|node| node.status);
+        Ok(statuses.filter(|status| status.state() == proto::objects::NodeState::Ready).count())
     }
 
     pub(crate) fn node_id(&mut self, hostname: &str) -> Result<String> {
-        let response =
-            self.runtime.block_on(self.control.list_nodes(ListNodesRequest::default()))?;
-        let mut nodes = response.nodes.into_iter().filter_map(|view| view.node);
-        let node = nodes.find(|node| {
+        let node = self.nodes()?.into_iter().find(|node| {
             node.description.as_ref().is_some_and(|description| description.hostname == hostname)
         });
         Ok(node.with_context(|| format!("no node is called {hostname}"))?.id)
     }
 
-    /// Waits until `count` tasks of a service run.
     pub(crate) fn wait_running(&mut self, service: &str, count: u64) -> Result<()> {
         self.wait(&format!("{count} tasks of {service}"), |client| {
             let request = GetServiceRequest { key: service.to_owned() };
@@ -179,19 +195,23 @@ impl Client {
         })
     }
 
-    /// Polls until `is_done` returns true.
+    /// Like the function [`wait`], for a condition that uses this client.
     pub(crate) fn wait(
         &mut self,
         what: &str,
         mut is_done: impl FnMut(&mut Self) -> Result<bool>,
     ) -> Result<()> {
-        let start = Instant::now();
-        while !is_done(self)? {
-            if start.elapsed() > WAIT_TIMEOUT {
-                bail!("waited {WAIT_TIMEOUT:?} for {what}");
-            }
-            std::thread::sleep(poll_interval(start));
-        }
-        Ok(())
+        wait(what, || is_done(self))
     }
+}
+
+/// Polls until `is_done` returns true. Each pause is 1 % of the elapsed time, but at least 3 ms, so
+/// that polling hardly distorts a result and the daemon spends little processor time on answering.
+pub(crate) fn wait(what: &str, mut is_done: impl FnMut() -> Result<bool>) -> Result<()> {
+    let start = Instant::now();
+    while !is_done()? {
+        ensure!(start.elapsed() < WAIT_TIMEOUT, "waited {WAIT_TIMEOUT:?} for {what}");
+        std::thread::sleep(Duration::from_millis(3).max(start.elapsed() / 100));
+    }
+    Ok(())
 }

@@ -9,9 +9,10 @@ use harness::{Lab, LabOptions, Node, Programs, busybox};
 
 use crate::docker::connection::Connection;
 use crate::docker::durations_ms;
-use crate::results::Results;
+use crate::results::{Results, milliseconds};
 
 const LINE_BYTES: u64 = 128;
+/// The requests for the last lines of a log in each run, whose processor time is averaged.
 const TAIL_REQUESTS: u32 = 50;
 const TAIL_RUNS: usize = 5;
 
@@ -41,15 +42,19 @@ fn measure(node: &Node, mut add: impl FnMut(&str, &str, Vec<f64>)) -> Result<()>
     add("docker.run", "ms", durations_ms(run_true)?);
     let mut connection = Connection::new(node)?;
     for megabytes in [1, 100] {
+        let line = "x".repeat(LINE_BYTES as usize - 1);
+        let line_count = megabytes * 1_000_000 / LINE_BYTES;
         // Without `max-size`, swarmd would rotate away most of the larger log.
-        docker.sh(&format!("docker run -d --name log{megabytes} --log-opt max-size=1g busybox:1 /bin/busybox sh -c \
-             'yes {} | head -n {}'; docker wait log{megabytes}", "x".repeat(LINE_BYTES as usize - 1), megabytes * 1_000_000 / LINE_BYTES))?;
+        docker.sh(&format!(
+            "docker run -d --name log{megabytes} --log-opt max-size=1g busybox:1 /bin/busybox \
+             sh -c 'yes {line} | head -n {line_count}'; docker wait log{megabytes}"
+        ))?;
         let mut cpu_ms_per_tail = || {
             let before = node.cpu_time()?;
             for _ in 0..TAIL_REQUESTS {
                 connection.get(&format!("/containers/log{megabytes}/logs?stdout=1&tail=10"))?;
             }
-            Ok((node.cpu_time()?.saturating_sub(before) / TAIL_REQUESTS).as_secs_f64() * 1000.0)
+            Ok(milliseconds(node.cpu_time()?.saturating_sub(before) / TAIL_REQUESTS))
         };
         let runs = (0..TAIL_RUNS).map(|_| cpu_ms_per_tail()).collect::<Result<_>>()?;
         add(&format!("logs.tail_of_{megabytes}mb"), "ms", runs);

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use Bound::{AtLeast, CostsAtMost};
 
-use crate::rounds::is_rate;
+use crate::rounds::{insert_sorted, is_larger_better, median};
 
 /// The measurements that produce the results in [`COMPARISONS`]. They run by default.
-pub(crate) const MEASUREMENTS: &str =
+pub(crate) const DEFAULT_NAMES: &str =
     "tasks commands job crowd memory idle store throughput cp build fanout";
 
 #[derive(Clone, Copy)]
@@ -19,12 +19,14 @@ enum Bound {
 }
 
 /// Our result, its bound, and the reference: the name of another result, or a fixed number in the
-/// unit of ours. The names of Docker's results start with `peer.`.
+/// unit of ours. The names of Docker's results start with `peer.`. A `floor` is the result of only
+/// the unavoidable work, such as hashing the file of a build.
 const COMPARISONS: &[(&str, Bound, &str)] = &[
     ("tasks100.created_to_running", AtLeast(15.0), "peer.tasks100.created_to_running"),
     ("docker.run", AtLeast(5.0), "peer.docker.run"),
     ("run.one", CostsAtMost(2.0), "run.crun"),
     ("job1000.completed", CostsAtMost(13.0), "tasks100.created_to_running"),
+    // The processor time to start a task on a node with 500 tasks, and on an empty node.
     ("crowd.after500", CostsAtMost(1.2), "crowd.first"),
     ("memory.idle_manager", AtLeast(4.0), "peer.memory.idle_manager"),
     ("memory.tasks100", AtLeast(11.0), "peer.memory.tasks100"),
@@ -32,53 +34,54 @@ const COMPARISONS: &[(&str, Bound, &str)] = &[
     ("store1.create_1_client", CostsAtMost(1.5), "store1.floor"),
     ("store1.create_8_clients", AtLeast(5.0), "peer.store1.create_8_clients"),
     ("overlay.tcp", AtLeast(0.95), "vxlan.tcp"),
-    ("cp.rate", AtLeast(0.5), "cp.tls"),
-    ("docker.logs", AtLeast(1.0), "393"),
+    ("cp.rate", AtLeast(0.5), "cp.tls"), // A plain TLS connection between the same nodes.
+    ("docker.logs", AtLeast(1.0), "393"), // MB/s.
     ("docker.logs", AtLeast(1.0), "peer.docker.logs"),
     ("logs.tail_of_100mb", CostsAtMost(1.2), "logs.tail_of_1mb"),
     ("build.one_changed", AtLeast(4.0), "buildkit.one_changed"),
     ("build.file500", CostsAtMost(1.3), "build.file500.floor"),
-    ("build.runs_elsewhere.max", CostsAtMost(1.0), "0.5"),
-    ("sessions1000.network_of_all_nodes", CostsAtMost(1.0), "1000"),
+    ("build.runs_elsewhere.max", CostsAtMost(1.0), "0.5"), // Seconds.
+    ("sessions1000.network_of_all_nodes", CostsAtMost(1.0), "1000"), // Milliseconds.
 ];
 
-/// The unit of each result and its sorted values from all rounds, by name.
+/// The results of all rounds by name, from which the comparisons are computed.
 #[derive(Default)]
-pub(crate) struct Comparisons(BTreeMap<String, (String, Vec<f64>)>);
+pub(crate) struct Comparisons(BTreeMap<String, Samples>);
+
+struct Samples {
+    unit: String,
+    sorted_values: Vec<f64>,
+}
 
 impl Comparisons {
     pub(crate) fn add(&mut self, name: String, unit: &str, value: f64) {
-        let (_, values) = self.0.entry(name).or_insert_with(|| (unit.to_owned(), vec![]));
-        values.insert(values.partition_point(|other| *other < value), value);
+        let empty = Samples { unit: unit.to_owned(), sorted_values: vec![] };
+        insert_sorted(&mut self.0.entry(name).or_insert(empty).sorted_values, value);
     }
 
     /// The median of the rounds, or their largest value if the name ends with `max`. A name that is
     /// a number yields that number.
     fn value(&self, name: &str) -> Option<f64> {
-        let Some((_, values)) = self.0.get(name) else { return name.parse().ok() };
-        Some(values[if name.ends_with("max") { values.len() - 1 } else { values.len() / 2 }])
+        let Some(samples) = self.0.get(name) else { return name.parse().ok() };
+        let values = &samples.sorted_values;
+        if name.ends_with("max") { values.last().copied() } else { Some(median(values)) }
     }
 
-    /// Prints each comparison whose results were measured to standard error.
-    pub(crate) fn summary(&self) {
+    pub(crate) fn print_summary(&self) {
         for &(name, bound, reference) in COMPARISONS {
-            let Some((ours, theirs)) = self.value(name).zip(self.value(reference)) else {
-                continue;
-            };
-            let (unit, _) = &self.0[name];
-            let gain = if is_rate(unit) { ours / theirs } else { theirs / ours };
+            let Some(ours) = self.value(name) else { continue };
+            let Some(theirs) = self.value(reference) else { continue };
+            let unit = &self.0[name].unit;
+            let gain = if is_larger_better(unit) { ours / theirs } else { theirs / ours };
+            let cost = 1.0 / gain;
             let (is_met, verdict) = match bound {
-                AtLeast(least) => {
-                    (gain >= least, format!("{gain:.2} times as good, target {least}"))
-                }
-                CostsAtMost(most) => {
-                    (1.0 / gain <= most, format!("{:.2} times the cost, target {most}", 1.0 / gain))
+                AtLeast(min) => (gain >= min, format!("{gain:.2} times as good, target {min}")),
+                CostsAtMost(max) => {
+                    (cost <= max, format!("{cost:.2} times the cost, target {max}"))
                 }
             };
-            eprintln!(
-                "# {name} {ours:.3}, {reference} {theirs:.3} {unit}: {verdict}{}",
-                if is_met { "" } else { "  MISSED" }
-            );
+            let marker = if is_met { "" } else { "  MISSED" };
+            eprintln!("# {name} {ours:.3}, {reference} {theirs:.3} {unit}: {verdict}{marker}");
         }
     }
 }

@@ -8,19 +8,26 @@ use anyhow::{Context as _, Result, ensure};
 use runtime::RuntimeSpec;
 use serde_json::{Value, json};
 
-/// A shell that runs a command for each word that it receives. In its own mount namespace, it
-/// unmounts the cgroup v2 hierarchy of a hybrid host, because crun 1.8 rejects that layout.
+/// The line that the shell prints after each command.
+const END_MARKER: &str = "ended\n";
+/// The default limit of swarmd for the processes of a container.
+const PIDS_MAX: u64 = 16_384;
+
+/// A shell that runs a command of crun for each word, such as a container's ID, on its input.
+///
+/// crun 1.8 rejects hosts with both cgroup versions, so the shell has its own mount namespace and
+/// unmounts version 2 in it. On other hosts that fails, which is ignored.
 pub(crate) struct Crun {
     shell: Child,
     input: ChildStdin,
 }
 
 impl Crun {
-    /// Creates the directory `bundle` with this configuration. In `command`, `$0` is this directory and
-    /// `$word` the received word.
+    /// Creates the directory `bundle` with this configuration, and starts the shell. In `command`,
+    /// `$0` is this directory and `$word` the received word.
     pub(crate) fn start(bundle: &Path, config: &Value, command: &str) -> Result<Self> {
-        let version = Command::new("crun").arg("--version").output();
-        ensure!(version.is_ok(), "crun is not installed");
+        let is_installed = Command::new("crun").arg("--version").output().is_ok();
+        ensure!(is_installed, "crun is not installed");
         std::fs::create_dir(bundle)?;
         std::fs::write(bundle.join("config.json"), config.to_string())?;
         let script = format!(
@@ -47,30 +54,33 @@ impl Crun {
         self.wait()
     }
 
-    /// Waits until the launched command has ended.
     pub(crate) fn wait(&mut self) -> Result<()> {
         let output = self.shell.stdout.as_mut().context("the output is a pipe")?;
-        let mut marker = [0; 6];
+        let mut marker = [0; END_MARKER.len()];
         output.read_exact(&mut marker)?;
-        ensure!(marker == *b"ended\n", "crun printed {:?}", String::from_utf8_lossy(&marker));
+        let printed = String::from_utf8_lossy(&marker);
+        ensure!(printed == END_MARKER, "crun printed {printed:?}");
         Ok(())
     }
 }
 
 impl Drop for Crun {
     fn drop(&mut self) {
-        drop(self.shell.kill());
+        drop(self.shell.kill()); // The shell may have exited already.
         drop(self.shell.wait());
     }
 }
 
-/// A container with Docker's default mounts, capabilities and protected paths, and further mounts.
-pub(crate) fn config(image: &Path, args: &[String], mounts: &[Value]) -> Value {
-    let spec = RuntimeSpec::default();
+fn mount(destination: &str, kind: &str, options: &[&str]) -> Value {
+    json!({ "destination": destination, "type": kind, "source": kind, "options": options })
+}
+
+/// An OCI configuration with Docker's default mounts, capabilities and protected paths.
+pub(crate) fn config(image: &Path, args: &[String], extra_mounts: &[Value]) -> Value {
+    let defaults = RuntimeSpec::default();
     let names = "CHOWN DAC_OVERRIDE FSETID FOWNER MKNOD NET_RAW SETGID SETUID SETFCAP SETPCAP \
                  NET_BIND_SERVICE SYS_CHROOT KILL AUDIT_WRITE";
     let capabilities: Vec<String> = names.split(' ').map(|name| format!("CAP_{name}")).collect();
-    let mount = |destination: &str, kind: &str, options: &[&str]| json!({ "destination": destination, "type": kind, "source": kind, "options": options });
     let mut all_mounts = vec![
         mount("/proc", "proc", &["nosuid", "noexec", "nodev"]),
         mount("/dev", "tmpfs", &["nosuid", "strictatime", "mode=755", "size=65536k"]),
@@ -84,7 +94,7 @@ pub(crate) fn config(image: &Path, args: &[String], mounts: &[Value]) -> Value {
         mount("/sys", "sysfs", &["nosuid", "noexec", "nodev", "ro"]),
         mount("/sys/fs/cgroup", "cgroup", &["nosuid", "noexec", "nodev", "relatime", "ro"]),
     ];
-    all_mounts.extend(mounts.iter().cloned());
+    all_mounts.extend_from_slice(extra_mounts);
     let namespaces =
         ["pid", "network", "ipc", "uts", "mount", "cgroup"].map(|kind| json!({ "type": kind }));
     json!({
@@ -103,11 +113,11 @@ pub(crate) fn config(image: &Path, args: &[String], mounts: &[Value]) -> Value {
             "cgroupsPath": format!("/swarm-bench-crun-{}", std::process::id()),
             "resources": {
                 "devices": [{ "allow": false, "access": "rwm" }],
-                "pids": { "limit": 16_384 },
+                "pids": { "limit": PIDS_MAX },
             },
             "namespaces": namespaces,
-            "maskedPaths": spec.masked_paths,
-            "readonlyPaths": spec.readonly_paths,
+            "maskedPaths": defaults.masked_paths,
+            "readonlyPaths": defaults.readonly_paths,
         },
     })
 }

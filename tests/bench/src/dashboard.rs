@@ -16,14 +16,15 @@ const RUNS: u64 = 5;
 const NODES: usize = 200;
 const SERVICES: u64 = 100;
 const REPLICAS: u64 = 50;
-
 /// Resolves after the next frame has been drawn.
 const NEXT_FRAME: &str = "new Promise(done => requestAnimationFrame(() => setTimeout(done)))";
 
 pub(crate) fn all(programs: &Programs, results: &mut Results) -> Result<()> {
     let lab = crate::swarm(programs, crate::SwarmSize { managers: 1, workers: 0 })?;
-    let browser = Browser::start(&lab, None)?;
-    browser.emulate(1600, 1000, "light")?;
+    let extra_ca = None;
+    let browser = Browser::start(&lab, extra_ca)?;
+    browser.emulate(1600, 1000, "light")?; // The width and the height in pixels.
+    // The simulated nodes use the loopback interface of the lab's hub, not that of the host.
     lab.outside(|| large_swarm(&lab, &browser, results))?;
     flood(&lab, &browser, results)
 }
@@ -37,7 +38,10 @@ fn large_swarm(lab: &Lab, browser: &Browser, results: &mut Results) -> Result<()
     let dashboard = Dashboard::of_socket(lab, browser, &manager.options().socket)?;
     let wait_for_running_tiles = |tasks: u64| {
         browser.evaluate(&format!(
-            "(async () => {{ do await {NEXT_FRAME}; while (document.querySelectorAll('.tiles .good').length != {tasks}) }})()"
+            "(async () => {{
+               do await {NEXT_FRAME};
+               while (document.querySelectorAll('.tiles .good').length != {tasks})
+             }})()"
         ))
     };
     wait_for_running_tiles(SERVICES * REPLICAS)?;
@@ -46,7 +50,7 @@ fn large_swarm(lab: &Lab, browser: &Browser, results: &mut Results) -> Result<()
     for run in 1..=RUNS {
         // A change while no page is open makes the next page read the whole swarm again.
         browser.open("about:blank")?;
-        std::thread::sleep(Duration::from_secs(1));
+        std::thread::sleep(Duration::from_secs(1)); // The server notices that the page is closed.
         swarm.worker_runtime.block_on(manager.scale("s1", REPLICAS + run))?;
         let start = Instant::now();
         browser.open(&dashboard.base)?;
@@ -61,29 +65,32 @@ fn large_swarm(lab: &Lab, browser: &Browser, results: &mut Results) -> Result<()
     }
     results.add("dashboard.overview", "s", loads);
     results.add("dashboard.change", "s", changes);
+    // The manager's processor time with an open and with a closed dashboard, and the difference.
     results.add("dashboard.manager_open", "%", leader_cpu_percent()?);
     drop(dashboard);
     results.add("dashboard.manager_closed", "%", leader_cpu_percent()?);
-    results.difference("dashboard.manager_open", "dashboard.manager_closed");
+    results.add_difference("dashboard.manager_open", "dashboard.manager_closed");
     Ok(())
 }
 
 fn flood(lab: &Lab, browser: &Browser, results: &mut Results) -> Result<()> {
     lab.load_image(&ImageRecipe::busybox())?;
-    let script = "n=0; while /bin/busybox seq $n $((n + 5999)); do n=$((n + 6000)); /bin/busybox sleep 0.1; done";
+    // Prints about 60,000 numbered lines per second.
+    let script = "n=0; while /bin/busybox seq $n $((n + 5999)); do \
+                  n=$((n + 6000)); /bin/busybox sleep 0.1; done";
     let create =
         words("service create -q --name flood --no-resolve-image busybox:1 /bin/busybox sh -c");
     lab.node(0).ctl(&[&create[..], &[script]].concat())?;
     let dashboard = Dashboard::of_socket(lab, browser, &lab.node(0).socket())?;
     dashboard.open("services/flood/logs")?;
-    browser.wait("log.children.length > 1")?;
+    browser.wait("log.children.length > 1")?; // `log` is the element with this ID.
     let evaluate_number =
         |expression: &str| browser.evaluate(expression)?.as_f64().context("no number");
     let longest_frame = |seconds: u32| {
         evaluate_number(&format!(
             "(async () => {{
                let longest = 0;
-               for (let end = Date.now() + {seconds}000, last; (last = Date.now()) < end; ) {{
+               for (let end = Date.now() + {seconds} * 1000, last; (last = Date.now()) < end; ) {{
                  await {NEXT_FRAME};
                  longest = Math.max(longest, Date.now() - last);
                }}
@@ -96,17 +103,18 @@ fn flood(lab: &Lab, browser: &Browser, results: &mut Results) -> Result<()> {
         browser.devtools("HeapProfiler.collectGarbage", &json!({}))?;
         browser.devtools("Memory.getDOMCounters", &json!({}))?["nodes"].as_f64().context("no count")
     };
-    let fewest_nodes =
+    let fewest_dom_nodes =
         || (0..RUNS).try_fold(f64::MAX, |fewest, _| dom_nodes().map(|count| count.min(fewest)));
-    // Each log line is its own sequence number.
+    // The text of each log line is its sequence number, which `+` converts to a number.
     let last_line = || evaluate_number("+log.lastChild.lastChild.data");
     longest_frame(5)?; // A warm-up, so that the page is full before the baseline.
-    let baseline = fewest_nodes()?;
+    let baseline = fewest_dom_nodes()?;
     let first_line = last_line()?;
     let start = Instant::now();
     results.add("dashboard.flood.longest_frame", "ms", vec![longest_frame(30)?]);
     let line_rate = (last_line()? - first_line) / start.elapsed().as_secs_f64();
     results.add("dashboard.flood.lines", "lines/s", vec![line_rate]);
-    results.add("dashboard.flood.growth", "%", vec![100.0 * (fewest_nodes()? / baseline - 1.0)]);
+    let growth_percent = 100.0 * (fewest_dom_nodes()? / baseline - 1.0);
+    results.add("dashboard.flood.growth", "%", vec![growth_percent]);
     Ok(())
 }

@@ -9,69 +9,57 @@ use harness::{Node, Programs};
 use serde_json::json;
 
 use crate::client::{Client, spec_with_replicas};
-use crate::memory::daemon_mib;
-use crate::results::Results;
+use crate::memory::{SETTLING_TIME, daemon_mib};
+use crate::results::{Results, measure_ms, measure_seconds};
 use crate::{SwarmSize, swarm};
 use connection::Connection;
 
-/// Repetitions of the measurement of a rate, and of that of a duration.
 const RATE_RUNS: usize = 5;
 const DURATION_RUNS: usize = 21;
-const PINGS: u32 = 20_000;
-const SERVICES: u32 = 1000;
-const MANY_TASKS: u64 = 20_000;
-const FEW_TASKS: u64 = 3;
+const PINGS_PER_RUN: u32 = 20_000;
+const LISTED_SERVICES: u32 = 1000;
+const LARGE_SERVICE_TASKS: u64 = 20_000;
+const SMALL_SERVICE_TASKS: u64 = 3;
 /// The number of clients that wait for a service. Each polls `POLLS` times, once per `POLL_PERIOD`.
 const POLLING_CLIENTS: u32 = 200;
 const POLL_PERIOD: Duration = Duration::from_millis(200);
 const POLLS: u32 = 50;
 
-/// Waiting time until the daemon is idle.
-const SETTLE: Duration = Duration::from_secs(3);
-
-pub(crate) fn api(programs: &Programs, results: &mut Results) -> Result<()> {
+pub(crate) fn measure_api(programs: &Programs, results: &mut Results) -> Result<()> {
     let lab = swarm(programs, SwarmSize { managers: 1, workers: 0 })?;
     let node = lab.node(0);
-    pings_and_memory(node, results)?;
-    services(node, results)?;
-    polling_clients(node, results)?;
-    tasks(node, results)
+    measure_pings_and_memory(node, results)?;
+    measure_services(node, results)?;
+    measure_polling_clients(node, results)?;
+    measure_task_list(node, results)
 }
 
-/// Repeats `work`, and returns the duration of each run in milliseconds.
+/// Runs `work` [`DURATION_RUNS`] times, and returns the duration of each run in milliseconds.
 pub(crate) fn durations_ms<T>(mut work: impl FnMut() -> Result<T>) -> Result<Vec<f64>> {
-    let run = |_| {
-        let start = Instant::now();
-        work()?;
-        Ok(start.elapsed().as_secs_f64() * 1000.0)
-    };
-    (0..DURATION_RUNS).map(run).collect()
+    (0..DURATION_RUNS).map(|_| measure_ms(&mut work)).collect()
 }
 
 /// Repetitions per second.
 fn rate(count: u32, work: impl FnMut(u32) -> Result<()>) -> Result<f64> {
-    let start = Instant::now();
-    (0..count).try_for_each(work)?;
-    Ok(f64::from(count) / start.elapsed().as_secs_f64())
+    Ok(f64::from(count) / measure_seconds(|| (0..count).try_for_each(work))?)
 }
 
 /// Measures the rate of pings, and the memory that the daemon keeps after the first use of the API.
-fn pings_and_memory(node: &Node, results: &mut Results) -> Result<()> {
-    std::thread::sleep(SETTLE);
+fn measure_pings_and_memory(node: &Node, results: &mut Results) -> Result<()> {
+    std::thread::sleep(SETTLING_TIME);
     let before = daemon_mib(node)?;
     let mut connection = Connection::new(node)?;
-    let runs = (0..RATE_RUNS).map(|_| rate(PINGS, |_| connection.get("/_ping").map(drop)));
+    let runs = (0..RATE_RUNS).map(|_| rate(PINGS_PER_RUN, |_| connection.get("/_ping").map(drop)));
     results.add("docker.ping", "requests/s", runs.collect::<Result<_>>()?);
     for list in ["/info", "/nodes", "/networks", "/containers/json", "/images/json"] {
         connection.get(list)?;
     }
     drop(connection);
-    std::thread::sleep(SETTLE);
+    std::thread::sleep(SETTLING_TIME);
     results.add("docker.idle_memory", "MiB", vec![daemon_mib(node)? - before]);
     Ok(())
 }
 
-/// A service whose tasks stay pending.
 fn pending_service(name: &str, replicas: u64) -> String {
     let placement = json!({"Constraints": ["node.labels.missing==true"]});
     let task = json!({"ContainerSpec": {"Image": "web:1"}, "Placement": placement});
@@ -80,23 +68,27 @@ fn pending_service(name: &str, replicas: u64) -> String {
 }
 
 /// Compares the rate at which Docker's API and gRPC create services, then times the list of all.
-fn services(node: &Node, results: &mut Results) -> Result<()> {
+fn measure_services(node: &Node, results: &mut Results) -> Result<()> {
     let mut http = Connection::new(node)?;
     let mut grpc = Client::new(node)?;
     let mut http_rates = vec![];
     let mut grpc_rates = vec![];
-    let count = SERVICES / 2 / RATE_RUNS as u32; // Each API creates half of them.
+    // Each API creates half of the services. They have no tasks, so only the store does work.
+    let services_per_run = LISTED_SERVICES / 2 / RATE_RUNS as u32;
+    let replicas = 0;
     for run in 0..RATE_RUNS {
-        grpc_rates
-            .push(rate(count, |n| grpc.create(spec_with_replicas(&format!("g{run}x{n}"), 0)))?);
-        http_rates.push(rate(count, |n| {
-            let body = pending_service(&format!("h{run}x{n}"), 0);
+        let create_with_grpc =
+            |number: u32| grpc.create(spec_with_replicas(&format!("g{run}x{number}"), replicas));
+        grpc_rates.push(rate(services_per_run, create_with_grpc)?);
+        let create_with_http = |number: u32| {
+            let body = pending_service(&format!("h{run}x{number}"), replicas);
             http.call("POST /services/create", &body).map(drop)
-        })?);
+        };
+        http_rates.push(rate(services_per_run, create_with_http)?);
     }
     results.add("docker.create", "services/s", http_rates);
     results.add("grpc.create", "services/s", grpc_rates);
-    results.ratio("docker.create", "grpc.create");
+    results.add_ratio("docker.create", "grpc.create");
     results.add("docker.services1000", "ms", durations_ms(|| http.get("/services"))?);
     Ok(())
 }
@@ -109,42 +101,46 @@ fn tasks_path(service: &str) -> String {
 
 /// Measures the processor time for the requests that `docker service create` repeats while it
 /// waits. One thread replays them, because real CLI processes would saturate the processors.
-fn polling_clients(node: &Node, results: &mut Results) -> Result<()> {
+fn measure_polling_clients(node: &Node, results: &mut Results) -> Result<()> {
     let mut clients = vec![];
     for number in 0..POLLING_CLIENTS {
         let name = format!("w{number}");
         let mut connection = Connection::new(node)?;
         connection.call("POST /services/create", &pending_service(&name, 1))?;
-        let calls = [format!("/services/{name}"), tasks_path(&name), "/nodes".to_owned()];
-        clients.push((connection, calls));
+        let paths = [format!("/services/{name}"), tasks_path(&name), "/nodes".to_owned()];
+        clients.push((connection, paths));
     }
     let start = Instant::now();
     let before = node.cpu_time()?;
     for turn in 0..POLLS * POLLING_CLIENTS {
-        let (connection, calls) = &mut clients[(turn % POLLING_CLIENTS) as usize];
-        calls.iter().try_for_each(|call| connection.get(call).map(drop))?;
-        std::thread::sleep((POLL_PERIOD * turn / POLLING_CLIENTS).saturating_sub(start.elapsed()));
+        let (connection, paths) = &mut clients[(turn % POLLING_CLIENTS) as usize];
+        paths.iter().try_for_each(|path| connection.get(path).map(drop))?;
+        let due_after = POLL_PERIOD * turn / POLLING_CLIENTS;
+        std::thread::sleep(due_after.saturating_sub(start.elapsed()));
     }
-    // Relative to the planned time, so that a daemon that falls behind does not look better.
     let used = node.cpu_time()?.saturating_sub(before);
+    // Relative to the planned time, so that a daemon that falls behind does not look better.
     let percent = 100.0 * used.div_duration_f64(POLL_PERIOD * POLLS);
-    results.add("docker.waiting200", "percent_of_a_core", vec![percent]);
+    results.add(&format!("docker.waiting{POLLING_CLIENTS}"), "percent_of_a_core", vec![percent]);
     Ok(())
 }
 
 /// Times the list of the tasks of a small service while a large one exists.
-fn tasks(node: &Node, results: &mut Results) -> Result<()> {
+fn measure_task_list(node: &Node, results: &mut Results) -> Result<()> {
     let mut http = Connection::new(node)?;
-    http.call("POST /services/create", &pending_service("many", MANY_TASKS))?;
-    http.call("POST /services/create", &pending_service("few", FEW_TASKS))?;
+    http.call("POST /services/create", &pending_service("many", LARGE_SERVICE_TASKS))?;
+    http.call("POST /services/create", &pending_service("few", SMALL_SERVICE_TASKS))?;
     Client::new(node)?.wait("the tasks", |client| {
-        std::thread::sleep(SETTLE);
-        Ok(client.tasks("few")?.len() as u64 == FEW_TASKS
-            && node.ctl(&["service", "ps", "-q", "many"])?.lines().count() as u64 == MANY_TASKS)
+        std::thread::sleep(SETTLING_TIME); // Listing so many tasks is expensive, so poll rarely.
+        if client.tasks("few")?.len() as u64 != SMALL_SERVICE_TASKS {
+            return Ok(false);
+        }
+        let task_ids = node.ctl(&["service", "ps", "-q", "many"])?;
+        Ok(task_ids.lines().count() as u64 == LARGE_SERVICE_TASKS)
     })?;
-    std::thread::sleep(SETTLE);
-    let mut http = Connection::new(node)?;
+    std::thread::sleep(SETTLING_TIME);
     let few = tasks_path("few");
-    results.add("docker.tasks_of_service", "ms", durations_ms(|| http.get(&few))?);
+    let mut fresh_connection = Connection::new(node)?; // The first one has been idle for long.
+    results.add("docker.tasks_of_service", "ms", durations_ms(|| fresh_connection.get(&few))?);
     Ok(())
 }

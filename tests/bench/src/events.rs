@@ -20,6 +20,7 @@ use crate::{SwarmSize, swarm};
 const READERS: usize = 1000;
 const CHANGES_PER_SECOND: u64 = 100;
 const MEASURING_TIME: Duration = Duration::from_secs(20);
+const CONFIG_NAME: &str = "config";
 
 pub(crate) fn many_readers(programs: &Programs, results: &mut Results) -> Result<()> {
     // Each reader has its own connection, so raise the limit of open files. The daemon inherits it.
@@ -34,28 +35,28 @@ pub(crate) fn many_readers(programs: &Programs, results: &mut Results) -> Result
     Ok(())
 }
 
-/// The processor time for all readers, in percent of a core.
+/// The processor time that the readers add during a steady rate of changes, in percent of a core.
 async fn cpu_of_readers(node: &Node) -> Result<f64> {
     let without_readers = cpu_during_changes(node).await?;
-    let received = Arc::new(AtomicU64::new(0));
+    let counter = Arc::new(AtomicU64::new(0));
     let mut readers = JoinSet::new();
     for _ in 0..READERS {
         let client = EventsClient::new(channel(node.socket()).await?);
         let events = client.watch(WatchRequest::default()).await?;
-        readers.spawn(read(events, Arc::clone(&received)));
+        readers.spawn(count_events(events, Arc::clone(&counter)));
     }
     let with_readers = cpu_during_changes(node).await?;
     let expected = READERS as u64 * CHANGES_PER_SECOND * MEASURING_TIME.as_secs();
-    let received = received.load(Ordering::Relaxed);
+    let received = counter.load(Ordering::Relaxed);
     // The last batches may still be on their way.
     ensure!(received > expected * 9 / 10, "the readers received {received} of {expected} events");
     Ok(with_readers - without_readers)
 }
 
-async fn read(mut events: Streaming<WatchResponse>, received: Arc<AtomicU64>) -> Result<()> {
+async fn count_events(mut events: Streaming<WatchResponse>, counter: Arc<AtomicU64>) -> Result<()> {
     while let Some(batch) = events.message().await? {
         ensure!(batch.missed == 0, "missed {} events", batch.missed);
-        received.fetch_add(batch.events.len() as u64, Ordering::Relaxed);
+        counter.fetch_add(batch.events.len() as u64, Ordering::Relaxed);
     }
     Ok(())
 }
@@ -69,12 +70,12 @@ async fn cpu_during_changes(node: &Node) -> Result<f64> {
     // Each iteration makes two changes.
     for _ in 0..CHANGES_PER_SECOND * MEASURING_TIME.as_secs() / 2 {
         pace.tick().await;
-        let spec = proto::objects::ConfigSpec { name: "config".to_owned(), ..Default::default() };
+        let spec =
+            proto::objects::ConfigSpec { name: CONFIG_NAME.to_owned(), ..Default::default() };
         let request = CreateConfigRequest { spec: Some(spec), data: b"x".to_vec() };
         control.create_config(request).await?;
         pace.tick().await;
-        let key = "config".to_owned();
-        control.remove_config(RemoveConfigRequest { key }).await?;
+        control.remove_config(RemoveConfigRequest { key: CONFIG_NAME.to_owned() }).await?;
     }
     let used = node.cpu_time()?.saturating_sub(before);
     Ok(100.0 * used.as_secs_f64() / start.elapsed().as_secs_f64())

@@ -8,10 +8,9 @@ use harness::{Lab, Node, Programs};
 use crate::memory::{MEASURING_TIME, SETTLING_TIME};
 use crate::results::Results;
 
-pub(crate) fn swarm(programs: &Programs, results: &mut Results) -> Result<()> {
-    let used =
-        ms_per_second(&crate::swarm(programs, crate::SwarmSize { managers: 3, workers: 3 })?)?;
-    results.add("cpu.idle_swarm", "ms_per_s", vec![used]);
+pub(crate) fn measure(programs: &Programs, results: &mut Results) -> Result<()> {
+    let lab = crate::swarm(programs, crate::SwarmSize { managers: 3, workers: 3 })?;
+    results.add("cpu.idle_swarm", "ms_per_s", vec![ms_per_second(&lab)?]);
     Ok(())
 }
 

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, BufReader, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use flate2::read::GzDecoder;
@@ -15,10 +15,10 @@ use image::{ImageStore, ImportChanges};
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 
-use crate::results::Results;
+use crate::results::{Results, measure_seconds};
 
-/// Layers of the pulled image, and the uncompressed size of each.
-const LAYERS: usize = 5;
+const PULLED_LAYERS: usize = 5;
+/// Uncompressed size of each layer of the pulled image.
 const LAYER_BYTES: u64 = 67 << 20;
 /// Uncompressed size of the layer in the `unpack` measurement.
 const SINGLE_LAYER_BYTES: u64 = 200 << 20;
@@ -26,41 +26,43 @@ const RUNS: usize = 3;
 /// Layers that are unpacked at the same time, as by the daemon.
 const PARALLEL_LAYERS: usize = 3;
 
-/// Unpacks a layer with gzip and with zstd.
 pub(crate) fn unpack(_: &Programs, results: &mut Results) -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let plain = create_layers(dir.path(), 1, SINGLE_LAYER_BYTES)?.remove(0);
-    for (name, suffix) in [("gzip", "gz"), ("zstd", "zst")] {
-        let packed = PathBuf::from(format!("{}.{suffix}", plain.display()));
-        let status = Command::new(name).args(["-q", "-k", "-f"]).arg(&plain).status();
-        ensure!(status?.success(), "{name} failed");
-        let mut ours = Vec::new();
-        let mut floor = Vec::new();
+    let uncompressed_layer = create_layers(dir.path(), 1, SINGLE_LAYER_BYTES)?.remove(0);
+    for (compressor, suffix) in [("gzip", "gz"), ("zstd", "zst")] {
+        let packed = PathBuf::from(format!("{}.{suffix}", uncompressed_layer.display()));
+        let status =
+            Command::new(compressor).args(["-q", "-k", "-f"]).arg(&uncompressed_layer).status();
+        ensure!(status?.success(), "{compressor} failed");
+        let mut store_seconds = Vec::new();
+        let mut tar_seconds = Vec::new();
         for run in 0..RUNS {
-            let to = dir.path().join(format!("{name}-{run}"));
-            std::fs::create_dir(&to)?;
-            floor.push(seconds(|| {
+            let target_dir = dir.path().join(format!("{compressor}-{run}"));
+            std::fs::create_dir(&target_dir)?;
+            tar_seconds.push(seconds_after_sync(|| {
                 let tar = Command::new("tar")
-                    .arg(format!("--{name}"))
+                    .arg(format!("--{compressor}"))
                     .arg("-xf")
-                    .args([&packed, Path::new("-C"), &to])
+                    .arg(&packed)
+                    .arg("-C")
+                    .arg(&target_dir)
                     .status()?;
                 ensure!(tar.success(), "tar failed");
                 Ok(())
             })?);
-            std::fs::remove_dir_all(&to)?;
-            let store = ImageStore::open(&to, image::Options::default())?;
-            ours.push(seconds(|| {
-                let file = File::open(&packed)?;
-                store.import(file, None, ImportChanges::default(), &mut |_| {})?;
-                Ok(())
-            })?);
+            std::fs::remove_dir_all(&target_dir)?;
+            let store = ImageStore::open(&target_dir, image::Options::default())?;
+            let import = || {
+                let changes = ImportChanges::default();
+                Ok(store.import(File::open(&packed)?, None, changes, &mut |_progress| {})?)
+            };
+            store_seconds.push(seconds_after_sync(import)?);
             drop(store);
-            std::fs::remove_dir_all(&to)?;
+            std::fs::remove_dir_all(&target_dir)?;
         }
-        results.add(&format!("tar.{name}"), "s", floor);
-        results.add(&format!("unpack.{name}"), "s", ours);
-        results.overhead(&format!("unpack.{name}"), &format!("tar.{name}"));
+        results.add(&format!("tar.{compressor}"), "s", tar_seconds);
+        results.add(&format!("unpack.{compressor}"), "s", store_seconds);
+        results.add_overhead(&format!("unpack.{compressor}"), &format!("tar.{compressor}"));
     }
     Ok(())
 }
@@ -68,14 +70,11 @@ pub(crate) fn unpack(_: &Programs, results: &mut Results) -> Result<()> {
 /// Pulls an image from a registry, and runs it on four more nodes without the registry.
 pub(crate) fn pull(programs: &Programs, results: &mut Results) -> Result<()> {
     let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
-    let layers = create_layers(lab.dir(), LAYERS, LAYER_BYTES)?;
+    let layers = create_layers(lab.dir(), PULLED_LAYERS, LAYER_BYTES)?;
     let archive = lab.dir().join("image.tar");
     write_layers("large:1", &layers, &programs.web, &archive)?;
-    let mut floor = Vec::new();
-    for _ in 0..RUNS {
-        floor.push(seconds(|| unpack_without_store(&layers, lab.dir()))?);
-    }
-    results.add("pull.floor", "s", floor);
+    let floor = (0..RUNS).map(|_| seconds_after_sync(|| unpack_without_store(&layers, lab.dir())));
+    results.add("pull.floor", "s", floor.collect::<Result<_>>()?);
 
     lab.form_swarm(1, 4)?; // One manager and four workers.
     let registry = LabRegistry::start(&lab, Settings::default())?;
@@ -87,36 +86,32 @@ pub(crate) fn pull(programs: &Programs, results: &mut Results) -> Result<()> {
     let mut cpu = Vec::new();
     for run in 0..RUNS {
         if run > 0 {
-            manager.ctl(&["image", "rm", &name])?;
+            manager.ctl(&["image", "rm", &name])?; // The previous run has pulled it.
         }
         let cpu_before = manager.cpu_time()?;
-        times.push(seconds(|| {
-            manager.ctl(&["image", "pull", "--quiet", &name])?;
-            Ok(())
-        })?);
+        times.push(seconds_after_sync(|| manager.ctl(&["image", "pull", "--quiet", &name]))?);
         cpu.push((manager.cpu_time()? - cpu_before).as_secs_f64());
         let peak_kib = memory_kib(manager, "VmHWM")?;
         memory.push(peak_kib.saturating_sub(idle_kib) as f64 / 1024.0);
     }
     results.add("pull.image", "s", times);
     results.add("pull.memory", "MiB", memory);
-    results.overhead("pull.image", "pull.floor");
+    results.add_overhead("pull.image", "pull.floor");
 
-    // Without the registry, the workers have to get the image from other nodes.
-    drop(registry);
+    drop(registry); // Without the registry, the workers have to get the image from other nodes.
     let before = cpu_times(&lab)?;
     let create = ["service", "create", "-d", "--name", "large", "--mode", "global", &name];
     manager.ctl(&create)?;
     wait_for("the image on all nodes", || {
         let list = manager.ctl(&["service", "ls", "--format", "{{.Replicas}}"])?;
-        Ok(if list.starts_with("5/5") { Ok(()) } else { Err(list) })
+        Ok(if list.starts_with("5/5") { Ok(()) } else { Err(list) }) // All five nodes.
     })?;
     let after = cpu_times(&lab)?;
-    let worker_cpu =
-        before.iter().zip(&after).skip(1).map(|(before, after)| (*after - *before).as_secs_f64());
+    let node_cpu = before.iter().zip(&after).map(|(start, end)| (*end - *start).as_secs_f64());
+    let worker_cpu = node_cpu.skip(1); // The first node is the manager.
     results.add("pull.cpu", "s", cpu);
     results.add("peer_pull.cpu", "s", worker_cpu.collect());
-    results.overhead("peer_pull.cpu", "pull.cpu");
+    results.add_overhead("peer_pull.cpu", "pull.cpu");
     Ok(())
 }
 
@@ -127,23 +122,22 @@ fn cpu_times(lab: &Lab) -> Result<Vec<Duration>> {
 /// A size in the proc status of a node's daemon, such as `VmRSS`, or `VmHWM` for its peak so far.
 pub(crate) fn memory_kib(node: &Node, field: &str) -> Result<u64> {
     let init = node.pid().context("the node is on")?;
-    let daemon = node.pids_of("swarmd")?;
-    let daemon = daemon.first().context("the daemon runs")?;
+    let daemon = *node.pids_of("swarmd")?.first().context("the daemon runs")?;
     // The node has its own PID namespace, whose /proc is reached through its init process.
-    let status = std::fs::read_to_string(format!("/proc/{init}/root/proc/{daemon}/status"))?;
-    let mut lines = status.lines().filter_map(|line| line.split_once(':'));
-    let memory = lines
-        .find(|(name, _)| *name == field)
-        .and_then(|(_, value)| value.trim().strip_suffix(" kB"));
-    Ok(memory.context("a process has memory")?.parse()?)
+    status_kib(&format!("/proc/{init}/root/proc/{daemon}/status"), field)
 }
 
-pub(crate) fn seconds(work: impl FnOnce() -> Result<()>) -> Result<f64> {
-    // Dirty pages of earlier runs must not slow this run down.
-    rustix::fs::sync();
-    let start = Instant::now();
-    work()?;
-    Ok(start.elapsed().as_secs_f64())
+/// A size in the status file of a process, whose lines have the form `VmRSS:   1234 kB`.
+pub(crate) fn status_kib(path: &str, field: &str) -> Result<u64> {
+    let status = std::fs::read_to_string(path)?;
+    let value = status.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
+    let number = value.and_then(|text| text.trim().strip_suffix(" kB"));
+    Ok(number.context("a process has memory")?.parse()?)
+}
+
+pub(crate) fn seconds_after_sync<T>(work: impl FnOnce() -> Result<T>) -> Result<f64> {
+    rustix::fs::sync(); // Dirty pages of earlier runs must not slow this run down.
+    measure_seconds(work)
 }
 
 /// Creates tar archives with files of this host.
@@ -171,6 +165,7 @@ fn create_layers(dir: &Path, count: usize, bytes: u64) -> Result<Vec<PathBuf>> {
         .collect()
 }
 
+/// Adds the path and the size of each regular file below `dir` to `files`.
 fn collect_files(dir: &Path, files: &mut Vec<(PathBuf, u64)>) -> Result<()> {
     /// Larger files would make the layers too different.
     const SIZE_MAX: u64 = 8 << 20;
@@ -189,30 +184,28 @@ fn collect_files(dir: &Path, files: &mut Vec<(PathBuf, u64)>) -> Result<()> {
 /// Decompresses, hashes and writes the layers without a registry and without an image store.
 fn unpack_without_store(layers: &[PathBuf], dir: &Path) -> Result<()> {
     let queue = Mutex::new(layers.iter().enumerate());
-    let to = dir.join("by-hand");
+    let target_dir = dir.join("by-hand");
+    let unpack_queued = || -> Result<()> {
+        loop {
+            let next = queue.lock().next(); // A separate statement releases the lock at once.
+            let Some((number, layer)) = next else { return Ok(()) };
+            unpack_layer(layer, &target_dir.join(number.to_string()))?;
+        }
+    };
     std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..PARALLEL_LAYERS)
-            .map(|_| {
-                scope.spawn(|| {
-                    loop {
-                        let next = queue.lock().next();
-                        let Some((number, layer)) = next else { return Ok(()) };
-                        let packed = harness::image::packed(layer);
-                        let file = BufReader::new(File::open(packed)?);
-                        let mut reader =
-                            HashingReader { inner: GzDecoder::new(file), hasher: Sha256::new() };
-                        let to = to.join(number.to_string());
-                        tar::Archive::new(&mut reader).unpack(to)?;
-                        io::copy(&mut reader, &mut io::sink())?;
-                        std::hint::black_box(reader.hasher.finalize());
-                    }
-                })
-            })
-            .collect();
-        let results = threads.into_iter().map(|thread| thread.join().expect("no thread panics"));
-        results.collect::<Result<()>>()
+        let threads: Vec<_> = (0..PARALLEL_LAYERS).map(|_| scope.spawn(unpack_queued)).collect();
+        threads.into_iter().try_for_each(|thread| thread.join().expect("no thread panics"))
     })?;
-    std::fs::remove_dir_all(to)?;
+    Ok(std::fs::remove_dir_all(&target_dir)?)
+}
+
+/// Unpacks and hashes the gzip file that `write_layers` has left beside a layer.
+fn unpack_layer(layer: &Path, layer_dir: &Path) -> Result<()> {
+    let file = BufReader::new(File::open(harness::image::packed(layer))?);
+    let mut reader = HashingReader { inner: GzDecoder::new(file), hasher: Sha256::new() };
+    tar::Archive::new(&mut reader).unpack(layer_dir)?;
+    io::copy(&mut reader, &mut io::sink())?; // The hash also covers the padding of the archive.
+    std::hint::black_box(reader.hasher.finalize());
     Ok(())
 }
 
@@ -223,8 +216,8 @@ struct HashingReader<R> {
 
 impl<R: io::Read> io::Read for HashingReader<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let n = self.inner.read(buf)?;
-        self.hasher.update(&buf[..n]);
-        Ok(n)
+        let count = self.inner.read(buf)?;
+        self.hasher.update(&buf[..count]);
+        Ok(count)
     }
 }

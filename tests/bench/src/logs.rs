@@ -8,17 +8,17 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use harness::busybox::PROGRAM as BUSYBOX;
-use harness::image::ImageRecipe;
-use harness::{Lab, LabOptions, Node, Programs, wait_for};
+use harness::{Node, Programs, wait_for};
 use runtime::log::{Reader, Start, Stream};
 use runtime::state::{EXIT_FILE, STATE_FILE};
 
 use crate::images::memory_kib;
 use crate::results::Results;
+use crate::{SwarmSize, busybox_swarm};
 
 /// Length of a line with its line break.
 const LINE_BYTES: usize = 128;
-/// Size of the file that the container prints repeatedly.
+/// Size of the file that the container prints [`REPEATS`] times.
 const FILE_BYTES: usize = 64 << 20;
 const REPEATS: usize = 16;
 const RUNS: usize = 3;
@@ -26,7 +26,7 @@ const RUNS: usize = 3;
 /// Measures the time between the first and the last line, while a client requests the logs and does
 /// not read them. Fails if a line is missing.
 pub(crate) fn one_gigabyte(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = busybox_swarm(programs)?;
+    let lab = busybox_swarm(programs, SwarmSize { managers: 1, workers: 0 })?;
     let mut line = [b'x'; LINE_BYTES];
     line[LINE_BYTES - 1] = b'\n';
     let lines = line.repeat(FILE_BYTES / LINE_BYTES);
@@ -37,9 +37,9 @@ pub(crate) fn one_gigabyte(programs: &Programs, results: &mut Results) -> Result
     let mut file_rates = Vec::new();
     let mut memory = Vec::new();
     for run in 0..RUNS {
-        file_rates.push(rate(write_file(&lines, &lab.dir().join("copy"))?));
+        file_rates.push(mb_per_second(write_file(&lines, &lab.dir().join("copy"))?));
         let (time, additional_kib) = log_lines(lab.node(0), &format!("writer{run}"), &data)?;
-        rates.push(rate(time));
+        rates.push(mb_per_second(time));
         memory.push(additional_kib as f64 / 1024.0);
     }
     results.add("logs.floor", "MB/s", file_rates);
@@ -48,14 +48,7 @@ pub(crate) fn one_gigabyte(programs: &Programs, results: &mut Results) -> Result
     Ok(())
 }
 
-fn busybox_swarm(programs: &Programs) -> Result<Lab> {
-    let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
-    lab.form_swarm(1, 0)?; // One manager and no worker.
-    lab.load_image(&ImageRecipe::busybox())?;
-    Ok(lab)
-}
-
-/// Logs all lines. Returns the time, and the additional memory of the daemon meanwhile.
+/// Logs all lines. Returns the time, and the additional memory of the daemon meanwhile in KiB.
 fn log_lines(node: &Node, name: &str, data: &Path) -> Result<(Duration, u64)> {
     let numbers: Vec<String> = (0..REPEATS).map(|number| number.to_string()).collect();
     let script = format!(
@@ -64,15 +57,13 @@ fn log_lines(node: &Node, name: &str, data: &Path) -> Result<(Duration, u64)> {
         numbers.join(" ")
     );
     let mount = format!("type=bind,source={},target=/data", data.display());
-    let create = "service create --detach --restart-condition none --log-driver local \
-                  --log-opt max-size=1g --log-opt max-file=3";
-    let mut create: Vec<&str> = create.split_whitespace().collect();
-    create.extend(["--name", name, "--mount", &mount]);
-    create.extend(["busybox:1", BUSYBOX, "sh", "-c", &script]);
+    let flags = "service create --detach --restart-condition none --log-driver local \
+                 --log-opt max-size=1g --log-opt max-file=3";
+    let mut create = harness::words(flags);
+    create.extend(["--name", name, "--mount", &mount, "busybox:1", BUSYBOX, "sh", "-c", &script]);
     node.ctl(&create)?;
     let dir = wait_for("the container", || {
-        let id = node.ctl(&["service", "ps", "-q", "--no-trunc", name])?;
-        let id = id.trim().to_owned();
+        let id = node.ctl(&["service", "ps", "-q", "--no-trunc", name])?.trim().to_owned();
         let dir = node.state_dir().join("worker/containers").join(&id);
         let is_created = !id.is_empty() && dir.join(STATE_FILE).exists();
         Ok(if is_created { Ok(dir) } else { Err(id) })
@@ -81,8 +72,7 @@ fn log_lines(node: &Node, name: &str, data: &Path) -> Result<(Duration, u64)> {
         node.ctl_command(&["service", "logs", "--follow", name]).stdout(Stdio::piped()).spawn()?;
     let idle_kib = memory_kib(node, "VmRSS")?;
     let mut peak_kib = idle_kib;
-    // The script waits for this file before it prints.
-    File::create(data.join(name))?;
+    File::create(data.join(name))?; // The script waits for this file before it prints.
     wait_for("the exit of the container", || {
         peak_kib = peak_kib.max(memory_kib(node, "VmRSS")?);
         let has_ended = dir.join(EXIT_FILE).exists();
@@ -95,19 +85,18 @@ fn log_lines(node: &Node, name: &str, data: &Path) -> Result<(Duration, u64)> {
     Ok((time, peak_kib - idle_kib))
 }
 
-/// Converts the time for all bytes to megabytes per second.
-fn rate(time: Duration) -> f64 {
+fn mb_per_second(time: Duration) -> f64 {
     (FILE_BYTES * REPEATS) as f64 / 1e6 / time.as_secs_f64()
 }
 
 fn write_file(lines: &[u8], path: &Path) -> Result<Duration> {
     /// The default size of a pipe.
-    const CHUNK: usize = 64 << 10;
+    const CHUNK_BYTES: usize = 64 << 10;
     rustix::fs::sync();
     let start = Instant::now();
     let mut file = File::create(path)?;
     for _ in 0..REPEATS {
-        for chunk in lines.chunks(CHUNK) {
+        for chunk in lines.chunks(CHUNK_BYTES) {
             file.write_all(chunk)?;
         }
     }

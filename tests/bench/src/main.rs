@@ -1,4 +1,5 @@
-//! Benchmarks of speed and memory with real daemons, next to the results of Docker Swarm.
+//! Measurements of speed and memory with real daemons, next to the *peer*, which is Docker's engine
+//! or another product. Also creates the swarms that most measurements use.
 //!
 //! Prints `name: value unit` to standard output, one result per line, and progress to standard
 //! error. Missed targets are reported, but do not change the exit code.
@@ -6,6 +7,7 @@
 use std::num::NonZeroUsize;
 
 use anyhow::{Context as _, Result, bail};
+use harness::image::ImageRecipe;
 use harness::{Lab, LabOptions, Programs};
 
 mod attach;
@@ -54,10 +56,10 @@ use results::Results;
 
 type Measure = fn(&Programs, &mut Results) -> Result<()>;
 
-/// A benchmark, which its name selects on the command line.
+/// A measurement, which its name selects on the command line.
 struct Measurement {
     name: &'static str,
-    /// Measures the same work with Docker's engine or other products, if `--peer` is given.
+    /// Measures the same work with the peer, if `--peer` is given.
     peer: Option<Measure>,
     run: Measure,
 }
@@ -72,31 +74,31 @@ const MEASUREMENTS: &[Measurement] = &[
     Measurement { name: "store", peer: Some(peer::one_manager), run: writes::one_manager },
     Measurement { name: "store3", peer: Some(peer::three_managers), run: writes::three_managers },
     Measurement { name: "memory", peer: Some(peer::memory), run: memory::idle_and_loaded },
-    Measurement { name: "growth", peer: None, run: growth::many_rounds },
+    Measurement { name: "growth", peer: None, run: growth::measure_leaks },
     Measurement { name: "overlay_tasks", peer: Some(peer::overlay_tasks), run: tasks::on_overlay },
     Measurement { name: "start", peer: None, run: start::containers },
-    Measurement { name: "run", peer: None, run: run::containers },
-    Measurement { name: "stacks", peer: None, run: stacks::deploy },
-    Measurement { name: "exec", peer: None, run: exec::commands },
+    Measurement { name: "run", peer: None, run: run::measure_containers },
+    Measurement { name: "stacks", peer: None, run: stacks::config_and_deploy },
+    Measurement { name: "exec", peer: None, run: exec::measure_exec },
     Measurement { name: "volumes", peer: None, run: volumes::moves },
-    Measurement { name: "releases", peer: None, run: releases::all },
-    Measurement { name: "routes", peer: Some(routes::load::with_peers), run: routes::all },
+    Measurement { name: "releases", peer: None, run: releases::measure },
+    Measurement { name: "routes", peer: Some(routes::load::with_peers), run: routes::measure },
     Measurement { name: "dashboard", peer: None, run: dashboard::all },
     Measurement { name: "events", peer: None, run: events::many_readers },
-    Measurement { name: "docker", peer: Some(peer::service_list), run: docker::api },
-    Measurement { name: "attach", peer: None, run: attach::one_container },
+    Measurement { name: "docker", peer: Some(peer::service_list), run: docker::measure_api },
+    Measurement { name: "attach", peer: None, run: attach::measure_connections },
     Measurement { name: "throughput", peer: Some(peer::throughput), run: throughput::overlay },
     Measurement { name: "encrypted", peer: None, run: throughput::encrypted },
     Measurement { name: "job", peer: None, run: tasks::job },
     Measurement { name: "crowd", peer: None, run: tasks::crowd },
-    Measurement { name: "cp", peer: None, run: exec::copy },
+    Measurement { name: "cp", peer: None, run: exec::measure_copies },
     Measurement { name: "commands", peer: Some(commands::with_docker), run: commands::with_swarmd },
     Measurement { name: "endpoint", peer: None, run: propagation::new_endpoint },
-    Measurement { name: "silent", peer: None, run: propagation::dead_node },
-    Measurement { name: "names", peer: None, run: names::responses },
+    Measurement { name: "silent", peer: None, run: propagation::failed_node },
+    Measurement { name: "names", peer: None, run: names::measure_queries },
     Measurement { name: "unpack", peer: None, run: images::unpack },
     Measurement { name: "pull", peer: None, run: images::pull },
-    Measurement { name: "build", peer: Some(buildkit::compare), run: build::images },
+    Measurement { name: "build", peer: Some(buildkit::compare), run: build::measure_builds },
     Measurement { name: "logs", peer: None, run: logs::one_gigabyte },
     Measurement { name: "scrape", peer: None, run: scrape::many_containers },
     Measurement { name: "balancer", peer: None, run: balancer::load_and_change },
@@ -105,48 +107,40 @@ const MEASUREMENTS: &[Measurement] = &[
     Measurement { name: "agents", peer: None, run: large::agents },
     Measurement { name: "large", peer: None, run: large::failover },
     Measurement { name: "reads", peer: None, run: large::reads },
-    Measurement { name: "idle", peer: Some(peer::idle), run: idle::swarm },
+    Measurement { name: "idle", peer: Some(peer::idle), run: idle::measure },
     Measurement { name: "fanout", peer: None, run: sessions::fanout },
     Measurement { name: "upgrade", peer: None, run: upgrade::rolling_restart },
 ];
-
-/// The flag that repeats each measurement. With `--peer`, ours and the peer's alternate.
-const ROUNDS_FLAG: &str = "--rounds=";
 
 fn main() -> Result<()> {
     let mut with_peer = false;
     let mut rounds = 1;
     let mut names = Vec::new();
-    for word in std::env::args().skip(1) {
-        match word.as_str() {
-            "--peer" => with_peer = true,
-            "--all" => {
-                names.extend(MEASUREMENTS.iter().map(|measurement| measurement.name.to_owned()))
-            }
-            flag if flag.starts_with(ROUNDS_FLAG) => {
-                let number = flag[ROUNDS_FLAG.len()..].parse::<NonZeroUsize>();
-                rounds = number.context("--rounds must be a number from 1")?.get();
-            }
-            name if MEASUREMENTS.iter().any(|known| known.name == name) => names.push(word),
-            other => {
-                let known: Vec<&str> = MEASUREMENTS.iter().map(|known| known.name).collect();
-                bail!(
-                    "unknown measurement {other:?}: known are {}, --all, --peer and --rounds=N",
-                    known.join(", ")
-                );
-            }
+    for arg in std::env::args().skip(1) {
+        let known_names = MEASUREMENTS.iter().map(|measurement| measurement.name);
+        if arg == "--peer" {
+            with_peer = true;
+        } else if arg == "--all" {
+            names.extend(known_names);
+        } else if let Some(number) = arg.strip_prefix("--rounds=") {
+            // Repeats each measurement. With `--peer`, ours and the peer's alternate.
+            rounds =
+                number.parse::<NonZeroUsize>().context("--rounds must be a number from 1")?.get();
+        } else if let Some(name) = known_names.clone().find(|name| *name == arg) {
+            names.push(name);
+        } else {
+            let known = known_names.collect::<Vec<_>>().join(", ");
+            bail!("unknown measurement {arg:?}: known are {known}, --all, --peer and --rounds=N");
         }
     }
     if names.is_empty() {
-        names.extend(comparisons::MEASUREMENTS.split(' ').map(str::to_owned));
+        names.extend(comparisons::DEFAULT_NAMES.split(' '));
     }
     let programs = Programs::find()?;
     let mut results = Results::default();
     let mut failed = Vec::new();
-    for measurement in MEASUREMENTS.iter().flat_map(|measurement| vec![measurement; rounds]) {
-        if !names.iter().any(|name| name == measurement.name) {
-            continue;
-        }
+    let selected = MEASUREMENTS.iter().filter(|measurement| names.contains(&measurement.name));
+    for measurement in selected.flat_map(|measurement| std::iter::repeat_n(measurement, rounds)) {
         eprintln!("# {}", measurement.name);
         if let Err(error) = (measurement.run)(&programs, &mut results) {
             eprintln!("# {} failed: {error:#}", measurement.name);
@@ -157,7 +151,7 @@ fn main() -> Result<()> {
         }
         results.end_round();
     }
-    results.summary();
+    results.print_summary();
     if !failed.is_empty() {
         bail!("not measured: {}", failed.join(", "));
     }
@@ -176,7 +170,14 @@ fn swarm(programs: &Programs, size: SwarmSize) -> Result<Lab> {
     swarm_with(programs, size, &[])
 }
 
-/// Like [`swarm`], with additional daemon options.
+/// Creates a swarm with only the image `busybox:1` on all nodes.
+fn busybox_swarm(programs: &Programs, size: SwarmSize) -> Result<Lab> {
+    let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
+    lab.form_swarm(size.managers, size.workers)?;
+    lab.load_image(&ImageRecipe::busybox())?;
+    Ok(lab)
+}
+
 fn swarm_with(programs: &Programs, size: SwarmSize, daemon_args: &[&str]) -> Result<Lab> {
     let mut lab = Lab::new(LabOptions {
         daemon_args: daemon_args.iter().map(|arg| String::from(*arg)).collect(),

@@ -1,26 +1,31 @@
-//! Results, their targets, and the results of Docker Swarm.
+//! Results, their targets, and the results of the *peer*, which is Docker Swarm.
+//!
+//! Our results that start with `docker.` concern our implementation of Docker's API. Names with
+//! `_to_`, `.overhead` and `.difference` are derived from two others, see [`Results::add_ratio`].
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
 
 use crate::comparisons::Comparisons;
-use crate::rounds::{Rounds, is_rate};
+use crate::rounds::{Rounds, is_larger_better, median};
 
 struct Target {
     name: &'static str,
     /// The target, in the unit of the result. A minimum for rates, otherwise a maximum.
     bound: f64,
-    /// Name of a result to compare with, usually the physical limit of the host.
-    floor: Option<&'static str>,
+    /// Name of a result that the summary prints next to this one. It does not affect the verdict.
+    reference: Option<&'static str>,
 }
 
 const fn target(name: &'static str, bound: f64) -> Target {
-    Target { name, bound, floor: None }
+    Target { name, bound, reference: None }
 }
 
 impl Target {
-    /// Names a result that the summary prints next to this one. It does not affect the verdict.
-    const fn with_floor(self, floor: &'static str) -> Self {
-        Self { floor: Some(floor), ..self }
+    const fn with_reference(self, reference: &'static str) -> Self {
+        Self { reference: Some(reference), ..self }
     }
 }
 
@@ -39,12 +44,12 @@ const TARGETS: &[Target] = &[
     target("cpu.tasks100", 0.5),
     target("overlay_tasks100.created_to_running", 2.5),
     target("overlay_tasks100.cpu_per_task", 40.0),
-    target("growth.rounds10000.overhead", 5.0).with_floor("growth.rounds5000"),
-    target("start.one", 8.0).with_floor("start.crun"),
+    target("growth.rounds10000.overhead", 5.0).with_reference("growth.rounds5000"),
+    target("start.one", 8.0).with_reference("start.crun"),
     target("start.one.overhead", 0.0),
     target("start.containers100", 0.8),
-    target("releases.switch", 250.0).with_floor("releases.command"),
-    target("releases.rollback", 250.0).with_floor("releases.command"),
+    target("releases.switch", 250.0).with_reference("releases.command"),
+    target("releases.rollback", 250.0).with_reference("releases.command"),
     target("releases.growth", 8.0),
     target("releases.nodes1000.autoscaling", 5.0),
     target("routes.memory_idle", 10.0),
@@ -52,7 +57,7 @@ const TARGETS: &[Target] = &[
     target("routes.new_among1000", 250.0),
     target("routes.lost_node_delay", 2.0),
     target("routes.rollback_by_errors", 5.0),
-    target("routes.shadow_p99.overhead", 10.0).with_floor("routes.stable_p99"),
+    target("routes.shadow_p99.overhead", 10.0).with_reference("routes.stable_p99"),
     target("swarm-proxy.wrk_to_caddy.wrk", 1.0),
     target("swarm-proxy.wrk_to_traefik.wrk", 1.0),
     target("swarm-proxy.wrk_to_nginx.wrk", 0.7),
@@ -61,23 +66,23 @@ const TARGETS: &[Target] = &[
     target("swarm-proxy.h2load_to_nginx.h2load", 0.7),
     target("dashboard.overview", 1.0),
     target("dashboard.change", 1.0),
-    target("dashboard.manager_open.difference", 1.0).with_floor("dashboard.manager_closed"),
-    target("dashboard.flood.longest_frame", 250.0).with_floor("dashboard.flood.lines"),
+    target("dashboard.manager_open.difference", 1.0).with_reference("dashboard.manager_closed"),
+    target("dashboard.flood.longest_frame", 250.0).with_reference("dashboard.flood.lines"),
     target("dashboard.flood.growth", 5.0),
     target("stack200.config", 30.0),
     target("stack100.created_to_running", 3.0),
     target("stack100.unchanged", 100.0),
-    target("run.start100.overhead", 20.0).with_floor("start.containers100"),
+    target("run.start100.overhead", 20.0).with_reference("start.containers100"),
     target("run.ps1000", 50.0),
-    target("run.memory.difference", 0.0).with_floor("run.memory_of_task"),
-    target("exec.local", 15.0).with_floor("exec.crun"),
+    target("run.memory.difference", 0.0).with_reference("run.memory_of_task"),
+    target("exec.local", 15.0).with_reference("exec.crun"),
     target("exec.local.difference", 5.0),
     target("exec.routed", 30.0),
     target("exec.idle200", 0.5),
     target("events.readers1000", 5.0),
     target("cp.memory", 20.0),
-    target("volumes.large.move.overhead", 0.0).with_floor("volumes.large.tar"),
-    target("volumes.small.move.overhead", 0.0).with_floor("volumes.small.tar"),
+    target("volumes.large.move.overhead", 0.0).with_reference("volumes.large.tar"),
+    target("volumes.small.move.overhead", 0.0).with_reference("volumes.small.tar"),
     target("volumes.large.memory", 30.0),
     target("volumes.small.memory", 30.0),
     target("volumes.large.downtime", 2.0),
@@ -85,12 +90,12 @@ const TARGETS: &[Target] = &[
     target("docker.ping", 20_000.0),
     target("docker.services1000", 3.0),
     target("docker.tasks_of_service", 0.3),
-    target("docker.create_to_grpc.create", 0.9).with_floor("grpc.create"),
+    target("docker.create_to_grpc.create", 0.9).with_reference("grpc.create"),
     target("docker.waiting200", 30.0),
     target("docker.idle_memory", 3.0),
     target("attach.one", 5.0),
-    target("encrypted.tcp", 3.0).with_floor("underlay.tcp"),
-    target("encrypted.tcp_to_boringtun.tcp", 3.0).with_floor("boringtun.tcp"),
+    target("encrypted.tcp", 3.0).with_reference("underlay.tcp"),
+    target("encrypted.tcp_to_boringtun.tcp", 3.0).with_reference("boringtun.tcp"),
     target("endpoint.usable_everywhere", 100.0),
     target("silent_node.out_of_rotation", 1.5),
     target("silent_node.known_down", 11.0),
@@ -101,18 +106,18 @@ const TARGETS: &[Target] = &[
     target("dns.p99", 1.0),
     target("memory.datapath100", 6.0),
     target("scrape1000.time", 50.0),
-    target("unpack.gzip.overhead", 20.0).with_floor("tar.gzip"),
-    target("unpack.zstd.overhead", 20.0).with_floor("tar.zstd"),
-    target("pull.image.overhead", 10.0).with_floor("pull.floor"),
+    target("unpack.gzip.overhead", 20.0).with_reference("tar.gzip"),
+    target("unpack.zstd.overhead", 20.0).with_reference("tar.zstd"),
+    target("pull.image.overhead", 10.0).with_reference("pull.floor"),
     target("pull.memory", 40.0),
-    target("peer_pull.cpu.overhead", 20.0).with_floor("pull.cpu"),
+    target("peer_pull.cpu.overhead", 20.0).with_reference("pull.cpu"),
     target("build.unchanged", 0.02),
     target("build.files10000", 1.0),
     target("build.stages3", 3.3),
     target("buildkit.unchanged_to_build.unchanged", 3.0),
     target("buildkit.files10000_to_build.files10000", 3.0),
     target("buildkit.file500_to_build.file500", 3.0),
-    target("logs.rate", 500.0).with_floor("logs.floor"),
+    target("logs.rate", 500.0).with_reference("logs.floor"),
     target("logs.memory", 10.0),
     target("nodes10000.place_1x100000", 60_000.0),
     target("nodes10000.place_1000x100", 60_000.0),
@@ -138,80 +143,90 @@ const TARGETS: &[Target] = &[
     target("upgrade.failed_writes", 0.0),
 ];
 
-/// All results so far.
+pub(crate) fn milliseconds(duration: Duration) -> f64 {
+    duration.as_secs_f64() * 1000.0
+}
+
+pub(crate) fn measure_seconds<T>(work: impl FnOnce() -> Result<T>) -> Result<f64> {
+    let start = Instant::now();
+    work().map(|_| start.elapsed().as_secs_f64())
+}
+
+pub(crate) fn measure_ms<T>(work: impl FnOnce() -> Result<T>) -> Result<f64> {
+    Ok(measure_seconds(work)? * 1000.0)
+}
+
 #[derive(Default)]
 pub(crate) struct Results {
     /// The latest median and the unit of each of our results, by name.
     ours: BTreeMap<String, (f64, String)>,
-    /// The results of the peer, which is Docker, in the units of ours.
+    /// The results of the peer, in the units of ours.
     peer: BTreeMap<String, f64>,
     /// Names of our results in the current round, which is one repetition of a measurement.
     round_names: Vec<String>,
+    /// Our results and the peer's from the same rounds, side by side.
     rounds: Rounds,
+    /// All results, for the few main comparisons.
     comparisons: Comparisons,
 }
 
 impl Results {
-    /// Adds several runs of one benchmark. The result is the median, with minimum and maximum.
+    /// Adds and prints the median of several runs, with their range. Does nothing without runs.
     pub(crate) fn add(&mut self, name: &str, unit: &str, mut runs: Vec<f64>) {
-        if runs.is_empty() {
-            return;
-        }
         runs.sort_by(f64::total_cmp);
-        let median = runs[runs.len() / 2];
-        println!("{name}: {median:.4} {unit}");
+        let Some(&max) = runs.last() else { return };
+        let value = median(&runs);
+        println!("{name}: {value:.4} {unit}");
         if runs.len() > 1 {
             println!("{name}.min: {:.4} {unit}", runs[0]);
-            println!("{name}.max: {:.4} {unit}", runs[runs.len() - 1]);
+            println!("{name}.max: {max:.4} {unit}");
         }
-        self.ours.insert(name.to_owned(), (median, unit.to_owned()));
+        self.ours.insert(name.to_owned(), (value, unit.to_owned()));
         self.round_names.push(name.to_owned());
-        self.comparisons.add(name.to_owned(), unit, median);
-        self.comparisons.add(format!("{name}.max"), unit, runs[runs.len() - 1]);
+        self.comparisons.add(name.to_owned(), unit, value);
+        self.comparisons.add(format!("{name}.max"), unit, max);
     }
 
-    /// Adds `NAME_to_TO`: the result `name` divided by the result `to`.
-    pub(crate) fn ratio(&mut self, name: &str, to: &str) {
-        let value = |of: &str| self.ours.get(of).map(|(value, _)| *value);
-        if let (Some(value), Some(to_value)) = (value(name), value(to)) {
-            self.add(&format!("{name}_to_{to}"), "times", vec![value / to_value]);
-        }
+    /// The values of two results. One can be missing, because its benchmark was skipped or failed.
+    fn both_values(&self, name: &str, base: &str) -> Option<(f64, f64)> {
+        Some((self.ours.get(name)?.0, self.ours.get(base)?.0))
     }
 
-    /// Adds `NAME.overhead`: by how many percent the result `name` exceeds the result `floor`.
-    pub(crate) fn overhead(&mut self, name: &str, floor: &str) {
-        let value = |of: &str| self.ours.get(of).map(|(value, _)| *value);
-        if let (Some(value), Some(floor_value)) = (value(name), value(floor)) {
-            let overhead = 100.0 * (value / floor_value - 1.0);
-            self.add(&format!("{name}.overhead"), "%", vec![overhead]);
-        }
+    /// Adds `NAME_to_BASE`: the result `name` divided by the result `base`.
+    pub(crate) fn add_ratio(&mut self, name: &str, base: &str) {
+        let Some((value, base_value)) = self.both_values(name, base) else { return };
+        self.add(&format!("{name}_to_{base}"), "times", vec![value / base_value]);
     }
 
-    /// Adds `NAME.difference`: the result `name` minus the result `floor`.
-    pub(crate) fn difference(&mut self, name: &str, floor: &str) {
-        let value = |of: &str| self.ours.get(of).cloned();
-        if let (Some((value, unit)), Some((floor_value, _))) = (value(name), value(floor)) {
-            self.add(&format!("{name}.difference"), &unit, vec![value - floor_value]);
-        }
+    /// Adds `NAME.overhead`: by how many percent the result `name` exceeds the result `base`.
+    pub(crate) fn add_overhead(&mut self, name: &str, base: &str) {
+        let Some((value, base_value)) = self.both_values(name, base) else { return };
+        self.add(&format!("{name}.overhead"), "%", vec![100.0 * (value / base_value - 1.0)]);
+    }
+
+    /// Adds `NAME.difference`: the result `name` minus the result `base`.
+    pub(crate) fn add_difference(&mut self, name: &str, base: &str) {
+        let Some((value, base_value)) = self.both_values(name, base) else { return };
+        let (_, unit) = self.ours[name].clone();
+        self.add(&format!("{name}.difference"), &unit, vec![value - base_value]);
     }
 
     /// Adds several runs of the same benchmark with Docker. The result is the median.
     pub(crate) fn add_peer(&mut self, name: &str, unit: &str, mut runs: Vec<f64>) {
         runs.sort_by(f64::total_cmp);
-        if let Some(median) = runs.get(runs.len() / 2) {
-            println!("docker.{name}: {median:.4} {unit}");
-            self.peer.insert(name.to_owned(), *median);
-            self.comparisons.add(format!("peer.{name}"), unit, *median);
+        if !runs.is_empty() {
+            let value = median(&runs);
+            println!("docker.{name}: {value:.4} {unit}");
+            self.peer.insert(name.to_owned(), value);
+            self.comparisons.add(format!("peer.{name}"), unit, value);
         }
     }
 
-    /// Records a result of this round for comparison with Docker's, which has `docker_name`.
-    pub(crate) fn pair(&mut self, name: &str, docker_name: &str) {
-        if let (Some((value, unit)), Some((docker, _))) =
-            (self.ours.get(name), self.ours.get(docker_name))
-        {
-            self.rounds.add(name, unit, *value, *docker);
-        }
+    /// Like [`Self::end_round`], for a result of Docker that is stored among ours.
+    pub(crate) fn pair_with_docker(&mut self, name: &str, docker_name: &str) {
+        let Some((value, docker)) = self.both_values(name, docker_name) else { return };
+        let (_, unit) = &self.ours[name];
+        self.rounds.add(name, unit, value, docker);
     }
 
     /// Records each result of this round for comparison with Docker's result of the same name.
@@ -225,32 +240,32 @@ impl Results {
         }
     }
 
-    /// Prints all targets and results to standard error, and ratios as results.
-    pub(crate) fn summary(&self) {
+    /// Prints the targets and results to standard error, and ratios to Docker to standard output.
+    pub(crate) fn print_summary(&self) {
         eprintln!("# {:<30} {:>10} {:>12} {:>12}", "result", "measured", "target", "Docker");
         for target in TARGETS {
             let Some((value, unit)) = self.ours.get(target.name) else { continue };
-            let is_rate = is_rate(unit);
-            let is_met = if is_rate { *value >= target.bound } else { *value <= target.bound };
+            let is_minimum = is_larger_better(unit);
+            let is_met = if is_minimum { *value >= target.bound } else { *value <= target.bound };
             let peer_value = self.peer.get(target.name);
-            let docker = peer_value.map_or("-".to_owned(), |value| format!("{value:.3}"));
-            let relation = if is_rate { '\u{2265}' } else { '\u{2264}' };
+            let theirs = peer_value.map_or("-".to_owned(), |value| format!("{value:.3}"));
+            let relation = if is_minimum { '\u{2265}' } else { '\u{2264}' }; // `>=` or `<=`.
             let verdict = if is_met { "" } else { "  MISSED" };
             let describe = |name: &str| {
                 let (value, unit) = self.ours.get(name)?;
                 Some(format!("  ({name} {value:.3} {unit})"))
             };
-            let floor = target.floor.and_then(describe).unwrap_or_default();
+            let reference = target.reference.and_then(describe).unwrap_or_default();
             eprintln!(
-                "# {:<30} {value:>10.3} {relation}{:>11} {docker:>12} {unit}{floor}{verdict}",
+                "# {:<30} {value:>10.3} {relation}{:>11} {theirs:>12} {unit}{reference}{verdict}",
                 target.name, target.bound
             );
             if let Some(docker) = peer_value {
-                let ratio = if is_rate { value / docker } else { docker / value };
+                let ratio = if is_minimum { value / docker } else { docker / value };
                 println!("ratio.{}: {ratio:.2} times_better", target.name);
             }
         }
-        self.rounds.summary();
-        self.comparisons.summary();
+        self.rounds.print_summary();
+        self.comparisons.print_summary();
     }
 }

@@ -1,7 +1,7 @@
 //! Containers without a service, compared with crun and with the container runtime alone.
 
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 use harness::image::ImageRecipe;
@@ -11,60 +11,54 @@ use proto::local::{ContainerSpec, CreateRequest, RemoveRequest, StartRequest};
 use proto::objects;
 use tokio::task::JoinSet;
 
-use crate::client::{Client, channel, spec_with_replicas};
+use crate::client::{Client, channel, single_thread_runtime, spec_with_replicas};
 use crate::crun::{self, Crun};
-use crate::memory::daemon_mib;
-use crate::results::Results;
-use crate::start;
+use crate::memory::{SETTLING_TIME, daemon_mib};
+use crate::results::{Results, measure_ms, measure_seconds, milliseconds};
 
-/// Containers that run one after the other, alternating with those of crun.
-const ROUNDS: usize = 20;
-/// Containers that start at the same time.
+/// Repetitions of the short commands `swarmctl run`, `crun run` and `swarmctl ps`.
+const COMMAND_RUNS: usize = 20;
 const SIMULTANEOUS: usize = 100;
-const RUNS: usize = 3;
+const SIMULTANEOUS_RUNS: usize = 3;
 /// Containers that `swarmctl ps` lists.
 const LISTED: usize = 1000;
-/// The number of requests that `swarmctl` also sends at the same time.
+/// As many requests as `swarmctl` sends at once.
 const CONCURRENT_REQUESTS_MAX: usize = 50;
-/// Waiting time until the daemon is idle.
-const SETTLE: Duration = Duration::from_secs(3);
-
 const IMAGE: &str = "busybox:1";
 
-pub(crate) fn containers(programs: &Programs, results: &mut Results) -> Result<()> {
+pub(crate) fn measure_containers(programs: &Programs, results: &mut Results) -> Result<()> {
     let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
     lab.add_node()?;
     lab.node(0).start_daemon()?;
     lab.load_image(&ImageRecipe::busybox())?;
     let node = lab.node(0);
     // Adds `start.containers100`, the time of the runtime alone, with which `at_once` compares.
-    start::only_simultaneous(programs, results)?;
+    crate::start::only_simultaneous(programs, results)?;
     let local = LocalClient::new(node)?;
     at_once(&local, results)?;
-    list(node, &local, results)?;
-    memory(node, results)
+    time_list(node, &local, results)?;
+    compare_memory(node, results)
 }
 
-/// Times `swarmctl run` and `crun run` in turns.
+/// Times `swarmctl run` and `crun run` in turns. It belongs to the measurement `commands`.
 pub(crate) fn one_by_one(node: &Node, results: &mut Results) -> Result<()> {
     let dir = tempfile::tempdir()?;
     let image = dir.path().join("image");
     busybox::unpack(&image).context("busybox-static is not installed")?;
     let args = [busybox::PROGRAM, "true"].map(str::to_owned);
     let config = crun::config(&image, &args, &[]);
-    let command = "crun run --bundle \"$0\" \"$word\"";
+    let command = "crun run --bundle \"$0\" \"$word\""; // `Crun` sets the bundle and the ID.
     let mut crun = Crun::start(&dir.path().join("bundle"), &config, command)?;
     let mut ours = vec![];
     let mut theirs = vec![];
-    for round in 0..ROUNDS {
+    for round in 0..COMMAND_RUNS {
         let start = Instant::now();
         let mut run = node.ctl_command(&["run", "--rm", IMAGE, busybox::PROGRAM, "true"]);
         let status = run.stdout(Stdio::null()).status()?;
-        ours.push(start.elapsed().as_secs_f64() * 1000.0);
+        ours.push(milliseconds(start.elapsed()));
         ensure!(status.success(), "run: {status}");
-        let start = Instant::now();
-        crun.run_and_wait(&format!("swarm-bench-{}-{round}", std::process::id()))?;
-        theirs.push(start.elapsed().as_secs_f64() * 1000.0);
+        let id = format!("swarm-bench-{}-{round}", std::process::id());
+        theirs.push(measure_ms(|| crun.run_and_wait(&id))?);
     }
     results.add("run.one", "ms", ours);
     results.add("run.crun", "ms", theirs);
@@ -74,63 +68,64 @@ pub(crate) fn one_by_one(node: &Node, results: &mut Results) -> Result<()> {
 /// Measures only the start of existing containers.
 fn at_once(local: &LocalClient, results: &mut Results) -> Result<()> {
     let mut times = vec![];
-    for _ in 0..RUNS {
+    for _ in 0..SIMULTANEOUS_RUNS {
         local.create(SIMULTANEOUS)?;
-        let start = Instant::now();
-        local.start(SIMULTANEOUS)?;
-        times.push(start.elapsed().as_secs_f64());
+        times.push(measure_seconds(|| local.start(SIMULTANEOUS))?);
         local.remove(SIMULTANEOUS)?;
     }
     results.add("run.start100", "s", times);
-    results.overhead("run.start100", "start.containers100");
+    results.add_overhead("run.start100", "start.containers100");
     Ok(())
 }
 
-fn list(node: &Node, local: &LocalClient, results: &mut Results) -> Result<()> {
+fn time_list(node: &Node, local: &LocalClient, results: &mut Results) -> Result<()> {
     local.create(LISTED)?;
     local.start(LISTED)?;
-    std::thread::sleep(SETTLE);
+    std::thread::sleep(SETTLING_TIME);
     let mut times = vec![];
-    for _ in 0..ROUNDS {
+    for _ in 0..COMMAND_RUNS {
         let start = Instant::now();
-        let list = node.ctl(&["ps", "--quiet"])?;
-        times.push(start.elapsed().as_secs_f64() * 1000.0);
-        ensure!(list.lines().count() == LISTED, "{list}");
+        let ids = node.ctl(&["ps", "--quiet"])?;
+        times.push(milliseconds(start.elapsed()));
+        ensure!(ids.lines().count() == LISTED, "{ids}");
     }
     results.add("run.ps1000", "ms", times);
     local.remove(LISTED)
 }
 
+/// Runs `add`, and returns by how many KiB the daemon has grown for each container that it adds.
+fn kib_per_added_container(node: &Node, add: impl FnOnce() -> Result<()>) -> Result<f64> {
+    // A new daemon has no freed memory that the containers could reuse.
+    node.stop_daemon(Signal::TERM)?;
+    node.start_daemon()?;
+    std::thread::sleep(SETTLING_TIME);
+    let before = daemon_mib(node)?;
+    add()?;
+    std::thread::sleep(SETTLING_TIME);
+    let added_kib = 1024.0 * (daemon_mib(node)? - before);
+    Ok(added_kib / f64::from(u32::try_from(SIMULTANEOUS)?))
+}
+
 /// Compares the additional memory of the daemon for a container with that for a task.
-fn memory(node: &Node, results: &mut Results) -> Result<()> {
-    let additional_kib_each = |add: &mut dyn FnMut() -> Result<()>| -> Result<Vec<f64>> {
-        node.stop_daemon(Signal::TERM)?;
-        node.start_daemon()?;
-        std::thread::sleep(SETTLE);
-        let before = daemon_mib(node)?;
-        add()?;
-        std::thread::sleep(SETTLE);
-        Ok(vec![1024.0 * (daemon_mib(node)? - before) / f64::from(u32::try_from(SIMULTANEOUS)?)])
-    };
-    let kib_per_container = additional_kib_each(&mut || {
+fn compare_memory(node: &Node, results: &mut Results) -> Result<()> {
+    let kib_per_container = kib_per_added_container(node, || {
         let local = LocalClient::new(node)?;
         local.create(SIMULTANEOUS)?;
         local.start(SIMULTANEOUS)
     })?;
     LocalClient::new(node)?.remove(SIMULTANEOUS)?;
     node.ctl(&["init", "--advertise-addr", &node.address().to_string()])?;
-    let kib_per_task = additional_kib_each(&mut || {
+    let kib_per_task = kib_per_added_container(node, || {
         let mut client = Client::new(node)?;
-        let mut service = spec_with_replicas("m", SIMULTANEOUS as u64);
-        if let Some(container) = service.task.as_mut().and_then(|task| task.container.as_mut()) {
-            *container = sleeping_container();
-        }
+        let name = "m";
+        let mut service = spec_with_replicas(name, SIMULTANEOUS as u64);
+        service.task.get_or_insert_default().container = Some(sleeping_container());
         client.create(service)?;
-        client.wait_running("m", SIMULTANEOUS as u64)
+        client.wait_running(name, SIMULTANEOUS as u64)
     })?;
-    results.add("run.memory", "KiB", kib_per_container);
-    results.add("run.memory_of_task", "KiB", kib_per_task);
-    results.difference("run.memory", "run.memory_of_task");
+    results.add("run.memory", "KiB", vec![kib_per_container]);
+    results.add("run.memory_of_task", "KiB", vec![kib_per_task]);
+    results.add_difference("run.memory", "run.memory_of_task");
     Ok(())
 }
 
@@ -150,7 +145,7 @@ pub(crate) struct LocalClient {
 
 impl LocalClient {
     pub(crate) fn new(node: &Node) -> Result<Self> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let runtime = single_thread_runtime()?;
         let channel = runtime.block_on(channel(node.socket()))?;
         Ok(Self { runtime, client: LocalContainersClient::new(channel) })
     }
@@ -189,8 +184,10 @@ impl LocalClient {
         self.runtime.block_on(async {
             let mut requests = JoinSet::new();
             for number in 0..count {
-                if requests.len() >= CONCURRENT_REQUESTS_MAX {
-                    requests.join_next().await.context("it has requests")???;
+                if requests.len() >= CONCURRENT_REQUESTS_MAX
+                    && let Some(response) = requests.join_next().await
+                {
+                    response??;
                 }
                 requests.spawn(request(self.client.clone(), format!("c{number}")));
             }

@@ -1,4 +1,5 @@
-//! Processor time of the dispatcher with 1,000, 3,000 and 10,000 sessions, over gRPC in memory.
+//! Processor time of the dispatcher with up to 10,000 sessions, over gRPC in memory: for small
+//! changes, and for a change that concerns all nodes (`fanout`).
 //!
 //! The dispatcher and its store run on the measured thread, and the agents on another thread.
 #![allow(clippy::cast_precision_loss, reason = "counts are far below 2^52")]
@@ -30,17 +31,21 @@ use types::network::NetworkAttachment;
 use types::testing::{cluster, node, service, task};
 use types::{ClusterId, Network, NetworkId, NodeId, NodeRole, Task, TaskState, Timestamp};
 
+use crate::client::single_thread_runtime;
 use crate::results::Results;
 
-const RUNS_PER_EVENT: u32 = 11;
-/// The thread counts as idle when it works less than this within 100 ms.
+const RUNS_PER_CHANGE: u32 = 11;
+/// The thread counts as idle when it works less than `IDLE_CPU_MS` within this time.
+const IDLE_WINDOW: Duration = Duration::from_millis(100);
 const IDLE_CPU_MS: f64 = 0.3;
-/// IDs of the network with tasks on ten nodes, and of the one with a task on every node.
+const CONNECTION_BUFFER_BYTES: usize = 1 << 16;
+/// The ID of the network with tasks on ten nodes.
 const SMALL_NET: u128 = 1;
+/// The ID of the network with a task on every node.
 const LARGE_NET: u128 = 2;
 
 pub(crate) fn dispatcher(_: &Programs, results: &mut Results) -> Result<()> {
-    [1_000, 3_000, 10_000].into_iter().try_for_each(|nodes| run(nodes, Work::SmallChanges, results))
+    [1_000, 3_000, 10_000].into_iter().try_for_each(|count| run(count, Work::SmallChanges, results))
 }
 
 pub(crate) fn fanout(_: &Programs, results: &mut Results) -> Result<()> {
@@ -53,33 +58,31 @@ enum Work {
     NetworkOfAllNodes,
 }
 
-fn run(nodes: u32, work: Work, results: &mut Results) -> Result<()> {
-    let mut dispatcher_runtime = tokio::runtime::Builder::new_current_thread();
-    let mut agent_runtime = tokio::runtime::Builder::new_multi_thread();
-    let agents = agent_runtime.worker_threads(1).enable_all().build()?;
-    let add = |name: &str, runs| results.add(&format!("sessions{nodes}.{name}"), "ms", runs);
-    let measuring = measure(nodes, work, agents.handle(), add);
-    dispatcher_runtime.enable_all().build()?.block_on(measuring)
+fn run(node_count: u32, work: Work, results: &mut Results) -> Result<()> {
+    let agent_runtime =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    let add = |name: &str, runs| results.add(&format!("sessions{node_count}.{name}"), "ms", runs);
+    single_thread_runtime()?.block_on(measure(node_count, work, agent_runtime.handle(), add))
 }
 
 async fn measure(
-    nodes: u32,
+    node_count: u32,
     work: Work,
-    agents: &tokio::runtime::Handle,
+    agent_runtime: &tokio::runtime::Handle,
     mut add: impl FnMut(&str, Vec<f64>),
 ) -> Result<()> {
-    let mut tasks = JoinSet::new();
-    let (proposer, connections) = start(nodes, &mut tasks).await?;
-    let propose = async |actions: Vec<Action>| {
+    let mut background = JoinSet::new();
+    let (proposer, connections) = start(node_count, &mut background).await?;
+    let time_proposal = async |actions: Vec<Action>| {
         cpu_ms(async { Ok(proposer.propose(actions).await.map(drop)?) }).await
     };
     let mut senders = vec![];
     let registration = cpu_ms(async {
-        for number in 1..=nodes {
-            let (client, server) = tokio::io::duplex(1 << 16);
+        for number in 1..=node_count {
+            let (client, server) = tokio::io::duplex(CONNECTION_BUFFER_BYTES);
             connections.send(server).await?;
             let (sender, messages) = mpsc::channel(1);
-            tasks.spawn_on(agent(number, client, messages), agents);
+            background.spawn_on(agent(number, client, messages), agent_runtime);
             let description = node(number.into()).description;
             let register = Register {
                 description: description.as_ref().map(Into::into),
@@ -92,28 +95,29 @@ async fn measure(
     })
     .await?;
     if work == Work::NetworkOfAllNodes {
-        let all = (1..=nodes).map(|number| create_task(number, number, LARGE_NET));
-        add("network_of_all_nodes", vec![propose(all.collect()).await?]);
+        let all = (1..=node_count).map(|number| create_task(number, number, LARGE_NET));
+        add("network_of_all_nodes", vec![time_proposal(all.collect()).await?]);
         return Ok(());
     }
-    add("registration", vec![registration / f64::from(nodes)]);
+    add("registration", vec![registration / f64::from(node_count)]);
     let heartbeats = cpu_ms(async {
         for sender in &senders {
             sender.send(Message::Heartbeat(Heartbeat {})).await?;
         }
         Ok(())
     });
-    add("heartbeat", vec![heartbeats.await? / f64::from(nodes)]);
-    propose((1..=10).map(|number| create_task(number, number, SMALL_NET)).collect()).await?;
-    let events: [(&str, &dyn Fn(u32) -> Action); 3] = [
-        ("other_commit", &|number| Action::Create(task((nodes + number).into()).into())),
-        ("node_joins", &|number| Action::Create(node((nodes + number).into()).into())),
+    add("heartbeat", vec![heartbeats.await? / f64::from(node_count)]);
+    // Tasks 1 to 10 put their nodes on the small network. Its later tasks count from 101.
+    time_proposal((1..=10).map(|number| create_task(number, number, SMALL_NET)).collect()).await?;
+    let changes: [(&str, &dyn Fn(u32) -> Action); 3] = [
+        ("other_commit", &|number| Action::Create(task((node_count + number).into()).into())),
+        ("node_joins", &|number| Action::Create(node((node_count + number).into()).into())),
         ("task_on_10_nodes", &|number| create_task(100 + number, 1 + number % 10, SMALL_NET)),
     ];
-    for (name, event) in events {
+    for (name, change) in changes {
         let mut runs = vec![];
-        for number in 1..=RUNS_PER_EVENT {
-            runs.push(propose(vec![event(number)]).await?);
+        for number in 1..=RUNS_PER_CHANGE {
+            runs.push(time_proposal(vec![change(number)]).await?);
         }
         add(name, runs);
     }
@@ -122,13 +126,13 @@ async fn measure(
 
 /// Starts a dispatcher. Returns the proposer of its store, and a channel for new connections to it.
 async fn start(
-    nodes: u32,
-    tasks: &mut JoinSet<Result<()>>,
+    node_count: u32,
+    background: &mut JoinSet<Result<()>>,
 ) -> Result<(Arc<LocalProposer>, mpsc::Sender<DuplexStream>)> {
     let store = Store::new();
     let proposer = Arc::new(LocalProposer::new(store.clone()));
     let mut cluster = cluster();
-    cluster.spec.disconnect_grace = Duration::from_hours(1);
+    cluster.spec.disconnect_grace = Duration::from_hours(1); // The agents rarely send heartbeats.
     let network = |number| Network {
         id: NetworkId::from_number(number),
         meta: types::Meta::default(),
@@ -137,9 +141,8 @@ async fn start(
     };
     let objects =
         [cluster.into(), service(1).into(), network(SMALL_NET).into(), network(LARGE_NET).into()];
-    let nodes = (1..=nodes).map(|number| node(number.into()).into());
-    let objects = objects.into_iter().chain(nodes);
-    proposer.propose(objects.map(Action::Create).collect()).await?;
+    let nodes = (1..=node_count).map(|number| node(number.into()).into());
+    proposer.propose(objects.into_iter().chain(nodes).map(Action::Create).collect()).await?;
     let dispatcher = Dispatcher::new(Options {
         store,
         proposer: proposer.clone(),
@@ -150,26 +153,24 @@ async fn start(
         system: types::System::host(),
     });
     let grpc_service = InterceptedService::new(dispatcher.clone().into_service(), identify);
-    tasks.spawn(async move {
+    background.spawn(async move {
         dispatcher.run(CancellationToken::new(), LoopMonitor::default()).await;
         Ok(())
     });
     let (connections, incoming) = mpsc::channel(1);
     let incoming = ReceiverStream::new(incoming).map(Ok::<_, std::io::Error>);
     let serving = Server::builder().add_service(grpc_service).serve_with_incoming(incoming);
-    tasks.spawn(async { Ok(serving.await?) });
-    // Waits until the dispatcher is idle.
-    cpu_ms(async { Ok(()) }).await?;
+    background.spawn(async { Ok(serving.await?) });
+    wait_until_idle().await;
     Ok((proposer, connections))
 }
 
 /// Identifies the caller by the header `node`, because these connections have no certificates.
 fn identify(mut request: Request<()>) -> Result<Request<()>, tonic::Status> {
     let number = request.metadata().get("node").and_then(|value| value.to_str().ok()?.parse().ok());
+    let node_id = number.map(NodeId::from_number);
     let identity = NodeIdentity {
-        node_id: NodeId::from_number(
-            number.ok_or_else(|| tonic::Status::unauthenticated("no node"))?,
-        ),
+        node_id: node_id.ok_or_else(|| tonic::Status::unauthenticated("no node"))?,
         role: NodeRole::Worker,
         cluster_id: ClusterId::from_number(1),
         cert_not_before: Timestamp::default(),
@@ -184,12 +185,8 @@ fn identify(mut request: Request<()>) -> Result<Request<()>, tonic::Status> {
 }
 
 /// Runs a session: sends `messages`, and discards everything that the dispatcher sends.
-async fn agent(
-    number: u32,
-    connection: DuplexStream,
-    messages: mpsc::Receiver<Message>,
-) -> Result<()> {
-    let mut connection = Some(TokioIo::new(connection));
+async fn agent(number: u32, stream: DuplexStream, messages: mpsc::Receiver<Message>) -> Result<()> {
+    let mut connection = Some(TokioIo::new(stream));
     let connect = tower::service_fn(move |_| {
         std::future::ready(connection.take().context("the connection has ended"))
     });
@@ -203,34 +200,41 @@ async fn agent(
 }
 
 /// The action that creates the running task `number` on a node and a network.
-fn create_task(number: u32, node: u32, network: u128) -> Action {
-    let mut task = Task {
-        node_id: Some(NodeId::from_number(node.into())),
+fn create_task(number: u32, node_number: u32, network: u128) -> Action {
+    let address = std::net::Ipv4Addr::from(u32::from_be_bytes([10, 0, 0, 0]) | number);
+    let mut running = Task {
+        node_id: Some(NodeId::from_number(node_number.into())),
         slot: number.into(),
         attachments: vec![NetworkAttachment {
             network: NetworkId::from_number(network),
-            addresses: vec![std::net::IpAddr::from((10 << 24 | number).to_be_bytes()).into()],
+            addresses: vec![std::net::IpAddr::from(address).into()],
             aliases: vec![],
         }],
         ..task(number.into())
     };
-    task.status.state = TaskState::Running;
-    Action::Create(task.into())
+    running.status.state = TaskState::Running;
+    Action::Create(running.into())
 }
 
 /// Milliseconds that this thread works for a change, until it is idle.
 async fn cpu_ms(change: impl Future<Output = Result<()>>) -> Result<f64> {
-    let used = || {
-        let time = clock_gettime(ClockId::ThreadCPUTime);
-        time.tv_sec as f64 * 1e3 + time.tv_nsec as f64 / 1e6
-    };
-    let start = used();
+    let start = thread_cpu_ms();
     change.await?;
+    wait_until_idle().await;
+    Ok(thread_cpu_ms() - start)
+}
+
+async fn wait_until_idle() {
     loop {
-        let before = used();
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        if used() - before < IDLE_CPU_MS {
-            return Ok(used() - start);
+        let before = thread_cpu_ms();
+        tokio::time::sleep(IDLE_WINDOW).await;
+        if thread_cpu_ms() - before < IDLE_CPU_MS {
+            return;
         }
     }
+}
+
+fn thread_cpu_ms() -> f64 {
+    let time = clock_gettime(ClockId::ThreadCPUTime);
+    time.tv_sec as f64 * 1e3 + time.tv_nsec as f64 / 1e6
 }

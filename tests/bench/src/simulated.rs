@@ -12,9 +12,10 @@ use tokio::runtime::Runtime;
 use types::NodeRole;
 
 const WORKER_THREAD_NAME: &str = "workers";
-/// All nodes have one address, from which a manager accepts 25 joins per second.
+/// Allows 20 joins per second. All nodes have one address, from which a manager accepts 25.
 const JOIN_PAUSE: Duration = Duration::from_millis(50);
-const PERIOD: Duration = Duration::from_secs(10);
+const MEASURING_PERIOD: Duration = Duration::from_secs(10);
+const MEASURED_PERIODS: usize = 3;
 
 pub(crate) struct SimulatedSwarm {
     pub(crate) cluster: Cluster,
@@ -23,8 +24,9 @@ pub(crate) struct SimulatedSwarm {
 }
 
 impl SimulatedSwarm {
-    pub(crate) fn start(nodes: usize) -> Result<Self> {
-        let mut open_files = getrlimit(Resource::Nofile);
+    /// Starts `node_count` nodes, including the leader.
+    pub(crate) fn start(node_count: usize) -> Result<Self> {
+        let mut open_files = getrlimit(Resource::Nofile); // All nodes share this limit.
         open_files.current = open_files.maximum;
         setrlimit(Resource::Nofile, open_files)?;
         let runtime = |name: &str| {
@@ -33,40 +35,42 @@ impl SimulatedSwarm {
             builder.thread_keep_alive(Duration::from_hours(1));
             builder.thread_name(name).enable_all().build()
         };
-        let leader = runtime("leader")?;
-        let workers = runtime(WORKER_THREAD_NAME)?;
-        let mut cluster = leader.block_on(Cluster::new().managers(1).start())?;
-        workers.block_on(async {
-            for number in 1..nodes {
+        let leader_runtime = runtime("leader")?;
+        let worker_runtime = runtime(WORKER_THREAD_NAME)?;
+        let mut cluster = leader_runtime.block_on(Cluster::new().managers(1).start())?;
+        worker_runtime.block_on(async {
+            for number in 1..node_count {
                 tokio::time::sleep(JOIN_PAUSE).await;
                 cluster.join(&format!("w{number}"), NodeRole::Worker).await?;
             }
-            cluster.ready(nodes).await
+            cluster.ready(node_count).await // Waits until all nodes are ready.
         })?;
-        Ok(Self { cluster, worker_runtime: workers, _leader_runtime: leader })
+        Ok(Self { cluster, worker_runtime, _leader_runtime: leader_runtime })
     }
 }
 
-/// The leader's use of a core in each of three periods, in percent. A first period lets it settle.
+/// The leader's use of a core in each period, in percent. An unmeasured period lets it settle.
 pub(crate) fn leader_cpu_percent() -> Result<Vec<f64>> {
-    std::thread::sleep(PERIOD);
-    let period = |_| {
+    std::thread::sleep(MEASURING_PERIOD);
+    let measure_period = |_| {
         let start = Instant::now();
         let before = leader_time()?;
-        std::thread::sleep(PERIOD);
-        Ok(leader_time()?.saturating_sub(before).div_duration_f64(start.elapsed()) * 100.0)
+        std::thread::sleep(MEASURING_PERIOD);
+        let used = leader_time()?.saturating_sub(before);
+        Ok(used.div_duration_f64(start.elapsed()) * 100.0)
     };
-    (0..3).map(period).collect()
+    (0..MEASURED_PERIODS).map(measure_period).collect()
 }
 
-/// The processor time of all threads except the workers'. It is the first field of `schedstat`.
+/// The processor time of all threads except the workers', and except those that have just ended.
 fn leader_time() -> Result<Duration> {
     let mut sum = Duration::ZERO;
     for thread in std::fs::read_dir("/proc/self/task")?.flatten() {
         let read = |file: &str| std::fs::read_to_string(thread.path().join(file));
         if read("comm").is_ok_and(|name| name.trim() != WORKER_THREAD_NAME) {
-            let nanos = read("schedstat")?.split(' ').next().unwrap_or_default().parse()?;
-            sum += Duration::from_nanos(nanos);
+            // The first field is the time of the thread in nanoseconds.
+            let statistics = read("schedstat")?;
+            sum += Duration::from_nanos(statistics.split(' ').next().unwrap_or_default().parse()?);
         }
     }
     Ok(sum)

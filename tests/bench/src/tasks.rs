@@ -1,12 +1,13 @@
-//! Time to start, remove and replace tasks, and to run a job. The program of each task is `web`.
+//! Time and processor time to start, remove and replace tasks, and to run a job. Except in the job,
+//! the program of each task is `web`.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use harness::{Programs, Signal, eventually};
 
 use crate::client::{Client, is_running, on_networks, spec_with_replicas};
-use crate::results::Results;
+use crate::results::{Results, measure_seconds, milliseconds};
 use crate::{SwarmSize, swarm};
 
 const RUNS: usize = 3;
@@ -20,22 +21,17 @@ pub(crate) fn on_overlay(programs: &Programs, results: &mut Results) -> Result<(
     bursts(programs, results, "overlay_tasks", &["net"])
 }
 
-/// Starts and removes services with 1 and with 100 tasks. `prefix` starts the names of the results.
-fn bursts(
-    programs: &Programs,
-    results: &mut Results,
-    prefix: &str,
-    networks: &[&str],
-) -> Result<()> {
+/// Starts and removes services with 1 and with 100 tasks. `case` starts the names of the results.
+fn bursts(programs: &Programs, results: &mut Results, case: &str, networks: &[&str]) -> Result<()> {
     let lab = swarm(programs, SwarmSize { managers: 1, workers: 0 })?;
-    for network in networks {
-        lab.node(0).ctl(&["network", "create", "-d", "overlay", network])?;
-    }
     let node = lab.node(0);
+    for network in networks {
+        node.ctl(&["network", "create", "-d", "overlay", network])?;
+    }
     let mut client = Client::new(node)?;
     for count in [1_u32, 100] {
         let mut start_times = vec![];
-        let mut cpu = vec![];
+        let mut cpu_ms_per_task = vec![];
         let mut removal_times = vec![];
         for run in 0..RUNS {
             let name = format!("s{count}x{run}");
@@ -45,7 +41,7 @@ fn bursts(
             client.wait_running(&name, count.into())?;
             start_times.push(start.elapsed().as_secs_f64());
             let used = node.cpu_time()?.saturating_sub(cpu_before);
-            cpu.push(used.as_secs_f64() * 1000.0 / f64::from(count));
+            cpu_ms_per_task.push(milliseconds(used) / f64::from(count));
 
             let start = Instant::now();
             client.remove(&name)?;
@@ -54,64 +50,68 @@ fn bursts(
             client
                 .wait("the tasks to be forgotten", |client| Ok(client.all_tasks()?.is_empty()))?;
         }
-        results.add(&format!("{prefix}{count}.created_to_running"), "s", start_times);
-        results.add(&format!("{prefix}{count}.cpu_per_task"), "ms", cpu);
-        results.add(&format!("{prefix}{count}.removed"), "s", removal_times);
+        results.add(&format!("{case}{count}.created_to_running"), "s", start_times);
+        results.add(&format!("{case}{count}.cpu_per_task"), "ms", cpu_ms_per_task);
+        results.add(&format!("{case}{count}.removed"), "s", removal_times);
     }
     Ok(())
 }
 
+/// Measures the time from killing a task until its replacement runs, twice on each of three nodes.
 pub(crate) fn heal(programs: &Programs, results: &mut Results) -> Result<()> {
     let lab = swarm(programs, SwarmSize { managers: 1, workers: 2 })?;
     let mut client = Client::new(lab.node(0))?;
-    client.create(spec_with_replicas("h", 3))?;
-    client.wait_running("h", 3)?;
+    let service = "h";
+    let node_count = lab.nodes().len();
+    client.create(spec_with_replicas(service, node_count as u64))?;
+    client.wait_running(service, node_count as u64)?;
     let mut times = Vec::new();
-    for run in 0..RUNS * 2 {
-        let node = lab.node(run % 3);
+    for node in lab.nodes().iter().cycle().take(2 * node_count) {
         let victim = *node.pids_of("web")?.first().context("each node runs one")?;
-        let before: Vec<String> = client.tasks("h")?.into_iter().map(|task| task.id).collect();
+        let before: Vec<String> = client.tasks(service)?.into_iter().map(|task| task.id).collect();
         let start = Instant::now();
         node.signal(victim, Signal::KILL)?;
         client.wait("the replacement", |client| {
-            Ok(client.tasks("h")?.iter().any(|task| is_running(task) && !before.contains(&task.id)))
+            let mut running = client.tasks(service)?.into_iter().filter(is_running);
+            Ok(running.any(|task| !before.contains(&task.id)))
         })?;
-        times.push(start.elapsed().as_secs_f64() * 1000.0);
+        times.push(milliseconds(start.elapsed()));
         client.wait("all three", |client| {
-            Ok(client.tasks("h")?.into_iter().filter(is_running).count() == 3)
+            Ok(client.tasks(service)?.into_iter().filter(is_running).count() == node_count)
         })?;
     }
     results.add("heal.kill_to_running", "ms", times);
     Ok(())
 }
 
+/// Measures the time until a job has completed 1,000 tasks that exit at once.
 pub(crate) fn job(programs: &Programs, results: &mut Results) -> Result<()> {
     let lab = swarm(programs, SwarmSize { managers: 1, workers: 0 })?;
     lab.load_image(&harness::image::ImageRecipe::busybox())?;
-    let start = Instant::now();
-    lab.node(0).try_run("service create -q --mode replicated-job --replicas 1000 --max-concurrent 20 --restart-condition none \
-         busybox:1 /bin/busybox true")?;
-    results.add("job1000.completed", "s", vec![start.elapsed().as_secs_f64()]);
+    let create = "service create -q --mode replicated-job --replicas 1000 --max-concurrent 20 \
+                  --restart-condition none busybox:1 /bin/busybox true";
+    results.add("job1000.completed", "s", vec![measure_seconds(|| lab.node(0).try_run(create))?]);
     Ok(())
 }
 
 /// Processor time for one more task on an empty node, and on one with 500.
 pub(crate) fn crowd(programs: &Programs, results: &mut Results) -> Result<()> {
+    const TIMED_TASKS: u64 = 9;
     let lab = swarm(programs, SwarmSize { managers: 1, workers: 0 })?;
     let node = lab.node(0);
     let mut client = Client::new(node)?;
     let mut cpu_ms_to_start = |name: String, count| {
         let before = node.cpu_time()?;
         client.create(spec_with_replicas(&name, count))?;
-        // Polling from the start would cause most of the measured processor time.
-        std::thread::sleep(std::time::Duration::from_millis(150));
+        // A task usually starts within this time. Polling meanwhile would dominate the result.
+        std::thread::sleep(Duration::from_millis(150));
         client.wait_running(&name, count)?;
-        Ok(node.cpu_time()?.saturating_sub(before).as_secs_f64() * 1000.0)
+        Ok(milliseconds(node.cpu_time()?.saturating_sub(before)))
     };
-    // Each case adds its tasks unmeasured, and then times nine more. All remain: 1 + 9 + 490 = 500.
-    for (name, added_tasks) in [("first", 1), ("after500", 490)] {
+    // Each case adds its tasks unmeasured, and then times further ones. All of them keep running.
+    for (name, added_tasks) in [("first", 1), ("after500", 500 - 1 - TIMED_TASKS)] {
         cpu_ms_to_start(name.to_owned(), added_tasks)?;
-        let runs = (0..9).map(|run| cpu_ms_to_start(format!("{name}-{run}"), 1));
+        let runs = (0..TIMED_TASKS).map(|run| cpu_ms_to_start(format!("{name}-{run}"), 1));
         results.add(&format!("crowd.{name}"), "ms", runs.collect::<Result<_>>()?);
     }
     Ok(())

@@ -67,11 +67,11 @@ pub(crate) fn pipe(
     // The client never reads, and closing with unread session tickets would reset the connection.
     server.send_tls13_tickets = 0;
     let server = Arc::new(server);
-    let client = ClientConfig::builder().with_root_certificates(roots);
-    let client = Arc::new(client.with_no_client_auth());
+    let client =
+        Arc::new(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth());
 
-    let address = to.address();
-    let listener = to.inside(|| Ok(TcpListener::bind((address, 0))?))?;
+    let ip = to.address();
+    let listener = to.inside(|| Ok(TcpListener::bind((ip, 0))?))?;
     let address = listener.local_addr()?;
     let stream = from.inside(|| Ok(TcpStream::connect(address)?))?;
     let start = Instant::now();

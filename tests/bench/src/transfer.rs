@@ -1,7 +1,8 @@
 //! TCP throughput between two network namespaces.
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::thread::ScopedJoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -9,7 +10,10 @@ use harness::{Namespace, uninterrupted};
 
 /// Timeout of connecting, reading and writing. It covers tunnel handshakes and address resolution.
 const TIMEOUT: Duration = Duration::from_secs(15);
-
+const ACCEPT_POLL_INTERVAL: Duration = Duration::from_millis(1);
+const CONNECT_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
+const CONNECT_RETRY_PAUSE: Duration = Duration::from_millis(20);
+/// The size of each read and write.
 const BLOCK_BYTES: usize = 256 << 10;
 
 /// Sends data over one TCP connection. Returns the received rate in Gbit/s.
@@ -20,41 +24,35 @@ pub(crate) fn throughput(
     duration: Duration,
 ) -> Result<f64> {
     let listener = to.inside(|| Ok(TcpListener::bind(address)?))?;
-    let address = listener.local_addr()?;
+    let bound_address = listener.local_addr()?; // If the port was 0, the kernel has chosen one.
     std::thread::scope(|scope| {
         let sender = scope.spawn(move || -> Result<()> {
             from.enter()?;
-            let mut stream = connect(address)?;
+            let mut stream = connect(bound_address)?;
             stream.set_write_timeout(Some(TIMEOUT))?;
-            let block = vec![0x5a; BLOCK_BYTES];
+            let block = vec![0x5a; BLOCK_BYTES]; // Any content would do.
             let start = Instant::now();
             while start.elapsed() < duration {
                 stream.write_all(&block)?;
             }
             Ok(())
         });
-        let received = receive(&listener, &sender);
+        let rate = receive(&listener, &sender);
+        // An error of the sender takes precedence, because it also makes the receiver fail.
         sender.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-        received
+        rate
     })
 }
 
 /// Reads the connection of `sender` to its end, and returns the rate in Gbit/s.
-fn receive(
-    listener: &TcpListener,
-    sender: &std::thread::ScopedJoinHandle<'_, Result<()>>,
-) -> Result<f64> {
-    listener.set_nonblocking(true)?;
+fn receive(listener: &TcpListener, sender: &ScopedJoinHandle<'_, Result<()>>) -> Result<f64> {
+    listener.set_nonblocking(true)?; // If the sender fails to connect, `accept` must not block.
     let mut stream = loop {
         match listener.accept() {
             Ok((stream, _)) => break stream,
-            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
-                if sender.is_finished() {
-                    bail!("no client connected");
-                }
-                std::thread::sleep(Duration::from_millis(1));
-            }
-            Err(error) => return Err(error.into()),
+            Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(error.into()),
+            Err(_) if sender.is_finished() => bail!("no client connected"),
+            Err(_) => std::thread::sleep(ACCEPT_POLL_INTERVAL),
         }
     };
     stream.set_nonblocking(false)?;
@@ -73,17 +71,14 @@ fn receive(
     Ok(bits / start.elapsed().as_secs_f64() / 1e9)
 }
 
+/// Connects with retries, because a new network can drop the first packets.
 fn connect(address: SocketAddr) -> Result<TcpStream> {
     let start = Instant::now();
     loop {
-        match TcpStream::connect_timeout(&address, Duration::from_secs(1)) {
+        match TcpStream::connect_timeout(&address, CONNECT_ATTEMPT_TIMEOUT) {
             Ok(stream) => return Ok(stream),
-            Err(_) if start.elapsed() < TIMEOUT => {
-                std::thread::sleep(Duration::from_millis(20));
-            }
-            Err(error) => {
-                return Err(error).with_context(|| format!("connecting to {address}"));
-            }
+            Err(_) if start.elapsed() < TIMEOUT => std::thread::sleep(CONNECT_RETRY_PAUSE),
+            Err(error) => return Err(error).with_context(|| format!("connecting to {address}")),
         }
     }
 }

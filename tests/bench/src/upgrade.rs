@@ -90,8 +90,8 @@ fn write(node: &Node, prefix: &str, is_over: &AtomicBool) -> Result<Writes> {
     let mut number = 0;
     while !is_over.load(Ordering::Relaxed) {
         number += 1;
-        match client.try_create(spec_with_replicas(&format!("{prefix}-{number}"), 0), WRITE_TIMEOUT)
-        {
+        let spec = spec_with_replicas(&format!("{prefix}-{number}"), 0);
+        match client.create_within(spec, WRITE_TIMEOUT) {
             Ok(()) => {
                 writes.successful += 1;
                 writes.longest_gap = writes.longest_gap.max(last_success.elapsed());

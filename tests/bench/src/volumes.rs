@@ -9,22 +9,35 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use harness::image::ImageRecipe;
-use harness::{Node, Programs, wait_for, words};
+use harness::{Node, Programs, eventually, words};
 
 use crate::results::Results;
 use crate::{SwarmSize, swarm, tls};
 
-/// The name of each volume, with the number and the size of its files.
-const VOLUMES: [(&str, usize, usize); 2] = [("large", 1, 1_000 << 20), ("small", 100_000, 1 << 10)];
+#[derive(Clone, Copy)]
+struct Volume {
+    name: &'static str,
+    file_count: usize,
+    file_bytes: usize,
+}
+
+const VOLUMES: [Volume; 2] = [
+    Volume { name: "large", file_count: 1, file_bytes: 1_000 << 20 },
+    Volume { name: "small", file_count: 100_000, file_bytes: 1 << 10 },
+];
+const FILES_PER_DIRECTORY: usize = 1000;
+const WRITE_BYTES_MAX: usize = 1 << 20;
+const MEMORY_SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 /// The unit in which a database changes a large file.
 const PAGE_BYTES: usize = 8 << 10;
-const BUFFER_BYTES: usize = 256 << 10;
+const TAR_BUFFER_BYTES: usize = 256 << 10;
 /// A move sends recently changed files twice, so the files must be this old before it starts.
 const FILE_AGE_MIN: Duration = Duration::from_secs(3);
 
 /// The task writes its hostname to `started`. On SIGTERM, it creates `stopping` and exits only
 /// when the benchmark has removed that file.
-const SCRIPT: &str = "stop() { : >/data/stopping; while [ -e /data/stopping ]; do /bin/busybox sleep 0.01; done; exit; }
+const SCRIPT: &str = "stop() { : >/data/stopping
+  while [ -e /data/stopping ]; do /bin/busybox sleep 0.01; done; exit; }
 trap stop TERM
 echo $HOSTNAME >/data/started
 while :; do /bin/busybox sleep 0.1; done";
@@ -35,18 +48,17 @@ pub(crate) fn moves(programs: &Programs, results: &mut Results) -> Result<()> {
     let manager = lab.node(0);
     let first = lab.node(1);
     let second = lab.node(2);
-    for (name, files, bytes) in VOLUMES {
-        let result = |what: &str| format!("volumes.{name}.{what}");
+    for volume in VOLUMES {
+        let name = volume.name;
+        let result_name = |suffix: &str| format!("volumes.{name}.{suffix}");
         first.ctl(&["volume", "create", name])?;
-        fill(&data_dir(first, name), files, bytes)?;
-        let tar_seconds = time_tar(first, second, name)?;
-        results.add(&result("tar"), "s", vec![tar_seconds]);
-        let (seconds, memory) = timed_move(manager, [first, second], name)?;
-        results.add(&result("move"), "s", vec![seconds]);
-        results.overhead(&result("move"), &result("tar"));
-        results.add(&result("memory"), "MiB", vec![memory]);
-        let down = downtime(manager, [second, first], (name, files, bytes))?;
-        results.add(&result("downtime"), "s", vec![down]);
+        fill(&data_dir(first, name), volume)?;
+        results.add(&result_name("tar"), "s", vec![time_tar(first, second, name)?]);
+        let (seconds, growth_mib) = time_move(manager, first, second, name)?;
+        results.add(&result_name("move"), "s", vec![seconds]);
+        results.add_overhead(&result_name("move"), &result_name("tar"));
+        results.add(&result_name("memory"), "MiB", vec![growth_mib]);
+        results.add(&result_name("downtime"), "s", vec![downtime(manager, second, first, volume)?]);
         manager.ctl(&["service", "rm", name])?;
     }
     Ok(())
@@ -57,17 +69,17 @@ fn data_dir(node: &Node, volume: &str) -> PathBuf {
 }
 
 fn file_path(dir: &Path, number: usize) -> PathBuf {
-    dir.join(format!("{}/{number}", number / 1000))
+    dir.join(format!("{}/{number}", number / FILES_PER_DIRECTORY))
 }
 
-fn fill(dir: &Path, files: usize, bytes: usize) -> Result<()> {
-    let block = vec![1_u8; bytes.min(1 << 20)];
-    for number in 0..files {
-        if number % 1000 == 0 {
-            std::fs::create_dir(dir.join((number / 1000).to_string()))?;
+fn fill(dir: &Path, volume: Volume) -> Result<()> {
+    let block = vec![1_u8; volume.file_bytes.min(WRITE_BYTES_MAX)];
+    for number in 0..volume.file_count {
+        if number % FILES_PER_DIRECTORY == 0 {
+            std::fs::create_dir(dir.join((number / FILES_PER_DIRECTORY).to_string()))?;
         }
         let file = File::create(file_path(dir, number))?;
-        for offset in (0..bytes).step_by(block.len()) {
+        for offset in (0..volume.file_bytes).step_by(block.len()) {
             file.write_all_at(&block, offset as u64)?;
         }
     }
@@ -77,12 +89,13 @@ fn fill(dir: &Path, files: usize, bytes: usize) -> Result<()> {
 }
 
 /// Changes every hundredth page. A file that is smaller than a page counts as one page.
-fn change_one_percent(dir: &Path, files: usize, bytes: usize) -> Result<()> {
-    let page = vec![2_u8; bytes.min(PAGE_BYTES)];
-    let pages = bytes / page.len();
-    for index in (0..files * pages).step_by(100) {
-        let file = File::options().write(true).open(file_path(dir, index / pages))?;
-        file.write_all_at(&page, (index % pages * page.len()) as u64)?;
+fn change_one_percent(dir: &Path, volume: Volume) -> Result<()> {
+    let page = vec![2_u8; volume.file_bytes.min(PAGE_BYTES)];
+    let pages_per_file = volume.file_bytes / page.len();
+    for page_number in (0..volume.file_count * pages_per_file).step_by(100) {
+        let path = file_path(dir, page_number / pages_per_file);
+        let offset = (page_number % pages_per_file) * page.len();
+        File::options().write(true).open(path)?.write_all_at(&page, offset as u64)?;
     }
     Ok(())
 }
@@ -102,19 +115,20 @@ fn time_tar(from: &Node, to: &Node, volume: &str) -> Result<f64> {
         command.args(["--create", "--file=-", "--directory"]).arg(dir).arg(".");
         let mut tar = command.stdout(Stdio::piped()).spawn()?;
         let output = tar.stdout.take().context("tar has no output")?;
-        io::copy(&mut BufReader::with_capacity(BUFFER_BYTES, output), stream)?;
+        io::copy(&mut BufReader::with_capacity(TAR_BUFFER_BYTES, output), stream)?;
         wait_for_success(tar)
     };
-    tls::pipe(from, to, send, |stream| {
+    let receive = |stream: &mut dyn io::Read| -> Result<()> {
         let mut command = Command::new("tar");
         command.args(["--extract", "--file=-", "--directory"]).arg(&copy);
         let mut tar = command.stdin(Stdio::piped()).spawn()?;
         let mut input = tar.stdin.take().context("tar has no input")?;
-        io::copy(&mut BufReader::with_capacity(BUFFER_BYTES, stream), &mut input)?;
+        io::copy(&mut BufReader::with_capacity(TAR_BUFFER_BYTES, stream), &mut input)?;
         drop(input);
         wait_for_success(tar)?;
         sync(&copy)
-    })
+    };
+    tls::pipe(from, to, send, receive)
 }
 
 fn wait_for_success(mut child: Child) -> Result<()> {
@@ -129,34 +143,33 @@ fn start_move(manager: &Node, volume: &str, to: &Node) -> Result<Child> {
 }
 
 /// Returns the seconds of a move, and the larger memory growth of the two daemons in MiB.
-fn timed_move(manager: &Node, [from, to]: [&Node; 2], volume: &str) -> Result<(f64, f64)> {
+fn time_move(manager: &Node, from: &Node, to: &Node, volume: &str) -> Result<(f64, f64)> {
     let mut daemons = vec![];
     for node in [from, to] {
+        // Children of the daemon can have its name, but they started later.
         let pid = node.pids_of("swarmd")?.into_iter().min().context("no daemon runs")?;
         daemons.push((node, pid, node.memory_kib(pid)?));
     }
     let start = Instant::now();
-    let mut growth = 0_u64;
+    let mut growth_kib = 0_u64;
     let mut client = start_move(manager, volume, to)?;
     while client.try_wait()?.is_none() {
-        for &(node, pid, before) in &daemons {
-            growth = growth.max(node.memory_kib(pid)?.saturating_sub(before));
+        for &(node, pid, kib_before) in &daemons {
+            growth_kib = growth_kib.max(node.memory_kib(pid)?.saturating_sub(kib_before));
         }
-        std::thread::sleep(Duration::from_millis(50));
+        std::thread::sleep(MEMORY_SAMPLE_INTERVAL);
     }
     let seconds = start.elapsed().as_secs_f64();
     wait_for_success(client)?;
-    Ok((seconds, growth as f64 / 1024.0))
+    Ok((seconds, growth_kib as f64 / 1024.0))
 }
 
 /// The time from the end of a task that has changed 1 % of its volume until its successor runs.
-fn downtime(
-    manager: &Node,
-    [from, to]: [&Node; 2],
-    (name, files, bytes): (&str, usize, usize),
-) -> Result<f64> {
+fn downtime(manager: &Node, from: &Node, to: &Node, volume: Volume) -> Result<f64> {
+    let name = volume.name;
     let create = format!(
-        "service create --name {name} --stop-grace-period 10m --volume {name}:/data busybox:1 /bin/busybox sh -c"
+        "service create --name {name} --stop-grace-period 10m --volume {name}:/data \
+         busybox:1 /bin/busybox sh -c"
     );
     manager.ctl(&[words(&create), vec![SCRIPT]].concat())?;
     std::thread::sleep(FILE_AGE_MIN);
@@ -165,16 +178,11 @@ fn downtime(
     let old_hostname = std::fs::read(old.join("started"))?;
     let client = start_move(manager, name, to)?;
     let stopping = old.join("stopping");
-    wait_for("the stop signal", || {
-        Ok(if stopping.exists() { Ok(()) } else { Err(String::new()) })
-    })?;
-    change_one_percent(&old, files, bytes)?;
+    eventually("the stop signal", || Ok(stopping.exists()))?;
+    change_one_percent(&old, volume)?;
     std::fs::remove_file(stopping)?;
     let start = Instant::now();
-    wait_for("the successor", || {
-        let started = std::fs::read(new.join("started"))?;
-        Ok(if started == old_hostname { Err(String::new()) } else { Ok(()) })
-    })?;
+    eventually("the successor", || Ok(std::fs::read(new.join("started"))? != old_hostname))?;
     let seconds = start.elapsed().as_secs_f64();
     wait_for_success(client)?;
     Ok(seconds)

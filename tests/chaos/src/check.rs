@@ -12,7 +12,7 @@ mod requests;
 pub(crate) mod testing;
 mod work;
 
-use crate::history::{Call, History, Outcome, RequestKind, Resource, Time};
+use crate::history::{History, Resource, Time, node_name};
 
 /// Maximum number of violations of one checker. Later ones mostly have the same cause.
 const VIOLATIONS_MAX: usize = 20;
@@ -27,21 +27,22 @@ pub struct Violation {
 }
 
 /// The times and messages of a checker's violations.
-type Findings = Vec<(Time, String)>;
-type Checker = fn(&History) -> Findings;
+type Problems = Vec<(Time, String)>;
+type Checker = fn(&History) -> Problems;
 
+/// The names of the checkers in reports. The comment of each function states its guarantee.
 const CHECKERS: &[(&str, Checker)] = &[
     ("linearizability", linearizability::check),
-    ("changes", durability::changes),
-    ("rows", durability::rows),
-    ("never empty", durability::never_empty),
-    ("audit", durability::audit),
-    ("leader", managers::leader),
-    ("schedule", managers::schedule),
-    ("volume", containers::volume),
-    ("stops", containers::stops),
-    ("replacements", containers::replacements),
-    ("local", containers::local),
+    ("changes", durability::check_marks),
+    ("rows", durability::check_rows),
+    ("never empty", durability::check_never_empty),
+    ("audit", durability::check_audit),
+    ("leader", managers::check_leader),
+    ("schedule", managers::check_scheduled_job),
+    ("volume", containers::check_volume),
+    ("stops", containers::check_stops),
+    ("replacements", containers::check_replacements),
+    ("local", containers::check_local),
     ("requests", requests::check),
     ("releases", releases::check),
     ("work", work::check),
@@ -56,16 +57,16 @@ const CHECKERS: &[(&str, Checker)] = &[
 pub fn check(history: &History) -> Vec<Violation> {
     let mut violations = Vec::new();
     for &(checker, find) in CHECKERS {
-        let mut findings = find(history);
-        findings.sort();
-        let omitted = findings.len().saturating_sub(VIOLATIONS_MAX);
-        findings.truncate(VIOLATIONS_MAX);
+        let mut problems = find(history);
+        problems.sort();
+        let omitted = problems.len().saturating_sub(VIOLATIONS_MAX);
+        problems.truncate(VIOLATIONS_MAX);
         if omitted > 0
-            && let Some((_, message)) = findings.last_mut()
+            && let Some((_, message)) = problems.last_mut()
         {
             message.push_str(&format!(" ({omitted} more follow)"));
         }
-        for (at, message) in findings {
+        for (at, message) in problems {
             violations.push(Violation { checker, at, message });
         }
     }
@@ -75,63 +76,39 @@ pub fn check(history: &History) -> Vec<Violation> {
 
 /// Each kind of store call and application request succeeds after the faults. Otherwise a swarm
 /// that never answers would pass all other checks, and no read would reveal a lost last write.
-fn progress(history: &History) -> Findings {
-    let calls = history.operations.iter().map(|operation| {
-        let name = match operation.call {
-            Call::Read(_) => "read",
-            Call::Write(_) => "update",
-            Call::Mark(_) => "creation",
-        };
-        (name, operation.span, &operation.outcome)
+fn progress(history: &History) -> Problems {
+    let missing = history.kinds_without_success(history.healed).into_iter();
+    problems_at_end(history, missing.map(|name| format!("no {name} succeeded after the faults")))
+}
+
+/// After the faults, the nodes run exactly what the store requires.
+fn convergence(history: &History) -> Problems {
+    problems_at_end(history, history.end.unsettled.iter().cloned())
+}
+
+/// After the removal of the application, no node uses more resources than before it.
+fn leaks(history: &History) -> Problems {
+    let leaked = history.end.resources.iter().filter(|resource| resource.is_leaked());
+    let messages = leaked.map(|Resource { node, name, before, after, .. }| {
+        let owner = node_name(*node);
+        format!("{owner} had {before} {name} before the application, and has {after} after it")
     });
-    let requests = history.requests.iter().map(|request| {
-        let name = match request.kind {
-            RequestKind::Page => "page request",
-            RequestKind::Routed => "routed request",
-            RequestKind::Write(_) => "database write",
-        };
-        (name, request.span, &request.outcome)
-    });
-    let mut missing =
-        vec!["read", "update", "creation", "page request", "routed request", "database write"];
-    for (name, span, outcome) in calls.chain(requests) {
-        if span.start >= history.healed && *outcome == Outcome::Done {
-            missing.retain(|other| *other != name);
-        }
-    }
-    findings_at_end(history, missing, |name| format!("no {name} succeeded after the faults"))
+    problems_at_end(history, messages)
 }
 
-fn convergence(history: &History) -> Findings {
-    findings_at_end(history, &history.end.unsettled, String::clone)
+/// No disk contains a secret in plaintext.
+fn secrets(history: &History) -> Problems {
+    let files = history.end.secrets_on_disk.iter();
+    problems_at_end(history, files.map(|file| format!("{file} contains a secret")))
 }
 
-fn leaks(history: &History) -> Findings {
-    let resources = history.end.resources.iter();
-    let grown = resources.filter(|resource| resource.after > resource.before + resource.tolerance);
-    findings_at_end(history, grown, |resource| {
-        let node = resource.node + 1;
-        let Resource { name, before, after, .. } = resource;
-        format!("n{node} had {before} {name} before the application, and has {after} after it")
-    })
+/// No daemon panics, exits by itself or reports a damaged file.
+fn crashes(history: &History) -> Problems {
+    problems_at_end(history, history.end.crashes.iter().cloned())
 }
 
-fn secrets(history: &History) -> Findings {
-    findings_at_end(history, &history.end.secrets_on_disk, |file| {
-        format!("{file} contains a secret")
-    })
-}
-
-fn crashes(history: &History) -> Findings {
-    findings_at_end(history, &history.end.crashes, String::clone)
-}
-
-fn findings_at_end<T>(
-    history: &History,
-    problems: impl IntoIterator<Item = T>,
-    describe: impl Fn(T) -> String,
-) -> Findings {
-    problems.into_iter().map(|problem| (history.finished, describe(problem))).collect()
+fn problems_at_end(history: &History, messages: impl Iterator<Item = String>) -> Problems {
+    messages.map(|message| (history.finished, message)).collect()
 }
 
 #[cfg(test)]
@@ -142,7 +119,7 @@ mod tests {
     fn failed_checkers(change: impl FnOnce(&mut History)) -> Vec<&'static str> {
         let mut history = healthy();
         change(&mut history);
-        check(&history).iter().map(|found| found.checker).collect()
+        check(&history).iter().map(|violation| violation.checker).collect()
     }
 
     #[test]
@@ -168,11 +145,11 @@ mod tests {
 
     #[test]
     fn growth_beyond_the_tolerance_is_a_leak() {
-        for (after, leaks) in [(9, 0), (12, 0), (13, 1)] {
+        for (after, leak_count) in [(9, 0), (12, 0), (13, 1)] {
             let resource =
                 Resource { node: 0, name: "mounts".to_owned(), before: 10, after, tolerance: 2 };
             let failed = failed_checkers(|history| history.end.resources.push(resource));
-            assert_eq!(failed, vec!["leaks"; leaks]);
+            assert_eq!(failed, vec!["leaks"; leak_count]);
         }
     }
 }

@@ -1,11 +1,11 @@
-//! The parts of a history as text, for violations and the report. Node index 0 is shown as `n1`.
+//! The parts of a history, the record of a chaos run, as text for messages and the report.
 
-use std::fmt::{Display, Formatter, Result};
+use std::fmt::{self, Display, Formatter};
 
-use crate::history::{Container, Fault, Outcome, Span, Work};
+use crate::history::{Container, Fault, Outcome, Span, Work, node_name};
 
 impl Display for Span {
-    fn fmt(&self, f: &mut Formatter<'_>) -> Result {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let start = self.start.as_secs_f64();
         let end = self.end.as_secs_f64();
         write!(f, "{start:.2} to {end:.2} s")
@@ -13,7 +13,7 @@ impl Display for Span {
 }
 
 impl Display for Outcome {
-    fn fmt(&self, f: &mut Formatter<'_>) -> Result {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Done => write!(f, "done"),
             Self::Failed(error) => write!(f, "failed: {error}"),
@@ -23,10 +23,10 @@ impl Display for Outcome {
 }
 
 impl Display for Fault {
-    fn fmt(&self, f: &mut Formatter<'_>) -> Result {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(f, "step {}: {:?} on", self.step, self.kind)?;
         for node in &self.nodes {
-            write!(f, " n{}", node + 1)?;
+            write!(f, " {}", node_name(*node))?;
         }
         if let Some(container) = &self.container {
             write!(f, " ({container})")?;
@@ -36,19 +36,19 @@ impl Display for Fault {
 }
 
 impl Display for Work {
-    fn fmt(&self, f: &mut Formatter<'_>) -> Result {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(f, "step {}: {:?}", self.step, self.kind)?;
         if let Some(node) = self.node {
-            write!(f, " n{}", node + 1)?;
+            write!(f, " {}", node_name(node))?;
         }
-        let manager = self.manager + 1;
+        let manager = node_name(self.manager);
         let length = self.span.length();
-        write!(f, " through n{manager} in {length:.1?}: {}", self.outcome)
+        write!(f, " through {manager} in {length:.1?}: {}", self.outcome)
     }
 }
 
 impl Display for Container {
-    fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        write!(f, "{:?} {} on n{}", self.role, self.name, self.node + 1)
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?} {} on {}", self.role, self.name, node_name(self.node))
     }
 }

@@ -1,4 +1,4 @@
-//! The record of a chaos run. Nodes are indexes: 0 is `n1`.
+//! The record of a chaos run. Nodes and managers are indexes, see [`node_name`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,13 +10,18 @@ use crate::schedule::{FaultKind, Schedule, WorkKind};
 /// Time since the application first ran completely. Earlier events have the time zero.
 pub type Time = Duration;
 
-/// Everything that the checkers know about a run. All lists are sorted by start time.
+pub fn node_name(index: usize) -> String {
+    format!("n{}", index + 1)
+}
+
+/// Everything that the checkers know about a run. All lists are sorted by start time. Fields with
+/// a default are missing in older recordings.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct History {
     pub schedule: Schedule,
     /// The Unix time at which [`Time`] is zero.
     pub epoch: Duration,
-    /// The time at which the last fault and the last work had ended.
+    /// The time at which the last fault and the last [`Work`] had ended.
     pub healed: Time,
     /// The time at which the clients stopped, after each kind of call and request had succeeded on
     /// the converged swarm. Only the removal of the application follows, which is not recorded.
@@ -32,7 +37,7 @@ pub struct History {
     pub leaders: Vec<LeaderSample>,
     /// Each change of the factor by which Raft stretches its timeouts under load. It is 1 at first.
     pub timeout_factors: Vec<(Time, u32)>,
-    /// The replicas in the spec of the web service, from the query that first showed each number.
+    /// Each number of replicas in the web service's spec, and the time when a query first saw it.
     pub web_replicas: Vec<(Time, usize)>,
     /// The times and nodes of requests that a [`Role::Candidate`] has answered.
     #[serde(default)]
@@ -43,12 +48,42 @@ pub struct History {
     /// Results of the operator's commands that contradict the manual.
     #[serde(default)]
     pub broken_promises: Vec<(Time, String)>,
-    /// The nodes whose daemon was launched again, and the time until it had started.
+    /// The nodes whose daemon was launched again, with the span until it accepted connections.
     #[serde(default)]
     pub daemon_starts: Vec<(usize, Span)>,
     /// The audit log of each manager at the end.
     pub audit: BTreeMap<usize, Vec<AuditEntry>>,
-    pub end: End,
+    pub end: FinalObservations,
+}
+
+impl History {
+    /// The kinds of calls and requests of which none that started from `since` on has succeeded.
+    pub fn kinds_without_success(&self, since: Time) -> Vec<&'static str> {
+        let calls = self.operations.iter().map(|operation| {
+            let name = match operation.call {
+                Call::Read(_) => "read",
+                Call::Write(_) => "update",
+                Call::Mark(_) => "creation",
+            };
+            (name, operation.span, &operation.outcome)
+        });
+        let requests = self.requests.iter().map(|request| {
+            let name = match request.kind {
+                RequestKind::Page => "page request",
+                RequestKind::Routed => "routed request",
+                RequestKind::Write(_) => "database write",
+            };
+            (name, request.span, &request.outcome)
+        });
+        let mut missing =
+            vec!["read", "update", "creation", "page request", "routed request", "database write"];
+        for (name, span, outcome) in calls.chain(requests) {
+            if span.start >= since && *outcome == Outcome::Done {
+                missing.retain(|other| *other != name);
+            }
+        }
+        missing
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +95,10 @@ pub struct Span {
 impl Span {
     pub fn new(start: Time, end: Time) -> Self {
         Self { start, end }
+    }
+
+    pub fn instant(at: Time) -> Self {
+        Self::new(at, at)
     }
 
     pub fn length(self) -> Duration {
@@ -125,7 +164,7 @@ pub enum Call {
     /// The value, or `None` if the read failed. A warning about stale data counts as a failure.
     Read(Option<u64>),
     Write(u64),
-    /// Creates the config `mark-NUMBER`, which nothing removes during the run.
+    /// Creates the config `mark-NUMBER`. Nothing removes it, so its absence shows a lost change.
     Mark(u64),
 }
 
@@ -177,7 +216,7 @@ pub struct Container {
     pub terminated: Option<Time>,
     /// `None` if it still ran at [`History::finished`].
     pub end: Option<Time>,
-    /// It exited by its own decision: a job or a bad version.
+    /// It exited by its own decision: a job, or a version that is made to crash.
     pub has_exited: bool,
     /// It is a database, and has found no rows at its start.
     #[serde(default)]
@@ -209,20 +248,19 @@ pub enum AuditEntry {
     Gap(Time, String),
 }
 
-/// Observations after the faults have ended.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct End {
+pub struct FinalObservations {
     /// Differences between the store and the nodes' tasks, DNS, rules and routes that remained
     /// until the timeout, and observations that failed. Empty if the swarm has converged.
     pub unsettled: Vec<String>,
-    /// The marks that each manager lists.
+    /// The marks that each manager lists, by the index of the manager.
     pub marks: BTreeMap<usize, BTreeSet<u64>>,
     /// The rows of the database, if it answered.
     pub rows: Option<BTreeSet<u64>>,
     pub resources: Vec<Resource>,
     /// Files on the nodes' disks that contain a secret.
     pub secrets_on_disk: Vec<String>,
-    /// Panics and damaged files in the logs, and daemons that exited without a signal from the test.
+    /// Panics and damaged files in the logs, and daemons that exited without a signal of the test.
     pub crashes: Vec<String>,
 }
 
@@ -236,4 +274,10 @@ pub struct Resource {
     pub after: usize,
     /// The growth that is no leak, such as connections of a node that has become the leader.
     pub tolerance: usize,
+}
+
+impl Resource {
+    pub fn is_leaked(&self) -> bool {
+        self.after > self.before + self.tolerance
+    }
 }

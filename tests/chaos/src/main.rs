@@ -12,18 +12,19 @@ struct Options {
     seed: u64,
     minutes: u64,
     nodes: u64,
-    /// Comma-separated lists of the kinds of faults and of the steps to run. `None` selects all.
+    /// A comma-separated list of the kinds of faults. `None` selects all.
     faults: Option<String>,
+    /// The IDs of the scheduled faults and commands to run, such as `0-4,7`. `None` selects all.
     steps: Option<String>,
     /// Whether to search for fewer steps that still fail, after a failed run.
-    shrinks: bool,
+    should_shrink: bool,
     /// The directory of an earlier run, whose history is checked again instead of a new run.
-    check: Option<PathBuf>,
+    recheck_dir: Option<PathBuf>,
 }
 
 fn main() -> Result<ExitCode> {
-    let options = parse(std::env::args().skip(1))?;
-    let violations = match &options.check {
+    let options = parse_options(std::env::args().skip(1))?;
+    let violations = match &options.recheck_dir {
         Some(dir) => {
             let file = dir.join("history.json");
             let bytes = std::fs::read(&file).with_context(|| file.display().to_string())?;
@@ -35,33 +36,34 @@ fn main() -> Result<ExitCode> {
     Ok(if violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn parse(mut words: impl Iterator<Item = String>) -> Result<Options> {
+fn parse_options(mut words: impl Iterator<Item = String>) -> Result<Options> {
     let mut options = Options {
-        seed: u64::from(UNIX_EPOCH.elapsed()?.subsec_micros()),
+        seed: u64::from(UNIX_EPOCH.elapsed()?.subsec_micros()), // Random, and short.
         minutes: 10,
         nodes: 5,
         faults: None,
         steps: None,
-        shrinks: false,
-        check: None,
+        should_shrink: false,
+        recheck_dir: None,
     };
     while let Some(word) = words.next() {
         let (name, inline_value) = match word.split_once('=') {
             Some((name, value)) => (name, Some(value)),
             None => (word.as_str(), None),
         };
-        let mut value = || {
-            let value = inline_value.map(str::to_owned).or_else(|| words.next());
-            value.with_context(|| format!("{name} needs a value"))
+        let mut take_value = || {
+            let given = inline_value.map(str::to_owned).or_else(|| words.next());
+            given.with_context(|| format!("{name} needs a value"))
         };
         match name {
-            "--seed" => options.seed = parse_number(name, &value()?, 0..=u64::MAX)?,
-            "--minutes" => options.minutes = parse_number(name, &value()?, 1..=1440)?,
-            "--nodes" => options.nodes = parse_number(name, &value()?, 3..=20)?,
-            "--faults" => options.faults = Some(value()?),
-            "--steps" => options.steps = Some(value()?),
-            "--check" => options.check = Some(PathBuf::from(value()?)),
-            "--shrink" if inline_value.is_none() => options.shrinks = true,
+            "--seed" => options.seed = parse_number(name, &take_value()?, 0..=u64::MAX)?,
+            "--minutes" => options.minutes = parse_number(name, &take_value()?, 1..=1440)?,
+            // The first three nodes are the managers.
+            "--nodes" => options.nodes = parse_number(name, &take_value()?, 3..=20)?,
+            "--faults" => options.faults = Some(take_value()?),
+            "--steps" => options.steps = Some(take_value()?),
+            "--check" => options.recheck_dir = Some(PathBuf::from(take_value()?)),
+            "--shrink" if inline_value.is_none() => options.should_shrink = true,
             _ => bail!("unknown option {word:?}: `cargo xtask help` lists the valid ones"),
         }
     }
@@ -69,12 +71,10 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Options> {
 }
 
 fn parse_number(name: &str, value: &str, range: RangeInclusive<u64>) -> Result<u64> {
-    let number = value.parse::<u64>().ok();
     let min = range.start();
     let max = range.end();
-    number
-        .filter(|number| range.contains(number))
-        .with_context(|| format!("invalid {name} {value:?}: use a number from {min} to {max}"))
+    let valid = value.parse::<u64>().ok().filter(|number| range.contains(number));
+    valid.with_context(|| format!("invalid {name} {value:?}: use a number from {min} to {max}"))
 }
 
 fn run_and_shrink(options: &Options) -> Result<Vec<Violation>> {
@@ -84,25 +84,24 @@ fn run_and_shrink(options: &Options) -> Result<Vec<Violation>> {
     if let Some(steps) = &options.steps {
         repeat::select(&mut schedule, steps)?;
     }
-    let dir = verdict::directory(&schedule)?;
-    let violations = run(&schedule, &dir)?;
-    if options.shrinks
-        && let Some(first) = violations.first()
+    let dir = verdict::run_directory(&schedule)?;
+    let violations = run_and_check(&schedule, &dir)?;
+    if options.should_shrink
+        && let Some(&Violation { checker, .. }) = violations.first()
     {
         let mut attempt = 0;
         let shortest = repeat::shrink(schedule, |shorter| {
             attempt += 1;
-            let found = run(shorter, &dir.join(format!("shrink-{attempt}")))?;
-            anyhow::Ok(found.iter().any(|other| other.checker == first.checker))
+            let remaining = run_and_check(shorter, &dir.join(format!("shrink-{attempt}")))?;
+            anyhow::Ok(remaining.iter().any(|violation| violation.checker == checker))
         })?;
-        let checker = first.checker;
         let command = repeat::command(&shortest);
         println!("The shortest run in which `{checker}` has failed:\n  {command}");
     }
     Ok(violations)
 }
 
-fn run(schedule: &Schedule, dir: &Path) -> Result<Vec<Violation>> {
+fn run_and_check(schedule: &Schedule, dir: &Path) -> Result<Vec<Violation>> {
     println!("{}", repeat::command(schedule));
     verdict::conclude(&swarm_chaos::run(schedule, dir)?, dir)
 }

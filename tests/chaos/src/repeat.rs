@@ -2,13 +2,8 @@
 
 use crate::schedule::Schedule;
 
-/// The command that runs this schedule again.
+/// The command that runs this schedule again. `--steps` has a `=`, because its list can be empty.
 pub fn command(schedule: &Schedule) -> String {
-    let ids: Vec<usize> = schedule.steps.iter().map(|step| step.id).collect();
-    let ranges = ids.chunk_by(|id, next| id + 1 == *next).map(|range| match range {
-        [first, .., last] => format!("{first}-{last}"),
-        _ => range[0].to_string(),
-    });
     let faults =
         schedule.faults.as_ref().map_or_else(String::new, |list| format!(" --faults {list}"));
     format!(
@@ -16,11 +11,21 @@ pub fn command(schedule: &Schedule) -> String {
         schedule.seed,
         schedule.length.as_secs().div_ceil(60),
         schedule.nodes,
-        ranges.collect::<Vec<_>>().join(",")
+        steps_list(schedule)
     )
 }
 
-/// Keeps the steps that a value of `--steps` selects, such as `0-4,7`.
+/// The IDs of the steps as [`select`] reads them, such as `0-4,7`.
+fn steps_list(schedule: &Schedule) -> String {
+    let ids: Vec<usize> = schedule.steps.iter().map(|step| step.id).collect();
+    let ranges = ids.chunk_by(|id, next| id + 1 == *next).map(|range| match range {
+        [first, .., last] => format!("{first}-{last}"),
+        single => single[0].to_string(),
+    });
+    ranges.collect::<Vec<_>>().join(",")
+}
+
+/// Keeps the steps that a value of `--steps` selects, such as `0-4,7`. An empty one selects none.
 ///
 /// # Errors
 /// If a part of the list is neither a number nor a range.
@@ -33,8 +38,7 @@ pub fn select(schedule: &mut Schedule, list: &str) -> anyhow::Result<()> {
             _ => anyhow::bail!("invalid --steps {part:?}: use numbers and ranges, such as 0-4,7"),
         }
     }
-    let steps = &mut schedule.steps;
-    steps.retain(|step| ranges.iter().any(|range| range.contains(&step.id)));
+    schedule.steps.retain(|step| ranges.iter().any(|range| range.contains(&step.id)));
     Ok(())
 }
 
@@ -80,13 +84,8 @@ mod tests {
             at: Duration::ZERO,
             action: Action::Work { kind: WorkKind::Prune, choice: 0 },
         };
-        Schedule {
-            seed: 7,
-            nodes: 5,
-            length: Duration::from_secs(120),
-            faults: None,
-            steps: ids.into_iter().map(step).collect(),
-        }
+        let steps = ids.into_iter().map(step).collect();
+        Schedule { seed: 7, nodes: 5, length: Duration::from_secs(120), faults: None, steps }
     }
 
     #[test]
@@ -120,7 +119,7 @@ mod tests {
                 Ok::<_, ()>(needed.iter().all(has))
             });
             assert_eq!(shrunk, Ok(schedule(needed)));
-            assert!(attempts < 40, "{attempts} attempts");
+            assert!(attempts < 40, "{attempts} attempts"); // Far fewer than one for each step.
         }
     }
 }

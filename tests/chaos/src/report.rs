@@ -2,7 +2,7 @@
 
 mod timeline;
 
-pub use timeline::svg;
+pub use timeline::timeline_svg;
 
 use crate::check::Violation;
 use crate::history::{History, Outcome, Time};
@@ -11,11 +11,11 @@ use crate::repeat;
 const STYLE: &str = "body{font:14px sans-serif;margin:2em}div{overflow-x:auto}\
     td{padding:1px 8px;vertical-align:top;white-space:pre-wrap}";
 
-/// The verdict, the command that repeats the run, the timeline, and all steps.
+/// The verdict, the command that repeats the run, the timeline, and the faults and work.
 pub fn html(history: &History, violations: &[Violation]) -> String {
     let verdict = if violations.is_empty() { "passed" } else { "failed" };
     let title = format!("Chaos run {} {verdict}", history.schedule.seed);
-    let found = violations.iter().map(|violation| {
+    let violation_rows = violations.iter().map(|violation| {
         let text = format!("{}: {}", violation.checker, violation.message);
         (violation.at, text)
     });
@@ -24,46 +24,43 @@ pub fn html(history: &History, violations: &[Violation]) -> String {
     let skipped = history.skipped.iter().map(|reason| (Time::ZERO, format!("skipped: {reason}")));
     format!(
         "<!DOCTYPE html>\n<html lang=\"en\"><meta charset=\"utf-8\"><title>{title}</title>\
-         <style>{STYLE}</style>\n<h1>{title}</h1><p>{}</p><pre>{}</pre>\n{}\
-         <h2>Timeline</h2><p>Point at a bar for its details.</p><div>{}</div>\n\
-         <h2>Steps</h2>{}</html>\n",
-        totals(history),
-        escape(&repeat::command(&history.schedule)),
-        table(found),
-        svg(history, violations),
-        table(skipped.chain(faults).chain(work)),
+         <style>{STYLE}</style>\n<h1>{title}</h1><p>{summary}</p><pre>{command}</pre>\n{problems}\
+         <h2>Timeline</h2><p>Point at a bar for its details.</p><div>{timeline}</div>\n\
+         <h2>Steps</h2>{steps}</html>\n",
+        summary = summary(history),
+        command = escape(&repeat::command(&history.schedule)),
+        problems = table(violation_rows),
+        timeline = timeline_svg(history, violations),
+        steps = table(skipped.chain(faults).chain(work)),
     )
 }
 
 /// The size of a run, and how busy its machine was.
-pub fn totals(history: &History) -> String {
-    let calls = history.operations.iter().filter(|operation| operation.outcome == Outcome::Done);
-    let requests = history.requests.iter().filter(|request| request.outcome == Outcome::Done);
-    let factors = history.timeout_factors.iter().map(|(_, factor)| *factor);
+pub fn summary(history: &History) -> String {
+    let is_done = |outcome: &Outcome| *outcome == Outcome::Done;
     format!(
-        "{} s with {} faults, {} operator steps and {} containers; {} of {} calls to the store and \
-         {} of {} requests succeeded. Load multiplied the timeouts of Raft by up to {}.",
-        history.finished.as_secs(),
-        history.faults.len(),
-        history.work.len(),
-        history.containers.len(),
-        calls.count(),
-        history.operations.len(),
-        requests.count(),
-        history.requests.len(),
-        factors.max().unwrap_or(1),
+        "{seconds} s with {faults} faults, {work} operator steps and {containers} containers; \
+         {done_calls} of {calls} calls to the store and {done_requests} of {requests} requests \
+         succeeded. Load multiplied the timeouts of Raft by up to {factor}.",
+        seconds = history.finished.as_secs(),
+        faults = history.faults.len(),
+        work = history.work.len(),
+        containers = history.containers.len(),
+        done_calls = history.operations.iter().filter(|call| is_done(&call.outcome)).count(),
+        calls = history.operations.len(),
+        done_requests = history.requests.iter().filter(|request| is_done(&request.outcome)).count(),
+        requests = history.requests.len(),
+        factor = history.timeout_factors.iter().map(|(_at, factor)| *factor).max().unwrap_or(1),
     )
 }
 
 fn table(rows: impl Iterator<Item = (Time, String)>) -> String {
-    let mut rows: Vec<_> = rows.collect();
-    rows.sort_by_key(|(at, _)| *at);
-    let rows = rows.iter().map(|(at, text)| {
-        let at = at.as_secs_f64();
-        let text = escape(text);
-        format!("<tr><td>{at:.1}&nbsp;s</td><td>{text}</td></tr>\n")
+    let mut sorted: Vec<_> = rows.collect();
+    sorted.sort_by_key(|(at, _)| *at);
+    let html_rows = sorted.iter().map(|(at, text)| {
+        format!("<tr><td>{:.1}&nbsp;s</td><td>{}</td></tr>\n", at.as_secs_f64(), escape(text))
     });
-    format!("<table>\n{}</table>\n", rows.collect::<Vec<_>>().concat())
+    format!("<table>\n{}</table>\n", html_rows.collect::<String>())
 }
 
 /// Makes recorded text safe in HTML and XML. Unprintable characters become Rust escapes: XML
@@ -76,7 +73,7 @@ fn escape(text: &str) -> String {
             '<' => escaped.push_str("&lt;"),
             '>' => escaped.push_str("&gt;"),
             '"' => escaped.push_str("&quot;"),
-            '\n' | '\'' | '\\' => escaped.push(character),
+            '\n' | '\'' | '\\' => escaped.push(character), // Harmless, but Rust would escape them.
             _ => escaped.extend(character.escape_debug()),
         }
     }
@@ -86,15 +83,15 @@ fn escape(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::testing::{fault, healthy, work};
+    use crate::check::testing::{add_fault, add_work, healthy};
     use crate::schedule::{FaultKind, WorkKind};
 
     #[test]
     fn recorded_text_is_escaped_everywhere() {
         let text = || "<script>\"&\u{1b}\u{202e}".to_owned();
         let mut history = healthy();
-        fault(&mut history, FaultKind::KillShim, 0, 1, 2).container = Some(text());
-        work(&mut history, WorkKind::Prune, 0, 3, 4).outcome = Outcome::Failed(text());
+        add_fault(&mut history, FaultKind::KillShim, 0, 1, 2).container = Some(text());
+        add_work(&mut history, WorkKind::Prune, 0, 3, 4).outcome = Outcome::Failed(text());
         history.skipped.push(text());
         history.containers[0].name = text();
         history.operations[0].outcome = Outcome::Unknown(text());
@@ -112,6 +109,6 @@ mod tests {
         let page = html(&History::default(), &[]);
         assert!(page.contains("<h1>Chaos run 0 passed</h1>"));
         assert!(page.contains("<pre>cargo xtask chaos --seed 0 "));
-        assert!(!page.contains("NaN"));
+        assert!(!page.contains("NaN")); // The timeline must not divide by the length of zero.
     }
 }

@@ -1,7 +1,7 @@
 //! Executes a schedule on real daemons.
 //!
-//! One thread injects the faults, two do the operator's work, and the others are clients. All of
-//! them run in the network namespace of the lab's hub, the bridge that connects the nodes.
+//! One thread injects the faults, two simulate an administrator (the *operator*), and the others
+//! are clients. All run in the network namespace of the lab's hub, the bridge between the nodes.
 
 mod application;
 mod clients;
@@ -37,54 +37,54 @@ pub fn run(schedule: &Schedule, dir: &Path) -> Result<History> {
     std::fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
     println!("Starting {} nodes", schedule.nodes);
     let cluster = Cluster::start(schedule)?;
-    let result = cluster.hub.inside(|| execute(&cluster, schedule));
-    let examined = end::examine_disks(&cluster, dir);
+    let executed = cluster.hub.inside(|| execute(&cluster, schedule));
+    let examined = end::examine_disks(&cluster, dir); // Also keeps the logs of a failed run.
 
     let mut history = cluster.history().clone();
+    // Events are recorded at their end, but the checkers need them in the order of their start.
     history.faults.sort_by_key(|fault| fault.span.start);
     history.timeout_factors.sort();
     history.work.sort_by_key(|work| work.span.start);
-    history.operations.sort_by_key(|call| call.span.start);
+    history.operations.sort_by_key(|operation| operation.span.start);
     history.requests.sort_by_key(|request| request.span.start);
     history.containers.sort_by_key(|container| container.start);
     std::fs::write(dir.join("history.json"), serde_json::to_vec(&history)?)?;
-    let result = result.and(examined).map(|()| history);
+    let result = executed.and(examined).map(|()| history);
     result.with_context(|| format!("the run has failed; its logs are in {}", dir.display()))
 }
 
 fn execute(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
     application::prepare(cluster)?;
-    let baseline = resources::baseline(cluster)?;
+    let baseline = resources::baseline(cluster)?; // The use of resources without the application.
     println!("Deploying the application");
     application::install(cluster)?;
     cluster.retry(harness::TIMEOUT, || convergence::check(cluster))?;
     let mut injector = Injector::new(cluster)?;
-    cluster.history().epoch = UNIX_EPOCH.elapsed()?;
+    cluster.history().epoch = UNIX_EPOCH.elapsed()?; // The Unix time at which the clock starts.
     cluster.clock.start();
 
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         clients::start(scope, cluster, &is_over);
-        let _stop_clients = SetOnDrop(&is_over);
+        let _stop_clients = StopClientsOnDrop(&is_over);
         run_steps(cluster, schedule, &mut injector)?;
-        let healed = cluster.clock.now();
-        cluster.history().healed = healed;
+        cluster.history().healed = cluster.clock.now();
         cluster.print("faults and work have ended");
         convergence::wait(cluster);
         clients::wait_for_success(cluster);
         anyhow::Ok(())
     })?;
     cluster.ensure_not_aborted()?;
-    end::collect(cluster);
+    end::record_final_state(cluster);
     injector.restore_nodes()?;
 
     cluster.print("removing the application");
     cluster.record_error("removal", application::remove(cluster));
-    resources::compare(cluster, &baseline);
+    resources::record_final_counts(cluster, &baseline);
     cluster.ensure_not_aborted()
 }
 
-/// Runs all steps, and reverts what would keep the swarm from converging.
+/// Runs all steps, and reverts what would keep the swarm from converging, such as a drained node.
 fn run_steps(cluster: &Cluster, schedule: &Schedule, injector: &mut Injector<'_>) -> Result<()> {
     let operators = std::thread::scope(|scope| {
         // Commands for local containers need no manager, so they do not wait for other work.
@@ -103,17 +103,17 @@ fn run_steps(cluster: &Cluster, schedule: &Schedule, injector: &mut Injector<'_>
         let operators = threads.map(|thread| thread.join().expect("an operator does not panic"));
         result.map(|()| operators)
     })?;
-    let next_step = schedule.steps.last().map_or(0, |last| last.id + 1);
+    let unused_step_id = schedule.steps.last().map_or(0, |last| last.id + 1);
     for mut operator in operators {
-        cluster.record_error("the operator's last work", operator.finish(next_step));
+        cluster.record_error("the operator's last work", operator.finish(unused_step_id));
     }
     Ok(())
 }
 
 /// Ends the clients, also after an error or a panic.
-struct SetOnDrop<'a>(&'a AtomicBool);
+struct StopClientsOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for SetOnDrop<'_> {
+impl Drop for StopClientsOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }

@@ -1,4 +1,7 @@
-//! The steps of a chaos run. They follow from a seed, and any subset of them can run.
+//! The steps of a chaos run: faults, and *work*, the planned commands of a simulated operator. They
+//! follow from a seed, and any subset of them can run, so that a failing run can be reduced.
+//!
+//! The test application has a web service, a database with a volume, and a worker that polls it.
 
 mod generate;
 
@@ -8,6 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::history::Time;
 
+/// The range within which work scales the web service.
+pub const WEB_REPLICAS_MIN: usize = 2;
+pub const WEB_REPLICAS_MAX: usize = 4;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
     pub seed: u64,
@@ -15,22 +22,22 @@ pub struct Schedule {
     pub nodes: usize,
     /// Clients work at least for this time, and until the last step has ended.
     pub length: Duration,
-    /// The kinds of faults that `--faults` has selected, separated by commas. `None` means all.
+    /// The value of `--faults`, which is only kept to print the command. `None` means all kinds.
     pub faults: Option<String>,
     /// Sorted by time.
     pub steps: Vec<Step>,
 }
 
-/// The application's version that a step deploys. IDs start at 0, and version 1 runs before them.
+/// The application's version that a step deploys. Version 1 runs first, so step 0 deploys 2.
 pub fn version_of_step(id: usize) -> usize {
     id + 2
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
-    /// Position in the complete schedule, which `--steps` selects.
+    /// The position in the complete schedule. `--steps` selects steps by this number.
     pub id: usize,
-    /// Faults start at this time. Work also waits for earlier work.
+    /// A fault starts at this time. Work starts later if earlier work has not ended.
     pub at: Time,
     pub action: Action,
 }
@@ -42,14 +49,14 @@ pub enum Action {
         target: Target,
         lasts: Duration,
     },
-    /// `choice` selects the manager, the API, and the node or number that the work needs.
+    /// `choice` is a random number, whose parts select the manager, the API and the node.
     Work {
         kind: WorkKind,
         choice: usize,
     },
 }
 
-/// The nodes of a fault. Roles are resolved when it starts.
+/// The nodes of a fault. `Leader` and `Database` are resolved when the fault starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Target {
     Node(usize),
@@ -69,8 +76,9 @@ pub enum FaultKind {
     PauseDaemon,
     KillShim,
     PauseShim,
-    /// Kills the datapath process and the proxy. [`Self::PauseDataPath`] also affects both.
+    /// Kills the datapath process and the proxy.
     KillDataPath,
+    /// Pauses the datapath process and the proxy.
     PauseDataPath,
     KillContainer,
     PauseContainer,
@@ -88,8 +96,10 @@ pub enum FaultKind {
     ChangingPartition,
     /// A tenth of the packets from other nodes is lost.
     Loss,
+    /// Packets to the node arrive about 50 ms late.
     Delay,
     FullDisk,
+    /// The node's clock jumps. The lab cannot inject this, and records it as skipped.
     ClockJump,
 }
 
@@ -106,13 +116,13 @@ pub enum WorkKind {
     Rollback,
     /// Scales the web service to between two and four tasks.
     Scale,
-    /// Tries a new version of the web service with a half and then all connections, and promotes it.
+    /// Tries a new web version with half and then all of the connections, and promotes it.
     Canary,
-    /// Tries a version of the web service at 0 %, and rolls it back.
+    /// Tries a version of the web service at 0 %, and withdraws that version with a rollback.
     Withdraw,
     /// Tries a version that hangs at 0 %, and sends it requests until it is rolled back.
     TryHanging,
-    /// Replaces the secret, scales and removes a route during a trial at 0 %, and then rolls it back.
+    /// During a trial at 0 %, replaces the secret, removes a route and scales. Then rolls it back.
     ChangeInTrial,
     /// Lets the autoscaler change the replicas of the web service.
     Autoscale,
@@ -128,12 +138,10 @@ pub enum WorkKind {
     Demote,
     /// Drains a node and removes it from the swarm.
     Remove,
-    /// Joins a node that was removed.
     Join,
     Prune,
     Backup,
     /// Stops the local container of a node, preferably of one whose disk is full.
     StopLocal,
-    /// Starts a local container that was stopped.
     StartLocal,
 }

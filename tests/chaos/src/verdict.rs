@@ -6,12 +6,12 @@ use anyhow::Result;
 use harness::Programs;
 
 use crate::check::{Violation, check};
-use crate::history::History;
+use crate::history::{History, node_name};
 use crate::schedule::Schedule;
 use crate::{repeat, report};
 
 /// The directory for the files of a run, next to the programs.
-pub fn directory(schedule: &Schedule) -> Result<PathBuf> {
+pub fn run_directory(schedule: &Schedule) -> Result<PathBuf> {
     let parent = Programs::find()?.swarmd.with_file_name("chaos");
     Ok(parent.join(format!("{}-{}", schedule.seed, std::process::id())))
 }
@@ -22,8 +22,8 @@ pub fn conclude(history: &History, dir: &Path) -> Result<Vec<Violation>> {
     let violations = check(history);
     let page = dir.join("report.html");
     std::fs::write(&page, report::html(history, &violations))?;
-    std::fs::write(dir.join("timeline.svg"), report::svg(history, &violations))?;
-    println!("{}", report::totals(history));
+    std::fs::write(dir.join("timeline.svg"), report::timeline_svg(history, &violations))?;
+    println!("{}", report::summary(history));
     for reason in &history.skipped {
         println!("Skipped {reason}");
     }
@@ -34,10 +34,10 @@ pub fn conclude(history: &History, dir: &Path) -> Result<Vec<Violation>> {
     }
     println!("Report: {}", page.display());
     if violations.is_empty() {
-        for node in 1..=history.schedule.nodes {
-            // An earlier verdict may have removed them.
-            drop(std::fs::remove_file(dir.join(format!("n{node}/state.ext4"))));
-            drop(std::fs::remove_dir_all(dir.join(format!("n{node}/state"))));
+        for node_dir in (0..history.schedule.nodes).map(|node| dir.join(node_name(node))) {
+            // The state is in a disk image or a directory. An earlier check may have removed it.
+            drop(std::fs::remove_file(node_dir.join("state.ext4")));
+            drop(std::fs::remove_dir_all(node_dir.join("state")));
         }
         println!("Seed {} has passed", history.schedule.seed);
     } else {

@@ -2,9 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use proto::control::{ListServicesRequest, UpdateServiceRequest};
-
 use swarm_tests::cluster::{Machine, eventually};
-
 use types::service::labels::AUTOSCALE;
 
 use crate::results::Results;
@@ -14,23 +12,26 @@ use crate::simulated::{SimulatedSwarm, leader_cpu_percent};
 const COUNT: usize = 1000;
 const REPLICAS: u64 = 3;
 
-pub(super) fn cost(results: &mut Results) -> Result<()> {
+pub(super) fn measure_autoscaling_cost(results: &mut Results) -> Result<()> {
     let swarm = SimulatedSwarm::start(COUNT)?;
     let SimulatedSwarm { cluster, worker_runtime, .. } = &swarm;
+    let leader = &cluster.machines[0];
+    // The calls run on the threads of the workers, so that they do not count as the leader's time.
     worker_runtime.block_on(async {
         for number in 0..COUNT {
-            cluster.machines[0].create_service(&format!("s{number}"), REPLICAS).await?;
+            leader.create_service(&format!("s{number}"), REPLICAS).await?;
         }
-        wait_until_settled(&cluster.machines[0]).await
+        wait_until_settled(leader).await
     })?;
-    let baseline = leader_cpu_percent()?;
-    worker_runtime.block_on(enable_autoscaling(&cluster.machines[0]))?;
-    let with_autoscaling = leader_cpu_percent()?;
-    worker_runtime.block_on(wait_until_settled(&cluster.machines[0]))?;
-    let added = with_autoscaling.iter().zip(&baseline).map(|(with, without)| with - without);
+    let baseline_samples = leader_cpu_percent()?;
+    worker_runtime.block_on(enable_autoscaling(leader))?;
+    let autoscaling_samples = leader_cpu_percent()?;
+    worker_runtime.block_on(wait_until_settled(leader))?; // Verifies that autoscaling has worked.
+    let added =
+        autoscaling_samples.iter().zip(&baseline_samples).map(|(with, without)| with - without);
     results.add("releases.nodes1000.autoscaling", "%", added.collect());
-    results.add("releases.nodes1000.leader_without", "%", baseline);
-    results.add("releases.nodes1000.leader_with", "%", with_autoscaling);
+    results.add("releases.nodes1000.leader_without", "%", baseline_samples);
+    results.add("releases.nodes1000.leader_with", "%", autoscaling_samples);
     Ok(())
 }
 
@@ -57,8 +58,8 @@ async fn wait_until_settled(leader: &Machine) -> Result<()> {
     eventually("all tasks", async || {
         let list = leader.control().await?.list_services(ListServicesRequest::default()).await?;
         for view in list.services {
-            let problem =
-                view.service.and_then(|service| service.scaling).unwrap_or_default().problem;
+            let scaling = view.service.and_then(|service| service.scaling);
+            let problem = scaling.map(|scaling| scaling.problem).unwrap_or_default();
             ensure!(
                 view.running_tasks == REPLICAS && problem.is_empty(),
                 "{} tasks run. {problem}",

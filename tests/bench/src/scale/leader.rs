@@ -19,20 +19,23 @@ use types::{
     Timestamp, Version,
 };
 
-/// Random numbers with a fixed seed: the multiplication spreads a counter over all bits.
+const START_TIME: Timestamp = Timestamp(1_000_000_000 * 1_000_000_000);
+
+/// Random numbers with a fixed seed: a counter times the golden ratio, which spreads it over all
+/// bits. The factor is odd, so different counts yield different IDs.
 pub(super) struct SeededRandom(u128);
 
 impl RandomSource for SeededRandom {
     fn bytes(&mut self) -> [u8; 16] {
         self.0 += 1;
-        let odd = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
-        self.0.wrapping_mul(odd).to_be_bytes()
+        let golden_ratio = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
+        self.0.wrapping_mul(golden_ratio).to_be_bytes()
     }
 }
 
 pub(super) struct Leader {
     pub(super) state: State,
-    pub(super) ids: SeededRandom,
+    pub(super) random: SeededRandom,
     pub(super) nodes: Vec<NodeId>,
     /// Nodes that report no status of their tasks.
     pub(super) silent_nodes: BTreeSet<NodeId>,
@@ -45,20 +48,19 @@ pub(super) struct Leader {
 }
 
 impl Leader {
-    /// A cluster without planners.
-    pub(super) fn new(nodes: usize) -> Result<Self> {
+    pub(super) fn new(node_count: usize) -> Result<Self> {
         let mut leader = Self {
             state: State::default(),
-            ids: SeededRandom(0),
+            random: SeededRandom(0),
             nodes: vec![],
             silent_nodes: BTreeSet::new(),
             longest_plan: Duration::ZERO,
-            now: Timestamp::from_secs(1_000_000_000),
+            now: START_TIME,
             planners: vec![],
             reports: vec![],
         };
         leader.commit([Action::Create(types::testing::cluster().into())])?;
-        (0..nodes).try_for_each(|_| leader.join())?;
+        (0..node_count).try_for_each(|_| leader.add_node())?;
         Ok(leader)
     }
 
@@ -73,35 +75,36 @@ impl Leader {
     }
 
     /// Adds a node in one of ten zones. Every second one has the label `disk=ssd`.
-    pub(super) fn join(&mut self) -> Result<()> {
+    pub(super) fn add_node(&mut self) -> Result<()> {
         let number = self.nodes.len();
         let mut node =
-            Node { id: NodeId::generate(&mut self.ids), ..types::testing::node(number as u128) };
+            Node { id: NodeId::generate(&mut self.random), ..types::testing::node(number as u128) };
         let labels = [
             ("zone", format!("z{}", number % 10)),
             ("disk", ["ssd", "hdd"][number % 2].to_owned()),
         ];
         node.spec.labels = labels.map(|(key, value)| (key.to_owned(), value)).into();
         node.description.get_or_insert_default().resources = Resources {
-            nano_cpus: 64_000_000_000,
-            memory_bytes: 512 << 30,
+            nano_cpus: 64_000_000_000, // 64 processors.
+            memory_bytes: 512 << 30,   // 512 GiB.
             ..Resources::default()
         };
         self.nodes.push(node.id);
         self.commit([Action::Create(node.into())])
     }
 
-    /// Adds a service and its tasks. `edit` gets each task, its overall number, and all nodes.
+    /// Adds a service and its tasks. `edit` gets each task, its number among the tasks of all
+    /// services, from 1, and all nodes.
     pub(super) fn add_service(
         &mut self,
-        spec: &TaskSpec,
+        task_spec: &TaskSpec,
         replicas: usize,
         edit: impl Fn(&mut Task, usize, &[NodeId]),
     ) -> Result<()> {
-        let id = ServiceId::generate(&mut self.ids);
+        let id = ServiceId::generate(&mut self.random);
         let spec = ServiceSpec {
             name: format!("s{id}"),
-            task: Arc::new(spec.clone()),
+            task: Arc::new(task_spec.clone()),
             mode: ServiceMode::Replicated { replicas: replicas as u64 },
             ..ServiceSpec::default()
         };
@@ -110,7 +113,7 @@ impl Leader {
         let existing_tasks = self.state.tasks_count();
         let mut tasks = vec![];
         for slot in 1..=replicas {
-            let mut task = Task::new(TaskId::generate(&mut self.ids), service, slot as u64);
+            let mut task = Task::new(TaskId::generate(&mut self.random), service, slot as u64);
             edit(&mut task, existing_tasks + slot, &self.nodes);
             tasks.push(Action::Create(task.into()));
         }
@@ -136,18 +139,17 @@ impl Leader {
         Ok(())
     }
 
-    /// Runs each planner once. Returns false if none has anything left to do.
-    pub(super) fn plan(&mut self) -> Result<bool> {
+    /// Runs each planner once, and commits its plan. Returns whether any has work left.
+    pub(super) fn run_planners(&mut self) -> Result<bool> {
         let mut is_busy = false;
         for index in 0..self.planners.len() {
             let start = Instant::now();
-            let plan = self.planners[index].plan(&mut PlanContext {
-                state: &self.state,
-                now: self.now,
-                ids: &mut self.ids,
-            });
+            let mut context =
+                PlanContext { state: &self.state, now: self.now, ids: &mut self.random };
+            let plan = self.planners[index].plan(&mut context);
             self.longest_plan = self.longest_plan.max(start.elapsed());
-            is_busy |= !plan.transactions.is_empty() || plan.wake_at == Some(self.now);
+            let wants_next_run = plan.wake_at == Some(self.now);
+            is_busy |= !plan.transactions.is_empty() || wants_next_run;
             for actions in plan.transactions {
                 self.commit(actions)?;
             }
@@ -157,7 +159,7 @@ impl Leader {
 
     /// Runs planners and nodes until nothing changes.
     pub(super) fn settle(&mut self) -> Result<()> {
-        while self.plan()? || !self.reports.is_empty() {
+        while self.run_planners()? || !self.reports.is_empty() {
             let reports = std::mem::take(&mut self.reports);
             self.commit(reports)?;
         }
@@ -168,7 +170,7 @@ impl Leader {
 /// The status that the node of a task reports after a change.
 fn report(change: &Change, silent_nodes: &BTreeSet<NodeId>) -> Option<Action> {
     let task = change.new.as_ref()?.as_task()?;
-    let state = task.desired_state.min(TaskState::Shutdown);
+    let state = task.desired_state.min(TaskState::Shutdown); // Nodes never report `Remove`.
     let is_behind = task.holds_resources() && task.status.state < state;
     if !is_behind || silent_nodes.contains(&task.node_id?) {
         return None;
@@ -176,6 +178,7 @@ fn report(change: &Change, silent_nodes: &BTreeSet<NodeId>) -> Option<Action> {
     Some(Action::TaskStatus { task: task.id, status: status(state) })
 }
 
+/// A status whose made-up container ID and PID give it a realistic size.
 pub(super) fn status(state: TaskState) -> TaskStatus {
     let container = ContainerStatus {
         container_id: "web.1.0123456789abcdefghijklmno".into(),
@@ -184,7 +187,7 @@ pub(super) fn status(state: TaskState) -> TaskStatus {
     };
     TaskStatus {
         state,
-        timestamp: Timestamp::from_secs(1_000_000_000),
+        timestamp: START_TIME,
         message: "started".into(),
         container_status: (state >= TaskState::Running).then_some(container),
         ..TaskStatus::default()

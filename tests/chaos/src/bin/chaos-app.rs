@@ -1,11 +1,15 @@
 //! The application of the chaos tests. The variable `ROLE` selects its part: `Database`, `Worker`
-//! (polls the database), `Job` (exits at once), or any other for a web server.
+//! (polls the database), `Job` (exits at once), or any other for a web server. Only `Web` and
+//! `Worker` read the secret, because other web servers, such as local containers, may have none.
 //!
-//! A request is one line: `page`, `busy`, `write NUMBER` or `rows`. The response ends with `ok` on
-//! success. Every HTTP request counts as `page`. `BAD` selects a defect: with `true` the process
-//! exits at once, with `silent` it never listens on its port, and with `hanging` it never answers.
+//! A request is one line: `page`, `busy` (uses the processor, for autoscaling), `write NUMBER` or
+//! `rows`. The response ends with `ok` on success; the database answers any other line with `ok`.
+//! Every HTTP request counts as `page`. `BAD` selects a defect: with `true` the process exits at
+//! once, with `silent` it never listens on its port, and with `hanging` it never answers.
 //!
 //! Each process stays connected to the witness, a socket on which the test sees it start and end.
+//! It sends `ROLE NODE TASK DATA`, where `DATA` is `empty` for a database without rows and else
+//! `-`. Later it sends `exit` before it exits by itself, or `terminated` on SIGTERM.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -18,10 +22,9 @@ use signal_hook::consts::SIGTERM;
 use signal_hook::iterator::Signals;
 
 const PORT: u16 = 8080;
-const ROWS: &str = "/data/rows";
-
+const ROWS_FILE: &str = "/data/rows";
 const IO_TIMEOUT: Duration = Duration::from_secs(2);
-
+const BUSY_TIME: Duration = Duration::from_millis(10);
 /// Maximum time for open requests after SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -29,25 +32,25 @@ static OPEN_REQUESTS: AtomicUsize = AtomicUsize::new(0);
 
 type Handler = fn(&str) -> io::Result<String>;
 
-fn env(name: &str) -> String {
+fn env_or_empty(name: &str) -> String {
     std::env::var(name).unwrap_or_default()
 }
 
 fn main() -> io::Result<()> {
     let mut signals = Signals::new([SIGTERM])?;
-    let role = env("ROLE");
+    let role = env_or_empty("ROLE");
     let mut witness = UnixStream::connect("/witness/socket")?;
-    let is_empty = role == "Database" && !std::fs::exists(ROWS)?;
+    let is_empty = role == "Database" && !std::fs::exists(ROWS_FILE)?;
     let volume_state = if is_empty { "empty" } else { "-" };
-    let greeting = format!("{role} {} {} {volume_state}\n", env("NODE"), env("TASK"));
+    let greeting =
+        format!("{role} {} {} {volume_state}\n", env_or_empty("NODE"), env_or_empty("TASK"));
     witness.write_all(greeting.as_bytes())?;
-    let must_crash = env("BAD") == "true";
+    let defect = env_or_empty("BAD");
+    let must_crash = defect == "true";
     if role == "Job" || must_crash {
         witness.write_all(b"exit\n")?;
-        std::process::exit(i32::from(must_crash));
+        std::process::exit(i32::from(must_crash)); // A crash has the exit code 1, and a job 0.
     }
-    // Port 0 binds a random port, which no client knows.
-    let port = if env("BAD") == "silent" { 0 } else { PORT };
     if role == "Web" || role == "Worker" {
         std::fs::read("/run/secrets/key")?; // The task fails if its secret is missing.
     }
@@ -55,15 +58,15 @@ fn main() -> io::Result<()> {
         std::thread::spawn(poll_database);
     }
     let handler: Handler = if role == "Database" { database } else { web };
+    let port = if defect == "silent" { 0 } else { PORT }; // No client knows the random port for 0.
     let listener = TcpListener::bind(("0.0.0.0", port))?;
-    if env("BAD") != "hanging" {
-        let listener = listener.try_clone()?;
+    if defect != "hanging" {
+        let listener = listener.try_clone()?; // The original keeps the port open until the exit.
         std::thread::spawn(move || serve(&listener, handler));
     }
 
     signals.forever().next(); // Waits for SIGTERM.
-    // The test may have closed the connection.
-    drop(witness.write_all(b"terminated\n"));
+    drop(witness.write_all(b"terminated\n")); // The test may have closed the connection.
     let start = Instant::now();
     while OPEN_REQUESTS.load(Ordering::SeqCst) > 0 && start.elapsed() < STOP_TIMEOUT {
         std::thread::sleep(Duration::from_millis(5));
@@ -75,8 +78,7 @@ fn serve(listener: &TcpListener, handler: Handler) {
     for client in listener.incoming().flatten() {
         OPEN_REQUESTS.fetch_add(1, Ordering::SeqCst);
         std::thread::spawn(move || {
-            // The client notices a missing response.
-            drop(respond(client, handler));
+            drop(respond(client, handler)); // The client notices a missing response.
             OPEN_REQUESTS.fetch_sub(1, Ordering::SeqCst);
         });
     }
@@ -88,8 +90,8 @@ fn respond(mut client: TcpStream, handler: Handler) -> io::Result<()> {
     let mut reader = BufReader::new(&client);
     reader.read_line(&mut request)?;
     if request.starts_with("GET ") {
-        // Skips the headers, up to the empty line (CRLF).
-        while reader.read_line(&mut request)? > 2 {}
+        // Skips the headers, up to the empty line.
+        while reader.read_line(&mut String::new())? > "\r\n".len() {}
         let page = handler("page")?;
         let head = format!(
             "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
@@ -97,18 +99,18 @@ fn respond(mut client: TcpStream, handler: Handler) -> io::Result<()> {
         );
         return client.write_all((head + &page).as_bytes());
     }
-    let response =
-        handler(request.trim_end()).unwrap_or_else(|error| format!("{}: {error}.", env("TASK")));
+    let response = handler(request.trim_end())
+        .unwrap_or_else(|error| format!("{}: {error}.", env_or_empty("TASK")));
     client.write_all(response.as_bytes())
 }
 
 fn web(request: &str) -> io::Result<String> {
     let start = Instant::now();
-    while request == "busy" && start.elapsed() < Duration::from_millis(10) {
+    while request == "busy" && start.elapsed() < BUSY_TIME {
         std::hint::spin_loop();
     }
     if request == "page" || request == "busy" {
-        return Ok(format!("{} {} ok", env("ROLE"), env("VERSION")));
+        return Ok(format!("{} {} ok", env_or_empty("ROLE"), env_or_empty("VERSION")));
     }
     query_database(request)
 }
@@ -129,7 +131,7 @@ fn query_database(request: &str) -> io::Result<String> {
         .next()
         .ok_or_else(|| io::Error::other("the database has no address"))?;
     let mut stream = TcpStream::connect_timeout(&address, IO_TIMEOUT)?;
-    stream.set_read_timeout(Some(IO_TIMEOUT * 2))?;
+    stream.set_read_timeout(Some(IO_TIMEOUT * 2))?; // The database also has to sync its disk.
     stream.write_all(format!("{request}\n").as_bytes())?;
     let mut response = String::new();
     stream.read_to_string(&mut response)?;
@@ -138,14 +140,14 @@ fn query_database(request: &str) -> io::Result<String> {
 
 fn database(request: &str) -> io::Result<String> {
     if request == "rows" {
-        return Ok(std::fs::read_to_string(ROWS)? + "\nok");
+        return Ok(std::fs::read_to_string(ROWS_FILE)? + "\nok");
     }
     if let Some(row) = request.strip_prefix("write ") {
-        let mut file = OpenOptions::new().create(true).append(true).open(ROWS)?;
+        let mut file = OpenOptions::new().create(true).append(true).open(ROWS_FILE)?;
         // The period marks a complete row. The line break separates it from a torn previous row.
         file.write_all(format!("\n{row}.").as_bytes())?;
         file.sync_data()?;
-        File::open("/data")?.sync_all()?;
+        File::open("/data")?.sync_all()?; // A new file survives a power loss only with its entry.
     }
     Ok("ok".to_owned())
 }

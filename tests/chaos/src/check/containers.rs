@@ -1,48 +1,49 @@
-//! Checks that containers never share a volume, stop only for a reason, and are replaced in time.
+//! Checks that containers never share a volume, stop only for a reason and are replaced in time,
+//! and that local containers follow their commands.
 //!
 //! *Work* is a planned command of the simulated operator. An *obstacle* is a period in which no
-//! progress can be expected, so a time limit restarts at its end.
+//! progress can be expected, so a time limit restarts at its end. A limit, such as [`REPLACEMENT`],
+//! is a time that the manual promises, and is displayed as the sentence with that promise.
 
-use super::Findings;
-use super::limits::{LINK_FAILURE, OBSERVATION, RECONNECTION, REPLACEMENT, SLACK, WITHDRAWAL};
+use super::Problems;
+use super::limits::{LINK_FAILURE, NOTICE_DELAY, RECONNECTION, REPLACEMENT, SLACK, WITHDRAWAL};
 use super::outages::{self, Effect};
 use crate::history::{Container, Fault, History, Outcome, Role, Span, Time, Work};
 use crate::schedule::{FaultKind, WorkKind};
 
-/// The database never runs twice.
-pub(super) fn volume(history: &History) -> Findings {
+/// The database never runs twice. The containers are sorted by their start.
+pub(super) fn check_volume(history: &History) -> Problems {
     let databases: Vec<&Container> = outages::with_role(history, Role::Database).collect();
-    let mut findings = Vec::new();
+    let mut problems = Vec::new();
     for (index, first) in databases.iter().enumerate() {
         for second in &databases[index + 1..] {
-            if second.start + OBSERVATION < outages::life(history, first).end {
-                findings.push((second.start, format!("{second} started while {first} ran")));
+            if second.start + NOTICE_DELAY < outages::lifetime(history, first).end {
+                problems.push((second.start, format!("{second} started while {first} ran")));
             }
         }
     }
-    findings
+    problems
 }
 
 /// A container stops only for a reason that the manual names.
-pub(super) fn stops(history: &History) -> Findings {
-    let mut findings = Vec::new();
+pub(super) fn check_stops(history: &History) -> Problems {
+    let mut problems = Vec::new();
     for container in &history.containers {
         let Some(at) = container.terminated.or(container.end) else { continue };
+        let has_exited_by_itself = container.has_exited && container.terminated.is_none();
         let mut faults = history.faults.iter();
-        let mut work = history.work.iter();
-        let has_reason = (container.has_exited && container.terminated.is_none())
+        let has_reason = has_exited_by_itself
             || faults.any(|fault| is_stopped_by_fault(history, container, at, fault))
-            || work.any(|work| is_stopped_by_work(history, container, at, work))
+            || history.work.iter().any(|work| is_stopped_by_work(history, container, at, work))
             || may_have_been_down(history, container, at);
         if !has_reason {
-            let text = format!("{container} stopped without a reason; {LINK_FAILURE}");
-            findings.push((at, text));
+            problems.push((at, format!("{container} stopped without a reason; {LINK_FAILURE}")));
         }
     }
-    findings
+    problems
 }
 
-/// The latest stop that an event explains: all nodes learn of it, then the task loses its traffic.
+/// The latest stop that an event explains: all nodes learn of it, then the task's traffic ends.
 fn latest_stop(history: &History, event: Time) -> Time {
     outages::known_to_all_at(history, event) + WITHDRAWAL.time
 }
@@ -57,10 +58,10 @@ fn is_stopped_by_fault(history: &History, container: &Container, at: Time, fault
         // Even a pause can stop the container, because its health check then fails.
         Effect::Container => {
             fault.container.as_ref() == Some(&container.name)
-                && container.start <= span.start + OBSERVATION
+                && container.start <= span.start + NOTICE_DELAY
         }
         Effect::Unreachable | Effect::NoDaemon => {
-            if fault.kind == FaultKind::PowerLoss && is_own_node && at <= span.end + OBSERVATION {
+            if fault.kind == FaultKind::PowerLoss && is_own_node && at <= span.end + NOTICE_DELAY {
                 return true;
             }
             // A task that started around or during the outage may stop: on the lost node if it was
@@ -68,7 +69,7 @@ fn is_stopped_by_fault(history: &History, container: &Container, at: Time, fault
             let can_be_surplus = matches!(container.role, Role::Web | Role::Worker);
             (is_own_node || can_be_surplus) && container.start + SLACK >= span.start
         }
-        Effect::NoDataPath | Effect::Lossy | Effect::Impaired => false,
+        Effect::NoDatapath | Effect::Lossy | Effect::Impaired => false,
     };
     can_stop_it && at <= latest_stop(history, span.end)
 }
@@ -108,24 +109,27 @@ fn is_stopped_by_work(history: &History, container: &Container, at: Time, work: 
 /// Whether the managers may have marked the node of a task as down. That takes a long time without
 /// a session and a time without gossip; losing only the daemon or the data path is not enough.
 fn may_have_been_down(history: &History, container: &Container, at: Time) -> bool {
-    let node = container.node;
-    let sessionless = outages::spans(history, node, &[Effect::Unreachable, Effect::NoDaemon]);
-    let without_gossip = outages::spans(history, node, &[Effect::Unreachable, Effect::NoDataPath]);
+    let outages_with =
+        |effect| outages::fault_periods(history, container.node, &[Effect::Unreachable, effect]);
+    let sessionless = outages_with(Effect::NoDaemon);
+    let without_gossip = outages_with(Effect::NoDatapath);
     let absences = outages::merge(sessionless.into_iter().map(outages::with_reconnection));
-    let tolerated = LINK_FAILURE.time - SLACK;
-    container.role != Role::Local
-        && absences.iter().any(|absence| {
-            absence.length() > tolerated + RECONNECTION.time
-                && without_gossip.iter().any(|span| span.overlaps(*absence))
-                && absence.start + tolerated <= at
-                && at <= latest_stop(history, absence.end)
-        })
+    let is_explained_by = |absence: &Span| {
+        let down_from = absence.start + (LINK_FAILURE.time - SLACK);
+        let is_long_enough = absence.end > down_from + RECONNECTION.time;
+        let has_lost_gossip = without_gossip.iter().any(|span| span.overlaps(*absence));
+        is_long_enough
+            && has_lost_gossip
+            && down_from <= at
+            && at <= latest_stop(history, absence.end)
+    };
+    container.role != Role::Local && absences.iter().any(is_explained_by)
 }
 
 /// Missing tasks are replaced in time. Only the database may wait for a node that has lost power;
 /// other tasks must not, even if that node had the database or built their image.
-pub(super) fn replacements(history: &History) -> Findings {
-    let mut findings = Vec::new();
+pub(super) fn check_replacements(history: &History) -> Problems {
+    let mut problems = Vec::new();
     for role in [Role::Web, Role::Worker, Role::Database] {
         let mut obstacles = outages::disturbed_periods(history, |fault| {
             role == Role::Database || fault.kind != FaultKind::PowerLoss
@@ -135,49 +139,50 @@ pub(super) fn replacements(history: &History) -> Findings {
             Role::Database => &[WorkKind::MoveVolume, WorkKind::Drain, WorkKind::Remove],
             _ => &[WorkKind::Deploy],
         };
-        let work = history.work.iter().filter(|work| delaying.contains(&work.kind));
-        obstacles.extend(work.map(|work| work.span));
+        let delaying_work = history.work.iter().filter(|work| delaying.contains(&work.kind));
+        obstacles.extend(delaying_work.map(|work| work.span));
+        // Only updates of the application's worker service stop the old task first.
         if role == Role::Worker {
             obstacles.extend(unconfirmed_stops(history));
         }
         // Each further failure can hit the replacement, and a bad version fails again and again.
         let faults = history.faults.iter().map(|fault| fault.span.start);
         let ends = outages::with_role(history, role).filter_map(|container| container.end);
-        obstacles.extend(faults.chain(ends).map(|at| Span::new(at, at)));
+        obstacles.extend(faults.chain(ends).map(Span::instant));
         // A node that returns before its tasks are replaced first has to report their end.
         let returns = history.faults.iter().map(|fault| fault.span.end);
-        obstacles.extend(returns.map(|at| outages::with_reconnection(Span::new(at, at))));
+        obstacles.extend(returns.map(|at| outages::with_reconnection(Span::instant(at))));
         for span in outages::shortages(history, role) {
             // The extra `SLACK` covers the transfer of the image and the restart delay.
             let limit = REPLACEMENT.with_slack() + SLACK;
             let deadline = outages::deadline(span.start, limit, &obstacles);
             if span.end > deadline {
                 let text = format!("{role:?} lacked a task from {span}; {REPLACEMENT}");
-                findings.push((deadline, text));
+                problems.push((deadline, text));
             }
         }
     }
-    findings
+    problems
 }
 
-/// The periods in which a stop-first update may wait for a node that has lost power, and is not down yet.
+/// The periods in which a stop-first update may wait for a powerless node to be marked as down.
 fn unconfirmed_stops(history: &History) -> impl Iterator<Item = Span> {
-    let meets_update = |fault: &&Fault| {
+    let overlaps_update = |fault: &&Fault| {
         let unnoticed = Span::new(fault.span.start, fault.span.start + REPLACEMENT.time);
-        let mut work = history.work.iter();
-        fault.kind == FaultKind::PowerLoss
-            && work.any(|work| outages::is_update(work.kind) && work.span.overlaps(unnoticed))
+        let is_overlapping_update =
+            |work: &Work| outages::is_update(work.kind) && work.span.overlaps(unnoticed);
+        fault.kind == FaultKind::PowerLoss && history.work.iter().any(is_overlapping_update)
     };
-    let faults = history.faults.iter().filter(meets_update);
+    let faults = history.faults.iter().filter(overlaps_update);
     faults.map(|fault| Span::new(fault.span.start, fault.span.start + LINK_FAILURE.time))
 }
 
 /// A local container stays stopped after `stop`, and otherwise runs at the end.
-pub(super) fn local(history: &History) -> Findings {
-    let mut findings = Vec::new();
+pub(super) fn check_local(history: &History) -> Problems {
+    let mut problems = Vec::new();
     for node in 0..history.schedule.nodes {
         let locals = outages::with_role(history, Role::Local);
-        let runs: Vec<&Container> = locals.filter(|run| run.node == node).collect();
+        let containers: Vec<_> = locals.filter(|container| container.node == node).collect();
         let is_command = |work: &&Work| {
             matches!(work.kind, WorkKind::StopLocal | WorkKind::StartLocal)
                 && work.node == Some(node)
@@ -188,25 +193,24 @@ pub(super) fn local(history: &History) -> Findings {
             if stop.kind != WorkKind::StopLocal || stop.outcome != Outcome::Done {
                 continue;
             }
-            let mut later = commands[index..].iter();
-            let start = later.find(|work| work.kind == WorkKind::StartLocal);
+            let start = commands[index..].iter().find(|work| work.kind == WorkKind::StartLocal);
             let until = start.map_or(history.finished, |start| start.span.start);
-            let from = stop.span.end + OBSERVATION;
-            for run in &runs {
-                let at = run.start.max(from);
-                if at < until.min(outages::life(history, run).end) {
-                    findings.push((at, format!("{run} ran after {stop}")));
+            let from = stop.span.end + NOTICE_DELAY;
+            for container in &containers {
+                let at = container.start.max(from);
+                if at < until.min(outages::lifetime(history, container).end) {
+                    problems.push((at, format!("{container} ran after {stop}")));
                 }
             }
         }
         let must_run = commands
             .last()
             .is_none_or(|work| work.kind == WorkKind::StartLocal && work.outcome == Outcome::Done);
-        if must_run && let Some(last) = runs.last().filter(|last| last.end.is_some()) {
-            findings.push((history.finished, format!("{last} was not restarted")));
+        if must_run && let Some(last) = containers.last().filter(|last| last.end.is_some()) {
+            problems.push((history.finished, format!("{last} was not restarted")));
         }
     }
-    findings
+    problems
 }
 
 #[cfg(test)]

@@ -1,56 +1,19 @@
-//! The time limits that the manual promises, each with the sentence that violations quote.
+//! The time limits that the manual promises. The report of a violation quotes their sentences.
 
 use std::fmt;
 use std::time::Duration;
 
 /// Added to each limit, because all nodes are unoptimized builds that share one machine.
 pub(super) const SLACK: Duration = Duration::from_secs(3);
-
 /// The time that the test may need to notice the start or end of a container.
-pub(super) const OBSERVATION: Duration = Duration::from_millis(500);
+pub(super) const NOTICE_DELAY: Duration = Duration::from_millis(500);
 
 pub(super) struct Limit {
     pub(super) time: Duration,
+    /// The file with the sentence, relative to `docs/`.
     page: &'static str,
     sentence: &'static str,
 }
-
-pub(super) const DETECTION: Limit = Limit {
-    time: Duration::from_millis(1200),
-    page: "design/failure-detection.md",
-    sentence: "failures are detected after 0.8 s (at most 1.2 s)",
-};
-
-pub(super) const RECONNECTION: Limit = Limit {
-    time: Duration::from_secs(5),
-    page: "design/failure-detection.md",
-    sentence: "agents pause between attempts: up to 5 s",
-};
-
-pub(super) const LINK_FAILURE: Limit = Limit {
-    time: Duration::from_secs(8),
-    page: "design/failure-detection.md",
-    sentence: "Link failures of up to 8 s stop no container of the node",
-};
-
-pub(super) const REPLACEMENT: Limit = Limit {
-    time: Duration::from_secs(2),
-    page: "design/failure-detection.md",
-    sentence: "After `--replace-after` (2 s), replacements start",
-};
-
-/// From the decision to stop a task to its signal.
-pub(super) const WITHDRAWAL: Limit = Limit {
-    time: Duration::from_secs(5),
-    page: "design/networks.md",
-    sentence: "The leader waits up to 5 s until the nodes on its networks confirm that",
-};
-
-pub(super) const ELECTION: Limit = Limit {
-    time: Duration::from_millis(800),
-    page: "design/raft.md",
-    sentence: "another member starts an election within 0.8 s",
-};
 
 impl Limit {
     pub(super) fn with_slack(&self) -> Duration {
@@ -63,6 +26,48 @@ impl fmt::Display for Limit {
         write!(f, "docs/{}: \"{}\"", self.page, self.sentence)
     }
 }
+
+/// From the failure of a node until the others notice it.
+pub(super) const DETECTION: Limit = Limit {
+    time: Duration::from_millis(1200),
+    page: "design/failure-detection.md",
+    sentence: "failures are detected after 0.8 s (at most 1.2 s)",
+};
+
+/// From the end of an outage until the agent connects again.
+pub(super) const RECONNECTION: Limit = Limit {
+    time: Duration::from_secs(5),
+    page: "design/failure-detection.md",
+    sentence: "agents pause between attempts: up to 5 s",
+};
+
+/// The length of an outage that containers must survive. Unlike the others, it is not a deadline.
+pub(super) const LINK_FAILURE: Limit = Limit {
+    time: Duration::from_secs(8),
+    page: "design/failure-detection.md",
+    sentence: "Link failures of up to 8 s stop no container of the node",
+};
+
+/// From the loss of a node until its tasks are replaced.
+pub(super) const REPLACEMENT: Limit = Limit {
+    time: Duration::from_secs(2),
+    page: "design/failure-detection.md",
+    sentence: "After `--replace-after` (2 s), replacements start",
+};
+
+/// From the decision to stop a task to its signal, while DNS and load balancing remove the task.
+pub(super) const WITHDRAWAL: Limit = Limit {
+    time: Duration::from_secs(5),
+    page: "design/networks.md",
+    sentence: "The leader waits up to 5 s until the nodes on its networks confirm that",
+};
+
+/// From the failure of the leader until an election starts.
+pub(super) const ELECTION: Limit = Limit {
+    time: Duration::from_millis(800),
+    page: "design/raft.md",
+    sentence: "another member starts an election within 0.8 s",
+};
 
 #[cfg(test)]
 mod tests {

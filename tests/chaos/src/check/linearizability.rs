@@ -3,26 +3,28 @@
 //! Each value is written once, so no search is needed. A write and the reads of its value form a
 //! group, which must take effect without another write in between. Group A precedes group B if a
 //! call of A ends before a call of B starts. The groups can be ordered unless this relation has a
-//! cycle. Checking pairs suffices: in any cycle, the group with the earliest end and its
-//! predecessor precede each other.
+//! cycle. Checking pairs suffices: the group with the earliest end in a cycle precedes all others
+//! in it, including the one that precedes it. For example, if 1 and then 2 are written, and a later
+//! read returns 1, the groups of 1 and 2 precede each other.
 
 use std::collections::BTreeMap;
 
-use super::Findings;
-use crate::history::{Call, History, Outcome, Time};
+use super::Problems;
+use crate::history::{Call, History, Outcome, Time, node_name};
+
+const INITIAL_VALUE: u64 = 0;
 
 /// A write and the reads that returned its value.
 #[derive(Default)]
 struct Group {
     write_start: Time,
-    /// The earliest end and the latest start among the calls of the group.
-    first_end: Time,
-    last_start: Time,
+    earliest_end: Time,
+    latest_start: Time,
 }
 
-pub(super) fn check(history: &History) -> Findings {
-    let mut groups = writes(history);
-    let mut findings = Vec::new();
+pub(super) fn check(history: &History) -> Problems {
+    let mut groups = groups_of_writes(history);
+    let mut problems = Vec::new();
     for operation in &history.operations {
         let (Call::Read(Some(value)), Outcome::Done) = (operation.call, &operation.outcome) else {
             continue;
@@ -30,53 +32,49 @@ pub(super) fn check(history: &History) -> Findings {
         let span = operation.span;
         match groups.get_mut(&value) {
             Some(group) if group.write_start <= span.end => {
-                group.first_end = group.first_end.min(span.end);
-                group.last_start = group.last_start.max(span.start);
+                group.earliest_end = group.earliest_end.min(span.end);
+                group.latest_start = group.latest_start.max(span.start);
             }
             _ => {
-                let node = operation.manager + 1;
-                let text = format!("n{node} returned {value}, whose write failed or had not begun");
-                findings.push((span.end, text));
+                let node = node_name(operation.manager);
+                let text = format!("{node} returned {value}, whose write failed or had not begun");
+                problems.push((span.end, text));
             }
         }
     }
-    let mut groups: Vec<(u64, Group)> = groups.into_iter().collect();
-    groups.sort_by_key(|(_, group)| group.first_end);
-    for (index, (value, group)) in groups.iter().enumerate() {
-        let conflict = groups[index + 1..]
+    let mut sorted: Vec<(u64, Group)> = groups.into_iter().collect();
+    sorted.sort_by_key(|(_, group)| group.earliest_end);
+    for (index, (value, group)) in sorted.iter().enumerate() {
+        // The groups that precede this one come first. A conflict is one that it also precedes.
+        let conflict = sorted[index + 1..]
             .iter()
-            .take_while(|(_, other)| other.first_end < group.last_start)
-            .find(|(_, other)| group.first_end < other.last_start);
-        if let Some((newer, other)) = conflict {
-            let first = group.first_end;
-            let second = other.first_end;
+            .take_while(|(_, other)| other.earliest_end < group.latest_start)
+            .find(|(_, other)| group.earliest_end < other.latest_start);
+        if let Some((other_value, other)) = conflict {
             let text = format!(
-                "the register had {value} by {first:.2?} and {newer} by {second:.2?}, but later \
-                 {value} again"
+                "the register had {value} by {:.2?} and {other_value} by {:.2?}, but later \
+                 {value} again",
+                group.earliest_end, other.earliest_end
             );
-            findings.push((group.last_start, text));
+            problems.push((group.latest_start, text));
         }
     }
-    findings
+    problems
 }
 
 /// The groups of the initial value and of all writes that may have taken effect. A write with an
 /// unknown result counts as never ending, so it precedes nothing unless its value was read.
-fn writes(history: &History) -> BTreeMap<u64, Group> {
-    let mut groups = BTreeMap::from([(0, Group::default())]);
+fn groups_of_writes(history: &History) -> BTreeMap<u64, Group> {
+    let mut groups = BTreeMap::from([(INITIAL_VALUE, Group::default())]);
     for operation in &history.operations {
         let Call::Write(value) = operation.call else { continue };
-        let first_end = match operation.outcome {
+        let earliest_end = match operation.outcome {
             Outcome::Done => operation.span.end,
             Outcome::Unknown(_) => Time::MAX,
             Outcome::Failed(_) => continue,
         };
-        let group = Group {
-            write_start: operation.span.start,
-            first_end,
-            last_start: operation.span.start,
-        };
-        groups.insert(value, group);
+        let start = operation.span.start;
+        groups.insert(value, Group { write_start: start, earliest_end, latest_start: start });
     }
     groups
 }
@@ -84,13 +82,13 @@ fn writes(history: &History) -> BTreeMap<u64, Group> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::testing::{accepts, call, failed, unknown};
+    use crate::check::testing::{accepts, add_call, failed, unknown};
     use crate::history::Operation;
 
     #[test]
     fn stale_reads_and_lost_writes_are_rejected() {
         // The value 2 is written from 1 to 2 s, and two reads follow. 0 is the initial value.
-        for (outcome, reads, expected) in [
+        for (outcome, reads, is_valid) in [
             (Outcome::Done, [2, 2], true),
             (Outcome::Done, [0, 0], false),
             (Outcome::Done, [2, 0], false),
@@ -102,11 +100,11 @@ mod tests {
             (Outcome::Done, [2, 1], false),
         ] {
             let is_accepted = accepts(check, |history| {
-                call(history, Call::Write(2), 1, 2, outcome.clone());
-                call(history, Call::Read(Some(reads[0])), 3, 4, Outcome::Done);
-                call(history, Call::Read(Some(reads[1])), 5, 6, Outcome::Done);
+                add_call(history, Call::Write(2), 1, 2, outcome.clone());
+                add_call(history, Call::Read(Some(reads[0])), 3, 4, Outcome::Done);
+                add_call(history, Call::Read(Some(reads[1])), 5, 6, Outcome::Done);
             });
-            assert_eq!(is_accepted, expected, "{outcome} {reads:?}");
+            assert_eq!(is_accepted, is_valid, "{outcome} {reads:?}");
         }
     }
 
@@ -114,7 +112,7 @@ mod tests {
     fn has_order(value: u64, calls: &[Operation]) -> bool {
         let is_done = |call: &Operation| call.outcome == Outcome::Done;
         if !calls.iter().any(is_done) {
-            return true;
+            return true; // The remaining calls have unknown results, and need not take effect.
         }
         (0..calls.len()).any(|index| {
             let mut rest = calls.to_vec();
@@ -139,18 +137,19 @@ mod tests {
         let mut accepted = 0;
         for _ in 0..2000 {
             let mut history = History::default();
+            // Three writes, a third of them with an unknown result, overlap with three reads.
             for number in 1..=6 {
-                let (kind, outcome) = match (number, random_below(3)) {
+                let (operation, outcome) = match (number, random_below(3)) {
                     (1..=3, 0) => (Call::Write(number), unknown()),
                     (1..=3, _) => (Call::Write(number), Outcome::Done),
                     _ => (Call::Read(Some(random_below(4))), Outcome::Done),
                 };
                 let start = 1 + random_below(8);
-                call(&mut history, kind, start, start + random_below(6), outcome);
+                add_call(&mut history, operation, start, start + random_below(6), outcome);
             }
-            let expected = has_order(0, &history.operations);
-            assert_eq!(check(&history).is_empty(), expected, "{history:?}");
-            accepted += usize::from(expected);
+            let is_valid = has_order(INITIAL_VALUE, &history.operations);
+            assert_eq!(check(&history).is_empty(), is_valid, "{history:?}");
+            accepted += usize::from(is_valid);
         }
         // Both verdicts are frequent, so the comparison covers both.
         assert!((200..1800).contains(&accepted), "{accepted}");

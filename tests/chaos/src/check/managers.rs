@@ -1,11 +1,12 @@
 //! Checks that the managers have a leader, and that it starts scheduled jobs.
 //!
-//! An *obstacle* is a period in which no progress can be expected: a limit restarts at its end.
+//! An *obstacle* is a period in which no progress can be expected, so a time limit starts again
+//! when it ends. A *limit*, such as [`ELECTION`], is displayed as the promise of the manual.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::Findings;
+use super::Problems;
 use super::limits::{ELECTION, SLACK};
 use super::outages::{self, Effect};
 use crate::history::{History, Outcome, Span, Time};
@@ -13,37 +14,45 @@ use crate::schedule::{FaultKind, WorkKind};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// A leader is elected in time while at most one node has failed, which leaves a quorum. Other
-/// checkers excuse many failures while there is no leader, so this checker limits that time.
-pub(super) fn leader(history: &History) -> Findings {
+/// The periods in which the managers may be unable to elect a leader.
+fn election_obstacles(history: &History) -> Vec<Span> {
     let mut obstacles: Vec<Span> = Vec::new();
+    // Each failed node, with the period until it has reconnected.
     let mut failures: Vec<(usize, Span)> = Vec::new();
     for fault in &history.faults {
+        let span = outages::with_reconnection(fault.span);
+        let spares_daemon =
+            matches!(outages::effect(fault), Effect::Container | Effect::NoDatapath);
         if outages::is_partial(fault) {
-            obstacles.push(outages::with_reconnection(fault.span));
-        } else if !matches!(outages::effect(fault), Effect::Container | Effect::NoDataPath) {
-            let span = outages::with_reconnection(fault.span);
+            obstacles.push(span); // Nodes that remain partly connected can disturb each election.
+        } else if !spares_daemon {
             failures.extend(fault.nodes.iter().map(|node| (*node, span)));
             // A query to the failed manager has to time out first.
-            let start = Span::new(span.start, span.start);
-            obstacles.push(outages::with_reconnection(start));
+            obstacles.push(outages::with_reconnection(Span::instant(span.start)));
         }
     }
-    // "A manager that restarts counts for the majority once its daemon has started" (docs/design/raft.md).
+    // A manager that restarts only counts for the majority once its daemon has started.
     let starts = history.daemon_starts.iter();
     failures.extend(starts.map(|(node, span)| (*node, outages::with_reconnection(*span))));
     let failure_spans = failures.iter().map(|(_, span)| *span);
-    obstacles.extend(outages::periods(history, failure_spans, |at| {
+    obstacles.extend(outages::periods_where(history, failure_spans, |at| {
         let current = failures.iter().filter(|(_, span)| span.contains(at));
         let nodes: BTreeSet<usize> = current.map(|(node, _)| *node).collect();
-        nodes.len() > 1
+        nodes.len() > 1 // Two failed nodes can mean that there is no quorum.
     }));
     for work in &history.work {
         if matches!(work.kind, WorkKind::Promote | WorkKind::Demote | WorkKind::Remove) {
-            obstacles.push(work.span);
+            obstacles.push(work.span); // A change of the members can also change the leader.
         }
     }
-    let mut findings = Vec::new();
+    obstacles
+}
+
+/// A leader is elected in time while at most one node has failed, which leaves a quorum. Other
+/// checkers excuse many failures while there is no leader, so this checker limits that time.
+pub(super) fn check_leader(history: &History) -> Problems {
+    let obstacles = election_obstacles(history);
+    let mut problems = Vec::new();
     // Queries that succeed late only show a busy machine.
     let has_failed_query = |span: &Span| {
         let mut samples = history.leaders.iter();
@@ -55,11 +64,11 @@ pub(super) fn leader(history: &History) -> Findings {
             let deadline = outages::deadline(span.start, limit, &obstacles);
             if span.end > deadline {
                 let text = format!("no leader from {span} despite a quorum; {ELECTION}");
-                findings.push((deadline, text));
+                problems.push((deadline, text));
             }
         }
     }
-    findings
+    problems
 }
 
 /// The highest factor by which Raft stretched its timeouts in a period: "one distant or overloaded
@@ -83,18 +92,18 @@ fn between_successes(history: &History, span: Span) -> Vec<Span> {
     times.windows(2).map(|pair| Span::new(pair[0], pair[1])).collect()
 }
 
-/// Each minute starts at most one run, and exactly one if there was a leader before the next minute:
-/// after an outage, only the last missed run starts.
-pub(super) fn schedule(history: &History) -> Findings {
+/// The job that is scheduled for each minute runs at most once per minute, and exactly once if
+/// there was a leader before the next minute. After an outage, only the last missed run starts.
+pub(super) fn check_scheduled_job(history: &History) -> Problems {
     let mut runs: BTreeMap<Duration, BTreeSet<&str>> = BTreeMap::new();
     for run in &history.job_runs {
         runs.entry(run.scheduled).or_default().insert(&run.id);
     }
-    let mut findings = Vec::new();
+    let mut problems = Vec::new();
     for (scheduled, ids) in &runs {
         if ids.len() > 1 {
-            let at = scheduled.saturating_sub(history.epoch);
-            findings.push((at, format!("one minute started the runs {ids:?}")));
+            let at = scheduled.saturating_sub(history.epoch); // From Unix time to that of the test.
+            problems.push((at, format!("one minute started the runs {ids:?}")));
         }
     }
     let mut obstacles = outages::leaderless(history);
@@ -105,72 +114,72 @@ pub(super) fn schedule(history: &History) -> Findings {
         }
     }
     let first_minute = Time::from_secs((history.epoch.as_secs() / 60 + 1) * 60);
-    let mut at = first_minute - history.epoch;
-    while at < history.finished {
+    let mut minute_start = first_minute - history.epoch;
+    while minute_start < history.finished {
         // The run has to start, and a manager has to list it.
-        let deadline = outages::deadline(at, SLACK * 2, &obstacles);
-        let is_due = deadline < history.finished.min(at + MINUTE);
-        if is_due && !runs.contains_key(&(history.epoch + at)) {
+        let deadline = outages::deadline(minute_start, SLACK * 2, &obstacles);
+        let is_due = deadline < history.finished.min(minute_start + MINUTE);
+        if is_due && !runs.contains_key(&(history.epoch + minute_start)) {
             let text = "this minute started no run, although the swarm had a leader";
-            findings.push((at, text.to_owned()));
+            problems.push((minute_start, text.to_owned()));
         }
-        at += MINUTE;
+        minute_start += MINUTE;
     }
-    findings
+    problems
 }
 
 #[cfg(test)]
 mod tests {
-    // Times are seconds. `fault` takes a node, a start and an end; `call` and `lose_leader` take a
-    // start and an end. The scheduled job is due at 30 and 90 s.
+    // Times are seconds. `add_fault` takes a node, a start and an end; `add_call` and `lose_leader`
+    // a start and an end. An election may take 3.8 s. The scheduled job is due at 30 and 90 s.
 
     use super::*;
-    use crate::check::testing::{accepts, call, failed, fault, lose_leader, secs};
+    use crate::check::testing::{accepts, add_call, add_fault, failed, lose_leader, secs};
     use crate::history::Call;
 
     #[test]
     fn leader_may_be_missing_only_without_a_quorum() {
-        for (nodes, until, expected) in
+        for (nodes, until, is_valid) in
             [(1, 12, true), (1, 30, false), (2, 30, true), (2, 50, false)]
         {
-            let is_accepted = accepts(leader, |history| {
+            let is_accepted = accepts(check_leader, |history| {
                 for node in 0..nodes {
-                    fault(history, FaultKind::KillDaemon, node, 10, 30);
+                    add_fault(history, FaultKind::KillDaemon, node, 10, 30);
                 }
                 lose_leader(history, 10, until);
             });
-            assert_eq!(is_accepted, expected, "{nodes} nodes until {until}");
+            assert_eq!(is_accepted, is_valid, "{nodes} nodes until {until}");
         }
     }
 
     #[test]
     fn starting_daemon_is_no_part_of_the_quorum() {
-        for (started_at, expected) in [(31, false), (45, true)] {
-            let is_accepted = accepts(leader, |history| {
+        for (started_at, is_valid) in [(31, false), (45, true)] {
+            let is_accepted = accepts(check_leader, |history| {
                 for node in 0..2 {
-                    fault(history, FaultKind::KillDaemon, node, 10, 30);
+                    add_fault(history, FaultKind::KillDaemon, node, 10, 30);
                     history.daemon_starts.push((node, Span::new(secs(30), secs(started_at))));
                 }
                 lose_leader(history, 10, 50);
             });
-            assert_eq!(is_accepted, expected, "{started_at}");
+            assert_eq!(is_accepted, is_valid, "{started_at}");
         }
     }
 
     #[test]
     fn successful_call_proves_a_leader() {
-        for (outcome, expected) in [(Outcome::Done, true), (failed(), false)] {
-            let is_accepted = accepts(leader, |history| {
+        for (outcome, is_valid) in [(Outcome::Done, true), (failed(), false)] {
+            let is_accepted = accepts(check_leader, |history| {
                 lose_leader(history, 10, 14);
-                call(history, Call::Write(2), 11, 12, outcome.clone());
+                add_call(history, Call::Write(2), 11, 12, outcome.clone());
             });
-            assert_eq!(is_accepted, expected, "{outcome}");
+            assert_eq!(is_accepted, is_valid, "{outcome}");
         }
     }
 
     #[test]
     fn slow_queries_prove_no_lack_of_a_leader() {
-        assert!(accepts(leader, |history| {
+        assert!(accepts(check_leader, |history| {
             lose_leader(history, 10, 14);
             history.leaders.retain(|sample| sample.leader.is_some());
         }));
@@ -178,18 +187,18 @@ mod tests {
 
     #[test]
     fn election_takes_longer_only_while_the_timeouts_are_longer() {
-        for (reset, expected) in [(8, false), (30, true)] {
-            let is_accepted = accepts(leader, |history| {
+        for (reset, is_valid) in [(8, false), (30, true)] {
+            let is_accepted = accepts(check_leader, |history| {
                 history.timeout_factors = vec![(secs(5), 10), (secs(reset), 1)];
                 lose_leader(history, 10, 18);
             });
-            assert_eq!(is_accepted, expected, "{reset}");
+            assert_eq!(is_accepted, is_valid, "{reset}");
         }
     }
 
     #[test]
     fn second_run_of_a_minute_is_rejected() {
-        assert!(!accepts(schedule, |history| {
+        assert!(!accepts(check_scheduled_job, |history| {
             let mut second = history.job_runs[0].clone();
             second.id.push('b');
             history.job_runs.push(second);
@@ -198,12 +207,12 @@ mod tests {
 
     #[test]
     fn run_may_be_missing_only_if_its_minute_had_no_leader() {
-        for (until, expected) in [(25, false), (60, false), (89, true)] {
-            let is_accepted = accepts(schedule, |history| {
+        for (until, is_valid) in [(25, false), (60, false), (89, true)] {
+            let is_accepted = accepts(check_scheduled_job, |history| {
                 history.job_runs.remove(0);
                 lose_leader(history, 20, until);
             });
-            assert_eq!(is_accepted, expected, "until {until}");
+            assert_eq!(is_accepted, is_valid, "until {until}");
         }
     }
 }

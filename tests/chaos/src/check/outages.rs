@@ -1,4 +1,5 @@
-//! Derives from a history when parts of the swarm could not work, which postpones time limits.
+//! Derives spans of time from a history: outages, which postpone time limits, the lifetimes of
+//! containers, and the effects of *work*, the planned commands of the simulated operator.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ pub(super) enum Effect {
     Unreachable,
     NoDaemon,
     /// The datapath process and the proxy are gone, and with them gossip, DNS and encryption.
-    NoDataPath,
+    NoDatapath,
     /// Packets arrive late or not at all.
     Lossy,
     /// One container or its shim fails.
@@ -29,7 +30,7 @@ pub(super) fn effect(fault: &Fault) -> Effect {
             Effect::Unreachable
         }
         Kind::KillDaemon | Kind::StopDaemon | Kind::PauseDaemon | Kind::Upgrade => Effect::NoDaemon,
-        Kind::KillDataPath | Kind::PauseDataPath => Effect::NoDataPath,
+        Kind::KillDataPath | Kind::PauseDataPath => Effect::NoDatapath,
         Kind::Loss | Kind::Delay => Effect::Lossy,
         Kind::KillShim | Kind::PauseShim | Kind::KillContainer | Kind::PauseContainer => {
             Effect::Container
@@ -38,13 +39,13 @@ pub(super) fn effect(fault: &Fault) -> Effect {
     }
 }
 
-/// Whether a fault disturbs connections without making a node fail, so that the swarm cannot avoid it.
+/// Whether a fault disturbs connections but fails no node, so that the swarm keeps using its nodes.
 pub(super) fn is_partial(fault: &Fault) -> bool {
     fault.kind == FaultKind::ChangingPartition || effect(fault) == Effect::Lossy
 }
 
 /// The periods of the faults with one of these effects on a node.
-pub(super) fn spans(history: &History, node: usize, effects: &[Effect]) -> Vec<Span> {
+pub(super) fn fault_periods(history: &History, node: usize, effects: &[Effect]) -> Vec<Span> {
     let faults = history.faults.iter().filter(|fault| fault.nodes.contains(&node));
     faults.filter(|fault| effects.contains(&effect(fault))).map(|fault| fault.span).collect()
 }
@@ -65,7 +66,7 @@ pub(super) fn with_reconnection(span: Span) -> Span {
     Span::new(span.start, span.end + RECONNECTION.time)
 }
 
-/// The periods in which no leader was confirmed, or it changed.
+/// The periods in which the leader changed, or none was confirmed for longer than [`SLACK`].
 pub(super) fn leaderless(history: &History) -> Vec<Span> {
     let mut spans = Vec::new();
     let mut confirmed_at = Time::ZERO;
@@ -85,14 +86,13 @@ pub(super) fn leaderless(history: &History) -> Vec<Span> {
     spans
 }
 
-/// The periods in which the nodes of the selected faults may be unable to report or to follow changes.
-pub(super) fn disturbed_periods(
-    history: &History,
-    is_selected: impl Fn(&Fault) -> bool,
-) -> Vec<Span> {
-    let hinders =
+/// The periods in which the nodes of the selected faults may be unable to report or to follow
+/// changes. Partial faults and times without a leader concern all nodes, so they always count.
+pub(super) fn disturbed_periods(history: &History, selects: impl Fn(&Fault) -> bool) -> Vec<Span> {
+    // The daemon waits for a paused shim, but other faults of a container do not affect it.
+    let hits_node =
         |fault: &Fault| effect(fault) != Effect::Container || fault.kind == FaultKind::PauseShim;
-    let disturbs = |fault: &&Fault| is_partial(fault) || (hinders(fault) && is_selected(fault));
+    let disturbs = |fault: &&Fault| is_partial(fault) || (hits_node(fault) && selects(fault));
     let spans = history.faults.iter().filter(disturbs).map(|fault| fault.span);
     spans.chain(leaderless(history)).map(with_reconnection).collect()
 }
@@ -121,8 +121,8 @@ pub(super) fn is_update(kind: WorkKind) -> bool {
     )
 }
 
-/// The period in which work can take effect, or `None` if it has failed. With an unknown result,
-/// the period lasts until work of the same kind succeeds; all updates count as one kind.
+/// The period in which work can take effect, or `None` if it has failed. It lasts until this work
+/// or later work of the same kind succeeds; all updates count as one kind.
 pub(super) fn effective_period(history: &History, work: &Work) -> Option<Span> {
     if matches!(work.outcome, Outcome::Failed(_)) {
         return None;
@@ -137,7 +137,7 @@ pub(super) fn effective_period(history: &History, work: &Work) -> Option<Span> {
     Some(Span::new(work.span.start, end))
 }
 
-pub(super) fn life(history: &History, container: &Container) -> Span {
+pub(super) fn lifetime(history: &History, container: &Container) -> Span {
     Span::new(container.start, container.end.unwrap_or(history.finished))
 }
 
@@ -145,14 +145,14 @@ pub(super) fn with_role(history: &History, role: Role) -> impl Iterator<Item = &
     history.containers.iter().filter(move |container| container.role == role)
 }
 
-/// The periods in which a condition holds that can only change at the starts and ends of `edges`.
-/// `holds` is called once for each interval between them, in chronological order.
-pub(super) fn periods(
+/// The periods in which a condition holds that can only change at the starts and ends of `spans`.
+/// `holds` is called for the middle of each interval between them, in chronological order.
+pub(super) fn periods_where(
     history: &History,
-    edges: impl Iterator<Item = Span>,
+    spans: impl Iterator<Item = Span>,
     mut holds: impl FnMut(Time) -> bool,
 ) -> Vec<Span> {
-    let mut times: Vec<Time> = edges.flat_map(|span| [span.start, span.end]).collect();
+    let mut times: Vec<Time> = spans.flat_map(|span| [span.start, span.end]).collect();
     times.extend([Time::ZERO, history.finished]);
     times.retain(|time| *time <= history.finished);
     times.sort();
@@ -161,23 +161,23 @@ pub(super) fn periods(
     merge(parts.filter(|part| holds(part.start + part.length() / 2)))
 }
 
-/// The periods in which a service lacked a task. A replica added by scaling is only expected after
-/// it has started once, because its first start may wait for the database.
+/// The periods in which the service with this role lacked a task. A replica added by scaling is
+/// only expected after it has started once, because its first start may wait for the database.
 pub(super) fn shortages(history: &History, role: Role) -> Vec<Span> {
-    let lives: Vec<Span> =
-        with_role(history, role).map(|container| life(history, container)).collect();
+    let lifetimes: Vec<Span> =
+        with_role(history, role).map(|container| lifetime(history, container)).collect();
     let replicas = &history.web_replicas;
-    let changes = replicas.iter().map(|(at, _)| Span::new(*at, *at));
+    let changes = replicas.iter().map(|(at, _)| Span::instant(*at));
     // The most tasks that have run so far, capped by the desired number.
-    let mut reached = 0_usize;
-    periods(history, lives.iter().copied().chain(changes), |at| {
-        let running = lives.iter().filter(|span| span.contains(at)).count();
+    let mut expected_count = 0_usize;
+    periods_where(history, lifetimes.iter().copied().chain(changes), |at| {
+        let running = lifetimes.iter().filter(|span| span.contains(at)).count();
         let desired = match replicas.iter().rfind(|(since, _)| *since <= at) {
             Some((_, count)) if role == Role::Web => *count,
-            _ => 1,
+            _ => 1, // The other services have one replica.
         };
-        reached = reached.max(running).min(desired);
-        running < reached
+        expected_count = expected_count.max(running).min(desired);
+        running < expected_count
     })
 }
 

@@ -1,56 +1,57 @@
-//! Checks that requests fail only during an *excuse*: a period in which a fault explains it. The
-//! operator's planned work must never fail a request for a page, which needs only a web task.
+//! Checks that requests fail only during an *excuse*: a period in which a fault explains it.
+//!
+//! In the test application, web tasks serve pages by themselves and pass writes to a database. The
+//! operator's planned work must never fail a request for a page.
 
 use std::collections::BTreeMap;
 
-use super::Findings;
+use super::Problems;
 use super::limits::{DETECTION, WITHDRAWAL};
 use super::outages::{self, Effect};
-use crate::history::{Container, Fault, History, Outcome, Request, RequestKind, Role, Span, Time};
+use crate::history::{
+    Container, Fault, History, Outcome, Request, RequestKind, Role, Span, Time, node_name,
+};
 use crate::schedule::{FaultKind, WorkKind};
 
-pub(super) fn check(history: &History) -> Findings {
+pub(super) fn check(history: &History) -> Problems {
     // A cache of the periods in which requests may fail, by node, `is_write` and `is_routed`.
-    let mut excuses: BTreeMap<(usize, bool, bool), Vec<Span>> = BTreeMap::new();
-    let mut findings = Vec::new();
+    let mut cache: BTreeMap<(usize, bool, bool), Vec<Span>> = BTreeMap::new();
+    let mut problems = Vec::new();
     for request in &history.requests {
-        let node = request.node;
-        let kind = request.kind;
-        let outcome = &request.outcome;
+        let Request { node, kind, ref outcome, .. } = *request;
         if *outcome == Outcome::Done {
             continue;
         }
         let is_write = matches!(kind, RequestKind::Write(_));
         let is_routed = kind == RequestKind::Routed;
         let path = RequestPath { history, node, is_write, is_routed };
-        let spans = excuses.entry((node, is_write, is_routed)).or_insert_with(|| path.excuses());
+        let spans = cache.entry((node, is_write, is_routed)).or_insert_with(|| path.excuses());
         if !spans.iter().any(|span| span.overlaps(request.span))
-            && !is_from_unknown_task(history, request)
+            && !is_write_from_task_unknown_to_database(history, request)
         {
-            let text = format!("{kind:?} through n{}: {outcome}; {DETECTION}", node + 1);
-            findings.push((request.span.start, text));
+            let text = format!("{kind:?} through {}: {outcome}; {DETECTION}", node_name(node));
+            problems.push((request.span.start, text));
         }
     }
-    findings
+    problems
 }
 
-/// Whether a write timed out in a web task that the node of the database could not know, because its daemon
-/// was off: "New tasks cannot reach them" (docs/design/failure-detection.md).
-fn is_from_unknown_task(history: &History, request: &Request) -> bool {
+/// Whether a write timed out in a web task that started while the daemon on the database's node was
+/// off. That node does not know the new task, so its answers cannot reach it.
+fn is_write_from_task_unknown_to_database(history: &History, request: &Request) -> bool {
     let (RequestKind::Write(_), Outcome::Unknown(response)) = (request.kind, &request.outcome)
     else {
         return false;
     };
     if !response.contains("timed out") {
-        return false;
+        return false; // The application reports its errors only as text.
     }
     let mut tasks = outages::with_role(history, Role::Web);
     let Some(task) = tasks.find(|task| response.contains(&task.name)) else { return false };
     database_nodes(history, request.span).any(|node| {
-        let spans = outages::spans(history, node, &[Effect::NoDaemon]);
+        let spans = outages::fault_periods(history, node, &[Effect::NoDaemon]);
         spans.iter().any(|off| {
-            let known = outages::known_at(history, off.end, &[node]);
-            let span = Span::new(off.start, known);
+            let span = Span::new(off.start, outages::known_at(history, off.end, &[node]));
             span.contains(task.start) && span.overlaps(request.span)
         })
     })
@@ -59,7 +60,7 @@ fn is_from_unknown_task(history: &History, request: &Request) -> bool {
 /// The nodes that run a container of the database during `span`.
 fn database_nodes(history: &History, span: Span) -> impl Iterator<Item = usize> {
     outages::with_role(history, Role::Database)
-        .filter(move |database| outages::life(history, database).overlaps(span))
+        .filter(move |database| outages::lifetime(history, database).overlaps(span))
         .map(|database| database.node)
 }
 
@@ -80,16 +81,17 @@ impl RequestPath<'_> {
         let history = self.history;
         let faults = history.faults.iter();
         let mut spans: Vec<Span> = faults.flat_map(|fault| self.excuses_of_fault(fault)).collect();
-        spans.extend(self.without_web_tasks());
+        spans.extend(self.periods_without_web_tasks());
         // A node without a session does not learn that a task has stopped.
         let disturbed =
             outages::disturbed_periods(history, |fault| fault.nodes.contains(&self.node));
         for container in outages::with_role(history, Role::Web) {
-            let stop = container.terminated.or(container.end);
-            if let Some(at) = stop.filter(|at| disturbed.iter().any(|span| span.contains(*at))) {
-                spans.push(self.until_known(Span::new(at, at), &[]));
+            let Some(stopped_at) = container.terminated.or(container.end) else { continue };
+            if disturbed.iter().any(|span| span.contains(stopped_at)) {
+                spans.push(self.until_known(Span::instant(stopped_at), &[]));
             }
         }
+        // An entry node that joins or leaves the swarm does not publish the port.
         for work in &history.work {
             let is_own_node = work.node == Some(self.node);
             if is_own_node && matches!(work.kind, WorkKind::Join | WorkKind::Remove) {
@@ -127,12 +129,12 @@ impl RequestPath<'_> {
         let whole_fault = self.until_known(span, &fault.nodes);
         let recovery = Span::new(span.end, whole_fault.end);
         let overlaps = |node: usize, effects: &[Effect]| {
-            let others = outages::spans(history, node, effects);
+            let others = outages::fault_periods(history, node, effects);
             others.iter().any(|other| other.overlaps(span))
         };
         let hits_database =
             self.is_write && database_nodes(history, span).any(|node| fault.nodes.contains(&node));
-        let applies = match outages::effect(fault) {
+        let excuses_whole_fault = match outages::effect(fault) {
             Effect::Unreachable => {
                 // The entry node needs its own gossip and daemon to avoid an unreachable node's
                 // tasks. If it has both, requests may fail only until detection and during
@@ -140,18 +142,18 @@ impl RequestPath<'_> {
                 let can_avoid = !outages::is_partial(fault)
                     && !hits_database
                     && !fault.nodes.contains(&self.node)
-                    && !overlaps(self.node, &[Effect::NoDaemon, Effect::NoDataPath]);
+                    && !overlaps(self.node, &[Effect::NoDaemon, Effect::NoDatapath]);
                 if can_avoid {
-                    let detected = span.start + DETECTION.with_slack();
-                    return vec![Span::new(span.start, detected), recovery];
+                    let detected_at = span.start + DETECTION.with_slack();
+                    return vec![Span::new(span.start, detected_at), recovery];
                 }
                 true
             }
             Effect::NoDaemon => {
                 // A node that has lost both its daemon and its gossip is marked as down.
                 let is_down =
-                    fault.nodes.contains(&self.node) && overlaps(self.node, &[Effect::NoDataPath]);
-                // A daemon that starts on a full disk pauses the containers.
+                    fault.nodes.contains(&self.node) && overlaps(self.node, &[Effect::NoDatapath]);
+                // A daemon that starts on a full disk pauses the containers, which delays recovery.
                 let has_full_disk = |node: &usize| overlaps(*node, &[Effect::Impaired]);
                 if !is_down && fault.nodes.iter().any(has_full_disk) {
                     return vec![recovery];
@@ -159,7 +161,7 @@ impl RequestPath<'_> {
                 is_down
             }
             // Only writes need DNS and encryption, and only routed requests need the proxy.
-            Effect::NoDataPath => {
+            Effect::NoDatapath => {
                 self.is_write || (self.is_routed && fault.nodes.contains(&self.node))
             }
             Effect::Lossy => true,
@@ -168,54 +170,57 @@ impl RequestPath<'_> {
             }),
             Effect::Impaired => fault.kind == FaultKind::FullDisk && hits_database,
         };
-        if applies { vec![whole_fault] } else { Vec::new() }
+        if excuses_whole_fault { vec![whole_fault] } else { Vec::new() }
     }
 
     fn needs(&self, container: &Container) -> bool {
         container.role == Role::Web || (self.is_write && container.role == Role::Database)
     }
 
-    /// The periods in which faults left no web task that gossip reaches. Another checker limits
-    /// their length.
-    fn without_web_tasks(&self) -> Vec<Span> {
+    /// The periods in which faults left no web task that gossip reaches. The checker `replacements`
+    /// limits their length.
+    fn periods_without_web_tasks(&self) -> Vec<Span> {
         let history = self.history;
         let is_hidden = |node: usize, at: Time| {
-            let spans = outages::spans(history, node, &[Effect::Unreachable, Effect::NoDataPath]);
+            let spans =
+                outages::fault_periods(history, node, &[Effect::Unreachable, Effect::NoDatapath]);
             spans.iter().any(|span| span.contains(at))
         };
-        let life = |container: &Container| outages::life(history, container);
+        let lifetime = |container: &Container| outages::lifetime(history, container);
         let faults = || history.faults.iter().map(|fault| fault.span);
-        let edges = outages::with_role(history, Role::Web).map(life);
-        let spans = outages::periods(history, edges.chain(faults()), |at| {
+        let lifetimes = outages::with_role(history, Role::Web).map(lifetime);
+        let periods = outages::periods_where(history, lifetimes.chain(faults()), |at| {
             !outages::with_role(history, Role::Web)
-                .any(|task| life(task).contains(at) && !is_hidden(task.node, at))
+                .any(|task| lifetime(task).contains(at) && !is_hidden(task.node, at))
         });
         let is_explained = |span: &Span| {
             faults().any(|fault| outages::with_reconnection(fault).contains(span.start))
         };
-        let spans = spans.into_iter().filter(is_explained);
-        spans
-            .map(|span| Span::new(span.start, outages::known_to_all_at(history, span.end)))
-            .collect()
+        let until_known =
+            |span: Span| Span::new(span.start, outages::known_to_all_at(history, span.end));
+        periods.into_iter().filter(is_explained).map(until_known).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    // Times are seconds. `fault` and `work` take a node, a start and an end; `request` and `start`
-    // a node and a time. Container `N` runs on node `N`: 0 and 1 are web tasks, 3 is the database.
+    // Times are seconds. `add_fault` and `add_work` take a node, a start and an end; `add_request`
+    // and `start_container` a node and a time. Container `N` runs on node `N`: 0 and 1 are web
+    // tasks, 3 is the database.
 
     use super::*;
-    use crate::check::testing::{accepts, failed, fault, request, start, stop, work};
+    use crate::check::testing::{
+        accepts, add_fault, add_request, add_work, failed, start_container, stop_container,
+    };
 
     const PAGE: RequestKind = RequestKind::Page;
-    const WRITE: RequestKind = RequestKind::Write(2);
+    const WRITE: RequestKind = RequestKind::Write(2); // The base history already has row 1.
 
     #[test]
     fn requests_fail_only_while_a_fault_explains_it() {
         use FaultKind::{KillDaemon, KillDataPath, Partition, PauseContainer};
         // The fault lasts from 10 to 40 s, and the request uses node 4.
-        for (fault_kind, node, kind, at, expected) in [
+        for (fault_kind, node, kind, at, is_excused) in [
             (Partition, 1, PAGE, 9, false),
             (Partition, 1, PAGE, 11, true),
             (Partition, 1, PAGE, 20, false),
@@ -235,33 +240,33 @@ mod tests {
             (PauseContainer, 3, PAGE, 20, false),
         ] {
             let is_accepted = accepts(check, |history| {
-                fault(history, fault_kind, node, 10, 40);
-                request(history, kind, 4, at, failed());
+                add_fault(history, fault_kind, node, 10, 40);
+                add_request(history, kind, 4, at, failed());
             });
-            assert_eq!(is_accepted, expected, "{fault_kind:?} {node} {kind:?} {at}");
+            assert_eq!(is_accepted, is_excused, "{fault_kind:?} {node} {kind:?} {at}");
         }
     }
 
     #[test]
     fn planned_work_must_not_fail_a_page() {
-        for (has_daemon, expected) in [(true, false), (false, true)] {
+        for (has_daemon, is_excused) in [(true, false), (false, true)] {
             let is_accepted = accepts(check, |history| {
-                work(history, WorkKind::Deploy, 0, 10, 20);
-                stop(history, 0, 12);
-                stop(history, 1, 12);
-                start(history, Role::Web, 0, 15);
-                request(history, PAGE, 4, 13, failed());
+                add_work(history, WorkKind::Deploy, 0, 10, 20);
+                stop_container(history, 0, 12);
+                stop_container(history, 1, 12);
+                start_container(history, Role::Web, 0, 15);
+                add_request(history, PAGE, 4, 13, failed());
                 if !has_daemon {
-                    fault(history, FaultKind::KillDaemon, 4, 5, 30);
+                    add_fault(history, FaultKind::KillDaemon, 4, 5, 30);
                 }
             });
-            assert_eq!(is_accepted, expected, "{has_daemon}");
+            assert_eq!(is_accepted, is_excused, "{has_daemon}");
         }
     }
 
     #[test]
     fn only_new_tasks_may_miss_a_database_without_a_daemon() {
-        for (node, started, kind, at, error, expected) in [
+        for (node, started, kind, at, error, is_excused) in [
             (3, 15, WRITE, 20, "timed out", true),
             (3, 15, WRITE, 20, "refused", false),
             (3, 5, WRITE, 20, "timed out", false),
@@ -270,25 +275,25 @@ mod tests {
             (2, 15, WRITE, 20, "timed out", false),
         ] {
             let is_accepted = accepts(check, |history| {
-                fault(history, FaultKind::KillDaemon, node, 10, 40);
-                start(history, Role::Web, 0, started);
+                add_fault(history, FaultKind::KillDaemon, node, 10, 40);
+                start_container(history, Role::Web, 0, started);
                 // The response names the web task that was just started, which is container 5.
                 let response = format!("5: connection {error}");
-                request(history, kind, 4, at, Outcome::Unknown(response));
+                add_request(history, kind, 4, at, Outcome::Unknown(response));
             });
-            assert_eq!(is_accepted, expected, "{node} {started} {kind:?} {at}");
+            assert_eq!(is_accepted, is_excused, "{node} {started} {kind:?} {at}");
         }
     }
 
     #[test]
     fn moving_database_fails_only_writes() {
-        for (kind, expected) in [(WRITE, true), (PAGE, false)] {
+        for (kind, is_excused) in [(WRITE, true), (PAGE, false)] {
             let is_accepted = accepts(check, |history| {
-                stop(history, 3, 12);
-                start(history, Role::Database, 4, 15);
-                request(history, kind, 4, 13, failed());
+                stop_container(history, 3, 12);
+                start_container(history, Role::Database, 4, 15);
+                add_request(history, kind, 4, 13, failed());
             });
-            assert_eq!(is_accepted, expected, "{kind:?}");
+            assert_eq!(is_accepted, is_excused, "{kind:?}");
         }
     }
 }

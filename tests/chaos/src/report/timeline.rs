@@ -4,15 +4,24 @@ use std::collections::BTreeMap;
 
 use super::escape;
 use crate::check::Violation;
-use crate::history::{History, Outcome, Role, Span, Time};
+use crate::history::{History, Outcome, Role, Span, Time, node_name};
 
-/// Sizes in pixels. A longer run is wider, so that a second remains visible.
+// All sizes are in pixels.
 const LABELS_WIDTH: f64 = 110.0;
+const RIGHT_MARGIN: f64 = 40.0;
 const WIDTH_MIN: f64 = 900.0;
+/// A long run gets a wider picture, so that each second remains visible.
 const SECOND_WIDTH_MIN: f64 = 6.0;
+const BAR_WIDTH_MIN: f64 = 2.0;
+const CHARACTER_WIDTH: f64 = 6.0;
+const TEXT_INDENT: f64 = 2.0;
+const GAP: f64 = 4.0;
 const ROW_HEIGHT: f64 = 14.0;
 const CHART_HEIGHT: f64 = 48.0;
-
+const TICK_SECONDS: usize = 10;
+/// The powers of ten that a chart of latencies spans, from 1 ms.
+const DECADES: f64 = 4.0;
+const DECADES_MIN: f64 = 0.1;
 const RED: &str = "#c0392b";
 const ORANGE: &str = "#e69f00";
 const GREEN: &str = "#5aa469";
@@ -34,50 +43,49 @@ struct Canvas {
 }
 
 /// The timeline of nodes, faults, work, latencies and violations, as a complete SVG document.
-pub fn svg(history: &History, violations: &[Violation]) -> String {
+pub fn timeline_svg(history: &History, violations: &[Violation]) -> String {
     let seconds = history.finished.as_secs_f64().max(1.0);
     let mut canvas = Canvas {
         elements: Vec::new(),
         second_width: (WIDTH_MIN / seconds).max(SECOND_WIDTH_MIN),
-        top: ROW_HEIGHT + 4.0,
+        top: ROW_HEIGHT + GAP,
     };
-    canvas.lane("leader", leaders(history));
+    canvas.draw_lane("leader", leaders(history));
     let work = history.work.iter().map(|work| Bar {
         span: work.span,
         color: color(&work.outcome),
         label: format!("{:?}", work.kind),
         details: work.to_string(),
     });
-    canvas.lane("operator", work.collect());
+    canvas.draw_lane("operator", work.collect());
     for node in 0..history.schedule.nodes {
-        canvas.lane(&format!("n{} faults", node + 1), faults(history, node));
-        canvas.lane("containers", containers(history, node));
+        canvas.draw_lane(&format!("{} faults", node_name(node)), faults(history, node));
+        canvas.draw_lane("containers", containers(history, node));
     }
     let calls = history.operations.iter().map(|operation| {
-        let name = format!("{:?} through n{}", operation.call, operation.manager + 1);
+        let name = format!("{:?} through {}", operation.call, node_name(operation.manager));
         (operation.span, &operation.outcome, name)
     });
-    canvas.chart("store latency", calls);
+    canvas.draw_chart("store latency", calls.collect());
     let requests = history.requests.iter().map(|request| {
-        let name = format!("{:?} through n{}", request.kind, request.node + 1);
+        let name = format!("{:?} through {}", request.kind, node_name(request.node));
         (request.span, &request.outcome, name)
     });
-    canvas.chart("request latency", requests);
-    for second in (0..=history.finished.as_secs()).step_by(10) {
+    canvas.draw_chart("request latency", requests.collect());
+    for second in (0..=history.finished.as_secs()).step_by(TICK_SECONDS) {
         let at = Time::from_secs(second);
-        canvas.text(canvas.x(at) + 2.0, 0.0, &format!("{second} s"));
-        canvas.line(at, "stroke=\"#0002\"", "");
+        canvas.draw_text(canvas.x(at) + TEXT_INDENT, 0.0, &format!("{second} s"));
+        canvas.draw_line(at, "stroke=\"#0002\"", "");
     }
     for violation in violations {
         let details = format!("{}: {}", violation.checker, violation.message);
-        let style = "stroke=\"#f0f\" stroke-width=\"3\"";
-        canvas.line(violation.at, style, &details);
+        canvas.draw_line(violation.at, "stroke=\"#f0f\" stroke-width=\"3\"", &details);
     }
     format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{:.0}\" height=\"{:.0}\" \
          font-family=\"sans-serif\" font-size=\"10\">\n\
          <rect width=\"100%\" height=\"100%\" fill=\"#fff\"/>\n{}\n</svg>\n",
-        canvas.x(history.finished) + 40.0,
+        canvas.x(history.finished) + RIGHT_MARGIN,
         canvas.top,
         canvas.elements.join("\n")
     )
@@ -92,10 +100,9 @@ fn color(outcome: &Outcome) -> &'static str {
 }
 
 fn leaders(history: &History) -> Vec<Bar> {
-    let samples = &history.leaders;
-    let periods = samples.chunk_by(|sample, next| sample.leader == next.leader);
+    let periods = history.leaders.chunk_by(|sample, next| sample.leader == next.leader);
     let bars = periods.filter_map(|period| {
-        let label = format!("n{}", period.first()?.leader? + 1);
+        let label = node_name(period.first()?.leader?); // A period without a leader has no bar.
         Some(Bar {
             span: Span::new(period.first()?.at, period.last()?.at),
             color: BLUE,
@@ -137,15 +144,15 @@ impl Canvas {
         LABELS_WIDTH + at.as_secs_f64() * self.second_width
     }
 
-    fn text(&mut self, x: f64, top: f64, text: &str) {
-        let y = top + ROW_HEIGHT - 4.0;
+    fn draw_text(&mut self, x: f64, top: f64, text: &str) {
+        let y = top + ROW_HEIGHT - GAP;
         let text = escape(text);
         self.elements
             .push(format!("<text x=\"{x:.1}\" y=\"{y:.1}\" pointer-events=\"none\">{text}</text>"));
     }
 
     /// Draws a vertical line through all rows.
-    fn line(&mut self, at: Time, style: &str, details: &str) {
+    fn draw_line(&mut self, at: Time, style: &str, details: &str) {
         let x = self.x(at);
         let bottom = self.top;
         let details = escape(details);
@@ -154,9 +161,9 @@ impl Canvas {
         ));
     }
 
-    fn bar(&mut self, bar: &Bar, top: f64, height: f64) {
+    fn draw_bar(&mut self, bar: &Bar, top: f64, height: f64) {
         let x = self.x(bar.span.start);
-        let width = (self.x(bar.span.end) - x).max(2.0);
+        let width = (self.x(bar.span.end) - x).max(BAR_WIDTH_MIN);
         self.elements.push(format!(
             "<rect x=\"{x:.1}\" y=\"{top:.1}\" width=\"{width:.1}\" height=\"{height:.1}\" \
              fill=\"{}\" opacity=\".7\"><title>{}: {}</title></rect>",
@@ -164,31 +171,30 @@ impl Canvas {
             bar.span,
             escape(&bar.details)
         ));
-        // The label is drawn only if it fits, at about 6 pixels per character.
-        if !bar.label.is_empty() && width > 6.0 * bar.label.len() as f64 {
-            self.text(x + 2.0, top, &bar.label);
+        if !bar.label.is_empty() && width > CHARACTER_WIDTH * bar.label.len() as f64 {
+            self.draw_text(x + TEXT_INDENT, top, &bar.label);
         }
     }
 
     /// Draws bars that are sorted by their start. Those that overlap get different rows.
-    fn lane(&mut self, name: &str, bars: Vec<Bar>) {
-        self.text(4.0, self.top, name);
+    fn draw_lane(&mut self, name: &str, bars: Vec<Bar>) {
+        self.draw_text(GAP, self.top, name);
         let mut row_ends = vec![Time::ZERO];
         for bar in bars {
-            let free = row_ends.iter().position(|end| *end <= bar.span.start);
-            let row = free.unwrap_or(row_ends.len());
-            row_ends.resize(row_ends.len().max(row + 1), Time::ZERO);
+            let row = row_ends.iter().position(|end| *end <= bar.span.start).unwrap_or_else(|| {
+                row_ends.push(Time::ZERO);
+                row_ends.len() - 1
+            });
             row_ends[row] = bar.span.end;
-            self.bar(&bar, self.top + ROW_HEIGHT * row as f64, ROW_HEIGHT - 1.0);
+            self.draw_bar(&bar, self.top + ROW_HEIGHT * row as f64, ROW_HEIGHT - 1.0);
         }
-        self.top += ROW_HEIGHT * row_ends.len() as f64 + 4.0;
+        self.top += ROW_HEIGHT * row_ends.len() as f64 + GAP;
     }
 
-    /// Draws the slowest success of each second, on a logarithmic scale from 1 ms to 10 s, and below it
-    /// every failure.
-    fn chart<'a>(&mut self, name: &str, calls: impl Iterator<Item = (Span, &'a Outcome, String)>) {
-        self.text(4.0, self.top + CHART_HEIGHT - ROW_HEIGHT, name);
-        self.text(4.0, self.top + CHART_HEIGHT, "failures");
+    /// Draws the slowest success of each second on a logarithmic scale, and every failure below it.
+    fn draw_chart(&mut self, name: &str, calls: Vec<(Span, &Outcome, String)>) {
+        self.draw_text(GAP, self.top + CHART_HEIGHT - ROW_HEIGHT, name);
+        self.draw_text(GAP, self.top + CHART_HEIGHT, "failures");
         let mut slowest: BTreeMap<u64, Time> = BTreeMap::new();
         for (span, outcome, call_name) in calls {
             if *outcome == Outcome::Done {
@@ -202,19 +208,19 @@ impl Canvas {
                 label: String::new(),
                 details: format!("{call_name}: {outcome}"),
             };
-            self.bar(&bar, self.top + CHART_HEIGHT + 1.0, ROW_HEIGHT - 2.0);
+            self.draw_bar(&bar, self.top + CHART_HEIGHT + 1.0, ROW_HEIGHT - 2.0);
         }
         for (second, latency) in slowest {
-            let decades = (latency.as_secs_f64() * 1000.0).log10().clamp(0.1, 4.0);
-            let height = CHART_HEIGHT * decades / 4.0;
+            let decades = (latency.as_secs_f64() * 1000.0).log10().clamp(DECADES_MIN, DECADES);
+            let height = CHART_HEIGHT * decades / DECADES;
             let bar = Bar {
                 span: Span::new(Time::from_secs(second), Time::from_secs(second + 1)),
                 color: BLUE,
                 label: String::new(),
                 details: format!("at most {latency:.1?}"),
             };
-            self.bar(&bar, self.top + CHART_HEIGHT - height, height);
+            self.draw_bar(&bar, self.top + CHART_HEIGHT - height, height);
         }
-        self.top += CHART_HEIGHT + ROW_HEIGHT + 4.0;
+        self.top += CHART_HEIGHT + ROW_HEIGHT + GAP;
     }
 }

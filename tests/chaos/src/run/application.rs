@@ -1,4 +1,8 @@
 //! Builds, deploys and removes the application.
+//!
+//! It consists of the stack `shop` (a web service, a database and a service that polls it), the job
+//! `tick` that runs each minute, the config `register` that clients read and write, and a local
+//! container on each node. All containers report to the *witness*, a socket of the test.
 
 use std::time::Duration;
 
@@ -7,25 +11,21 @@ use harness::TIMEOUT;
 use harness::image::ImageRecipe;
 
 use super::cluster::{Cluster, items};
+use crate::history::node_name;
 
-/// The published port of the web service.
-pub(super) const PORT: u16 = 8080;
+pub(super) const WEB_PORT: u16 = 8080;
 pub(super) const VOLUME: &str = "shop_data";
-
-/// The start of every version of the secret.
+/// The index of a node that is a manager until the faults begin.
+const FIRST_MANAGER: usize = 0;
 pub(super) const SECRET_PREFIX: &str = "secret-of-the-shop-";
-
-/// Timeout of a command that waits for tasks. `WAIT_FLAG` makes the command give up a little
-/// earlier by itself, so that its error names the tasks.
+/// Timeout of a command that waits for tasks.
 pub(super) const WORK_TIMEOUT: Duration = Duration::from_secs(45);
+/// Makes such a command give up a little earlier by itself, so that its error names the tasks.
 pub(super) const WAIT_FLAG: &str = "--wait-timeout 40s";
-
 /// The time in which the managers have to learn of a new image.
 const IMAGE_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The program of all containers, next to the other programs.
+/// The program of all containers, which is built into the same directory as the daemon.
 pub(super) const PROGRAM: &str = "chaos-app";
-
 /// The image of the local containers. No registry listens at this name.
 const LOCAL_IMAGE: &str = "localhost/local:1";
 
@@ -52,23 +52,24 @@ impl Deployment {
 
     /// Deploys the stack, without waiting for its tasks.
     pub(super) fn submit(self, cluster: &Cluster, manager: usize) -> Result<()> {
+        // `BAD` selects the program's defect. A short timeout makes a bad version fail soon.
         let (bad, listen_timeout) = match self.defect {
             None => ("false", "5m"),
             Some(Defect::Exits) => ("true", "4s"),
             Some(Defect::NeverListens) => ("silent", "4s"),
         };
-        let file = include_str!("shop.yaml")
+        let compose_text = include_str!("shop.yaml")
             .replace("$VERSION", &self.version.to_string())
             .replace("$REPLICAS", &self.replicas.to_string())
             .replace("$BAD", bad)
             .replace("$LISTEN_TIMEOUT", listen_timeout)
             .replace("$WITNESS", &witness_dir(cluster));
-        std::fs::write(cluster.dir.join("shop.yaml"), file)?;
+        std::fs::write(cluster.dir.join("shop.yaml"), compose_text)?;
         let deploy = || cluster.ctl(manager, &deploy_command(cluster));
         cluster.retry(IMAGE_REPORT_TIMEOUT, deploy).map(drop)
     }
 
-    /// Deploys the stack, and waits as users do.
+    /// Deploys the stack, and repeats the command with `--wait` to wait for its tasks as users do.
     pub(super) fn deploy(self, cluster: &Cluster, manager: usize) -> Result<()> {
         self.submit(cluster, manager)?;
         let wait = format!("{} --quiet --wait {WAIT_FLAG}", deploy_command(cluster));
@@ -81,7 +82,7 @@ fn deploy_command(cluster: &Cluster) -> String {
     format!("stack deploy shop --resolve-image changed -c {dir}/shop.yaml")
 }
 
-/// The directory of the socket through which containers report their start and end to the test.
+/// The directory of the witness, to which containers report their start and end.
 fn witness_dir(cluster: &Cluster) -> String {
     format!("{}/witness", cluster.dir.display())
 }
@@ -91,8 +92,8 @@ fn witness_mount(cluster: &Cluster) -> String {
     format!("--mount type=bind,source={source},target=/witness,readonly")
 }
 
-/// Starts the local containers. Also runs a throwaway service on all nodes, so that resources which
-/// a node creates at their first use exist before the baseline for leaks is counted.
+/// Writes the build context, starts the local containers and enables routes. Also runs a throwaway
+/// service on all nodes, so that resources which a node creates at their first use are no leaks.
 pub(super) fn prepare(cluster: &Cluster) -> Result<()> {
     let program = cluster.lab().programs().web.with_file_name(PROGRAM);
     let context = cluster.dir.join("context");
@@ -108,7 +109,7 @@ pub(super) fn prepare(cluster: &Cluster) -> Result<()> {
     })?;
     let mount = witness_mount(cluster);
     for node in cluster.nodes() {
-        let name = format!("n{}", node + 1);
+        let name = node_name(node);
         let run = format!(
             "run -d --name local --restart unless-stopped --env ROLE=Local --env NODE={name} \
              --env TASK=local-{name} {mount} {LOCAL_IMAGE}"
@@ -117,39 +118,41 @@ pub(super) fn prepare(cluster: &Cluster) -> Result<()> {
     }
     let enable_routes =
         format!("{} --route-constraint node.platform.os==linux", cluster.authority.consent);
-    cluster.retry(TIMEOUT, || cluster.ctl(0, &enable_routes))?;
-    let network = "network create -d overlay --opt encrypted first";
-    cluster.ctl_within(TIMEOUT, 0, network)?;
+    cluster.retry(TIMEOUT, || cluster.ctl(FIRST_MANAGER, &enable_routes))?;
+    let create_network = "network create -d overlay --opt encrypted first";
+    cluster.ctl_within(TIMEOUT, FIRST_MANAGER, create_network)?;
     let create = format!(
-        "service create --name first --mode global --network first --publish {PORT}:{PORT} \
+        "service create --name first --mode global --network first --publish {WEB_PORT}:{WEB_PORT} \
          --update-monitor 0s --volume /scratch {mount} {LOCAL_IMAGE}"
     );
-    cluster.retry(IMAGE_REPORT_TIMEOUT, || cluster.ctl_within(TIMEOUT, 0, &create))?;
-    cluster.ctl_within(TIMEOUT, 0, "service rm first")?;
-    cluster.retry(TIMEOUT, || cluster.ctl(0, "network rm first"))?;
+    cluster.retry(IMAGE_REPORT_TIMEOUT, || cluster.ctl_within(TIMEOUT, FIRST_MANAGER, &create))?;
+    cluster.ctl_within(TIMEOUT, FIRST_MANAGER, "service rm first")?;
+    cluster.retry(TIMEOUT, || cluster.ctl(FIRST_MANAGER, "network rm first"))?;
     Ok(())
 }
 
 /// Builds the first versions on the last node, and creates everything that runs in the swarm.
 pub(super) fn install(cluster: &Cluster) -> Result<()> {
+    // Only the polling service uses version 0, so no other task spreads its image.
     for version in [0, 1] {
         build(cluster, cluster.addresses.len() - 1, version)?;
     }
     write_secret(cluster, "first")?;
     // On a busy machine, the first deployment can take longer than `WORK_TIMEOUT`.
-    cluster.retry(TIMEOUT, || Deployment::FIRST.deploy(cluster, 0))?;
+    cluster.retry(TIMEOUT, || Deployment::FIRST.deploy(cluster, FIRST_MANAGER))?;
     let dir = cluster.dir.display();
+    // Only the label matters, so any file can be the content.
     let register = format!("config create --label value=0 register {dir}/context/Dockerfile");
-    cluster.ctl_within(TIMEOUT, 0, &register)?;
-    let job = format!(
+    cluster.ctl_within(TIMEOUT, FIRST_MANAGER, &register)?;
+    let templates = "--env NODE={{.Node.Hostname}} --env TASK={{.Task.ID}}";
+    let create_job = format!(
         "service create -d --name tick --mode replicated-job --schedule-overlap allow \
-         --restart-delay 1s --env ROLE=Job {} {}",
-        "--env NODE={{.Node.Hostname}} --env TASK={{.Task.ID}}",
+         --restart-delay 1s --env ROLE=Job {templates} {}",
         witness_mount(cluster)
     );
-    let mut job = harness::words(&job);
-    job.extend(["--schedule", "* * * * *", "localhost/shop:1"]);
-    cluster.lab().node(0).ctl(&job).map(drop)
+    let mut args = harness::words(&create_job);
+    args.extend(["--schedule", "* * * * *", "localhost/shop:1"]);
+    cluster.lab().node(FIRST_MANAGER).ctl(&args).map(drop)
 }
 
 pub(super) fn build(cluster: &Cluster, node: usize, version: usize) -> Result<()> {
@@ -170,16 +173,16 @@ pub(super) fn write_secret(cluster: &Cluster, suffix: &str) -> Result<()> {
 pub(super) fn web_problem(cluster: &Cluster) -> Result<Option<String>> {
     let web = cluster.get(cluster.manager()?, "services/shop_web")?;
     let status = &web["UpdateStatus"];
-    let state = status["State"].as_str().unwrap_or("completed");
+    let state = status["State"].as_str().unwrap_or("completed"); // Absent before the first update.
     ensure!(
         !matches!(state, "updating" | "rollback_started"),
         "the update of the web service has not ended: {status}"
     );
     let variables = items(&web["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"]);
     let is_bad = !variables.iter().any(|variable| variable == "BAD=false");
-    let version = if is_bad { "bad" } else { "good" };
+    let quality = if is_bad { "bad" } else { "good" };
     let has_problem = is_bad || !state.ends_with("completed");
-    Ok(has_problem.then(|| format!("the web service has a {version} spec and the status {status}")))
+    Ok(has_problem.then(|| format!("the web service has a {quality} spec and the status {status}")))
 }
 
 /// Fails unless all tasks of the web service have a good version.
@@ -187,7 +190,7 @@ pub(super) fn expect_good_web(cluster: &Cluster) -> Result<()> {
     web_problem(cluster)?.map_or(Ok(()), |problem| Err(anyhow!(problem)))
 }
 
-/// Removes everything that [`install`] and the operator have created on the nodes.
+/// Removes everything that [`install`] and the simulated operator have created on the nodes.
 pub(super) fn remove(cluster: &Cluster) -> Result<()> {
     let manager = cluster.retry(TIMEOUT, || cluster.manager())?;
     cluster.ctl_within(TIMEOUT, manager, "service rm tick")?;
@@ -196,7 +199,7 @@ pub(super) fn remove(cluster: &Cluster) -> Result<()> {
         cluster.retry(WORK_TIMEOUT, || {
             cluster.ctl(node, "volume prune --all --force")?;
             let left = cluster.ctl(node, "volume ls --quiet")?;
-            ensure!(left.trim().is_empty(), "n{} keeps {left}", node + 1);
+            ensure!(left.trim().is_empty(), "{} keeps {left}", node_name(node));
             Ok(())
         })?;
     }

@@ -1,4 +1,7 @@
 //! The clients of the application and of the store, and the observer of the managers.
+//!
+//! A *request* goes to the application, and a *call* to the store. A call reads or writes a label
+//! of the config `register`, or creates a *mark*, which is a numbered config.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -12,17 +15,15 @@ use serde_json::json;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::application::{PORT, WORK_TIMEOUT};
+use super::application::{WEB_PORT, WORK_TIMEOUT};
 use super::cluster::{Cluster, text};
 use crate::history::{Call, JobRun, LeaderSample, Operation, Outcome, Request, RequestKind, Span};
 
 const STORE_CLIENTS: usize = 2;
-
 /// The pauses leave the processors to the daemons, also if several runs share a small machine.
 const REQUEST_PAUSE: Duration = Duration::from_millis(250);
 const CALL_PAUSE: Duration = Duration::from_millis(600);
 const OBSERVER_PAUSE: Duration = Duration::from_millis(800);
-
 /// Timeout of connecting to the application, and of its response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -33,55 +34,37 @@ pub(super) fn start<'scope>(
     is_over: &'scope AtomicBool,
 ) {
     for node in cluster.nodes() {
-        let act = move |turn| use_application(cluster, node, turn);
-        scope.spawn(move || repeat(is_over, REQUEST_PAUSE, act));
+        let send_request = move |turn| use_application(cluster, node, turn);
+        scope.spawn(move || repeat(is_over, REQUEST_PAUSE, send_request));
     }
     let seed = cluster.history().schedule.seed;
     for client in 0..STORE_CLIENTS {
         let mut random = Random::new(seed.wrapping_add(client as u64));
-        let act = move |turn| use_store(cluster, client, turn, &mut random);
-        scope.spawn(move || repeat(is_over, CALL_PAUSE, act));
+        let make_call = move |turn| use_store(cluster, client, turn, &mut random);
+        scope.spawn(move || repeat(is_over, CALL_PAUSE, make_call));
     }
-    let mut manager = 0;
-    let act = move |_| observe_managers(cluster, &mut manager);
-    scope.spawn(move || repeat(is_over, OBSERVER_PAUSE, act));
+    let mut observed_manager = 0;
+    let observe = move |_| observe_managers(cluster, &mut observed_manager);
+    scope.spawn(move || repeat(is_over, OBSERVER_PAUSE, observe));
 }
 
-fn repeat(is_over: &AtomicBool, pause: Duration, mut act: impl FnMut(u64)) {
+/// Calls `action` with the number of each turn, from 1, until `is_over` is set.
+fn repeat(is_over: &AtomicBool, pause: Duration, mut action: impl FnMut(u64)) {
     let mut turn = 0;
     while !is_over.load(Ordering::Relaxed) {
         turn += 1;
-        act(turn);
+        action(turn);
         std::thread::sleep(pause);
     }
 }
 
-/// Waits until each kind of call and request has succeeded once more. A timeout is ignored here,
-/// because the checker `progress` reports it.
+/// Waits until each kind of call and request succeeds after now. A timeout is ignored here, because
+/// the checker `progress` reports it.
 pub(super) fn wait_for_success(cluster: &Cluster) {
     let since = cluster.clock.now();
-    let is_new = |span: Span, outcome: &Outcome| span.start >= since && *outcome == Outcome::Done;
     drop(cluster.retry(WORK_TIMEOUT, || {
-        let history = cluster.history();
-        // One flag for each of the three kinds of calls and the three kinds of requests.
-        let mut has_succeeded = [false; 6];
-        for operation in &history.operations {
-            let kind = match operation.call {
-                Call::Read(_) => 0,
-                Call::Write(_) => 1,
-                Call::Mark(_) => 2,
-            };
-            has_succeeded[kind] |= is_new(operation.span, &operation.outcome);
-        }
-        for request in &history.requests {
-            let kind = match request.kind {
-                RequestKind::Page => 3,
-                RequestKind::Routed => 4,
-                RequestKind::Write(_) => 5,
-            };
-            has_succeeded[kind] |= is_new(request.span, &request.outcome);
-        }
-        ensure!(!has_succeeded.contains(&false), "a client has had no success");
+        let missing = cluster.history().kinds_without_success(since);
+        ensure!(missing.is_empty(), "a client has had no success");
         Ok(())
     }));
 }
@@ -94,39 +77,43 @@ fn unique_number(client: usize, turn: u64) -> u64 {
 /// Sends one request through a node and records it. The three kinds of requests take turns.
 fn use_application(cluster: &Cluster, node: usize, turn: u64) {
     if cluster.roles().absent.contains(&node) {
-        return;
+        return; // The operator has removed the node from the swarm.
     }
     let start = cluster.clock.now();
-    let row = unique_number(node, turn);
+    let row = unique_number(node, turn); // The number that a write adds to the database.
     let (kind, response) = match turn % 3 {
         0 => (RequestKind::Write(row), request(cluster, node, &format!("write {row}"))),
         1 => (RequestKind::Page, request(cluster, node, "page")),
         _ => (RequestKind::Routed, cluster.site.get(cluster.addresses[node], "/", &[])),
     };
+    // A page has the form `ROLE VERSION ok`.
     let outcome = match response {
         Ok(response) if response.starts_with("Candidate") => {
             cluster.history().candidate_answers.push((start, node));
             Outcome::Done
         }
         Ok(response) => {
-            let version =
-                response.strip_prefix("Web ").and_then(|rest| rest.split(' ').next()?.parse().ok());
+            let version = page_version(&response);
             cluster.history().versions.extend(version.map(|version| (start, version)));
             Outcome::Done
         }
         // Only a write can have taken effect despite an error.
-        Err(error) if !matches!(kind, RequestKind::Write(_)) => {
-            Outcome::Failed(format!("{error:#}"))
+        Err(error) if matches!(kind, RequestKind::Write(_)) => {
+            Outcome::Unknown(format!("{error:#}"))
         }
-        Err(error) => Outcome::Unknown(format!("{error:#}")),
+        Err(error) => Outcome::Failed(format!("{error:#}")),
     };
     let span = Span::new(start, cluster.clock.now());
     cluster.history().requests.push(Request { node, kind, span, outcome });
 }
 
+fn page_version(page: &str) -> Option<usize> {
+    page.strip_prefix("Web ")?.split(' ').next()?.parse().ok()
+}
+
 /// Sends a request to the published port of a node, and returns the response.
 pub(super) fn request(cluster: &Cluster, node: usize, line: &str) -> Result<String> {
-    let address = SocketAddr::new(cluster.addresses[node], PORT);
+    let address = SocketAddr::new(cluster.addresses[node], WEB_PORT);
     let mut stream = TcpStream::connect_timeout(&address, REQUEST_TIMEOUT)?;
     stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
     stream.write_all(format!("{line}\n").as_bytes())?;
@@ -136,11 +123,11 @@ pub(super) fn request(cluster: &Cluster, node: usize, line: &str) -> Result<Stri
     Ok(response)
 }
 
-/// Records one random call: it creates a numbered config, or writes or reads the config `register`.
+/// Records one random call. Of five calls, one creates a mark, two write and two read.
 fn use_store(cluster: &Cluster, client: usize, turn: u64, random: &mut Random) {
     let managers = cluster.roles().managers.clone();
     let Some(&manager) = managers.get(random.below(managers.len().max(1))) else { return };
-    // Starting swarmctl costs much more than a call of Docker's API.
+    // Three of four reads and marks use Docker's API, because starting swarmctl costs much more.
     let uses_docker = random.below(4) > 0;
     let number = unique_number(client, turn);
     let failed = |error: anyhow::Error| Outcome::Failed(format!("{error:#}"));
@@ -159,12 +146,12 @@ fn use_store(cluster: &Cluster, client: usize, turn: u64, random: &mut Random) {
         1 | 2 => match cluster.get(manager, "configs/register") {
             Ok(mut register) => {
                 register["Spec"]["Labels"]["value"] = json!(number.to_string());
-                let result = cluster.put(manager, "configs", &register);
+                let result = cluster.update(manager, "configs", &register);
                 (Call::Write(number), write_outcome(result))
             }
             Err(error) => (Call::Write(number), failed(error)),
         },
-        _ => match read(cluster, manager, uses_docker) {
+        _ => match read_register(cluster, manager, uses_docker) {
             Ok(value) => (Call::Read(Some(value)), Outcome::Done),
             Err(error) => (Call::Read(None), failed(error)),
         },
@@ -173,7 +160,7 @@ fn use_store(cluster: &Cluster, client: usize, turn: u64, random: &mut Random) {
     cluster.history().operations.push(Operation { client, manager, call, span, outcome });
 }
 
-fn read(cluster: &Cluster, manager: usize, uses_docker: bool) -> Result<u64> {
+fn read_register(cluster: &Cluster, manager: usize, uses_docker: bool) -> Result<u64> {
     if uses_docker {
         let register = cluster.get(manager, "configs/register")?;
         return Ok(text(&register["Spec"]["Labels"]["value"]).parse()?);
@@ -185,9 +172,8 @@ fn read(cluster: &Cluster, manager: usize, uses_docker: bool) -> Result<u64> {
 fn create_mark(cluster: &Cluster, manager: usize, uses_docker: bool, number: u64) -> Result<()> {
     let name = format!("mark-{number}");
     if uses_docker {
-        let spec = json!({ "Name": name, "Data": "eA==" });
-        let created = cluster.api(manager, "POST /configs/create", &spec);
-        return created.map(drop);
+        let spec = json!({ "Name": name, "Data": "eA==" }); // Any content would do: `x` in base64.
+        return cluster.call_docker(manager, "POST /configs/create", &spec).map(drop);
     }
     let dir = cluster.dir.display();
     let create = format!("config create {name} {dir}/context/Dockerfile");
@@ -200,12 +186,12 @@ fn observe_managers(cluster: &Cluster, manager: &mut usize) {
     let mut leader = None;
     if let Ok((responding, nodes)) = cluster.list_nodes(*manager) {
         if responding != *manager {
+            // The previous manager has not answered, which counts as a query without a leader.
             let at = cluster.clock.now();
             cluster.history().leaders.push(LeaderSample { at, leader: None });
         }
         *manager = responding;
-        let found = nodes.iter().find(|node| node.is_leader);
-        leader = found.map(|node| node.index);
+        leader = nodes.iter().find(|node| node.is_leader).map(|node| node.index);
     }
     let at = cluster.clock.now();
     cluster.history().leaders.push(LeaderSample { at, leader });
@@ -213,7 +199,7 @@ fn observe_managers(cluster: &Cluster, manager: &mut usize) {
     cluster.roles().leader = leader;
     if let Some(run) = last_job_run(cluster, *manager) {
         let mut history = cluster.history();
-        // A skipped minute keeps the ID of the previous run, so only its first sighting counts.
+        // If the job skips a minute, it keeps the ID of its last run, so only new IDs count.
         if history.job_runs.iter().all(|known| known.id != run.id) {
             history.job_runs.push(run);
         }
@@ -221,7 +207,7 @@ fn observe_managers(cluster: &Cluster, manager: &mut usize) {
     if let Some(replicas) = web_replicas(cluster, *manager) {
         let mut history = cluster.history();
         history.web_replicas.push((at, replicas));
-        history.web_replicas.dedup_by_key(|(_, count)| *count);
+        history.web_replicas.dedup_by_key(|(_, count)| *count); // Only changes are kept.
     }
 }
 
@@ -236,7 +222,7 @@ fn last_job_run(cluster: &Cluster, manager: usize) -> Option<JobRun> {
     let index = status["JobIteration"]["Index"].as_u64();
     let scheduled = OffsetDateTime::parse(text(&status["ScheduledAt"]), &Rfc3339).ok()?;
     Some(JobRun {
-        id: index.filter(|index| *index > 0)?.to_string(),
+        id: index.filter(|index| *index > 0)?.to_string(), // It is 0 before the first run.
         scheduled: Duration::from_secs(u64::try_from(scheduled.unix_timestamp()).ok()?),
     })
 }

@@ -18,17 +18,16 @@ use serde_json::Value;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::witness::{Clock, Witness, node_index};
-use crate::history::History;
+use crate::history::{History, node_name};
 use crate::schedule::Schedule;
 
 const MANAGERS: usize = 3;
-const HOST: &str = "shop.example.com";
-pub(super) const DISK_MIB: u32 = 512;
-
-/// Timeouts of a read through Docker's API, and of other calls that wait for no task.
+const ROUTE_HOST: &str = "shop.example.com";
+pub(super) const STATE_DISK_MIB: u32 = 512;
+/// Timeout of a read through Docker's API.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout of other calls that wait for no task.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 pub(super) struct Cluster {
@@ -38,26 +37,26 @@ pub(super) struct Cluster {
     pub(super) authority: Authority,
     /// The route of the web service.
     pub(super) site: Site,
-    /// Locked for writing only to switch a node on or off, so readers must not wait for daemons.
+    /// Switching a node on or off needs the write lock, so drop read guards before calling daemons.
     lab: RwLock<Lab>,
     /// The network namespace with the bridge that connects the nodes.
     pub(super) hub: Namespace,
     pub(super) dir: PathBuf,
     pub(super) addresses: Vec<IpAddr>,
     /// The reason why this host cannot give each node its own disk, or `None` if they have disks.
-    pub(super) disk_obstacle: Option<String>,
+    pub(super) why_no_own_disks: Option<String>,
     pub(super) clock: Clock,
     history: Mutex<History>,
     roles: Mutex<Roles>,
     is_aborted: Arc<AtomicBool>,
 }
 
-/// The last known roles of the nodes.
+/// The last known roles of the nodes, and the other state that faults and commands share.
 #[derive(Default)]
 pub(super) struct Roles {
     pub(super) managers: Vec<usize>,
     pub(super) leader: usize,
-    /// Nodes that the operator has removed, or has begun to.
+    /// Nodes that the simulated administrator has removed, or has begun to.
     pub(super) absent: BTreeSet<usize>,
     pub(super) full_disks: BTreeSet<usize>,
     /// Whether the database's volume is being moved or its disk is lost, which must not overlap.
@@ -68,7 +67,7 @@ pub(super) struct Roles {
 pub(super) struct ListedNode {
     pub(super) index: usize,
     pub(super) id: String,
-    /// The declared role.
+    /// Whether its spec has the role of a manager. Its Raft membership follows later.
     pub(super) is_manager: bool,
     pub(super) raft: Membership,
     pub(super) is_leader: bool,
@@ -102,32 +101,32 @@ impl Cluster {
             signal_hook::flag::register(signal, Arc::clone(&is_aborted))?;
         }
         let mut options = LabOptions::new(Programs::find()?);
-        options.host.state_disk_mib = Some(DISK_MIB);
-        let disk_obstacle = options.host.unavailable();
-        if disk_obstacle.is_some() {
+        options.host.state_disk_mib = Some(STATE_DISK_MIB);
+        let why_no_own_disks = options.host.unavailable();
+        if why_no_own_disks.is_some() {
             options.host.state_disk_mib = None;
         }
         let mut lab = Lab::new(options)?;
-        let hub = lab.namespaces().pop().context("a lab has a hub")?;
-        let hub = Namespace::open(format!("/run/netns/{hub}"))?;
+        let hub_name = lab.namespaces().pop().context("a lab has a hub")?; // It is listed last.
+        let hub = Namespace::open(format!("/run/netns/{hub_name}"))?;
         let workers = schedule.nodes.saturating_sub(MANAGERS);
         // With frequent snapshots, a returning manager sometimes has to catch up from one.
-        let init = ["--snapshot-interval", "200"];
-        hub.inside(|| lab.form_swarm_with(MANAGERS, workers, &init))?;
+        let init_flags = ["--snapshot-interval", "200"];
+        hub.inside(|| lab.form_swarm_with(MANAGERS, workers, &init_flags))?;
         for node in 0..MANAGERS + workers {
             super::machine::start_firewall(&lab, node)?;
         }
-        let authority = Authority::start(&lab, &[HOST], lab.node(0).address())?;
+        let authority = Authority::start(&lab, &[ROUTE_HOST], lab.node(0).address())?;
         let clock = Clock::default();
         Ok(Self {
-            site: Site::https(HOST, &authority.root)?,
+            site: Site::https(ROUTE_HOST, &authority.root)?,
             authority,
             witness: Witness::start(&lab.dir().join("witness"), clock.clone())?,
             hub,
             dir: lab.dir().to_owned(),
             addresses: lab.nodes().iter().map(harness::Node::address).collect(),
             lab: RwLock::new(lab),
-            disk_obstacle,
+            why_no_own_disks,
             clock,
             history: Mutex::new(History { schedule: schedule.clone(), ..History::default() }),
             roles: Mutex::new(Roles { managers: (0..MANAGERS).collect(), ..Roles::default() }),
@@ -151,7 +150,6 @@ impl Cluster {
         self.roles.lock()
     }
 
-    /// The indexes of all nodes.
     pub(super) fn nodes(&self) -> std::ops::Range<usize> {
         0..self.addresses.len()
     }
@@ -160,7 +158,7 @@ impl Cluster {
         println!("{:6.1} s  {line}", self.clock.now().as_secs_f64());
     }
 
-    /// Returns the value of a result. An error is recorded in the history as a lack of convergence.
+    /// Returns the value of a result. An error is recorded, and fails the checker `convergence`.
     pub(super) fn record_error<T>(&self, subject: &str, result: Result<T>) -> Option<T> {
         if let Err(error) = &result {
             let problem = format!("{subject}: {error:#}");
@@ -211,11 +209,11 @@ impl Cluster {
             .context("failed to run timeout")?;
         let printed = String::from_utf8_lossy(&output.stdout).into_owned();
         let errors = String::from_utf8_lossy(&output.stderr);
-        let name = node + 1;
+        let name = node_name(node);
         let status = output.status;
         ensure!(
             status.success() && !errors.contains("the data can be old"),
-            "`{line}` on n{name}: {status}: {} {}",
+            "`{line}` on {name}: {status}: {} {}",
             printed.trim(),
             errors.trim()
         );
@@ -223,12 +221,12 @@ impl Cluster {
     }
 
     /// Calls Docker's API, for example `POST /configs/create`. `null` is an empty body.
-    pub(super) fn api(&self, node: usize, call: &str, body: &Value) -> Result<Value> {
-        let result = self.exchange(node, call, body);
-        result.with_context(|| format!("{call} on n{}", node + 1))
+    pub(super) fn call_docker(&self, node: usize, call: &str, body: &Value) -> Result<Value> {
+        self.send_request(node, call, body)
+            .with_context(|| format!("{call} on {}", node_name(node)))
     }
 
-    fn exchange(&self, node: usize, call: &str, body: &Value) -> Result<Value> {
+    fn send_request(&self, node: usize, call: &str, body: &Value) -> Result<Value> {
         let lab = self.lab();
         ensure!(lab.node(node).is_on(), "the node has no power");
         let socket = docker::socket(lab.node(node));
@@ -239,7 +237,7 @@ impl Cluster {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let response = http::send(stream, &docker::http::encode(call, body.as_bytes()))?;
         let status = response.status;
-        ensure!(status < 400, "{status} {}", response.text().trim());
+        ensure!(status < 400, "{status} {}", response.text().trim()); // HTTP errors start at 400.
         if response.body.is_empty() {
             return Ok(Value::Null);
         }
@@ -247,19 +245,19 @@ impl Cluster {
     }
 
     pub(super) fn get(&self, node: usize, path: &str) -> Result<Value> {
-        self.api(node, &format!("GET /{path}"), &Value::Null)
+        self.call_docker(node, &format!("GET /{path}"), &Value::Null)
     }
 
-    /// Stores the spec of an object of Docker's API, unless its version has changed.
-    pub(super) fn put(&self, manager: usize, kind: &str, object: &Value) -> Result<()> {
+    /// Stores the spec of an object of Docker's API. Fails if its version has changed meanwhile.
+    pub(super) fn update(&self, manager: usize, collection: &str, object: &Value) -> Result<()> {
         let id = text(&object["ID"]);
         let version = &object["Version"]["Index"];
-        let call = format!("POST /{kind}/{id}/update?version={version}");
-        self.api(manager, &call, &object["Spec"]).map(drop)
+        let call = format!("POST /{collection}/{id}/update?version={version}");
+        self.call_docker(manager, &call, &object["Spec"]).map(drop)
     }
 
-    /// Finds a manager with a quorum, and its list of nodes. Tries the node `first`, or the next
-    /// manager after it, before the others.
+    /// Returns a manager with a quorum and its list of nodes, and updates [`Roles::managers`].
+    /// Tries the managers in the order of their indexes, starting at `first` and wrapping around.
     pub(super) fn list_nodes(&self, first: usize) -> Result<(usize, Vec<ListedNode>)> {
         let mut managers = self.roles().managers.clone();
         managers.sort_by_key(|manager| (*manager < first, *manager));
@@ -269,8 +267,8 @@ impl Cluster {
                 Ok(list) => {
                     let nodes: Vec<ListedNode> =
                         items(&list).iter().filter_map(ListedNode::parse).collect();
-                    let managers = nodes.iter().filter(|node| node.is_manager);
-                    self.roles().managers = managers.map(|node| node.index).collect();
+                    let listed_managers = nodes.iter().filter(|node| node.is_manager);
+                    self.roles().managers = listed_managers.map(|node| node.index).collect();
                     return Ok((manager, nodes));
                 }
                 Err(error) => last_error = error,

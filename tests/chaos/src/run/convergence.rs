@@ -10,17 +10,24 @@ use serde_json::Value;
 use super::application::{self, WORK_TIMEOUT};
 use super::clients;
 use super::cluster::{Cluster, ListedNode, Membership, items, text};
-use crate::history::Role;
+use crate::history::{Role, node_name};
+
+/// A running task as Docker's API shows it, with the name of its service.
+struct Task<'a> {
+    service: &'a str,
+    json: &'a Value,
+}
 
 /// Waits until the swarm has converged, and records what still differs.
 pub(super) fn wait(cluster: &Cluster) {
     let converged = cluster.retry(TIMEOUT, || check(cluster));
-    if cluster.record_error("no convergence", converged).is_some() {
+    if converged.is_ok() {
         cluster.print("the swarm has converged");
     }
+    cluster.record_error("no convergence", converged);
     let copied = cluster.retry(WORK_TIMEOUT, || check_image_copies(cluster));
     cluster.record_error("copies of images", copied);
-    // `network verify` also repairs what it finds, so a second attempt would hide differences.
+    // `network verify` also repairs what it finds, so only the search for a manager is retried.
     let verified = cluster.retry(WORK_TIMEOUT, || cluster.manager()).and_then(|manager| {
         cluster.ctl_within(WORK_TIMEOUT, manager, "network verify --format json")
     });
@@ -37,13 +44,31 @@ pub(super) fn check(cluster: &Cluster) -> Result<()> {
     application::expect_good_web(cluster)?;
     let services = cluster.get(manager, "services")?;
     let tasks = cluster.get(manager, "tasks")?;
-    let mut running: Vec<(&str, &Value)> = Vec::new();
-    for service in items(&services) {
+    let running = running_tasks(&services, &tasks)?;
+    check_containers(cluster, &nodes, &running)?;
+    check_dns(cluster, &running)?;
+    for node in cluster.nodes() {
+        // Clients write numbered rows to the database, but never row 0, which the checkers ignore.
+        clients::request(cluster, node, "write 0")
+            .with_context(|| format!("a write through {}", node_name(node)))?;
+        let page = cluster.site.get(cluster.addresses[node], "/", &[]);
+        page.with_context(|| format!("the route through {}", node_name(node)))?;
+    }
+    // No fault may make the swarm order a second certificate for its route from the ACME server.
+    let issued = cluster.authority.issued();
+    ensure!(issued == 1, "the authority has issued {issued} certificates");
+    Ok(())
+}
+
+/// Fails unless exactly the desired tasks of each replicated service run.
+fn running_tasks<'a>(services: &'a Value, tasks: &'a Value) -> Result<Vec<Task<'a>>> {
+    let mut running = Vec::new();
+    for service in items(services) {
         let spec = &service["Spec"];
-        // The tasks of the job come and go.
+        // A job has no fixed number of replicas, because its tasks come and go.
         let Some(replicas) = spec["Mode"]["Replicated"]["Replicas"].as_u64() else { continue };
         let name = text(&spec["Name"]);
-        let service_tasks = items(&tasks).iter().filter(|task| task["ServiceID"] == service["ID"]);
+        let service_tasks = items(tasks).iter().filter(|task| task["ServiceID"] == service["ID"]);
         let mut count = 0;
         for task in service_tasks {
             let desired = &task["DesiredState"];
@@ -55,24 +80,12 @@ pub(super) fn check(cluster: &Cluster) -> Result<()> {
             );
             if is_running {
                 count += 1;
-                running.push((name, task));
+                running.push(Task { service: name, json: task });
             }
         }
         ensure!(count == replicas, "{name} has {count} of {replicas} tasks");
     }
-    check_containers(cluster, &nodes, &running)?;
-    check_dns(cluster, &running)?;
-    for node in cluster.nodes() {
-        // No client writes row 0, so the checker of rows can ignore this write.
-        let written = clients::request(cluster, node, "write 0");
-        written.with_context(|| format!("a write through n{}", node + 1))?;
-        let page = cluster.site.get(cluster.addresses[node], "/", &[]);
-        page.with_context(|| format!("the route through n{}", node + 1))?;
-    }
-    // No fault may make the swarm order a second certificate for its only route.
-    let issued = cluster.authority.issued();
-    ensure!(issued == 1, "the authority has issued {issued} certificates");
-    Ok(())
+    Ok(running)
 }
 
 /// Every manager must keep a copy of the image of each service, because no registry has it.
@@ -94,33 +107,27 @@ fn check_nodes(cluster: &Cluster, nodes: &[ListedNode]) -> Result<()> {
     let expected = cluster.addresses.len();
     ensure!(count == expected, "{count} of {expected} nodes are listed");
     for node in nodes {
-        let name = node.index + 1;
-        ensure!(node.is_ready, "n{name} is not ready");
+        let name = node_name(node.index);
+        ensure!(node.is_ready, "{name} is not ready");
         let expected_raft =
             if node.is_manager { Membership::Reachable } else { Membership::NotMember };
         ensure!(
             node.raft == expected_raft,
-            "the membership of n{name} in the Raft group differs from its role"
+            "the membership of {name} in the Raft group differs from its role"
         );
     }
     Ok(())
 }
 
 /// Exactly the running tasks and one local container for each node have a process.
-fn check_containers(
-    cluster: &Cluster,
-    nodes: &[ListedNode],
-    tasks: &[(&str, &Value)],
-) -> Result<()> {
-    let mut expected: Vec<(usize, String)> = Vec::new();
-    for node in nodes {
-        expected.push((node.index + 1, format!("local-n{}", node.index + 1)));
-    }
-    for (_, task) in tasks {
-        let node = nodes
-            .iter()
-            .find(|node| node.id == text(&task["NodeID"]))
-            .context("a task runs on a node that is not listed")?;
+fn check_containers(cluster: &Cluster, nodes: &[ListedNode], tasks: &[Task<'_>]) -> Result<()> {
+    // Each process is identified by the number in its node's name, and by its own name.
+    let local_container =
+        |node: &ListedNode| (node.index + 1, format!("local-{}", node_name(node.index)));
+    let mut expected: Vec<(usize, String)> = nodes.iter().map(local_container).collect();
+    for Task { json: task, .. } in tasks {
+        let listed = nodes.iter().find(|node| node.id == text(&task["NodeID"]));
+        let node = listed.context("a task runs on a node that is not listed")?;
         expected.push((node.index + 1, text(&task["ID"]).to_owned()));
     }
     let processes = cluster.witness.running().into_iter();
@@ -133,14 +140,13 @@ fn check_containers(
 }
 
 /// Each task resolves the addresses of exactly the running tasks of the web service.
-fn check_dns(cluster: &Cluster, tasks: &[(&str, &Value)]) -> Result<()> {
+fn check_dns(cluster: &Cluster, tasks: &[Task<'_>]) -> Result<()> {
     let mut expected: BTreeSet<IpAddr> = BTreeSet::new();
-    for (_, task) in tasks.iter().filter(|(name, _)| *name == "shop_web") {
-        for attachment in items(&task["NetworksAttachments"]) {
+    for running in tasks.iter().filter(|running| running.service == "shop_web") {
+        for attachment in items(&running.json["NetworksAttachments"]) {
             if attachment["Network"]["Spec"]["Name"] == "shop_back" {
-                for address in items(&attachment["Addresses"]) {
-                    let address = text(address).split('/').next().unwrap_or_default();
-                    expected.insert(address.parse()?);
+                for cidr in items(&attachment["Addresses"]) {
+                    expected.insert(text(cidr).split('/').next().unwrap_or_default().parse()?);
                 }
             }
         }
@@ -150,12 +156,12 @@ fn check_dns(cluster: &Cluster, tasks: &[(&str, &Value)]) -> Result<()> {
         if container.role == Role::Local {
             continue;
         }
-        let name = container.to_string();
-        let probe = Probe::of_task(&cluster.lab(), container.node, &container.name, &name)?;
+        let description = container.to_string();
+        let probe = Probe::of_task(&cluster.lab(), container.node, &container.name, &description)?;
         let found = BTreeSet::from_iter(probe.addresses_of("tasks.shop_web")?);
         ensure!(
             found == expected,
-            "{name} resolves the web service to {found:?}, but its tasks have {expected:?}"
+            "{description} resolves the web service to {found:?}, but its tasks have {expected:?}"
         );
     }
     Ok(())

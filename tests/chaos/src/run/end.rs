@@ -12,21 +12,22 @@ use time::format_description::well_known::Rfc3339;
 use super::application::{SECRET_PREFIX, WORK_TIMEOUT};
 use super::cluster::{Cluster, text};
 use super::{clients, machine};
-use crate::history::{AuditEntry, Call, Operation, Outcome, Time};
+use crate::history::{AuditEntry, Call, Operation, Outcome, Time, node_name};
 
 /// Records the containers, the rows of the database, the marks (numbered configs that clients have
 /// created) and the audit log. The clients must have stopped.
-pub(super) fn collect(cluster: &Cluster) {
+pub(super) fn record_final_state(cluster: &Cluster) {
     let processes = cluster.witness.all().into_iter();
     cluster.history().containers = processes.map(|process| process.container).collect();
     cluster.history().finished = cluster.clock.now();
 
-    let response = cluster.retry(WORK_TIMEOUT, || clients::request(cluster, 0, "rows"));
+    let any_node = 0;
+    let response = cluster.retry(WORK_TIMEOUT, || clients::request(cluster, any_node, "rows"));
     let rows = cluster.record_error("the rows", response).map(|response| {
-        // A row without a final period was torn by a fault.
+        // The database ends each row with a period, so a row without one was torn by a fault.
         let complete = response.lines().filter_map(|line| line.strip_suffix('.'));
         let numbers = complete.filter_map(|row| row.parse::<u64>().ok());
-        // The check of convergence has written the row 0.
+        // Row 0 is no client's write, but comes from the check of convergence.
         numbers.filter(|row| *row > 0).collect::<BTreeSet<u64>>()
     });
     cluster.history().end.rows = rows;
@@ -44,19 +45,18 @@ pub(super) fn collect(cluster: &Cluster) {
 
 fn collect_audit_log(cluster: &Cluster, manager: usize) {
     let newest = newest_mark(&cluster.history().operations);
-    let mut audit: Result<Vec<AuditEntry>> = Ok(Vec::new());
+    let mut last_response: Result<Vec<AuditEntry>> = Ok(Vec::new());
     // Audit entries arrive in order but with a delay, so the log is complete once it has the newest
     // mark. If that never arrives, the checker `audit` reports it.
     drop(cluster.retry(WORK_TIMEOUT, || {
-        audit = audit_log(cluster, manager);
-        let is_complete = match (&audit, &newest) {
-            (Ok(entries), Some(entry)) => entries.contains(entry),
-            (result, _) => result.is_ok(),
-        };
+        last_response = audit_log(cluster, manager);
+        let has_newest =
+            |entries: &Vec<AuditEntry>| newest.iter().all(|mark| entries.contains(mark));
+        let is_complete = last_response.as_ref().is_ok_and(has_newest);
         ensure!(is_complete, "entries are missing");
         Ok(())
     }));
-    if let Some(entries) = cluster.record_error("the audit log", audit) {
+    if let Some(entries) = cluster.record_error("the audit log", last_response) {
         cluster.history().audit.insert(manager, entries);
     }
 }
@@ -73,17 +73,18 @@ fn mark_number(name: &str) -> Option<u64> {
 }
 
 fn audit_log(cluster: &Cluster, manager: usize) -> Result<Vec<AuditEntry>> {
-    let list = "events --filter=type=audit --since=240h --until=0s --format=json";
-    let events = cluster.ctl_within(WORK_TIMEOUT, manager, list)?;
-    let epoch = cluster.history().epoch;
+    // This period covers any run, and its end keeps the command from following new events.
+    let command = "events --filter=type=audit --since=240h --until=0s --format=json";
+    let events = cluster.ctl_within(WORK_TIMEOUT, manager, command)?;
+    let epoch = cluster.history().epoch; // The Unix time at which the run has started.
     let mut entries = Vec::new();
     for line in events.lines() {
         let event: Value = serde_json::from_str(line)?;
         let attributes = &event["Actor"]["Attributes"];
+        // The action `missed` reports that the log has lost entries.
         if event["Action"] == "missed" {
             let at = Time::from_nanos(event["timeNano"].as_u64().unwrap_or_default());
-            let cause = attributes.to_string();
-            entries.push(AuditEntry::Gap(at.saturating_sub(epoch), cause));
+            entries.push(AuditEntry::Gap(at.saturating_sub(epoch), attributes.to_string()));
         } else if event["Action"] == "create" {
             entries.extend(mark_number(text(&attributes["name"])).map(AuditEntry::Mark));
         }
@@ -91,34 +92,33 @@ fn audit_log(cluster: &Cluster, manager: usize) -> Result<Vec<AuditEntry>> {
     Ok(entries)
 }
 
-/// The time and new value of Raft's timeout factor, if this log line reports a change. Polling the
-/// daemon would miss short changes.
+/// The time and new value of the factor by which Raft stretches its timeouts, if this log line has
+/// the form `TIME ... timeout_factor=3`. Polling the daemon would miss short changes.
 fn timeout_factor(line: &str, epoch: Time) -> Option<(Time, u32)> {
-    let factor = line.split_once(" timeout_factor=")?.1.parse().ok()?;
-    let time = OffsetDateTime::parse(line.split(' ').next()?, &Rfc3339).ok()?;
-    let time = Time::try_from(time - OffsetDateTime::UNIX_EPOCH).ok()?;
-    Some((time.saturating_sub(epoch), factor))
+    let (_, factor) = line.split_once(" timeout_factor=")?;
+    let date = OffsetDateTime::parse(line.split(' ').next()?, &Rfc3339).ok()?;
+    let unix_time = Time::try_from(date - OffsetDateTime::UNIX_EPOCH).ok()?;
+    Some((unix_time.saturating_sub(epoch), factor.parse().ok()?))
 }
 
-/// Switches the nodes off, searches their logs and disks, and moves these to `dir`.
-pub(super) fn examine_disks(cluster: &Cluster, dir: &Path) -> Result<()> {
+/// Switches the nodes off, searches their logs and disks, and moves these to `output_dir`.
+pub(super) fn examine_disks(cluster: &Cluster, output_dir: &Path) -> Result<()> {
     for node in cluster.nodes() {
         machine::switch_off(cluster.lab_mut().node_mut(node));
     }
     for node in cluster.nodes() {
         machine::wait_for_disk(cluster, node)?;
-        let name = format!("n{}", node + 1);
+        let name = node_name(node);
         let log = std::fs::read(cluster.dir.join(&name).join("swarmd.log"))?;
         for line in String::from_utf8_lossy(&log).lines() {
             let epoch = cluster.history().epoch;
             cluster.history().timeout_factors.extend(timeout_factor(line, epoch));
-            // No fault corrupts synchronized data, so a report of a damaged file is a bug.
+            // No fault corrupts data after an fsync, so a report of a damaged file is a bug.
             if line.contains("panicked") || line.contains("is damaged") {
-                let crash = format!("{name}: {line}");
-                cluster.history().end.crashes.push(crash);
+                cluster.history().end.crashes.push(format!("{name}: {line}"));
             }
         }
-        // This searches the raw disk image, so it also finds secrets in deleted files.
+        // The node's directory has its raw disk image, so this also finds secrets in deleted files.
         let search = Command::new("grep")
             .args(["-r", "-l", "-F", SECRET_PREFIX, &name])
             .current_dir(&cluster.dir)
@@ -127,13 +127,13 @@ pub(super) fn examine_disks(cluster: &Cluster, dir: &Path) -> Result<()> {
         let has_searched = matches!(search.status.code(), Some(0 | 1));
         ensure!(has_searched, "failed to search for secrets: {search:?}");
         let output = String::from_utf8_lossy(&search.stdout);
-        let files = output.lines().map(str::to_owned);
-        cluster.history().end.secrets_on_disk.extend(files);
+        cluster.history().end.secrets_on_disk.extend(output.lines().map(str::to_owned));
 
-        let kept = dir.join(&name);
+        let kept = output_dir.join(&name);
         if kept.exists() {
             std::fs::remove_dir_all(&kept)?;
         }
+        // Unlike `rename`, `mv` also works across file systems.
         harness::run(Command::new("mv").arg(cluster.dir.join(&name)).arg(kept))?;
     }
     Ok(())

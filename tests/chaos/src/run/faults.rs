@@ -16,16 +16,17 @@ use super::machine;
 use crate::history::{Fault, Role, Span, Time};
 use crate::schedule::{Action, FaultKind, Schedule, Target};
 
-const TICK: Duration = Duration::from_millis(50);
-
-/// Time between two forms of a changing partition, and before the start of a crashed daemon.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Time after which a changing partition cuts off other nodes.
 const CHANGE_PERIOD: Duration = Duration::from_secs(2);
+const CRASH_RESTART_DELAY: Duration = Duration::from_secs(2);
+const CRASH_LOG_LINES: usize = 3;
 
 pub(super) struct Injector<'a> {
     cluster: &'a Cluster,
     active: Vec<ActiveFault>,
     daemons: Vec<Daemon>,
-    /// The nodes whose daemon has not started yet, with the time of its launch.
+    /// The nodes whose daemon was launched at this time, but does not accept connections yet.
     starting: BTreeMap<usize, Time>,
     lost_disk: Option<LostDisk>,
 }
@@ -34,7 +35,7 @@ pub(super) struct Injector<'a> {
 enum Daemon {
     /// The PID in the PID namespace of the node.
     Running(u32),
-    /// It starts as soon as this time has passed and no fault prevents it.
+    /// It starts as soon as this time has passed, so at once for zero, and no fault prevents it.
     Stopped(Time),
 }
 
@@ -53,19 +54,15 @@ impl<'a> Injector<'a> {
         let mut daemons = Vec::new();
         for node in cluster.nodes() {
             let pids = cluster.lab().node(node).pids_of("swarmd")?;
+            // Children of the daemon can have its name, but they started later.
             let pid = pids.into_iter().min().context("a daemon has exited")?;
             daemons.push(Daemon::Running(pid));
         }
-        Ok(Self {
-            cluster,
-            active: Vec::new(),
-            daemons,
-            starting: BTreeMap::new(),
-            lost_disk: None,
-        })
+        let starting = BTreeMap::new();
+        Ok(Self { cluster, active: Vec::new(), daemons, starting, lost_disk: None })
     }
 
-    /// Runs until the schedule, all faults and the operator's work have ended.
+    /// Runs until the schedule and all faults have ended, and the operator's commands are done.
     pub(super) fn run(&mut self, schedule: &Schedule, is_done: impl Fn() -> bool) -> Result<()> {
         let mut steps = schedule.steps.iter().peekable();
         loop {
@@ -83,7 +80,7 @@ impl<'a> Injector<'a> {
             if are_faults_over && now >= schedule.length && is_done() {
                 return Ok(());
             }
-            std::thread::sleep(TICK);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -105,8 +102,10 @@ impl<'a> Injector<'a> {
         if kind == FaultKind::LostDisk {
             // A lost disk begins as a power loss. The volume is removed when the power returns.
             kind = FaultKind::PowerLoss;
-            let lost = nodes.first().and_then(|node| LostDisk::begin(cluster, step, *node));
-            self.lost_disk = lost.or(self.lost_disk.take());
+            if let Some(lost) = nodes.first().and_then(|node| LostDisk::begin(cluster, step, *node))
+            {
+                self.lost_disk = Some(lost);
+            }
         }
         if kind == FaultKind::FullDisk {
             nodes.retain(|node| cluster.lab().node(*node).is_on());
@@ -136,7 +135,6 @@ impl<'a> Injector<'a> {
         use FaultKind as Kind;
         let cluster = self.cluster;
         let nodes = active.fault.nodes.clone();
-        let mut targets = nodes.iter().copied();
         match active.fault.kind {
             Kind::KillDaemon => self.signal_daemons(active, Signal::KILL),
             Kind::StopDaemon => self.signal_daemons(active, Signal::TERM),
@@ -145,8 +143,8 @@ impl<'a> Injector<'a> {
                 self.signal_daemons(active, Signal::TERM);
             }
             Kind::PauseDaemon => self.signal_daemons(active, Signal::STOP),
-            Kind::KillDataPath => active.signal_data_paths(cluster, Signal::KILL),
-            Kind::PauseDataPath => active.signal_data_paths(cluster, Signal::STOP),
+            Kind::KillDataPath => active.signal_datapath_and_proxy(cluster, Signal::KILL),
+            Kind::PauseDataPath => active.signal_datapath_and_proxy(cluster, Signal::STOP),
             Kind::KillShim | Kind::KillContainer => {
                 active.signal_container(cluster, target, Signal::KILL)
             }
@@ -154,7 +152,8 @@ impl<'a> Injector<'a> {
                 active.signal_container(cluster, target, Signal::STOP)
             }
             Kind::PowerLoss | Kind::LostDisk => {
-                for node in targets {
+                // `start` has already turned a lost disk into a power loss.
+                for &node in &nodes {
                     self.daemons[node] = Daemon::Stopped(Time::ZERO);
                 }
                 machine::cut_power(cluster, &nodes)?;
@@ -162,8 +161,10 @@ impl<'a> Injector<'a> {
             Kind::Partition | Kind::OneWayPartition | Kind::ChangingPartition | Kind::Loss => {
                 active.filter_packets(cluster)?;
             }
-            Kind::Delay => targets.try_for_each(|node| delay(cluster, node))?,
-            Kind::FullDisk => targets.try_for_each(|node| machine::fill_disk(cluster, node))?,
+            Kind::Delay => nodes.iter().try_for_each(|&node| delay(cluster, node))?,
+            Kind::FullDisk => {
+                nodes.iter().try_for_each(|&node| machine::fill_disk(cluster, node))?
+            }
             Kind::ClockJump => {
                 bail!("all nodes share the kernel's date, which no time namespace can shift");
             }
@@ -171,6 +172,7 @@ impl<'a> Injector<'a> {
         Ok(())
     }
 
+    /// A daemon that is already off cannot be paused, but other faults still keep it from starting.
     fn signal_daemons(&mut self, active: &mut ActiveFault, signal: Signal) {
         for node in active.fault.nodes.clone() {
             if let Daemon::Running(pid) = self.daemons[node] {
@@ -184,7 +186,7 @@ impl<'a> Injector<'a> {
         }
     }
 
-    /// Ends the faults whose time is over, and changes partitions.
+    /// Ends and records the faults whose time is over, restores nodes, and changes partitions.
     fn advance(&mut self) -> Result<()> {
         let cluster = self.cluster;
         let now = cluster.clock.now();
@@ -194,8 +196,8 @@ impl<'a> Injector<'a> {
             active.revert(cluster)?;
         }
         for active in &mut self.active {
-            let changes = active.fault.kind == FaultKind::ChangingPartition;
-            if changes && now >= active.changed_at + CHANGE_PERIOD {
+            let is_changing = active.fault.kind == FaultKind::ChangingPartition;
+            if is_changing && now >= active.changed_at + CHANGE_PERIOD {
                 active.changed_at = now;
                 active.filter_packets(cluster)?;
             }
@@ -251,11 +253,11 @@ impl<'a> Injector<'a> {
         match self.daemons[index] {
             Daemon::Running(pid) if !machine::path_in(node, &format!("/proc/{pid}"))?.exists() => {
                 let name = node.name();
-                let log = node.log_tail(3);
+                let log = node.log_tail(CRASH_LOG_LINES);
                 let crash = format!("the daemon of {name} had exited at {now:.1?}: {log}");
                 cluster.print(&crash);
                 cluster.history().end.crashes.push(crash);
-                self.daemons[index] = Daemon::Stopped(now + CHANGE_PERIOD);
+                self.daemons[index] = Daemon::Stopped(now + CRASH_RESTART_DELAY);
             }
             Daemon::Stopped(until) if now >= until => {
                 // The last daemon may still be stopping. After a power loss, there is none.
@@ -285,10 +287,11 @@ impl ActiveFault {
         }
     }
 
-    fn signal_data_paths(&mut self, cluster: &Cluster, signal: Signal) {
+    fn signal_datapath_and_proxy(&mut self, cluster: &Cluster, signal: Signal) {
         for node in std::mem::take(&mut self.fault.nodes) {
             let pids = ["swarm-datapath", "swarm-proxy"]
                 .map(|name| cluster.lab().node(node).pids_of(name));
+            // A node without power fails to list its processes.
             for pid in pids.into_iter().flat_map(Result::unwrap_or_default) {
                 self.signal(cluster, node, pid, signal);
                 self.fault.nodes.push(node);
@@ -306,15 +309,13 @@ impl ActiveFault {
             nodes.contains(&victim.container.node) && (is_database || target != Target::Database)
         });
         let Some(victim) = victims.get(self.random.below(victims.len().max(1))) else { return };
-        let mut process = Some(victim.pid);
         // `NSpid` lists the PID in each nested namespace. The PID in the node is the last one for a
         // shim, and the one before the last for a container.
-        let mut from_end = 1;
-        if matches!(self.fault.kind, FaultKind::KillShim | FaultKind::PauseShim) {
-            process = shim_of(victim.pid);
-            from_end = 0;
-        }
-        let pid = process.and_then(|pid| status_number(pid, "NSpid:", from_end));
+        let pid = if matches!(self.fault.kind, FaultKind::KillShim | FaultKind::PauseShim) {
+            shim_of(victim.pid).and_then(|shim| status_number(shim, "NSpid:", 0))
+        } else {
+            status_number(victim.pid, "NSpid:", 1)
+        };
         if let Some(pid) = pid.and_then(|pid| u32::try_from(pid).ok()) {
             self.signal(cluster, victim.container.node, pid, signal);
             self.fault.nodes = vec![victim.container.node];
@@ -322,24 +323,25 @@ impl ActiveFault {
         }
     }
 
-    /// Drops packets between nodes in the hub, with a table for this fault. ARP still works, so
-    /// senders receive no errors.
+    /// Drops packets in the hub, the bridge between the nodes, with a table for this fault. ARP
+    /// still works, so senders receive no errors.
     fn filter_packets(&mut self, cluster: &Cluster) -> Result<()> {
         let mut matches = Vec::new();
         for node in &self.fault.nodes {
-            let from = hub_interface("iifname", *node);
-            let to = hub_interface("oifname", *node);
+            let from = port_condition("iifname", *node);
+            let to = port_condition("oifname", *node);
             match self.fault.kind {
                 FaultKind::OneWayPartition => matches.push(from),
+                // The condition matches one packet in ten.
                 FaultKind::Loss => matches.push(format!("{to} numgen random mod 10 0")),
                 FaultKind::ChangingPartition => {
                     // Each other node is cut off with a probability of one half.
                     for other in cluster.nodes().filter(|_| self.random.below(2) == 0) {
-                        matches.push(format!("{from} {}", hub_interface("oifname", other)));
-                        matches.push(format!("{} {to}", hub_interface("iifname", other)));
+                        matches.push(format!("{from} {}", port_condition("oifname", other)));
+                        matches.push(format!("{} {to}", port_condition("iifname", other)));
                     }
                 }
-                _ => matches.extend([from, to]),
+                _ => matches.extend([from, to]), // A complete partition.
             }
         }
         let table = format!("bridge step{}", self.fault.step);
@@ -364,13 +366,12 @@ impl ActiveFault {
             | FaultKind::OneWayPartition
             | FaultKind::ChangingPartition
             | FaultKind::Loss => {
-                let delete = format!("delete table bridge step{}", self.fault.step);
-                cluster.hub.run("nft", &delete)?;
+                cluster.hub.run("nft", &format!("delete table bridge step{}", self.fault.step))?;
             }
             FaultKind::Delay => {
                 for node in &self.fault.nodes {
                     // Another delay may have removed it.
-                    let delete = format!("qdisc del dev v{} root", node + 1);
+                    let delete = format!("qdisc del dev {} root", machine::hub_port(*node));
                     drop(cluster.hub.run("tc", &delete));
                 }
             }
@@ -380,17 +381,16 @@ impl ActiveFault {
     }
 }
 
-/// An nftables condition for a node's interface on the hub, the bridge that connects the nodes.
-fn hub_interface(direction: &str, node: usize) -> String {
-    format!("{direction} v{}", node + 1)
+/// An nftables condition for the interface of a node on the hub.
+fn port_condition(direction: &str, node: usize) -> String {
+    format!("{direction} {}", machine::hub_port(node))
 }
 
 /// Delays the packets to a node. Without netem, they wait in the queue of a slow link.
 fn delay(cluster: &Cluster, node: usize) -> Result<()> {
-    let replace = |queue: &str| {
-        let words = format!("qdisc replace dev v{} root {queue}", node + 1);
-        cluster.hub.run("tc", &words)
-    };
+    let port = machine::hub_port(node);
+    let replace =
+        |queue: &str| cluster.hub.run("tc", &format!("qdisc replace dev {port} root {queue}"));
     if replace("netem delay 50ms 30ms").is_err() {
         replace("tbf rate 1mbit burst 16kb latency 200ms")?;
         let reason = "Delay: the kernel lacks netem, so a link of 1 Mbit/s replaces it";
@@ -415,8 +415,8 @@ fn shim_of(pid: i32) -> Option<i32> {
 }
 
 /// A number in a line of a process's status, counted from the end of the line.
-fn status_number(pid: i32, field: &str, position: usize) -> Option<i32> {
+fn status_number(pid: i32, field: &str, from_end: usize) -> Option<i32> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let numbers = status.lines().find_map(|line| line.strip_prefix(field))?;
-    numbers.split_whitespace().nth_back(position)?.parse().ok()
+    numbers.split_whitespace().nth_back(from_end)?.parse().ok()
 }

@@ -10,27 +10,25 @@ use harness::{Node, Signal, leftovers};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::ioctl::{Opcode, Setter, ioctl, opcode};
 
-use super::cluster::{Cluster, DISK_MIB};
+use super::cluster::{Cluster, STATE_DISK_MIB};
 
-/// `EXT4_IOC_SHUTDOWN`, and its flag that writes neither data nor the journal.
-const SHUTDOWN: Opcode = opcode::read::<u32>(b'X', 125);
+const EXT4_IOC_SHUTDOWN: Opcode = opcode::read::<u32>(b'X', 125);
+/// Makes the shutdown write neither data nor the journal.
 const NO_LOG_FLUSH: u32 = 2;
+const FILLER_FILE: &str = "filler";
 
-/// The file that fills a disk.
-const FILLER: &str = "filler";
-
-/// A directory and everything below it on the same file system, parents first.
+/// A directory and everything below it on the same file system, parents first. Entries that cannot
+/// be read are omitted, because they can disappear during the walk.
 pub(super) fn tree(root: &Path) -> Vec<PathBuf> {
-    let device = |path: &Path| {
-        let metadata = path.symlink_metadata().ok();
-        metadata.filter(|found| found.is_dir()).map(|dir| dir.dev())
+    let directory_device = |path: &Path| {
+        path.symlink_metadata().ok().filter(|metadata| metadata.is_dir()).map(|dir| dir.dev())
     };
-    let Some(root_device) = device(root) else { return Vec::new() };
+    let Some(root_device) = directory_device(root) else { return Vec::new() };
     let mut paths = vec![root.to_owned()];
     let mut next = 0;
     while let Some(path) = paths.get(next).cloned() {
         next += 1;
-        if device(&path) == Some(root_device) {
+        if directory_device(&path) == Some(root_device) {
             let entries = std::fs::read_dir(path).into_iter().flatten();
             paths.extend(entries.filter_map(Result::ok).map(|entry| entry.path()));
         }
@@ -51,31 +49,37 @@ pub(super) fn path_in(node: &Node, path: &str) -> Result<PathBuf> {
     Ok(PathBuf::from(format!("/proc/{pid}/root{path}")))
 }
 
-/// Cuts the power of these nodes at the same time. Even after an error they are off, but their
-/// unsynchronized data may have reached the disk.
+/// The name of a node's interface on the hub, the bridge that connects the nodes.
+pub(super) fn hub_port(node: usize) -> String {
+    format!("v{}", node + 1)
+}
+
+/// Cuts the power of these nodes at once: each phase runs for all of them before the next starts.
+/// An error does not stop it, so the nodes end up off, but may have kept unsynchronized data.
 pub(super) fn cut_power(cluster: &Cluster, nodes: &[usize]) -> Result<()> {
     let mut lab = cluster.lab_mut();
-    let mut nodes = nodes.to_vec();
-    nodes.retain(|node| lab.node(*node).is_on());
+    let powered: Vec<usize> =
+        nodes.iter().copied().filter(|node| lab.node(*node).is_on()).collect();
     let mut result = Ok(());
-    for &node in &nodes {
+    for &node in &powered {
         // Unplugs the node, so that other nodes do not see the kernel close its connections.
-        let unplugged = cluster.hub.ip(&format!("link set v{} down", node + 1));
+        let unplugged = cluster.hub.ip(&format!("link set {} down", hub_port(node)));
         result = result.and(unplugged.map(drop));
-        // Pauses the daemon, so that it does not see its disk fail.
+        // Pauses the daemon, if it still runs, so that it does not see its disk fail.
         for pid in lab.node(node).pids_of("swarmd").unwrap_or_default() {
             drop(lab.node(node).signal(pid, Signal::STOP));
         }
     }
-    for &node in &nodes {
-        let dropped = own_disk(cluster, lab.node(node)).and_then(|dir| shut_down_file_system(&dir));
-        result = result.and(dropped.context("unsynchronized data is not dropped"));
+    for &node in &powered {
+        let shut_down =
+            own_disk(cluster, lab.node(node)).and_then(|dir| shut_down_file_system(&dir));
+        result = result.and(shut_down.context("unsynchronized data is not dropped"));
     }
-    for &node in &nodes {
+    for &node in &powered {
         switch_off(lab.node_mut(node));
     }
     drop(lab);
-    for &node in &nodes {
+    for &node in &powered {
         result = result.and(clear_kernel(cluster.lab().node(node)));
     }
     result
@@ -83,8 +87,8 @@ pub(super) fn cut_power(cluster: &Cluster, nodes: &[usize]) -> Result<()> {
 
 /// The mount point of a node's own disk. Fails without one, so that no fault hits the host's disk.
 fn own_disk(cluster: &Cluster, node: &Node) -> Result<PathBuf> {
-    if let Some(obstacle) = &cluster.disk_obstacle {
-        bail!("{obstacle}");
+    if let Some(reason) = &cluster.why_no_own_disks {
+        bail!("{reason}");
     }
     let dir = node.state_dir();
     let is_mounted = dir.metadata()?.dev() != node.dir().metadata()?.dev();
@@ -97,10 +101,11 @@ fn own_disk(cluster: &Cluster, node: &Node) -> Result<PathBuf> {
 fn shut_down_file_system(dir: &Path) -> Result<()> {
     let dir = File::open(dir)?;
     // SAFETY: the request only reads one u32, which the setter owns.
-    unsafe { ioctl(&dir, Setter::<SHUTDOWN, u32>::new(NO_LOG_FLUSH)) }?;
+    unsafe { ioctl(&dir, Setter::<EXT4_IOC_SHUTDOWN, u32>::new(NO_LOG_FLUSH)) }?;
     Ok(())
 }
 
+/// Ends all processes of a node, including frozen ones. Unlike [`cut_power`], it loses no data.
 pub(super) fn switch_off(node: &mut Node) {
     for cgroup in cgroups(node) {
         // Processes that cgroup version 1 has frozen cannot be killed. Other cgroups lack the file.
@@ -112,11 +117,10 @@ pub(super) fn switch_off(node: &mut Node) {
 /// Removes what a real machine would forget: interfaces, rules and cgroups.
 fn clear_kernel(node: &Node) -> Result<()> {
     for cgroup in cgroups(node).iter().rev() {
-        // An empty cgroup that remains does no harm.
-        drop(std::fs::remove_dir(cgroup));
+        drop(std::fs::remove_dir(cgroup)); // An empty cgroup that remains does no harm.
     }
     for line in node.net().ip("-brief link")?.lines() {
-        let name = line.split([' ', '@']).next().unwrap_or_default();
+        let name = line.split([' ', '@']).next().unwrap_or_default(); // Such as `veth0@if3 UP`.
         if !matches!(name, "lo" | "eth0") {
             // It may have disappeared with its container.
             drop(node.net().ip(&format!("link del dev {name}")));
@@ -128,7 +132,7 @@ fn clear_kernel(node: &Node) -> Result<()> {
 /// Waits until the kernel has unmounted the disk of a node that is off. Mounting it earlier would
 /// return the old instance of the file system.
 pub(super) fn wait_for_disk(cluster: &Cluster, node: usize) -> Result<()> {
-    if cluster.disk_obstacle.is_some() {
+    if cluster.why_no_own_disks.is_some() {
         return Ok(());
     }
     let image = cluster.lab().node(node).dir().join("state.ext4");
@@ -150,8 +154,7 @@ pub(super) fn restore_power(cluster: &Cluster, node: usize) -> Result<()> {
     wait_for_disk(cluster, node)?;
     cluster.lab_mut().node_mut(node).power_on()?;
     start_firewall(&cluster.lab(), node)?;
-    let plug = format!("link set v{} up", node + 1);
-    cluster.hub.ip(&plug).map(drop)
+    cluster.hub.ip(&format!("link set {} up", hub_port(node))).map(drop)
 }
 
 /// Gives nodes programs that differ from all earlier ones, for the next start of their daemons.
@@ -173,14 +176,14 @@ pub(super) fn install_next_release(cluster: &Cluster, nodes: &[usize], step: usi
     Ok(())
 }
 
-/// Allocates all free blocks of a node's disk.
+/// Allocates all free blocks of a node's disk in ever smaller pieces, and records it as full.
 pub(super) fn fill_disk(cluster: &Cluster, node: usize) -> Result<()> {
-    let path = own_disk(cluster, cluster.lab().node(node))?.join(FILLER);
+    let path = own_disk(cluster, cluster.lab().node(node))?.join(FILLER_FILE);
     let file = OpenOptions::new().create(true).append(true).open(path)?;
+    let disk_bytes = u64::from(STATE_DISK_MIB) << 20;
     let mut length = 0;
-    for size in [1_u64 << 24, 1 << 20, 1 << 16, 1 << 12] {
-        while length < (u64::from(DISK_MIB) << 20)
-            && fallocate(&file, FallocateFlags::empty(), length, size).is_ok()
+    for size in [16_u64 << 20, 1 << 20, 64 << 10, 4 << 10] {
+        while length < disk_bytes && fallocate(&file, FallocateFlags::empty(), length, size).is_ok()
         {
             length += size;
         }
@@ -191,12 +194,11 @@ pub(super) fn fill_disk(cluster: &Cluster, node: usize) -> Result<()> {
 
 pub(super) fn free_disk(cluster: &Cluster, node: usize) -> Result<()> {
     let dir = cluster.lab().node(node).state_dir();
-    let path = dir.join(FILLER);
+    let path = dir.join(FILLER_FILE);
     // A power loss may have dropped the file.
     if path.exists() {
         std::fs::remove_file(path)?;
-        // Otherwise the next power loss brings it back.
-        std::fs::File::open(dir)?.sync_all()?;
+        File::open(dir)?.sync_all()?; // Otherwise the next power loss brings it back.
     }
     cluster.roles().full_disks.remove(&node);
     Ok(())

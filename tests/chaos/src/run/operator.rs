@@ -16,6 +16,9 @@ use crate::schedule::{Action, Schedule, WorkKind};
 
 /// With three managers or more, a single failure leaves a quorum.
 const MANAGERS_MIN: usize = 3;
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// A choice for [`Operator::do_and_record`] that selects the first manager and the first node.
+const FIRST_CHOICE: usize = 0;
 
 /// The part of the work that one operator does.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -29,14 +32,14 @@ pub(super) struct Operator<'a> {
     duty: Duty,
     deployment: Deployment,
     /// Nodes whose local container may be stopped.
-    stopped: BTreeSet<usize>,
-    /// Whether the present work may have had an effect.
+    stopped_containers: BTreeSet<usize>,
+    /// Whether the present work may have had an effect. [`Self::execute`] sets it.
     has_begun: bool,
     /// Whether the web service may still have a canary deployment or autoscaling.
-    has_release: bool,
+    needs_web_cleanup: bool,
 }
 
-/// The choices for one piece of work.
+/// The choices for one piece of work: the manager that gets the commands, and their target node.
 #[derive(Clone, Copy)]
 struct Order {
     step: usize,
@@ -50,7 +53,6 @@ fn duty_of(kind: WorkKind) -> Duty {
     if is_local { Duty::LocalContainers } else { Duty::Swarm }
 }
 
-/// The work that makes other work possible.
 fn prerequisite(kind: WorkKind) -> Option<WorkKind> {
     match kind {
         WorkKind::Demote => Some(WorkKind::Promote),
@@ -67,9 +69,9 @@ impl<'a> Operator<'a> {
             cluster,
             duty,
             deployment: Deployment::FIRST,
-            stopped: BTreeSet::new(),
+            stopped_containers: BTreeSet::new(),
             has_begun: false,
-            has_release: false,
+            needs_web_cleanup: false,
         }
     }
 
@@ -82,19 +84,19 @@ impl<'a> Operator<'a> {
                 continue;
             }
             while cluster.clock.now() < step.at && cluster.ensure_not_aborted().is_ok() {
-                std::thread::sleep(Duration::from_millis(50));
+                std::thread::sleep(POLL_INTERVAL);
             }
             if cluster.clock.now() > schedule.length || cluster.ensure_not_aborted().is_err() {
                 return;
             }
             let moves_volume =
                 matches!(kind, WorkKind::MoveVolume | WorkKind::Drain | WorkKind::Remove);
-            // Takes the flag like a lock, waiting while a lost disk holds it.
+            // Takes the flag like a lock. The fault that loses a disk holds it until its restore.
             while moves_volume
                 && std::mem::replace(&mut cluster.roles().is_volume_busy, true)
                 && cluster.ensure_not_aborted().is_ok()
             {
-                std::thread::sleep(Duration::from_millis(50));
+                std::thread::sleep(POLL_INTERVAL);
             }
             self.do_and_record(step.id, kind, choice);
             if moves_volume {
@@ -103,8 +105,8 @@ impl<'a> Operator<'a> {
         }
     }
 
-    /// Reverts unfinished work, and repeats each kind that has only failed, as an operator would after
-    /// an outage. `step` is the number of this work.
+    /// Reverts unfinished work, and repeats each kind that has only failed, as an operator would
+    /// after an outage. The history records all of this work under the ID `step`.
     pub(super) fn finish(&mut self, step: usize) -> Result<()> {
         let tried = self.cluster.history().work.clone();
         for kind in tried.iter().map(|work| work.kind) {
@@ -120,37 +122,38 @@ impl<'a> Operator<'a> {
     /// prerequisite instead, so that the next call can succeed.
     fn repeat(&mut self, step: usize, kind: WorkKind) -> Result<()> {
         let mut next = if self.has_succeeded(kind) { None } else { Some(kind) };
-        // The longest chain has three links: a join needs a removal, which needs a demotion.
+        // At most two prerequisites are tried: a join needs a removal, which needs a demotion.
         for _ in 0..3 {
-            let Some(kind) = next else { break };
-            let recorded = self.cluster.history().work.len();
-            self.do_and_record(step, kind, 0);
-            let had_no_node = self.cluster.history().work.len() == recorded;
-            next = if had_no_node { prerequisite(kind) } else { None };
+            let Some(current) = next else { break };
+            let work_count = self.cluster.history().work.len();
+            self.do_and_record(step, current, FIRST_CHOICE);
+            let had_no_node = self.cluster.history().work.len() == work_count;
+            next = if had_no_node { prerequisite(current) } else { None };
         }
         ensure!(self.has_succeeded(kind), "{kind:?} fails");
         Ok(())
     }
 
+    /// Brings back stopped containers, removed and drained nodes, and a good web version.
     fn revert(&mut self, step: usize) -> Result<()> {
         let cluster = self.cluster;
         cluster.retry(TIMEOUT, || {
-            self.do_and_record(step, WorkKind::StartLocal, 0);
-            let has_absent_node = !cluster.roles().absent.is_empty();
+            self.do_and_record(step, WorkKind::StartLocal, FIRST_CHOICE);
+            let has_absent_node = !cluster.roles().absent.is_empty(); // Releases the lock at once.
             if has_absent_node {
-                self.do_and_record(step, WorkKind::Join, 0);
+                self.do_and_record(step, WorkKind::Join, FIRST_CHOICE);
             }
             let absent = cluster.roles().absent.clone();
             ensure!(absent.is_empty(), "the nodes {absent:?} do not join");
-            let stopped = &self.stopped;
+            let stopped = &self.stopped_containers;
             ensure!(stopped.is_empty(), "containers of {stopped:?} do not start");
             let (_, nodes) = cluster.list_nodes(0)?;
             for node in nodes.iter().filter(|node| !node.is_active) {
                 self.activate(node.index)?;
             }
-            self.end_release()?;
+            self.clean_up_web()?;
             if application::web_problem(cluster)?.is_some() {
-                self.do_and_record(step, WorkKind::Deploy, 0);
+                self.do_and_record(step, WorkKind::Deploy, FIRST_CHOICE);
                 application::expect_good_web(cluster)?;
             }
             Ok(())
@@ -159,8 +162,7 @@ impl<'a> Operator<'a> {
 
     fn has_succeeded(&self, kind: WorkKind) -> bool {
         let history = self.cluster.history();
-        let mut work = history.work.iter();
-        work.any(|work| work.kind == kind && work.outcome == Outcome::Done)
+        history.work.iter().any(|work| work.kind == kind && work.outcome == Outcome::Done)
     }
 
     /// Does work and records it, unless no node is suitable. `choice` is a random number: its
@@ -168,11 +170,11 @@ impl<'a> Operator<'a> {
     fn do_and_record(&mut self, step: usize, kind: WorkKind, choice: usize) {
         let cluster = self.cluster;
         let start = cluster.clock.now();
-        let first = choice % cluster.addresses.len();
+        let first = choice % cluster.addresses.len(); // The manager to try first.
         let is_local = duty_of(kind) == Duty::LocalContainers;
-        let survey = if is_local { Ok((first, Vec::new())) } else { cluster.list_nodes(first) };
+        let listing = if is_local { Ok((first, Vec::new())) } else { cluster.list_nodes(first) };
         self.has_begun = false;
-        let (manager, node, result) = match survey {
+        let (manager, node, result) = match listing {
             Ok((manager, nodes)) => {
                 let candidates = self.candidates(kind, &nodes);
                 let Some(&node) = candidates.get((choice >> 9) % candidates.len().max(1)) else {
@@ -209,10 +211,10 @@ impl<'a> Operator<'a> {
     fn candidates(&self, kind: WorkKind, nodes: &[ListedNode]) -> Vec<usize> {
         let cluster = self.cluster;
         let absent = cluster.roles().absent.clone();
-        let full = cluster.roles().full_disks.clone();
-        let database = cluster.witness.database_node();
-        let is_voter = |node: &&ListedNode| node.is_manager && node.raft != Membership::NotMember;
-        let has_spare_manager = nodes.iter().filter(is_voter).count() > MANAGERS_MIN;
+        let full_nodes = cluster.roles().full_disks.clone();
+        let database_node = cluster.witness.database_node();
+        let in_raft = |node: &&ListedNode| node.is_manager && node.raft != Membership::NotMember;
+        let has_spare_manager = nodes.iter().filter(in_raft).count() > MANAGERS_MIN;
         let suits = |node: &&ListedNode| {
             let is_worker = !node.is_manager && node.raft == Membership::NotMember;
             !absent.contains(&node.index)
@@ -220,7 +222,7 @@ impl<'a> Operator<'a> {
                     WorkKind::Promote => is_worker,
                     WorkKind::Demote => node.is_manager && has_spare_manager,
                     WorkKind::Remove => is_worker && absent.is_empty(),
-                    WorkKind::MoveVolume => node.is_active && Some(node.index) != database,
+                    WorkKind::MoveVolume => node.is_active && Some(node.index) != database_node,
                     WorkKind::Deploy | WorkKind::Prune => node.is_ready,
                     _ => true,
                 }
@@ -233,7 +235,7 @@ impl<'a> Operator<'a> {
             {
                 Vec::new()
             }
-            // After faults, only the next deployment or rollback may end an update.
+            // A fault can leave an update unfinished. This work must not be the one that ends it.
             WorkKind::Canary
             | WorkKind::Withdraw
             | WorkKind::TryHanging
@@ -245,9 +247,10 @@ impl<'a> Operator<'a> {
                 Vec::new()
             }
             WorkKind::Join => absent.iter().copied().collect(),
-            WorkKind::StartLocal => self.stopped.iter().copied().collect(),
-            WorkKind::StopLocal if full.is_empty() => cluster.nodes().collect(),
-            WorkKind::StopLocal => full.into_iter().collect(),
+            WorkKind::StartLocal => self.stopped_containers.iter().copied().collect(),
+            // A stop on a full disk is the harder case, so such nodes are preferred.
+            WorkKind::StopLocal if full_nodes.is_empty() => cluster.nodes().collect(),
+            WorkKind::StopLocal => full_nodes.into_iter().collect(),
             _ => nodes.iter().filter(suits).map(|node| node.index).collect(),
         }
     }

@@ -1,6 +1,6 @@
-//! Counts the resources of each node before the application and after it.
+//! Finds leaks: counts the resources of each node before the test application is deployed, and
+//! after its removal.
 
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -11,8 +11,8 @@ use super::cluster::Cluster;
 use super::machine::{cgroups, path_in, tree};
 use crate::history::Resource;
 
-/// Each resource, and the growth that is no leak. A worker that became a manager or the leader has
-/// more descriptors, and a daemon creates a few state files only when it needs them.
+/// The name of each resource, and its tolerated growth. A worker that became a manager or the
+/// leader has more descriptors, and a daemon creates a few state files only when it needs them.
 const RESOURCES: [(&str, usize); 6] = [
     ("processes", 0),
     ("mounts", 0),
@@ -23,16 +23,16 @@ const RESOURCES: [(&str, usize); 6] = [
 ];
 
 const RUN_DIR: &str = "/run/swarm";
-
 /// Time in which nodes have to remove the remains of their tasks.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The numbers of one node, in the order of [`RESOURCES`].
 pub(super) type Counts = [usize; RESOURCES.len()];
 
-/// The counts of each node once only its local container runs, and two samples in a row agree.
+/// The counts of each node once two samples in a row agree, and the only [`PROGRAM`] on it is the
+/// local container that it keeps for the whole run.
 pub(super) fn baseline(cluster: &Cluster) -> Result<Vec<Counts>> {
-    let mut last = Vec::new();
+    let mut last_sample = Vec::new();
     cluster.retry(TIMEOUT, || {
         let lab = cluster.lab();
         let mut counts = Vec::new();
@@ -41,22 +41,20 @@ pub(super) fn baseline(cluster: &Cluster) -> Result<Vec<Counts>> {
             ensure!(pids.len() == 1, "{} runs {pids:?}", node.name());
             counts.push(count_resources(node)?);
         }
-        let previous = std::mem::replace(&mut last, counts.clone());
+        let previous = std::mem::replace(&mut last_sample, counts.clone());
         ensure!(previous == counts, "{previous:?} have become {counts:?}");
         Ok(counts)
     })
 }
 
 /// Waits until the counts are back within their tolerances of the baseline, and records them.
-pub(super) fn compare(cluster: &Cluster, before: &[Counts]) {
+pub(super) fn record_final_counts(cluster: &Cluster, baseline: &[Counts]) {
     let mut counted = Ok(Vec::new());
-    // A checker reports the numbers that remain too high.
+    // A timeout is ignored, because the checker `leaks` reports the numbers that remain too high.
     drop(cluster.retry(REMOVAL_TIMEOUT, || {
-        counted = count_again(cluster, before);
-        let has_returned = counted.as_ref().is_ok_and(|resources| {
-            let mut resources = resources.iter();
-            resources.all(|resource| resource.after <= resource.before + resource.tolerance)
-        });
+        counted = count_again(cluster, baseline);
+        let has_returned =
+            counted.as_ref().is_ok_and(|resources| !resources.iter().any(Resource::is_leaked));
         ensure!(has_returned, "resources remain");
         Ok(())
     }));
@@ -64,9 +62,9 @@ pub(super) fn compare(cluster: &Cluster, before: &[Counts]) {
     cluster.history().end.resources = resources;
 }
 
-fn count_again(cluster: &Cluster, before: &[Counts]) -> Result<Vec<Resource>> {
+fn count_again(cluster: &Cluster, baseline: &[Counts]) -> Result<Vec<Resource>> {
     let mut resources = Vec::new();
-    for (node, before) in before.iter().enumerate() {
+    for (node, before) in baseline.iter().enumerate() {
         let after = count_resources(cluster.lab().node(node))?;
         for (index, (name, tolerance)) in RESOURCES.into_iter().enumerate() {
             resources.push(Resource {
@@ -82,32 +80,31 @@ fn count_again(cluster: &Cluster, before: &[Counts]) -> Result<Vec<Resource>> {
 }
 
 fn count_resources(node: &Node) -> Result<Counts> {
-    let proc = path_in(node, "/proc")?;
+    let proc = path_in(node, "/proc")?; // The /proc of the node's own PID namespace.
     let read = |file: &str| std::fs::read_to_string(proc.join(file));
     // A node also inherits the mounts of the host, which other tests change.
-    let dir = node.dir().to_string_lossy();
-    let node_dirs: [&str; 2] = [&dir, RUN_DIR];
+    let own_dir = node.dir().to_string_lossy();
+    let node_dirs: [&str; 2] = [&own_dir, RUN_DIR];
     let mount_table = read("1/mountinfo")?;
     let mounts = mount_table.lines().filter(|line| node_dirs.iter().any(|dir| line.contains(dir)));
-    let entries = std::fs::read_dir(&proc)?.flatten();
-    let processes = entries.filter(|entry| {
-        let name = entry.file_name();
-        name.to_string_lossy().parse::<u32>().is_ok()
-    });
+    let entries = std::fs::read_dir(&proc)?.flatten(); // Processes can end meanwhile.
+    let processes =
+        entries.filter(|entry| entry.file_name().to_string_lossy().parse::<u32>().is_ok());
+    // Children of the daemon can have its name, but they started later.
     let lowest_pid = node.pids_of("swarmd")?.into_iter().min();
     let daemon = lowest_pid.with_context(|| format!("{} has no daemon", node.name()))?;
     let descriptors = std::fs::read_dir(proc.join(format!("{daemon}/fd")))?;
-    // Images and the cache of builds stay by design.
+    // The cache of builds stays by design.
     let state = node.state_dir();
     let builds = state.join("worker/builds");
-    let files = |dir: &Path| tree(dir).iter().filter(|path| !path.starts_with(&builds)).count();
-    let run_dir = path_in(node, RUN_DIR)?;
+    let roots = [state.join("worker"), state.join("volumes"), path_in(node, RUN_DIR)?];
+    let files = roots.iter().flat_map(|root| tree(root)).filter(|path| !path.starts_with(&builds));
     Ok([
         processes.count(),
         mounts.count(),
-        read("1/net/dev")?.lines().count(),
+        read("1/net/dev")?.lines().count(), // The two header lines cancel out in the comparison.
         cgroups(node).len(),
         descriptors.count(),
-        files(&state.join("worker")) + files(&state.join("volumes")) + files(&run_dir),
+        files.count(),
     ])
 }

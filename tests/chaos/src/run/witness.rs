@@ -1,5 +1,5 @@
-//! Records when containers start and end. Each of them keeps a connection to a socket, which the
-//! kernel closes when its process ends for any reason.
+//! Records when containers start and end, and provides the run's clock. Each container keeps a
+//! connection to a socket, which the kernel closes when its process ends for any reason.
 
 use std::io::{BufRead, BufReader};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -27,19 +27,20 @@ impl Clock {
     }
 }
 
-/// The index of the node with this hostname.
-pub(super) fn node_index(name: &str) -> Option<usize> {
-    let number: usize = name.strip_prefix('n')?.parse().ok()?;
+/// The index of the node with this hostname: 0 for `n1`.
+pub(super) fn node_index(hostname: &str) -> Option<usize> {
+    let number: usize = hostname.strip_prefix('n')?.parse().ok()?;
     number.checked_sub(1)
 }
 
 #[derive(Clone)]
 pub(super) struct Process {
     pub(super) container: Container,
-    /// In the PID namespace of the test.
+    /// The PID of the container's process in the PID namespace of the test.
     pub(super) pid: i32,
 }
 
+/// The listener to which the containers connect, and all processes that it has seen.
 pub(super) struct Witness {
     socket: PathBuf,
     processes: Arc<Mutex<Vec<Process>>>,
@@ -71,14 +72,14 @@ impl Witness {
         Ok(witness)
     }
 
-    /// All processes, except those that ended before the clock was started.
+    /// All processes, except those that ended while the clock still showed zero.
     pub(super) fn all(&self) -> Vec<Process> {
         let mut processes = self.processes.lock().clone();
         processes.retain(|process| process.container.end != Some(Time::ZERO));
         processes
     }
 
-    /// The running processes, except those of the scheduled job, which exit at once.
+    /// The running processes, except those of the application's job, which exit at once.
     pub(super) fn running(&self) -> Vec<Process> {
         let mut processes = self.all();
         processes.retain(|process| {
@@ -87,7 +88,7 @@ impl Witness {
         processes
     }
 
-    /// The node on which the database has started last.
+    /// The node on which the application's database has started last.
     pub(super) fn database_node(&self) -> Option<usize> {
         let mut containers = self.all().into_iter().map(|process| process.container);
         let last = containers.rfind(|container| container.role == Role::Database);
@@ -98,14 +99,14 @@ impl Witness {
 impl Drop for Witness {
     fn drop(&mut self) {
         self.is_closed.store(true, Ordering::SeqCst);
-        // This wakes the listening thread.
-        drop(UnixStream::connect(&self.socket));
+        drop(UnixStream::connect(&self.socket)); // This wakes the listening thread.
     }
 }
 
 /// Records one process until its connection closes. Its first line is `ROLE NODE TASK DATA`, where
 /// `DATA` is `empty` for a database without rows. It sends `exit` before it exits by itself, and
-/// `terminated` on SIGTERM. Returns `None` if the first line is not valid.
+/// `terminated` on SIGTERM. A connection without a valid first line, such as the one that wakes the
+/// listener, is not a container: it is ignored, and the result is `None`.
 fn record(stream: UnixStream, processes: &Mutex<Vec<Process>>, clock: &Clock) -> Option<()> {
     let peer = rustix::net::sockopt::socket_peercred(&stream).ok()?;
     let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
@@ -113,10 +114,10 @@ fn record(stream: UnixStream, processes: &Mutex<Vec<Process>>, clock: &Clock) ->
     let mut words = greeting.split(' ');
     let role = words.next()?;
     let node = words.next()?;
-    let name = words.next()?;
+    let task = words.next()?;
     let container = Container {
-        name: name.to_owned(),
-        role: serde_json::from_value(serde_json::Value::from(role)).ok()?,
+        name: task.to_owned(),
+        role: serde_json::from_value(serde_json::Value::from(role)).ok()?, // By the variant's name.
         node: node_index(node)?,
         start: clock.now(),
         terminated: None,
@@ -138,7 +139,6 @@ fn record(stream: UnixStream, processes: &Mutex<Vec<Process>>, clock: &Clock) ->
             processes[index].container.terminated = Some(clock.now());
         }
     }
-    let end = clock.now();
-    processes.lock()[index].container.end = Some(end);
+    processes.lock()[index].container.end = Some(clock.now());
     Some(())
 }

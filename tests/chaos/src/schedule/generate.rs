@@ -30,7 +30,7 @@ const FAULTS: [(&str, FaultKind); 19] = [
     ("clock-jump", FaultKind::ClockJump),
 ];
 
-/// The kinds of work. In an entry with two kinds, every second draw reverts the previous one.
+/// The kinds of work. Two kinds in one entry alternate, so that the second reverts the first.
 const WORK: [&[WorkKind]; 20] = [
     &[WorkKind::Deploy],
     &[WorkKind::DeployBad],
@@ -68,13 +68,8 @@ impl Schedule {
         for (id, step) in steps.iter_mut().enumerate() {
             step.id = id;
         }
-        Ok(Self {
-            seed,
-            nodes,
-            length: Duration::from_secs(minutes * 60),
-            faults: faults.map(str::to_owned),
-            steps,
-        })
+        let length = Duration::from_secs(minutes * 60);
+        Ok(Self { seed, nodes, length, faults: faults.map(str::to_owned), steps })
     }
 }
 
@@ -111,7 +106,8 @@ impl Generator {
         Duration::from_millis(tenths * 100).max(Duration::from_secs(min))
     }
 
-    /// An index below `count`. None repeats until all were drawn, so short runs cover many kinds.
+    /// A random index below `count`. `deck` has those that were not drawn yet: no index repeats
+    /// until all were drawn, so that short runs cover many kinds.
     fn draw(&mut self, deck: &mut Vec<usize>, count: usize) -> usize {
         if deck.is_empty() {
             deck.extend(0..count);
@@ -121,11 +117,11 @@ impl Generator {
     }
 
     fn push(&mut self, at: Duration, action: Action) {
-        self.steps.push(Step { id: 0, at, action });
+        self.steps.push(Step { id: 0, at, action }); // `generate` numbers the steps after sorting.
     }
 
     fn push_work(&mut self, at: Duration, kind: WorkKind) {
-        let choice = self.random.below(1 << 20);
+        let choice = self.random.below(1 << 20); // Enough bits to select a manager, API and node.
         self.push(at, Action::Work { kind, choice });
     }
 
@@ -133,25 +129,30 @@ impl Generator {
         self.push(at, Action::Fault { kind, target, lasts });
     }
 
+    /// Adds work every 5 to 16 s, from the second 2 until 5 s before the end.
     fn add_work(&mut self, minutes: u64) {
         let mut deck = Vec::new();
         let mut draws = [0_usize; WORK.len()];
         let mut at = Duration::from_secs(2);
         while at.as_secs() + 5 < minutes * 60 {
             let index = self.draw(&mut deck, WORK.len());
-            // The first three nodes stay managers if there are no others.
-            if self.nodes <= 3 && matches!(WORK[index][0], WorkKind::Promote | WorkKind::Remove) {
+            let kinds = WORK[index];
+            // With at most three nodes, all are managers, and none may be demoted or removed.
+            if self.nodes <= 3 && matches!(kinds[0], WorkKind::Promote | WorkKind::Remove) {
                 continue;
             }
-            self.push_work(at, WORK[index][draws[index] % WORK[index].len()]);
+            self.push_work(at, kinds[draws[index] % kinds.len()]);
             draws[index] += 1;
             at += self.random_seconds(5, 16);
         }
     }
 
-    /// Faults come in groups, so that they overlap. Every third minute has only one, late in it,
-    /// because most promises about requests and containers can only be checked without other
-    /// faults.
+    /// Adds faults in cycles of three minutes. The last minute is quiet, because most promises
+    /// about requests and containers can only be checked without other faults.
+    ///
+    /// - Minute 0: 3 to 6 overlapping faults start at 3 to 23 s, and a disk is lost at 44 s.
+    /// - Minute 1: another such group, and a full disk at 46 s.
+    /// - Minute 2: the node of the application's database loses its power from 35 to 55 s.
     fn add_faults(&mut self, minutes: u64, kinds: &[FaultKind]) {
         if kinds.contains(&FaultKind::LostDisk) {
             // Between two groups of faults, so that the restore can end before the next one.
@@ -160,21 +161,22 @@ impl Generator {
                 self.push_fault(at, FaultKind::LostDisk, Target::Database, Duration::from_secs(3));
             }
         }
-        let mut kinds = kinds.to_vec();
-        kinds.retain(|kind| *kind != FaultKind::LostDisk);
+        let may_kill_daemon = kinds.contains(&FaultKind::KillDaemon);
+        let mut group_kinds = kinds.to_vec();
+        group_kinds.retain(|kind| *kind != FaultKind::LostDisk); // It has its own times above.
         let mut deck = Vec::new();
-        for minute in (0..minutes).filter(|minute| minute % 3 != 2 && !kinds.is_empty()) {
+        for minute in (0..minutes).filter(|minute| minute % 3 != 2 && !group_kinds.is_empty()) {
             for _ in 0..3 + self.random.below(4) {
-                let kind = kinds[self.draw(&mut deck, kinds.len())];
+                let kind = group_kinds[self.draw(&mut deck, group_kinds.len())];
                 let at = Duration::from_secs(minute * 60 + 3) + self.random_seconds(0, 20);
-                self.add_fault(at, kind, kinds.contains(&FaultKind::KillDaemon));
+                self.add_fault(at, kind, may_kill_daemon);
             }
         }
         if kinds.contains(&FaultKind::FullDisk) {
-            // After the group, so that no other fault prevents the stop of the local container.
+            // After the group, so that no fault hinders the container stop that `add_fault` adds.
             for minute in (1..minutes).step_by(3) {
                 let at = Duration::from_secs(minute * 60 + 46);
-                self.add_fault(at, FaultKind::FullDisk, kinds.contains(&FaultKind::KillDaemon));
+                self.add_fault(at, FaultKind::FullDisk, may_kill_daemon);
             }
         }
         if kinds.contains(&FaultKind::PowerLoss) {
@@ -189,6 +191,7 @@ impl Generator {
 
     /// Adds a fault with a random target and duration, and the work that belongs to a full disk.
     fn add_fault(&mut self, at: Duration, kind: FaultKind, may_kill_daemon: bool) {
+        // Of eight faults, one hits all nodes, two the leader, two the database and three any node.
         let target = match self.random.below(8) {
             0 => Target::All,
             1 | 2 => Target::Leader,

@@ -2,22 +2,23 @@
 //!
 //! Each case changes a healthy history in which container `N` runs on node `N`: 0 and 1 are web
 //! tasks, 2 is the worker, 3 the database and 4 a local container. Added containers count from 5.
-//! Times are seconds: `fault` and `work` take a node, a start and an end, `start` a node and a
-//! time, and `stop` a container and a time. `expected` is whether the checker accepts the history.
+//! Times are seconds. `add_fault` and `add_work` take a node, a start and an end, `start_container`
+//! a node and a time, and `stop_container` a container and a time.
 
 use super::*;
 use crate::check::testing::{
-    accepts, failed, fault, lose_leader, secs, start, stop, unknown, work,
+    accepts, add_fault, add_work, failed, lose_leader, secs, start_container, stop_container,
+    unknown,
 };
 
 #[test]
 fn second_database_is_rejected() {
-    for (first_end, expected) in [(20, true), (21, false)] {
-        let is_accepted = accepts(volume, |history| {
-            stop(history, 3, first_end);
-            start(history, Role::Database, 4, 20);
+    for (first_end, is_valid) in [(20, true), (21, false)] {
+        let is_accepted = accepts(check_volume, |history| {
+            stop_container(history, 3, first_end);
+            start_container(history, Role::Database, 4, 20);
         });
-        assert_eq!(is_accepted, expected, "{first_end}");
+        assert_eq!(is_accepted, is_valid, "{first_end}");
     }
 }
 
@@ -25,7 +26,7 @@ fn second_database_is_rejected() {
 fn only_some_faults_stop_a_container() {
     use FaultKind::{KillContainer, KillDaemon, KillDataPath, Partition, PowerLoss};
     // The faults of node 1 begin at 10 s.
-    for (kinds, fault_end, container, stop_at, expected) in [
+    for (kinds, fault_end, container, stop_at, is_valid) in [
         (vec![], 10, 1, 10, false),
         (vec![KillContainer], 10, 1, 10, true),
         (vec![KillContainer], 10, 0, 10, false),
@@ -38,28 +39,28 @@ fn only_some_faults_stop_a_container() {
         (vec![Partition], 30, 1, 31, true),
         (vec![Partition], 30, 1, 60, false),
     ] {
-        let is_accepted = accepts(stops, |history| {
+        let is_accepted = accepts(check_stops, |history| {
             for kind in &kinds {
-                fault(history, *kind, 1, 10, fault_end);
+                add_fault(history, *kind, 1, 10, fault_end);
             }
-            stop(history, container, stop_at);
+            stop_container(history, container, stop_at);
         });
-        assert_eq!(is_accepted, expected, "{kinds:?} {fault_end} {container} {stop_at}");
+        assert_eq!(is_accepted, is_valid, "{kinds:?} {fault_end} {container} {stop_at}");
     }
 }
 
 #[test]
 fn early_replacement_may_stop_when_the_node_returns() {
-    assert!(accepts(stops, |history| {
-        fault(history, FaultKind::Partition, 1, 10, 14);
-        start(history, Role::Web, 2, 12);
-        stop(history, 5, 16);
+    assert!(accepts(check_stops, |history| {
+        add_fault(history, FaultKind::Partition, 1, 10, 14);
+        start_container(history, Role::Web, 2, 12);
+        stop_container(history, 5, 16);
     }));
 }
 
 #[test]
 fn work_stops_only_its_containers() {
-    for (kind, outcome, container, at, expected) in [
+    for (kind, outcome, container, at, is_valid) in [
         (WorkKind::Deploy, Outcome::Done, 0, 12, true),
         (WorkKind::Deploy, Outcome::Done, 3, 12, false),
         (WorkKind::Deploy, Outcome::Done, 0, 60, false),
@@ -69,17 +70,17 @@ fn work_stops_only_its_containers() {
         (WorkKind::Drain, Outcome::Done, 0, 12, false),
         (WorkKind::RotateCa, Outcome::Done, 1, 12, false),
     ] {
-        let is_accepted = accepts(stops, |history| {
-            work(history, kind, 1, 10, 15).outcome = outcome.clone();
-            stop(history, container, at);
+        let is_accepted = accepts(check_stops, |history| {
+            add_work(history, kind, 1, 10, 15).outcome = outcome.clone();
+            stop_container(history, container, at);
         });
-        assert_eq!(is_accepted, expected, "{kind:?} {outcome} {container} {at}");
+        assert_eq!(is_accepted, is_valid, "{kind:?} {outcome} {container} {at}");
     }
 }
 
 #[test]
 fn only_the_database_waits_for_a_lost_node() {
-    for (role, node, has_leader, replaced_at, expected) in [
+    for (role, node, has_leader, replaced_at, is_valid) in [
         (Role::Worker, 2, true, 13, true),
         (Role::Worker, 2, true, 42, false),
         (Role::Worker, 2, false, 42, true),
@@ -87,47 +88,47 @@ fn only_the_database_waits_for_a_lost_node() {
         (Role::Database, 3, true, 42, true),
         (Role::Database, 3, true, 70, false),
     ] {
-        let is_accepted = accepts(replacements, |history| {
-            fault(history, FaultKind::PowerLoss, node, 10, 40);
-            stop(history, node, 10);
-            start(history, role, node, replaced_at);
+        let is_accepted = accepts(check_replacements, |history| {
+            add_fault(history, FaultKind::PowerLoss, node, 10, 40);
+            stop_container(history, node, 10);
+            start_container(history, role, node, replaced_at);
             if !has_leader {
                 lose_leader(history, 10, 40);
             }
         });
-        assert_eq!(is_accepted, expected, "{role:?} {has_leader} {replaced_at}");
+        assert_eq!(is_accepted, is_valid, "{role:?} {has_leader} {replaced_at}");
     }
 }
 
 #[test]
 fn stop_first_update_waits_until_a_lost_node_is_down() {
-    for (role, node, kind, replaced_at, expected) in [
+    for (role, node, kind, replaced_at, is_valid) in [
         (Role::Worker, 2, WorkKind::RotateSecret, 21, true),
         (Role::Worker, 2, WorkKind::RotateSecret, 30, false),
         (Role::Worker, 2, WorkKind::Backup, 21, false),
         (Role::Web, 1, WorkKind::RotateSecret, 21, false),
     ] {
-        let is_accepted = accepts(replacements, |history| {
-            work(history, kind, 0, 9, replaced_at);
-            fault(history, FaultKind::PowerLoss, node, 10, 40);
-            stop(history, node, 10);
-            start(history, role, node, replaced_at);
+        let is_accepted = accepts(check_replacements, |history| {
+            add_work(history, kind, 0, 9, replaced_at);
+            add_fault(history, FaultKind::PowerLoss, node, 10, 40);
+            stop_container(history, node, 10);
+            start_container(history, role, node, replaced_at);
         });
-        assert_eq!(is_accepted, expected, "{role:?} {kind:?} {replaced_at}");
+        assert_eq!(is_accepted, is_valid, "{role:?} {kind:?} {replaced_at}");
     }
 }
 
 #[test]
 fn scaling_is_not_a_shortage() {
-    assert!(accepts(replacements, |history| {
+    assert!(accepts(check_replacements, |history| {
         history.web_replicas.extend([(secs(10), 4), (secs(40), 1)]);
-        stop(history, 1, 41);
+        stop_container(history, 1, 41);
     }));
 }
 
 #[test]
 fn stopped_local_container_must_not_return() {
-    for (outcome, has_start_command, runs_again, expected) in [
+    for (outcome, has_start_command, runs_again, is_valid) in [
         (Outcome::Done, false, false, true),
         (Outcome::Done, false, true, false),
         (Outcome::Done, true, true, true),
@@ -136,16 +137,16 @@ fn stopped_local_container_must_not_return() {
         (unknown(), false, false, true),
         (failed(), false, false, false),
     ] {
-        let is_accepted = accepts(local, |history| {
-            work(history, WorkKind::StopLocal, 4, 10, 11).outcome = outcome.clone();
-            stop(history, 4, 11);
+        let is_accepted = accepts(check_local, |history| {
+            add_work(history, WorkKind::StopLocal, 4, 10, 11).outcome = outcome.clone();
+            stop_container(history, 4, 11);
             if has_start_command {
-                work(history, WorkKind::StartLocal, 4, 29, 31);
+                add_work(history, WorkKind::StartLocal, 4, 29, 31);
             }
             if runs_again {
-                start(history, Role::Local, 4, 30);
+                start_container(history, Role::Local, 4, 30);
             }
         });
-        assert_eq!(is_accepted, expected, "{outcome} {has_start_command} {runs_again}");
+        assert_eq!(is_accepted, is_valid, "{outcome} {has_start_command} {runs_again}");
     }
 }

@@ -6,40 +6,38 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use super::{Operator, Order};
+use crate::history::node_name;
 use crate::run::application::{self, Defect, Deployment, VOLUME, WAIT_FLAG, WORK_TIMEOUT};
 use crate::run::clients;
 use crate::run::cluster::{ListedNode, Membership, items};
-use crate::schedule::WorkKind;
+use crate::schedule::{WEB_REPLICAS_MAX, WEB_REPLICAS_MIN, WorkKind};
 
-/// The time for which an update is repeated after conflicts.
 const CONFLICT_RETRY_TIME: Duration = Duration::from_secs(5);
 
 impl Operator<'_> {
     pub(super) fn execute(&mut self, kind: WorkKind, order: Order) -> Result<()> {
         let cluster = self.cluster;
-        let manager = order.manager;
-        let node = order.node;
-        self.end_release()?;
+        let Order { manager, node, .. } = order;
+        self.clean_up_web()?;
         if kind == WorkKind::Deploy {
             let version = crate::schedule::version_of_step(order.step);
             application::build(cluster, node, version)?;
             self.deployment.version = version;
         }
-        self.has_begun = true;
-        let name = format!("n{}", node + 1);
+        self.has_begun = true; // A failure before this point has certainly changed no service.
         match kind {
             WorkKind::Deploy => self.deployment.deploy(cluster, manager),
             WorkKind::DeployBad => self.deploy_bad(manager, Defect::Exits, |_| Ok(())),
             WorkKind::DeploySilent => {
                 self.deploy_bad(manager, Defect::NeverListens, |this| this.scale(order))
             }
-            WorkKind::TryHanging => self.run_release(order, Self::try_hanging),
+            WorkKind::TryHanging => self.with_web_cleanup(order, Self::try_hanging),
             WorkKind::ChangeInTrial => self.change_in_trial(order),
             WorkKind::Rollback => self.roll_back(manager),
             WorkKind::Scale => self.scale(order),
-            WorkKind::Canary => self.run_release(order, Self::canary),
-            WorkKind::Withdraw => self.run_release(order, Self::try_without_traffic),
-            WorkKind::Autoscale => self.run_release(order, Self::autoscale),
+            WorkKind::Canary => self.with_web_cleanup(order, Self::canary),
+            WorkKind::Withdraw => self.with_web_cleanup(order, Self::try_without_traffic),
+            WorkKind::Autoscale => self.with_web_cleanup(order, Self::autoscale),
             WorkKind::Rebalance => self.rebalance(order),
             WorkKind::RotateSecret => {
                 application::write_secret(cluster, &order.step.to_string())?;
@@ -50,10 +48,11 @@ impl Operator<'_> {
             }
             WorkKind::Drain => {
                 let drained = self.drain(order);
-                drained.and(cluster.retry(WORK_TIMEOUT, || self.activate(node)))
+                let activated = cluster.retry(WORK_TIMEOUT, || self.activate(node));
+                drained.and(activated)
             }
             WorkKind::MoveVolume => {
-                self.run_ctl(manager, &format!("volume move {VOLUME} --to {name}"))
+                self.run_ctl(manager, &format!("volume move {VOLUME} --to {}", node_name(node)))
             }
             WorkKind::Promote => self.change_role(order, "manager", Membership::Reachable),
             WorkKind::Demote => self.change_role(order, "worker", Membership::NotMember),
@@ -66,12 +65,12 @@ impl Operator<'_> {
             }
             WorkKind::Backup => self.back_up(order),
             WorkKind::StopLocal => {
-                self.stopped.insert(node);
+                self.stopped_containers.insert(node);
                 self.call_node(order, "POST /containers/local/stop", "stop local")
             }
             WorkKind::StartLocal => {
                 self.call_node(order, "POST /containers/local/start", "start local")?;
-                self.stopped.remove(&node);
+                self.stopped_containers.remove(&node);
                 Ok(())
             }
         }
@@ -81,28 +80,28 @@ impl Operator<'_> {
         self.cluster.ctl_within(WORK_TIMEOUT, node, line).map(drop)
     }
 
-    /// Sends the node itself either `call` through Docker's API, or `line` through `swarmctl`.
-    fn call_node(&self, order: Order, call: &str, line: &str) -> Result<()> {
+    /// Sends a command to `order.node`, in the form for Docker's API or in that for `swarmctl`.
+    fn call_node(&self, order: Order, api_call: &str, ctl_line: &str) -> Result<()> {
         if order.uses_docker {
-            self.cluster.api(order.node, call, &Value::Null).map(drop)
+            self.cluster.call_docker(order.node, api_call, &Value::Null).map(drop)
         } else {
-            self.cluster.ctl(order.node, line).map(drop)
+            self.cluster.ctl(order.node, ctl_line).map(drop)
         }
     }
 
-    /// Changes a spec through Docker's API.
+    /// Changes a spec through Docker's API. `collection` is `services` or `nodes`.
     pub(super) fn update(
         &self,
         manager: usize,
-        kind: &str,
+        collection: &str,
         name: &str,
         change: impl Fn(&mut Value),
     ) -> Result<()> {
         let cluster = self.cluster;
         cluster.retry(CONFLICT_RETRY_TIME, || {
-            let mut object = cluster.get(manager, &format!("{kind}/{name}"))?;
+            let mut object = cluster.get(manager, &format!("{collection}/{name}"))?;
             change(&mut object["Spec"]);
-            cluster.put(manager, kind, &object)
+            cluster.update(manager, collection, &object)
         })
     }
 
@@ -134,8 +133,10 @@ impl Operator<'_> {
     }
 
     pub(super) fn scale(&mut self, order: Order) -> Result<()> {
-        // Moves one or two places along the cycle 2, 3, 4, so that the number always changes.
-        let replicas = 2 + (self.deployment.replicas - 1 + order.node % 2) % 3;
+        // Moves one or two places along the cycle of allowed numbers, so the number always changes.
+        let places = 1 + order.node % 2; // The node was chosen at random.
+        let position = self.deployment.replicas - WEB_REPLICAS_MIN + places;
+        let replicas = WEB_REPLICAS_MIN + position % (WEB_REPLICAS_MAX - WEB_REPLICAS_MIN + 1);
         self.deployment.replicas = replicas;
         if order.uses_docker {
             self.update(order.manager, "services", "shop_web", |spec| {
@@ -148,29 +149,25 @@ impl Operator<'_> {
     }
 
     fn drain(&self, order: Order) -> Result<()> {
-        let drain = format!(
-            "node update --availability drain --move-volumes --wait {WAIT_FLAG} n{}",
-            order.node + 1
-        );
-        self.run_ctl(order.manager, &drain)
+        let flags = format!("--availability drain --move-volumes --wait {WAIT_FLAG}");
+        self.run_ctl(order.manager, &format!("node update {flags} {}", node_name(order.node)))
     }
 
     pub(super) fn activate(&self, node: usize) -> Result<()> {
-        let name = format!("n{}", node + 1);
-        self.update(self.cluster.manager()?, "nodes", &name, |spec| {
+        self.update(self.cluster.manager()?, "nodes", &node_name(node), |spec| {
             spec["Availability"] = json!("active");
         })
     }
 
     /// The node as any manager lists it now.
     fn listed(&self, node: usize) -> Result<Option<ListedNode>> {
-        let (_, nodes) = self.cluster.list_nodes(0)?;
+        let (_manager, nodes) = self.cluster.list_nodes(0)?;
         Ok(nodes.into_iter().find(|listed| listed.index == node))
     }
 
     /// Sets the role, and waits until the node has the expected state in the Raft group.
     fn change_role(&self, order: Order, role: &str, expected: Membership) -> Result<()> {
-        let name = format!("n{}", order.node + 1);
+        let name = node_name(order.node);
         if order.uses_docker {
             self.update(order.manager, "nodes", &name, |spec| {
                 spec["Role"] = json!(role);
@@ -179,8 +176,8 @@ impl Operator<'_> {
             self.run_ctl(order.manager, &format!("node update --role {role} {name}"))?;
         }
         self.cluster.retry(WORK_TIMEOUT, || {
-            let node = self.listed(order.node)?.context("the node is not listed")?;
-            ensure!(node.raft == expected, "it is not a {role} yet");
+            let listed = self.listed(order.node)?.context("the node is not listed")?;
+            ensure!(listed.raft == expected, "it is not a {role} yet");
             Ok(())
         })
     }
@@ -189,14 +186,15 @@ impl Operator<'_> {
         let cluster = self.cluster;
         let emptied = self.drain(order).and_then(|()| {
             // An earlier move may have outlasted its command, and brought the volume here.
-            let volumes = cluster.get(order.node, "volumes")?;
-            let mut volumes = items(&volumes["Volumes"]).iter();
-            let has_data = volumes.any(|volume| volume["Name"] == VOLUME);
+            let response = cluster.get(order.node, "volumes")?;
+            let has_data =
+                items(&response["Volumes"]).iter().any(|volume| volume["Name"] == VOLUME);
             ensure!(!has_data, "the volume is still on the node");
             Ok(())
         });
         if emptied.is_err() {
-            return emptied.and(cluster.retry(WORK_TIMEOUT, || self.activate(order.node)));
+            let activated = cluster.retry(WORK_TIMEOUT, || self.activate(order.node));
+            return emptied.and(activated);
         }
         cluster.roles().absent.insert(order.node);
         cluster.retry(WORK_TIMEOUT, || self.leave_and_delete(order.node))
@@ -217,8 +215,7 @@ impl Operator<'_> {
 
     fn join(&self, order: Order) -> Result<()> {
         let cluster = self.cluster;
-        let manager = order.manager;
-        let node = order.node;
+        let Order { manager, node, .. } = order;
         let listed = self.listed(node)?;
         // An earlier attempt may have succeeded after its timeout.
         if !listed.is_some_and(|listed| listed.is_ready && listed.is_active) {

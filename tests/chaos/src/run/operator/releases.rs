@@ -1,4 +1,6 @@
 //! Trials (canary deployments), autoscaling and rebalancing of the web service.
+//!
+//! Steps such as `50%:2s,100%` give the new version half of the connections for 2 s, and then all.
 
 use std::io::Write as _;
 use std::net::{SocketAddr, TcpStream};
@@ -10,55 +12,58 @@ use serde_json::{Value, json};
 use super::{Operator, Order};
 use crate::run::application::{self, WAIT_FLAG, WORK_TIMEOUT};
 use crate::run::cluster::{items, text};
+use crate::schedule::{WEB_REPLICAS_MAX, WEB_REPLICAS_MIN};
 
 const STEPS_LABEL: &str = "swarm.update-steps";
 const AUTOSCALE_LABEL: &str = "swarm.autoscale";
+const ROUTE_LABEL: &str = "swarm.route";
 /// The variable that marks a new version which no client may reach, and which is rolled back.
 const CANDIDATE: &str = "ROLE=Candidate";
 /// The host of a temporary route without TLS.
 const PLAIN_HOST: &str = "plain.example.com";
 /// The time after which a client gives up on a version that hangs.
 const CLIENT_TIMEOUT: Duration = Duration::from_millis(500);
+/// The requests in each attempt to cause a rollback. A few attempts yield enough errors for it.
+const HANGING_REQUESTS: usize = 40;
 
 impl Operator<'_> {
-    /// Runs a trial or autoscaling, then removes its settings so that later work is not affected.
-    pub(super) fn run_release(
+    /// Runs a trial or autoscaling, and removes its settings afterwards, even after a failure.
+    pub(super) fn with_web_cleanup(
         &mut self,
         order: Order,
         work: fn(&Self, Order) -> Result<()>,
     ) -> Result<()> {
-        self.has_release = true;
-        work(self, order).and(self.end_release())?;
+        self.needs_web_cleanup = true;
+        work(self, order).and(self.clean_up_web())?;
         self.cluster.retry(WORK_TIMEOUT, || application::expect_good_web(self.cluster))
     }
 
-    /// Rolls back a version that no client may see, promotes any other, and ends autoscaling.
-    pub(super) fn end_release(&mut self) -> Result<()> {
-        if !self.has_release {
+    /// Rolls back a hidden candidate, promotes others by removing the steps, and ends autoscaling.
+    pub(super) fn clean_up_web(&mut self) -> Result<()> {
+        if !self.needs_web_cleanup {
             return Ok(());
         }
         let cluster = self.cluster;
         cluster.retry(WORK_TIMEOUT, || {
             let manager = cluster.manager()?;
             let mut web = cluster.get(manager, "services/shop_web")?;
-            if items(&web["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"])
-                .contains(&json!(CANDIDATE))
-            {
-                // The version in the request keeps a retry from rolling back the rollback.
+            let variables = items(&web["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"]);
+            if variables.contains(&json!(CANDIDATE)) {
+                // The object's version in the request keeps a retry from rolling back the rollback.
                 let call = format!(
                     "POST /services/shop_web/update?rollback=previous&version={}",
                     web["Version"]["Index"]
                 );
-                return cluster.api(manager, &call, &web["Spec"]).map(drop);
+                return cluster.call_docker(manager, &call, &web["Spec"]).map(drop);
             }
             if let Value::Object(labels) = &mut web["Spec"]["Labels"] {
                 labels.retain(|key, _| key != STEPS_LABEL && key != AUTOSCALE_LABEL);
             }
             // Even an unchanged spec raises the version, so an earlier update with an unknown
             // result can no longer take effect.
-            cluster.put(manager, "services", &web)
+            cluster.update(manager, "services", &web)
         })?;
-        self.has_release = false;
+        self.needs_web_cleanup = false;
         Ok(())
     }
 
@@ -68,8 +73,8 @@ impl Operator<'_> {
 
     pub(super) fn canary(&self, order: Order) -> Result<()> {
         // A value that no earlier update has used, so that the tasks change.
-        let release = self.cluster.history().work.len();
-        let update = format!("update --env-add RELEASE={release} --update-steps 50%:2s,100%");
+        let unique = self.cluster.history().work.len();
+        let update = format!("update --env-add RELEASE={unique} --update-steps 50%:2s,100%");
         self.ctl_web(order, &update)?;
         // Docker's clients promote by removing the steps.
         if order.uses_docker { Ok(()) } else { self.ctl_web(order, "promote") }
@@ -83,21 +88,22 @@ impl Operator<'_> {
     pub(super) fn try_hanging(&self, order: Order) -> Result<()> {
         let cluster = self.cluster;
         let update = format!(
-            "update --env-add {CANDIDATE} --env-add BAD=hanging --update-steps 0% --update-match header:X-Try=1 \
-             --update-max-error-rate 2% --route-add {PLAIN_HOST},port=8080,tls=off"
+            "update --env-add {CANDIDATE} --env-add BAD=hanging --update-steps 0% \
+             --update-match header:X-Try=1 --update-max-error-rate 2% \
+             --route-add {PLAIN_HOST},port=8080,tls=off"
         );
         self.ctl_web(order, &update)?;
         let proxy = SocketAddr::new(cluster.addresses[order.manager], 80);
         let request = format!("GET / HTTP/1.1\r\nHost: {PLAIN_HOST}\r\nX-Try: 1\r\n\r\n");
         cluster.retry(WORK_TIMEOUT, || {
             let mut clients = vec![];
-            for _ in 0..40 {
+            for _ in 0..HANGING_REQUESTS {
                 let mut client = TcpStream::connect_timeout(&proxy, CLIENT_TIMEOUT)?;
                 client.write_all(request.as_bytes())?;
                 clients.push(client);
             }
             clients[0].set_read_timeout(Some(CLIENT_TIMEOUT))?;
-            // Waits for the timeout, unless the rollback has happened and a stable task answers.
+            // One client waits for all, until the timeout or until a stable task answers.
             drop(clients[0].peek(&mut [0]));
             application::expect_good_web(cluster)
         })?;
@@ -108,7 +114,7 @@ impl Operator<'_> {
     pub(super) fn change_in_trial(&mut self, order: Order) -> Result<()> {
         let cluster = self.cluster;
         let manager = order.manager;
-        self.has_release = true;
+        self.needs_web_cleanup = true;
         self.ctl_web(order, &format!("update --route-add {PLAIN_HOST},port=8080,tls=off"))?;
         self.ctl_web(order, &format!("update --env-add {CANDIDATE} --update-steps 0%"))?;
         self.ctl_web(order, &format!("update --route-rm {PLAIN_HOST}"))?;
@@ -119,14 +125,14 @@ impl Operator<'_> {
         self.scale(order)?;
         let lasting_settings = || {
             let web = cluster.get(cluster.manager()?, "services/shop_web")?;
-            let secret =
+            let inspect =
                 "service inspect --format {{.Spec.TaskTemplate.ContainerSpec.Secrets}} shop_web";
-            let secret = cluster.ctl(cluster.manager()?, secret)?;
-            let routes = text(&web["Spec"]["Labels"]["swarm.route"]);
+            let secret = cluster.ctl(cluster.manager()?, inspect)?;
+            let routes = text(&web["Spec"]["Labels"][ROUTE_LABEL]);
             anyhow::Ok(format!("{routes} {} {secret}", web["Spec"]["Mode"]))
         };
         let before = lasting_settings()?;
-        self.end_release()?;
+        self.clean_up_web()?;
         let after = lasting_settings()?;
         self.check_promise(before == after, || {
             format!("a rollback has changed {before} to {after}")
@@ -135,7 +141,7 @@ impl Operator<'_> {
         self.expect_rejected(manager)
     }
 
-    /// Checks that the deployment before the rollback, the last but one, has not `succeeded`.
+    /// Records a violation if the last deployment but one, before the rollback, has `succeeded`.
     pub(super) fn expect_rejected(&self, manager: usize) -> Result<()> {
         let history = "service history --format {{.Result}} shop_web";
         let results = self.cluster.ctl(manager, history)?;
@@ -146,7 +152,7 @@ impl Operator<'_> {
         Ok(())
     }
 
-    /// Records `problem` as a violation unless `is_kept`. No fault excuses such a violation.
+    /// Records `problem` as a violation that no fault excuses, unless the manual's promise is kept.
     fn check_promise(&self, is_kept: bool, problem: impl FnOnce() -> String) {
         if !is_kept {
             let broken = (self.cluster.clock.now(), problem());
@@ -160,26 +166,28 @@ impl Operator<'_> {
         let cluster = self.cluster;
         let is_smallest = || {
             let web = cluster.get(cluster.manager()?, "services/shop_web")?;
-            anyhow::Ok(web["Spec"]["Mode"]["Replicated"]["Replicas"] == 2)
+            anyhow::Ok(web["Spec"]["Mode"]["Replicated"]["Replicas"] == WEB_REPLICAS_MIN)
         };
         let grows = is_smallest()?;
-        let target = if grows { "0.001" } else { "1" };
+        let cpu_target = if grows { "0.001" } else { "1" };
+        let label =
+            format!("min={WEB_REPLICAS_MIN},max={WEB_REPLICAS_MAX},cpu={cpu_target},cooldown=2s");
         self.update(order.manager, "services", "shop_web", |spec| {
-            spec["Labels"][AUTOSCALE_LABEL] =
-                json!(format!("min=2,max=4,cpu={target},cooldown=2s"));
+            spec["Labels"][AUTOSCALE_LABEL] = json!(label);
         })?;
         cluster.retry(WORK_TIMEOUT, || {
-            // On a fast machine, the clients alone may not be enough.
+            // On a fast machine, the clients may not be enough. Only this request's load matters.
             if grows {
                 drop(crate::run::clients::request(cluster, order.manager, "busy"));
             }
-            ensure!(is_smallest()? != grows, "the replicas do not follow the load");
+            let has_grown = !is_smallest()?;
+            ensure!(has_grown == grows, "the replicas do not follow the load");
             Ok(())
         })
     }
 
     pub(super) fn rebalance(&self, order: Order) -> Result<()> {
-        // A task of the scheduled job can change the best placement meanwhile, so this retries.
+        // The application's job starts a task each minute, which can change the best placement.
         self.cluster.retry(WORK_TIMEOUT, || {
             self.ctl_web(order, "rebalance")?;
             let moves = self.cluster.ctl(order.manager, "service rebalance --plan shop_web")?;

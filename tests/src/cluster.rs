@@ -1,7 +1,6 @@
 //! A cluster in one process: real daemons with gRPC, mutual TLS and Raft on the loopback interface,
 //! and simulated tasks.
 
-use std::fmt::Debug;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -14,7 +13,9 @@ use proto::control::{
     ListTasksRequest, NodeView, UpdateNodeRequest, UpdateServiceRequest,
 };
 use proto::objects;
-use swarmd::{Daemon, EngineChoice, Init, Join, LogLevels, Options, RaftTiming, RecentLog};
+use swarmd::{
+    Daemon, EngineChoice, Init, Join, LocalNodeStatus, LogLevels, Options, RaftTiming, RecentLog,
+};
 use tempfile::TempDir;
 use tokio::net::UnixStream;
 use tokio::time::Instant;
@@ -25,7 +26,7 @@ use types::{ClusterSpec, ContainerSpec, NodeId, NodeRole, ServiceSpec, Task, Tas
 
 use crate::sim_executor::SimExecutor;
 
-/// Timeout of each condition.
+/// The time that [`eventually`] waits for a condition.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause between two checks of a condition. Most checks open a connection, which takes
 /// milliseconds of CPU time from the daemons.
@@ -34,6 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(40);
 /// A loopback address for which the kernel chooses a free port.
 const ANY_PORT: &str = "127.0.0.1:0";
 
+/// The size and the settings of a new cluster. It needs at least one manager.
 #[derive(Clone, Debug, Default)]
 pub struct Builder {
     managers: usize,
@@ -44,13 +46,13 @@ pub struct Builder {
 
 /// A running cluster. It is created with `Cluster::new().managers(3).start()`.
 pub struct Cluster {
-    /// The initial managers, then the workers, then later machines. Those that have left remain.
+    /// The initial managers, then the workers, then later machines. None is ever removed.
     pub machines: Vec<Machine>,
     dir: TempDir,
     timing: RaftTiming,
 }
 
-/// A node: a directory, simulated containers, and a daemon while it is powered on.
+/// A node: a directory, simulated containers, and a daemon unless that is stopped.
 pub struct Machine {
     pub name: String,
     pub executor: SimExecutor,
@@ -60,7 +62,6 @@ pub struct Machine {
 }
 
 impl Cluster {
-    /// Creates a builder for a cluster without nodes.
     #[expect(clippy::new_ret_no_self, reason = "reads as a sentence where it is used")]
     #[must_use]
     pub fn new() -> Builder {
@@ -76,36 +77,35 @@ impl Cluster {
             dir: self.dir.path().join(name),
             timing: self.timing,
         };
-        machine.power_on().await?;
+        machine.start_daemon().await?;
         self.machines.push(machine);
         Ok(self.machines.len() - 1)
     }
 
     /// Adds a machine, joins it to the cluster, and returns its index.
     pub async fn join(&mut self, name: &str, role: NodeRole) -> Result<usize> {
-        let remote = self.a_manager().await?.advertise_addr()?;
-        let token = self.token(role).await?;
+        let remote = self.any_manager().await?.advertise_addr()?;
+        let token = self.join_token(role).await?;
         let index = self.add_machine(name).await?;
         self.machines[index].join(&token, &remote).await?;
         Ok(index)
     }
 
     /// A manager that responds.
-    pub async fn a_manager(&self) -> Result<&Machine> {
+    pub async fn any_manager(&self) -> Result<&Machine> {
         for machine in &self.machines {
-            if machine.daemon.is_some() && machine.self_view().await.is_ok() {
+            if machine.daemon.is_some() && machine.view_as_manager().await.is_ok() {
                 return Ok(machine);
             }
         }
         bail!("no manager answers")
     }
 
-    /// Index of the leader.
-    pub async fn leader(&self) -> Result<usize> {
+    pub async fn wait_for_leader(&self) -> Result<usize> {
         eventually("a leader", async || {
             for (index, machine) in self.machines.iter().enumerate() {
                 if machine.daemon.is_some()
-                    && machine.self_view().await.is_ok_and(|view| view.leader)
+                    && machine.view_as_manager().await.is_ok_and(|view| view.leader)
                 {
                     return Ok(index);
                 }
@@ -115,10 +115,10 @@ impl Cluster {
         .await
     }
 
-    pub async fn token(&self, role: NodeRole) -> Result<String> {
-        let control = self.a_manager().await?.control().await?;
+    pub async fn join_token(&self, role: NodeRole) -> Result<String> {
+        let control = self.any_manager().await?.control().await?;
         let cluster =
-            control.get_cluster(GetClusterRequest {}).await?.cluster.context("a cluster")?;
+            control.get_cluster(GetClusterRequest {}).await?.cluster.context("no cluster")?;
         Ok(match role {
             NodeRole::Worker => cluster.worker_token,
             NodeRole::Manager => cluster.manager_token,
@@ -128,7 +128,7 @@ impl Cluster {
     /// Waits until exactly `count` nodes are ready.
     pub async fn ready(&self, count: usize) -> Result<()> {
         eventually("nodes to be ready", async || {
-            let nodes = self.a_manager().await?.nodes().await?;
+            let nodes = self.any_manager().await?.nodes().await?;
             let ready = nodes.iter().filter(|node| node_state(node) == NodeState::Ready).count();
             if ready == count { Ok(()) } else { bail!("{ready} of {count} are ready") }
         })
@@ -138,21 +138,21 @@ impl Cluster {
     /// Waits until exactly `count` tasks of a service run.
     pub async fn wait_for_tasks(&self, service: &str, count: usize) -> Result<Vec<Task>> {
         eventually("tasks to run", async || {
-            let tasks = self.a_manager().await?.tasks(service).await?;
+            let tasks = self.any_manager().await?.tasks(service).await?;
             let live: Vec<Task> = tasks.into_iter().filter(Task::is_runnable).collect();
             let running =
                 live.iter().filter(|task| task.status.state == TaskState::Running).count();
             if running == count && live.len() == count {
                 return Ok(live);
             }
-            bail!("{running} of {count} run, {} should", live.len())
+            bail!("{running} of {count} tasks run, and {} are meant to run", live.len())
         })
         .await
     }
 
     pub async fn shutdown(mut self) {
         for machine in &mut self.machines {
-            machine.power_off().await;
+            machine.stop_daemon().await;
         }
     }
 }
@@ -209,7 +209,7 @@ impl Machine {
         Self::read_identity(&self.options().state_dir.join("removed"))
     }
 
-    /// Reads a copy, because opening the files of a running daemon would undo a change in progress.
+    /// Reads a copy, because opening the files undoes unfinished writes, also of a running daemon.
     fn read_identity(state_dir: &Path) -> Result<Identity> {
         let copy = tempfile::tempdir()?;
         for entry in std::fs::read_dir(state_dir.join("certificates"))? {
@@ -220,19 +220,19 @@ impl Machine {
         identity.context("the node has no identity")
     }
 
-    pub async fn power_on(&mut self) -> Result<()> {
+    pub async fn start_daemon(&mut self) -> Result<()> {
         let daemon = Daemon::start(self.options()).await;
         self.daemon = Some(daemon.with_context(|| format!("starting {}", self.name))?);
         Ok(())
     }
 
     /// Stops the daemon. The containers keep running.
-    pub async fn power_off(&mut self) {
+    pub async fn stop_daemon(&mut self) {
         if let Some(daemon) = self.daemon.take() {
             daemon.shutdown().await;
             // Connections can outlast the daemon and keep its image store locked. No process ends
             // here to release the lock, so the next daemon gets a new lock file.
-            let lock = self.dir.join("state/images/images.lock");
+            let lock = self.options().state_dir.join("images/images.lock");
             let replaced = std::fs::remove_file(&lock).and_then(|()| std::fs::write(&lock, ""));
             replaced.expect("the daemon has created the file");
         }
@@ -251,7 +251,7 @@ impl Machine {
             engine_labels: [].into(),
             engine: EngineChoice::Given(self.executor.engine()),
             raft: self.timing,
-            cert_expiry_min: Duration::from_secs(1),
+            cert_expiry_min: Duration::from_secs(1), // Lets tests wait for certificates to expire.
             secret_drivers: [].into(),
             metrics_addr: None,
             log_levels: LogLevels::default(),
@@ -271,26 +271,25 @@ impl Machine {
     }
 
     pub fn daemon(&self) -> Result<&Daemon> {
-        self.daemon.as_ref().with_context(|| format!("{} is switched off", self.name))
+        self.daemon.as_ref().with_context(|| format!("the daemon of {} is stopped", self.name))
+    }
+
+    /// The daemon's own report on its state, which workers have too.
+    pub fn local_status(&self) -> Result<LocalNodeStatus> {
+        Ok(self.daemon()?.view().borrow().clone())
     }
 
     pub fn node_id(&self) -> Result<NodeId> {
-        let view = self.daemon()?.view();
-        let view = view.borrow();
-        Ok(view.member.as_ref().with_context(|| format!("{} is in no swarm", self.name))?.node_id)
+        Ok(self.local_status()?.member.context("the node is in no swarm")?.node_id)
     }
 
     pub fn advertise_addr(&self) -> Result<String> {
-        let view = self.daemon()?.view();
-        let view = view.borrow();
-        let member =
-            view.member.as_ref().with_context(|| format!("{} is in no swarm", self.name))?;
-        Ok(member.advertise_addr.clone())
+        Ok(self.local_status()?.member.context("the node is in no swarm")?.advertise_addr)
     }
 
     /// Connects to the daemon's socket.
     pub async fn channel(&self) -> Result<Channel> {
-        let path = self.dir.join("swarmd.sock");
+        let path = self.options().socket;
         let connect = tower::service_fn(move |_: tonic::transport::Uri| {
             let path = path.clone();
             async move { UnixStream::connect(path).await.map(TokioIo::new) }
@@ -302,10 +301,10 @@ impl Machine {
         Ok(ControlClient::new(self.channel().await?))
     }
 
-    /// This node as the control API shows it. Fails unless the node is a running manager.
-    pub async fn self_view(&self) -> Result<NodeView> {
+    /// This node as the control API shows it for the key `self`. Only a running manager answers.
+    pub async fn view_as_manager(&self) -> Result<NodeView> {
         let request = GetNodeRequest { key: "self".to_owned() };
-        self.control().await?.get_node(request).await?.node.context("a node")
+        self.control().await?.get_node(request).await?.node.context("no node")
     }
 
     /// All nodes, as this manager sees them.
@@ -341,14 +340,13 @@ impl Machine {
         let control = self.control().await?;
         let request = GetServiceRequest { key: name.to_owned() };
         let view = control.get_service(request).await?.service;
-        let service = view.and_then(|view| view.service).context("a service")?;
-        let mut spec = service.spec.context("a spec")?;
+        let service = view.and_then(|view| view.service).context("no service")?;
+        let mut spec = service.spec.context("no spec")?;
         spec.mode =
             Some(objects::service_spec::Mode::Replicated(objects::ReplicatedMode { replicas }));
-        let version = service.meta.context("a version")?.version;
-        let id = service.id;
+        let version = service.meta.context("no version")?.version;
         let request = UpdateServiceRequest {
-            id,
+            id: service.id,
             version,
             spec: Some(spec),
             rollback: false,
@@ -359,7 +357,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Updates the spec of a node, and retries after concurrent changes.
+    /// Updates the spec of a node. Retries at once for as long as concurrent changes abort it.
     pub async fn update_node(
         &self,
         node: NodeId,
@@ -369,10 +367,10 @@ impl Machine {
         loop {
             let request = GetNodeRequest { key: node.to_string() };
             let view = control.get_node(request).await?.node;
-            let found = view.and_then(|view| view.node).context("a node")?;
-            let mut spec = found.spec.context("a spec")?;
+            let found = view.and_then(|view| view.node).context("no node")?;
+            let mut spec = found.spec.context("no spec")?;
             change(&mut spec);
-            let version = found.meta.context("a version")?.version;
+            let version = found.meta.context("no version")?.version;
             let request = UpdateNodeRequest { id: node.to_string(), version, spec: Some(spec) };
             match control.update_node(request).await {
                 Ok(_) => return Ok(()),
@@ -399,7 +397,7 @@ pub fn node_state(view: &NodeView) -> NodeState {
 }
 
 /// Polls until `check` succeeds. After [`TIMEOUT`], fails with an error that names `what`.
-pub async fn eventually<T: Debug>(what: &str, check: impl AsyncFn() -> Result<T>) -> Result<T> {
+pub async fn eventually<T>(what: &str, check: impl AsyncFn() -> Result<T>) -> Result<T> {
     let started = Instant::now();
     loop {
         match check().await {
@@ -413,6 +411,11 @@ pub async fn eventually<T: Debug>(what: &str, check: impl AsyncFn() -> Result<T>
 }
 
 /// Like [`eventually`], but panics after the timeout.
-pub async fn assert_eventually<T: Debug>(what: &str, check: impl AsyncFn() -> Result<T>) {
+pub async fn assert_eventually<T>(what: &str, check: impl AsyncFn() -> Result<T>) {
     eventually(what, check).await.expect("the condition is met in time");
+}
+
+/// Like [`assert_eventually`], for a condition that must become true.
+pub async fn wait_until(what: &str, condition: impl AsyncFn() -> Result<bool>) {
+    assert_eventually(what, async || condition().await?.then_some(()).context("not yet")).await;
 }

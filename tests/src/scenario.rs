@@ -1,27 +1,29 @@
 //! Scenario scripts: commands against the whole control plane in virtual time.
 //!
 //! ```text
-//! node add 3 [--label k=v] [--cpus 4] [--memory 8G]      node down|up|drain|pause|activate|rm n2
-//! node disconnect n2                                     (its daemon fails, its containers run)
-//! node abandon n2 db                                     (gives up a volume of a removed node)
-//! node label n2 k=v      node unlabel n2 k      node resources n2 --cpus 1
-//! service create web [flags]      service update web [flags]      service scale web 5
-//! service rollback web      service rm web      service promote web [--all]
-//! service rebalance web      service load web 1.5        (CPUs that its tasks share)
-//! task fail web.1      task exit web.1      history 5 (tasks kept per slot)      leader change
-//! settle      advance 5s      tasks [web]      nodes      services
+//! node add 3 [--label k=v] [--cpus 4] [--memory 8G]
+//! node down|up|drain|pause|activate|rm n2
+//! node disconnect n2            Its daemon fails, but its containers run.
+//! node abandon n2 db            Gives up a volume of a removed node.
+//! node label n2 k=v | unlabel n2 k | resources n2 --cpus 1
+//! service create|update web [flags]
+//! service scale web 5 | promote web [--all] | rollback web | rebalance web | rm web
+//! service load web 1.5          Sets the CPUs that its tasks share.
+//! task fail|exit web.1[/v2]     `/v2` selects the task whose image starts with `v2`.
+//! history 5                     Sets the number of tasks that are kept per slot.
+//! leader change | settle | advance 5s | tasks [web] | nodes | services
 //! ```
 //!
 //! Every command is printed after `> `. After a command that changes something, all leader loops
-//! run until nothing changes without time passing, unless the command ends in ` …`. The name of an
-//! image determines the behavior of its containers: `web:2+fail@3s` fails after three seconds,
-//! `+exit@3s` completes, `+start@3s` and `+stop@3s` take three seconds to start or stop, `+busy@3s`
-//! uses two CPUs at first, and `+reject` cannot be prepared. `+crash` fails before it is ready,
-//! `+port@81` listens there instead of on port 80, and `+hang` leaves requests unanswered. The
-//! environment variable `DOES` can contain the same suffixes. `task fail web.1/v2` selects the
-//! task whose image starts with `v2`.
+//! run until nothing changes without time passing, unless the command ends in ` …`. Suffixes of the
+//! image (by default `v1`), or of the service's variable `DOES`, determine what containers do:
+//!
+//! - `+fail@3s` fails and `+exit@3s` completes after three seconds.
+//! - `+start@3s` and `+stop@3s` take that long to start or stop; `+busy@3s` first uses two CPUs.
+//! - `+reject` cannot be prepared, and `+crash` fails before it is ready.
+//! - `+port@81` listens there instead of on port 80, and `+hang` leaves requests unanswered.
 
-mod audit;
+pub mod audit;
 mod load;
 mod service_flags;
 mod tables;
@@ -31,21 +33,22 @@ mod world;
 
 use std::fmt::Write as _;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
+use types::cluster::LostVolume;
 use types::node::{Availability, NodeState};
 use types::{NodeId, ServiceId, ServiceSpec, Task, TaskId, TaskState};
 
-pub use audit::Audit;
 pub use workers::{Behavior, Workers};
 pub(crate) use world::{CountedIds, EPOCH};
 pub use world::{Machine, World};
 
 /// Ends a command after which the leader loops do not run yet.
 const NO_SETTLE_SUFFIX: &str = "…";
+/// The error of a task whose container fails.
 const EXIT_ERROR: &str = "task: non-zero exit (1)";
 
 /// Runs a script and returns its output.
-pub fn run(script: &str) -> anyhow::Result<String> {
+pub fn run(script: &str) -> Result<String> {
     let mut world = World::default();
     let mut transcript = String::new();
     for (number, line) in script.lines().enumerate() {
@@ -63,12 +66,10 @@ pub fn run(script: &str) -> anyhow::Result<String> {
     Ok(transcript)
 }
 
-fn execute(world: &mut World, words: &[&str]) -> anyhow::Result<String> {
-    let (words, settles) = match words.split_last() {
-        Some((&NO_SETTLE_SUFFIX, words)) => (words, false),
-        Some(_) | None => (words, true),
-    };
-    match words {
+fn execute(world: &mut World, words: &[&str]) -> Result<String> {
+    let without_suffix = words.strip_suffix(&[NO_SETTLE_SUFFIX]);
+    let settles = without_suffix.is_none();
+    match without_suffix.unwrap_or(words) {
         ["tasks"] => return Ok(tables::tasks(world.state(), None)),
         ["tasks", service] => return Ok(tables::tasks(world.state(), Some(service))),
         ["nodes"] => return Ok(tables::nodes(world.state())),
@@ -80,10 +81,10 @@ fn execute(world: &mut World, words: &[&str]) -> anyhow::Result<String> {
         ["settle"] => {}
         ["history", limit] => world.set_history_limit(limit.parse()?),
         ["leader", "change"] => world.change_leader(),
-        ["node", words @ ..] => run_node_command(world, words)?,
-        ["service", words @ ..] => run_service_command(world, words)?,
-        ["task", "fail", name] => end_task(world, name, TaskState::Failed, EXIT_ERROR)?,
-        ["task", "exit", name] => end_task(world, name, TaskState::Complete, "")?,
+        ["node", arguments @ ..] => run_node_command(world, arguments)?,
+        ["service", arguments @ ..] => run_service_command(world, arguments)?,
+        ["task", "fail", name] => end_task(world, name, TaskState::Failed, Some(EXIT_ERROR))?,
+        ["task", "exit", name] => end_task(world, name, TaskState::Complete, None)?,
         _ => bail!("unknown command"),
     }
     if settles {
@@ -92,7 +93,7 @@ fn execute(world: &mut World, words: &[&str]) -> anyhow::Result<String> {
     Ok(String::new())
 }
 
-fn run_node_command(world: &mut World, words: &[&str]) -> anyhow::Result<()> {
+fn run_node_command(world: &mut World, words: &[&str]) -> Result<()> {
     match words {
         ["add", count, flags @ ..] => {
             let machine = parse_machine(flags)?;
@@ -107,28 +108,26 @@ fn run_node_command(world: &mut World, words: &[&str]) -> anyhow::Result<()> {
         ["up", name] => world.set_node_state(node_named(world, name)?, NodeState::Ready),
         ["rm", name] => world.remove_node(node_named(world, name)?),
         ["abandon", name, volume] => world.edit_cluster(|cluster| {
-            cluster.lost_volumes.retain(|lost| lost.hostname != *name || lost.name != *volume);
+            let is_abandoned = |lost: &LostVolume| lost.hostname == *name && lost.name == *volume;
+            cluster.lost_volumes.retain(|lost| !is_abandoned(lost));
         }),
         ["drain", name] => set_availability(world, name, Availability::Drain)?,
         ["pause", name] => set_availability(world, name, Availability::Pause)?,
         ["activate", name] => set_availability(world, name, Availability::Active)?,
         ["label", name, label] => {
             let (key, value) = values::pair(label)?;
-            let id = node_named(world, name)?;
-            world.edit_node(id, |node| {
+            world.edit_node(node_named(world, name)?, |node| {
                 node.spec.labels.insert(key, value);
             });
         }
         ["unlabel", name, key] => {
-            let id = node_named(world, name)?;
-            world.edit_node(id, |node| {
+            world.edit_node(node_named(world, name)?, |node| {
                 node.spec.labels.remove(*key);
             });
         }
         ["resources", name, flags @ ..] => {
             let resources = parse_machine(flags)?.resources;
-            let id = node_named(world, name)?;
-            world.edit_node(id, |node| {
+            world.edit_node(node_named(world, name)?, |node| {
                 if let Some(description) = &mut node.description {
                     description.resources = resources.clone();
                 }
@@ -139,7 +138,7 @@ fn run_node_command(world: &mut World, words: &[&str]) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn parse_machine(flags: &[&str]) -> anyhow::Result<Machine> {
+fn parse_machine(flags: &[&str]) -> Result<Machine> {
     let mut machine = Machine::default();
     for pair in flags.chunks(2) {
         match pair {
@@ -152,18 +151,17 @@ fn parse_machine(flags: &[&str]) -> anyhow::Result<Machine> {
     Ok(machine)
 }
 
-fn set_availability(world: &mut World, name: &str, to: Availability) -> anyhow::Result<()> {
-    let id = node_named(world, name)?;
-    world.edit_node(id, |node| node.spec.availability = to);
+fn set_availability(world: &mut World, name: &str, to: Availability) -> Result<()> {
+    world.edit_node(node_named(world, name)?, |node| node.spec.availability = to);
     Ok(())
 }
 
-fn node_named(world: &World, name: &str) -> anyhow::Result<NodeId> {
+fn node_named(world: &World, name: &str) -> Result<NodeId> {
     let node = world.state().nodes().find(|node| node.hostname() == name);
     Ok(node.with_context(|| format!("no node {name}"))?.id)
 }
 
-fn run_service_command(world: &mut World, words: &[&str]) -> anyhow::Result<()> {
+fn run_service_command(world: &mut World, words: &[&str]) -> Result<()> {
     match words {
         ["create", name, flags @ ..] => {
             let mut spec = ServiceSpec { name: (*name).to_owned(), ..ServiceSpec::default() };
@@ -179,7 +177,8 @@ fn run_service_command(world: &mut World, words: &[&str]) -> anyhow::Result<()> 
         }
         ["promote", name, flags @ ..] => {
             let id = service_named(world, name)?;
-            ensure!(world.promote_service(id, flags == ["--all"]), "no step of {name} can end");
+            let skips_all_steps = flags == ["--all"];
+            ensure!(world.promote_service(id, skips_all_steps), "no step of {name} can end");
         }
         ["rebalance", name] => world.rebalance_service(service_named(world, name)?),
         ["load", name, cpus] => {
@@ -191,32 +190,31 @@ fn run_service_command(world: &mut World, words: &[&str]) -> anyhow::Result<()> 
     Ok(())
 }
 
-fn update_service(world: &mut World, name: &str, flags: &[&str]) -> anyhow::Result<()> {
+fn update_service(world: &mut World, name: &str, flags: &[&str]) -> Result<()> {
     let id = service_named(world, name)?;
     let mut result = Ok(());
     world.update_service(id, |spec| result = service_flags::apply(spec, flags));
     result
 }
 
-fn service_named(world: &World, name: &str) -> anyhow::Result<ServiceId> {
+fn service_named(world: &World, name: &str) -> Result<ServiceId> {
     let service = world.state().service_by_name(name);
     Ok(service.with_context(|| format!("no service {name}"))?.id)
 }
 
-/// Ends the container of a running task with this state and error, which is empty for a success.
-fn end_task(world: &mut World, name: &str, state: TaskState, err: &str) -> anyhow::Result<()> {
+fn end_task(world: &mut World, name: &str, state: TaskState, error: Option<&str>) -> Result<()> {
     let id = running_task(world, name)?;
-    ensure!(world.end_task(id, state, err), "{name} does not run");
+    ensure!(world.end_task(id, state, error.unwrap_or_default()), "{name} does not run");
     Ok(())
 }
 
 /// The running task that the tables show as `name`. A suffix `/IMAGE` also selects by image.
-fn running_task(world: &World, name: &str) -> anyhow::Result<TaskId> {
-    let (name, image) = name.split_once('/').unwrap_or((name, ""));
+fn running_task(world: &World, name: &str) -> Result<TaskId> {
+    let (name, image_prefix) = name.split_once('/').unwrap_or((name, ""));
     let runs = |task: &Task| {
         task.is_runnable()
             && task.status.state == TaskState::Running
-            && task.spec.container.image.starts_with(image)
+            && task.spec.container.image.starts_with(image_prefix)
     };
     let state = world.state();
     let task = state.tasks().find(|task| runs(task) && tables::display_name(state, task) == name);

@@ -25,23 +25,22 @@ impl SimExecutor {
         Self { hostname: hostname.to_owned(), containers: SimulatedContainers::default() }
     }
 
-    /// An engine with these containers and without networks.
+    /// The engine through which a worker runs these simulated tasks, without networks.
     pub fn engine(&self) -> Engine {
         Engine {
             executor: Arc::new(self.clone()),
             networks: Arc::new(NoNetworks::default()),
-            containers: None,
+            containers: None, // No local containers, builds or plugins.
         }
     }
 
-    /// Running containers, each with a number that is unique on this node and so reveals a restart.
+    /// The running containers with their numbers. Each start of a container gets a new number.
     pub fn running(&self) -> BTreeMap<TaskId, u32> {
         self.containers.running()
     }
 
-    /// Ends a running container with an exit code.
-    pub fn end(&self, task: TaskId, code: i32) {
-        self.containers.end(task, code);
+    pub fn end(&self, task: TaskId, exit_code: i32) {
+        self.containers.end(task, exit_code);
     }
 }
 
@@ -72,12 +71,13 @@ impl SimulatedExecutor for SimExecutor {
             is_partial: false,
             details: Default::default(),
         };
-        let existing = futures::stream::iter(options.stdout.then(|| Ok(vec![line])));
+        let batch = options.stdout.then(|| Ok(vec![line]));
+        let existing = futures::stream::iter(batch);
         if options.follow {
             // An empty batch marks the end of the existing lines.
             let caught_up = futures::stream::iter([Ok(vec![])]);
-            let future_lines = futures::stream::pending();
-            existing.chain(caught_up).chain(future_lines).boxed()
+            let no_further_lines = futures::stream::pending();
+            existing.chain(caught_up).chain(no_further_lines).boxed()
         } else {
             existing.boxed()
         }

@@ -3,7 +3,7 @@
 //!
 //! Run it on a runtime with a paused clock (`#[tokio::test(start_paused = true)]`), so that waiting
 //! takes no real time. [`Network`] separates nodes, and a manager can lose its process or its
-//! machine and start again with the same disk.
+//! machine and start again with the same disk. A [`Port`] attaches a node, like a port of a switch.
 
 mod daemon;
 mod network;
@@ -39,7 +39,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 pub struct Simulation {
     /// The managers, including stopped ones.
-    pub managers: Vec<Machine>,
+    pub managers: Vec<ManagerMachine>,
     /// The workers, including stopped ones.
     pub workers: Vec<WorkerMachine>,
     pub network: Network,
@@ -50,14 +50,13 @@ pub struct Simulation {
     stopping: TaskTracker,
 }
 
-/// The machine of a manager, with its disk.
-pub struct Machine {
+pub struct ManagerMachine {
     pub node_id: NodeId,
     /// Its address, `ip:port`.
     pub addr: String,
     /// Its Raft log and snapshot.
     pub disk: MemoryDisk,
-    /// Whether it has crashed and was not restarted.
+    /// Whether it has crashed and was not restarted. A demoted node is on, but runs no manager.
     pub is_off: bool,
     /// The manager and its access to the network, while it runs.
     running: Option<(Arc<Manager>, Port)>,
@@ -72,7 +71,7 @@ pub enum Loss {
     Power,
 }
 
-impl Machine {
+impl ManagerMachine {
     pub fn manager(&self) -> Option<&Manager> {
         self.running.as_ref().map(|(manager, _)| &**manager)
     }
@@ -82,14 +81,14 @@ impl Simulation {
     /// Creates a cluster and waits until all its managers are members of the Raft group.
     pub async fn start(managers: usize, workers: usize) -> Self {
         let started_at = Instant::now();
-        let clock = move || EPOCH.plus(started_at.elapsed());
+        let clock = move || EPOCH.plus(started_at.elapsed()); // Starts at a fixed, nonzero time.
         let system = System::new(clock, CountedIds::default());
         let spec = ClusterSpec::default();
         let availability = Availability::Active;
         let initial =
             InitialState::generate(spec, availability, identity::NODE_VALIDITY_MIN, &system)
                 .expect("the system has randomness");
-        let mut this = Self {
+        let mut simulation = Self {
             managers: vec![],
             workers: vec![],
             network: Network::default(),
@@ -99,14 +98,14 @@ impl Simulation {
         };
         let node_id = initial.node.id;
         let bootstrap = Bootstrap::Create(Box::new((initial.cluster, initial.node)));
-        this.add_machine(node_id, bootstrap).await;
+        simulation.add_machine(node_id, bootstrap).await;
         for _ in 1..managers {
-            this.add_manager().await;
+            simulation.add_manager().await;
         }
         for _ in 0..workers {
-            this.add_worker().await;
+            simulation.add_worker().await;
         }
-        this
+        simulation
     }
 
     /// Adds a manager and waits until it is a member of the Raft group.
@@ -114,11 +113,10 @@ impl Simulation {
         let node_id = self.register_node(NodeRole::Manager).await;
         let bootstrap = Bootstrap::Join(self.addrs());
         let index = self.add_machine(node_id, bootstrap).await;
-        self.until("the manager has joined", |cluster| {
-            let manager = cluster.managers[index].manager();
-            manager.is_some_and(|manager| *manager.joined().borrow())
-        })
-        .await;
+        let has_joined = |manager: &Manager| *manager.joined().borrow();
+        let is_member =
+            |simulation: &Self| simulation.managers[index].manager().is_some_and(has_joined);
+        self.until("the manager has joined", is_member).await;
     }
 
     pub async fn add_worker(&mut self) {
@@ -151,7 +149,7 @@ impl Simulation {
 
     async fn add_machine(&mut self, node_id: NodeId, bootstrap: Bootstrap) -> usize {
         let index = self.managers.len();
-        self.managers.push(Machine {
+        self.managers.push(ManagerMachine {
             node_id,
             addr: format!("10.0.0.{}:2377", index + 1),
             disk: MemoryDisk::default(),
@@ -167,9 +165,11 @@ impl Simulation {
         let identity = self.identity(self.managers[index].node_id, NodeRole::Manager);
         let machine = &mut self.managers[index];
         let (port, incoming) = self.network.listen(identity, &machine.addr);
-        let member_id = u128::from_be_bytes(self.system.random().bytes());
-        let member_id = u64::try_from(member_id).expect("ids are counted");
-        let log_key = DataKey::new([7; 32]);
+        let next_number = u128::from_be_bytes(self.system.random().bytes());
+        let member_id = u64::try_from(next_number).expect("the simulated source counts up from 1");
+        let log_key = DataKey::new([7; 32]); // Any key works, if it is the same after a restart.
+        let gossip_port = port.clone();
+        let no_certificate = None;
         let parts = Parts {
             internet: Arc::new(manager::acme::Offline),
             node_id: machine.node_id,
@@ -177,11 +177,8 @@ impl Simulation {
             raft: raft::Options::in_memory(machine.disk.clone(), member_id, log_key),
             dialer: Arc::new(port.clone()),
             nodes: Arc::new(port.clone()),
-            answers: Arc::new({
-                let port = port.clone();
-                move |node| port.answers_gossip(node)
-            }),
-            tls: transport::Tls::new(None).expect("there is no identity to reject"),
+            answers: Arc::new(move |node| gossip_port.answers_gossip(node)),
+            tls: transport::Tls::new(no_certificate).expect("there is no identity to reject"),
             cert_expiry_min: identity::NODE_VALIDITY_MIN,
             secret_drivers: Arc::default(),
             events: None,
@@ -197,8 +194,7 @@ impl Simulation {
 
     /// Requests a certificate like a new node, and returns its ID.
     async fn register_node(&mut self, role: NodeRole) -> NodeId {
-        let leader = self.wait_for_leader().await;
-        let leader = &self.managers[leader];
+        let leader = &self.managers[self.wait_for_leader().await];
         let state = leader.manager().expect("leaders run").store().state();
         let root = &state.cluster().expect("it was created").root_ca;
         let token = match role {
@@ -239,10 +235,8 @@ impl Simulation {
 
     /// Index of the leader, if there is exactly one among the running managers.
     pub fn leader(&self) -> Option<usize> {
-        let leads = |machine: &Machine| {
-            let manager = machine.manager();
-            manager.is_some_and(|manager| manager.status().raft.is_leader)
-        };
+        let is_leader = |manager: &Manager| manager.status().raft.is_leader;
+        let leads = |machine: &ManagerMachine| machine.manager().is_some_and(is_leader);
         let mut leaders = (0..self.managers.len()).filter(|index| leads(&self.managers[*index]));
         let first = leaders.next()?;
         if leaders.next().is_some() { None } else { Some(first) }
@@ -250,16 +244,15 @@ impl Simulation {
 
     /// Waits for a leader and returns its index.
     pub async fn wait_for_leader(&self) -> usize {
-        self.until("there is a leader", |cluster| cluster.leader().is_some()).await;
-        self.leader().expect("nothing happened since")
+        self.until("there is a leader", |simulation| simulation.leader().is_some()).await;
+        self.leader().expect("no other task has run since the check")
     }
 
     pub async fn create_service(&self, name: &str, replicas: u64) {
-        self.create_service_with(name, replicas, vec![]).await;
+        self.create_service_with_mounts(name, replicas, vec![]).await;
     }
 
-    /// Creates a replicated service with these mounts.
-    pub async fn create_service_with(&self, name: &str, replicas: u64, mounts: Vec<Mount>) {
+    pub async fn create_service_with_mounts(&self, name: &str, replicas: u64, mounts: Vec<Mount>) {
         let mut spec = ServiceSpec {
             name: name.to_owned(),
             mode: ServiceMode::Replicated { replicas },
@@ -273,18 +266,18 @@ impl Simulation {
         api.create_service(spec).await.expect("the spec is valid");
     }
 
+    /// The manager that leads, if there is exactly one.
+    pub fn leading_manager(&self) -> Option<&Manager> {
+        self.managers[self.leader()?].manager()
+    }
+
     /// Running tasks of a service, according to the leader.
-    pub fn running(&self, service: &str) -> Vec<Arc<Task>> {
-        let Some(manager) = self.leader().and_then(|index| self.managers[index].manager()) else {
-            return vec![];
-        };
+    pub fn running(&self, service_name: &str) -> Vec<Arc<Task>> {
+        let Some(manager) = self.leading_manager() else { return vec![] };
         let state = manager.store().state();
-        let Some(service) = state.service_by_name(service) else { return vec![] };
-        let tasks = state.tasks_of_service(service.id);
-        tasks
-            .filter(|task| task.is_runnable() && task.status.state == TaskState::Running)
-            .cloned()
-            .collect()
+        let Some(service) = state.service_by_name(service_name) else { return vec![] };
+        let runnable = state.tasks_of_service(service.id).filter(|task| task.is_runnable());
+        runnable.filter(|task| task.status.state == TaskState::Running).cloned().collect()
     }
 
     /// Waits until a condition is met.

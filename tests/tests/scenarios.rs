@@ -5,6 +5,11 @@
 
 use std::path::{Path, PathBuf};
 
+/// Fewer scripts than this mean that the search for them is broken.
+const SCRIPTS_MIN: usize = 15;
+const CONTEXT_LINES: usize = 3;
+const EXCERPT_LINES: usize = 8;
+
 fn scripts() -> Vec<PathBuf> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
     if let Ok(name) = std::env::var("SCENARIO") {
@@ -15,7 +20,7 @@ fn scripts() -> Vec<PathBuf> {
         .map(|entry| entry.expect("a readable directory").path())
         .filter(|path| path.extension().is_some_and(|extension| extension == "txt"))
         .collect();
-    assert!(scripts.len() >= 15, "scenarios are missing: {scripts:?}");
+    assert!(scripts.len() >= SCRIPTS_MIN, "scenarios are missing: {scripts:?}");
     scripts.sort();
     scripts
 }
@@ -23,7 +28,7 @@ fn scripts() -> Vec<PathBuf> {
 #[test]
 fn scenarios_match_golden_files() {
     let rewrites_golden = std::env::var_os("UPDATE_GOLDEN").is_some();
-    let mut differing = Vec::new();
+    let mut differences = Vec::new();
     for script in scripts() {
         let text = std::fs::read_to_string(&script)
             .unwrap_or_else(|error| panic!("{}: {error}", script.display()));
@@ -32,25 +37,28 @@ fn scenarios_match_golden_files() {
             Ok(Err(error)) => panic!("{}: {error:#}", script.display()),
             Err(_) => panic!("{}: violated an invariant, see above", script.display()),
         };
-        let golden = script.with_extension("golden");
+        let golden_path = script.with_extension("golden");
         if rewrites_golden {
-            std::fs::write(&golden, &actual).expect("a writable golden file");
+            std::fs::write(&golden_path, &actual).expect("a writable golden file");
             continue;
         }
-        let expected = std::fs::read_to_string(&golden).unwrap_or_default();
+        // A new script has no golden file yet.
+        let expected = std::fs::read_to_string(&golden_path).unwrap_or_default();
         if actual != expected {
-            differing.push(difference(&script, &expected, &actual));
+            differences.push(difference(&script, &expected, &actual));
         }
     }
-    assert!(differing.is_empty(), "{}", differing.join("\n"));
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-/// The first different line and its context.
+/// Formats a report with the first different line and its context.
 fn difference(script: &Path, expected: &str, actual: &str) -> String {
     let pairs = expected.lines().zip(actual.lines());
     let equal_lines = pairs.take_while(|(expected, actual)| expected == actual).count();
-    let first_line = equal_lines.saturating_sub(3);
-    let excerpt = |text: &str| text.lines().skip(first_line).take(8).collect::<Vec<_>>().join("\n");
+    let first_line = equal_lines.saturating_sub(CONTEXT_LINES);
+    let excerpt = |text: &str| {
+        text.lines().skip(first_line).take(EXCERPT_LINES).collect::<Vec<_>>().join("\n")
+    };
     format!(
         "{}: line {}\n--- expected\n{}\n--- shown\n{}",
         script.display(),

@@ -6,7 +6,7 @@ use std::path::Path;
 use compose::{Dialect, Input, Source};
 
 /// A machine whose files all have the same content, so that a file can include and extend itself.
-struct Machine<'d>(&'d [u8]);
+struct Machine<'a>(&'a [u8]);
 
 impl Source for Machine<'_> {
     fn read(&self, _: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
@@ -25,7 +25,7 @@ pub(crate) fn compose_file(data: &[u8]) {
         let input = Input {
             files: vec!["compose.yaml".to_owned()],
             directory: "/app".into(),
-            profiles: vec!["*".to_owned()],
+            profiles: vec!["*".to_owned()], // Enables all profiles.
             dialect,
             ..Input::default()
         };
@@ -43,13 +43,15 @@ pub(crate) fn compose_file(data: &[u8]) {
     }
 }
 
-/// Accepted steps and limits are within the ranges on which the managers rely.
+/// Accepted canary steps and autoscaling settings are in the ranges on which the managers rely.
 pub(crate) fn service_labels(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     if let Ok(steps) = types::trial::steps(&text) {
-        assert!(!steps.is_empty() && steps.iter().all(|step| step.share <= 100));
+        assert!(!steps.is_empty());
+        assert!(steps.iter().all(|step| step.share <= 100), "a share is a percentage");
     }
     if let Ok(settings) = types::autoscale::Autoscale::parse(&text) {
-        assert!((1..=settings.max).contains(&settings.min) && settings.nano_cpus > 0);
+        assert!(1 <= settings.min && settings.min <= settings.max);
+        assert!(settings.nano_cpus > 0, "the CPU target is positive");
     }
 }

@@ -1,6 +1,7 @@
 //! Fuzz targets for the user and seccomp profile of a container, and archives copied into it.
 
 use std::fs::File;
+use std::os::fd::OwnedFd;
 
 use archive::{Replaced, TarReader, Tree, extract};
 
@@ -14,6 +15,7 @@ pub(crate) fn container_user(data: &[u8]) {
     runtime::fuzz::resolve_user(&String::from_utf8_lossy(user), passwd, group);
 }
 
+/// The input is a profile in JSON. The kernel must accept the filter that it compiles to.
 pub(crate) fn seccomp_profile(data: &[u8]) {
     if let Ok(profile) = serde_json::from_slice(data) {
         runtime::fuzz::compile_profile(&profile);
@@ -25,10 +27,11 @@ pub(crate) fn copy(data: &[u8]) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let destination = dir.path().join("to");
     std::fs::create_dir(&destination).expect("a new directory");
-    let root = File::open(&destination).expect("the directory").into();
-    let name_in_errors = "it";
-    let owners = None;
-    let tree = Tree::at(root, &destination, name_in_errors, owners, Replaced::Kept);
+    let root = OwnedFd::from(File::open(&destination).expect("the directory"));
+    let name_in_errors = "archive";
+    // Owners are not mapped, and an existing file is not replaced by a directory or the reverse.
+    let owner_map = None;
+    let tree = Tree::at(root, &destination, name_in_errors, owner_map, Replaced::Kept);
     // Most inputs are not valid archives, so an error is no defect.
     drop(extract(&mut TarReader::new(data, name_in_errors), tree, name_in_errors));
     let entries = std::fs::read_dir(dir.path()).expect("the directory");

@@ -1,4 +1,4 @@
-//! Parsers of Dockerfiles and of the patterns of ignored files.
+//! Fuzz targets for Dockerfiles, the expansion of variables, and the patterns of ignored files.
 
 use dockerfile::{Expander, Ignore, VALUE_BYTES_MAX, excerpt};
 
@@ -11,9 +11,9 @@ pub(crate) fn dockerfile(data: &[u8]) {
             }
         }
         Err(error) => {
-            let lines = error.lines.unwrap_or_default();
+            let Some(lines) = error.lines else { return };
             assert!(lines.first <= lines.last);
-            assert!(lines.last <= data.len() + 1);
+            assert!(lines.last <= data.len() + 1, "n bytes form at most n + 1 lines");
         }
     }
 }
@@ -29,10 +29,12 @@ pub(crate) fn variables(data: &[u8]) {
     };
     let escape = '\\';
     let mut expander = Expander::new(escape, &lookup);
-    for expanded in [expander.word(&text), expander.document(&text)] {
-        let length = expanded.map_or(0, |expanded| expanded.len());
-        // An invalid byte of the input becomes a replacement character of three bytes.
-        assert!(length <= VALUE_BYTES_MAX.max(data.len() * 3) + VALUE_BYTES_MAX);
+    // An invalid byte of the input becomes a replacement character of three bytes.
+    let text_bytes_max = data.len() * 3;
+    // A text without variables is returned, even above the limit. One value is the margin.
+    let result_bytes_max = VALUE_BYTES_MAX.max(text_bytes_max) + VALUE_BYTES_MAX;
+    for expanded in [expander.word(&text), expander.document(&text)].into_iter().flatten() {
+        assert!(expanded.len() <= result_bytes_max);
     }
 }
 

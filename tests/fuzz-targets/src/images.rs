@@ -1,4 +1,5 @@
-//! Fuzz targets for image names, manifests, headers and layers. No input may cause a panic.
+//! Fuzz targets for image names, manifests, authentication challenges and layers. Results are
+//! dropped where only a panic would be a defect.
 
 use image::{ImageStore, ImportChanges, Limits, Options};
 use oci::manifest::Document;
@@ -9,15 +10,15 @@ use types::image::Reference;
 pub(crate) fn image_reference(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     if let Ok(reference) = text.parse::<Reference>() {
-        let reparsed = reference.to_string().parse();
-        assert_eq!(reparsed.as_ref(), Ok(&reference), "short form");
-        assert_eq!(reference.canonical().parse(), Ok(reference), "long form");
+        assert_eq!(reference.to_string().parse(), Ok(reference.clone()), "short form");
+        assert_eq!(reference.canonical().parse(), Ok(reference), "canonical form");
     }
 }
 
-/// The first byte selects the media type in the response.
+/// The input is a registry's response: a byte that selects the media type, and then the body.
 pub(crate) fn manifest(data: &[u8]) {
-    let media_types = ["", oci::manifest::OCI_INDEX, oci::manifest::OCI_MANIFEST];
+    let detect_from_fields = "";
+    let media_types = [detect_from_fields, oci::manifest::OCI_INDEX, oci::manifest::OCI_MANIFEST];
     let Some((selector, document)) = data.split_first() else { return };
     let media_type = media_types[usize::from(*selector) % media_types.len()];
     match Document::parse(document, media_type, "the manifest") {
@@ -27,6 +28,7 @@ pub(crate) fn manifest(data: &[u8]) {
     }
 }
 
+/// The input is a registry's `WWW-Authenticate` header.
 pub(crate) fn auth_challenge(data: &[u8]) {
     registry::parse_challenge(&String::from_utf8_lossy(data));
 }
@@ -39,13 +41,13 @@ pub(crate) fn layer(data: &[u8]) {
         ..Options::default()
     };
     let store = ImageStore::open(&dir.path().join("store"), options).expect("an empty store");
-    let name = None;
-    let imported = store.import(data, name, ImportChanges::default(), &mut |_| {});
+    let no_tag = None;
+    let imported = store.import(data, no_tag, ImportChanges::default(), &mut |_| {});
     let count = |path: &str| {
         let entries = std::fs::read_dir(dir.path().join(path)).expect("a directory of the store");
         entries.count()
     };
-    assert_eq!(count(""), 1, "something is next to the store");
+    assert_eq!(count("."), 1, "something is next to the store");
     assert_eq!(count("store/tmp"), 0, "a temporary file is left");
-    assert_eq!(count("store/layers"), usize::from(imported.is_ok()));
+    assert_eq!(count("store/layers"), usize::from(imported.is_ok()), "one if accepted, else none");
 }

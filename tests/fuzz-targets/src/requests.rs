@@ -1,25 +1,27 @@
-//! Decodes requests of all RPCs and converts them to domain types. Errors are fine, panics are not.
+//! Decodes requests of all RPCs, and converts some to domain types. Only panics are defects.
 
 use prost::Message;
 use proto::{control, dispatcher, logs, objects};
 use types::{ClusterSpec, Node, NodeSpec, Service, ServiceSpec, Task, TaskStatus};
 
-/// The path of an RPC, a NUL, and the bytes of a request. Without a valid path, the first byte
-/// selects the RPC.
+/// `data` is the path of an RPC, a NUL, and the bytes of a request. Without a valid path, the first
+/// byte selects the RPC, so that random input also reaches one.
 pub(crate) fn rpc_request(data: &[u8]) {
     let (path, body) = split_path_and_body(data);
     if proto::is_valid_request(path, body).expect("the path is that of an RPC") {
         convert(path, body);
+        check_objects(body);
     }
 }
 
 fn split_path_and_body(data: &[u8]) -> (&'static str, &[u8]) {
-    let end = data.iter().position(|byte| *byte == 0);
-    if let Some((name, body)) = end.map(|end| (&data[..end], &data[end + 1..]))
-        && let Some(path) = proto::rpc_paths().find(|path| path.as_bytes() == name)
+    let mut parts = data.splitn(2, |byte| *byte == 0);
+    if let (Some(given_path), Some(body)) = (parts.next(), parts.next())
+        && let Some(path) = proto::rpc_paths().find(|path| path.as_bytes() == given_path)
     {
         return (path, body);
     }
+    // The byte is an index modulo the number of RPCs. Empty input selects the first RPC.
     let (selector, body) = data.split_first().unwrap_or((&0, &[]));
     let path = proto::rpc_paths().cycle().nth(usize::from(*selector));
     (path.expect("there are RPCs"), body)
@@ -54,41 +56,42 @@ fn convert(path: &str, body: &[u8]) {
         }
         "raft.v1.Raft/Propose" => {
             let data = decode::<proto::raft::ProposeRequest>(body).data;
-            super::records::transaction(&data);
+            super::records::transaction(&data); // The fuzz target for Raft entries.
         }
-        // Keys, names and numbers need no conversion.
+        // The requests of other RPCs are only decoded.
         _ => {}
     }
-    // Objects are also part of responses and of the store.
-    round_trip::<objects::Service, Service>(body);
-    round_trip::<objects::Task, Task>(body);
-    round_trip::<objects::Node, Node>(body);
-    round_trip::<objects::Cluster, types::Cluster>(body);
+}
+
+/// Also reads the bytes as objects, which are part of responses and of the store.
+fn check_objects(body: &[u8]) {
+    check_round_trip::<objects::Service, Service>(body);
+    check_round_trip::<objects::Task, Task>(body);
+    check_round_trip::<objects::Node, Node>(body);
+    check_round_trip::<objects::Cluster, types::Cluster>(body);
 }
 
 fn check_service_spec(spec: Option<objects::ServiceSpec>) {
     let Some(Ok(spec)) = spec.map(ServiceSpec::try_from) else { return };
     let converted_back = ServiceSpec::try_from(objects::ServiceSpec::from(&spec));
-    let has_no_nan = |spec: &ServiceSpec| {
-        // NaN is not equal to itself, so a spec with that ratio cannot be compared.
-        let updates = [&spec.update_config, &spec.rollback_config];
-        updates.iter().all(|update| !update.max_failure_ratio.is_nan())
-    };
-    if has_no_nan(&spec) {
+    // NaN is not equal to itself, so a spec with that ratio cannot be compared.
+    let updates = [&spec.update_config, &spec.rollback_config];
+    let has_nan = updates.iter().any(|update| update.max_failure_ratio.is_nan());
+    if !has_nan {
         assert_eq!(converted_back.as_ref(), Ok(&spec));
     }
 }
 
 fn convert_agent_message(message: dispatcher::AgentMessage) {
-    use dispatcher::agent_message::Message;
+    use dispatcher::agent_message::Message as Kind;
     match message.message {
-        Some(Message::Register(register)) => {
+        Some(Kind::Register(register)) => {
             drop(register.description.map(types::node::NodeDescription::try_from));
         }
-        Some(Message::Description(description)) => {
+        Some(Kind::Description(description)) => {
             drop(types::node::NodeDescription::try_from(description));
         }
-        Some(Message::Statuses(batch)) => {
+        Some(Kind::Statuses(batch)) => {
             for report in batch.reports {
                 drop(report.status.map(TaskStatus::try_from));
             }
@@ -97,8 +100,8 @@ fn convert_agent_message(message: dispatcher::AgentMessage) {
     }
 }
 
-/// If `body` is a valid message `M` of the domain type `T`, it must be valid after rewriting too.
-fn round_trip<M, T>(body: &[u8])
+/// If `body` is a valid message `M`, it must still be valid after conversion to `T` and back.
+fn check_round_trip<M, T>(body: &[u8])
 where
     M: Message + Default + for<'a> From<&'a T>,
     T: TryFrom<M>,

@@ -6,36 +6,43 @@ use proxy::routes::Routes;
 use proxy::{target, trial};
 use proxy_client::{Route, RoutedService, Table, Trial};
 
+/// Limits the work per input; further lines are ignored.
+const HEADERS_MAX: usize = 100;
+
 /// The first line is the target of a request, the others are its headers.
 pub(crate) fn proxy_request(data: &[u8]) {
     let mut lines = data.split(|&byte| byte == b'\n');
     let uri = lines.next().and_then(|line| Uri::try_from(line).ok());
-    let mut map: HeaderMap = lines.take(100).filter_map(parse_header).collect();
-    check_route(&uri.unwrap_or_default(), &map);
-    // For the following calls, only a panic would be a defect.
-    headers::upgrade(&map);
-    headers::rewrite_response(&mut map.clone());
-    let random_percent = 0;
+    let mut request_headers: HeaderMap = lines.take(HEADERS_MAX).filter_map(parse_header).collect();
+    check_route(&uri.unwrap_or_default(), &request_headers);
+    // In the next four calls, only a panic would be a defect, and the numbers are arbitrary.
+    let percent = 0;
     let is_tls = true;
-    trial::decide(&Trial { share: 50, ..Trial::default() }, &map, random_percent);
-    trial::set_cookie(&mut map, random_percent, is_tls);
-    let proxy_value = HeaderValue::from_static("ours");
+    headers::upgrade(&request_headers);
+    headers::rewrite_response(&mut request_headers.clone());
+    trial::decide(&Trial { share: 50, ..Trial::default() }, &request_headers, percent);
+    trial::set_cookie(&mut request_headers, percent, is_tls);
+    check_forwarding_headers(request_headers);
+}
+
+/// A client's forwarding headers must be replaced or removed, also if spelled with `_`.
+fn check_forwarding_headers(mut request_headers: HeaderMap) {
+    let set_by_proxy = HeaderValue::from_static("ours");
     let origin = Origin {
-        address: &proxy_value,
-        visitor: &proxy_value,
-        authority: &proxy_value,
-        is_tls,
+        address: &set_by_proxy,
+        visitor: &set_by_proxy,
+        authority: &set_by_proxy,
+        is_tls: true,
         is_trusted: false,
     };
-    // A client's forwarding headers must be replaced or removed, also if spelled with `_`.
-    if headers::rewrite_request(&mut map, &origin).is_ok() {
-        assert_eq!(map["x-forwarded-for"], proxy_value);
-        for (name, value) in &map {
-            match &*name.as_str().replace('_', "-") {
+    if headers::rewrite_request(&mut request_headers, &origin).is_ok() {
+        assert_eq!(request_headers["x-forwarded-for"], set_by_proxy);
+        for (name, value) in &request_headers {
+            match name.as_str().replace('_', "-").as_str() {
                 "host" | "x-forwarded-for" | "x-forwarded-host" | "x-real-ip" => {
-                    assert_eq!(value, proxy_value)
+                    assert_eq!(value, set_by_proxy);
                 }
-                name => assert!(!["connection", "forwarded"].contains(&name)),
+                other => assert!(!["connection", "forwarded"].contains(&other)),
             }
         }
     }
@@ -43,18 +50,21 @@ pub(crate) fn proxy_request(data: &[u8]) {
 
 fn parse_header(line: &[u8]) -> Option<(HeaderName, HeaderValue)> {
     let mut parts = line.splitn(2, |&byte| byte == b':');
-    Some((parts.next()?.try_into().ok()?, parts.next()?.try_into().ok()?))
+    let name = HeaderName::try_from(parts.next()?).ok()?;
+    let value = HeaderValue::try_from(parts.next()?).ok()?;
+    Some((name, value))
 }
 
 /// A matched prefix must end at a path segment, and the rest must not lead outside of it.
 /// Returns `None` if the proxy would refuse the request, which is no defect.
-fn check_route(uri: &Uri, map: &HeaderMap) -> Option<()> {
-    let routes = [("a.test", ""), ("a.test", "/api"), ("*.a.test", "/api/v1")]
+fn check_route(uri: &Uri, request_headers: &HeaderMap) -> Option<()> {
+    let specs = [("a.test", ""), ("a.test", "/api"), ("*.a.test", "/api/v1")]
         .map(|(host, path)| Route { host: host.into(), path: path.into(), ..Route::default() });
-    let service = RoutedService { routes: routes.into(), ..RoutedService::default() };
+    let service = RoutedService { routes: specs.into(), ..RoutedService::default() };
     let routes = Routes::default().updated(Table { services: vec![service], ..Table::default() });
-    let authority = target::authority(uri, map).ok()?;
-    let host = routes.host(&target::host(&authority).ok()?)?;
+    let authority = target::authority(uri, request_headers).ok()?;
+    let host_name = target::host(&authority).ok()?;
+    let host = routes.host(&host_name)?;
     let prefix = &host.route(uri.path()).ok()?.spec.path;
     assert!(format!("{}/", uri.path()).starts_with(&format!("{prefix}/")));
     let rest = target::without_prefix(uri, prefix).ok()?;

@@ -10,7 +10,7 @@ use crate::image::write_image;
 use crate::layer::{Layer, LayerFiles};
 
 /// Packages that PostgreSQL only needs to compile expensive queries. They are half of its image.
-const JIT_PACKAGES: &[&str] = &["libllvm", "libz3"];
+const JIT_PACKAGE_PREFIXES: &[&str] = &["libllvm", "libz3"];
 
 /// The ID of the user `server` in [`PASSWD`].
 const SERVER_UID: u64 = 999;
@@ -29,7 +29,7 @@ server:x:999:
 struct Application {
     name: &'static str,
     packages: &'static [&'static str],
-    /// Path and content of one additional file; an empty placeholder if the application needs none.
+    /// Path and content of one additional file. `srv/README` is a placeholder where none is needed.
     file: (&'static str, &'static str),
     /// The `config` object of the image configuration.
     config: Value,
@@ -38,7 +38,7 @@ struct Application {
 /// The applications, configured like the official images.
 #[expect(clippy::too_many_lines, reason = "one table")]
 fn applications() -> [Application; 10] {
-    // These run a shell script, which is installed as `/start`.
+    // These run a shell script, which is installed as `/start`. SIGKILL stops them at once.
     let with_script = |name, packages, script| Application {
         name,
         packages,
@@ -87,7 +87,9 @@ fn applications() -> [Application; 10] {
                 "User": "server",
                 "Env": ["PGDATA=/data/postgres"],
                 "Entrypoint": ["docker-entrypoint.sh"],
-                "Cmd": ["postgres", "--listen_addresses=*", "--unix_socket_directories=", "--jit=off"],
+                "Cmd": [
+                    "postgres", "--listen_addresses=*", "--unix_socket_directories=", "--jit=off",
+                ],
                 "StopSignal": "SIGINT",
             }),
         },
@@ -96,7 +98,7 @@ fn applications() -> [Application; 10] {
             packages: &["python3-flask", "python3-psycopg2", "python3-redis"],
             file: ("srv/visits.py", include_str!("applications/visits.py")),
             config: json!({
-                "User": "999:999",
+                "User": "999:999", // The user and group `server`, in numeric form.
                 "WorkingDir": "/srv",
                 "Env": ["FLASK_APP=visits"],
                 "Cmd": ["python3", "-m", "flask", "run", "--host=0.0.0.0", "--port=8000"],
@@ -113,7 +115,7 @@ fn applications() -> [Application; 10] {
         Application {
             name: "prometheus",
             packages: &["prometheus"],
-            file: ("etc/prometheus/prometheus.yml", ""),
+            file: ("etc/prometheus/prometheus.yml", ""), // Prometheus needs the file to start.
             config: json!({
                 "User": "server",
                 "WorkingDir": "/data",
@@ -136,22 +138,23 @@ fn applications() -> [Application; 10] {
     ]
 }
 
-/// Calls `fetch` to download packages, or prints why the test is skipped if that fails. They are
-/// cached in `cargo_tmpdir`, which Cargo keeps between runs.
+/// Calls `fetch` with the package cache in `cargo_tmpdir`, which Cargo keeps between runs. If that
+/// fails, returns `None` and prints why the test is skipped.
 pub fn download<T>(cargo_tmpdir: &Path, fetch: impl FnOnce(&Debian) -> Result<T>) -> Option<T> {
     let dir = cargo_tmpdir.join("debian");
     match Debian::open(&dir).and_then(|debian| fetch(&debian)) {
         Ok(packages) => Some(packages),
         Err(error) => {
             // The last line of apt-get is the summary.
-            let reason = format!("{error:#}");
-            let reason = reason.lines().last().unwrap_or_default();
+            let message = format!("{error:#}");
+            let reason = message.lines().last().unwrap_or_default();
             println!("missing: cannot download Debian packages: {reason}");
             None
         }
     }
 }
 
+/// The downloaded package files of the base layer, and those of each application.
 pub struct Packages {
     base: Vec<PathBuf>,
     applications: Vec<(Application, Vec<PathBuf>)>,
@@ -164,7 +167,7 @@ impl Packages {
             let mut packages = debian.packages(application.packages)?;
             packages.retain(|path| {
                 let name = path.file_name().unwrap_or_default().to_string_lossy();
-                !JIT_PACKAGES.iter().any(|prefix| name.starts_with(prefix))
+                !JIT_PACKAGE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
             });
             Ok((application, packages))
         };
@@ -178,20 +181,20 @@ impl Packages {
         })
     }
 
-    /// Writes an archive for each application to `dir`. Returns the names of the applications and
-    /// the archives.
+    /// Writes an archive with the image `NAME:1` for each application to `dir`. Returns pairs of
+    /// the name and the path of the archive.
     pub fn write_images(&self, dir: &Path) -> Result<Vec<(&'static str, PathBuf)>> {
-        let base = base(&self.base)?;
+        let base_layer = base(&self.base)?;
         let write = |(application, packages): &(Application, Vec<PathBuf>)| {
             let mut files = LayerFiles::default();
             for package in packages {
                 files.add_package(package)?;
             }
             let (path, content) = application.file;
-            files.add_file(path, 0o755, content.as_bytes())?;
+            files.add_file(path, 0o755, content.as_bytes())?; // Some of these files are scripts.
             let name = application.name;
             let archive = dir.join(format!("{name}.tar"));
-            let layers = [&base, &files.finish()?];
+            let layers = [&base_layer, &files.finish()?];
             write_image(&format!("{name}:1"), &application.config, &layers, &archive)?;
             Ok((name, archive))
         };
@@ -202,7 +205,7 @@ impl Packages {
 /// The lowest layer of all images, from [`Debian::base`].
 pub fn base(packages: &[PathBuf]) -> Result<Layer> {
     let mut files = LayerFiles::default();
-    files.add_links()?;
+    files.add_merged_usr_links()?;
     for package in packages {
         files.add_package(package)?;
     }

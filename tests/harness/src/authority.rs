@@ -8,9 +8,13 @@ use anyhow::Result;
 use serde_json::json;
 
 use crate::server::Server;
-use crate::{Lab, has_package, run, wait_for, words};
+use crate::{Lab, eventually, has_package, run, words};
 
-/// A certificate authority (CA) that consists of both servers. They stop when it is dropped.
+const ACME_PORT: u16 = 14000;
+const MANAGEMENT_PORT: u16 = 15000;
+const DNS_MANAGEMENT_API: &str = "127.0.0.1:8055";
+
+/// A certificate authority (CA): pebble and its DNS server. Both stop when it is dropped.
 pub struct Authority {
     pebble: Server,
     _dns: Server,
@@ -30,12 +34,15 @@ impl Authority {
     /// Starts both servers. The DNS server resolves only `hosts`, all of them to `address`.
     pub fn start(lab: &Lab, hosts: &[&str], address: IpAddr) -> Result<Self> {
         let dir = lab.dir();
-        let [hub, _hub_ipv6] = lab.outside_addresses();
+        let [hub_address, _ipv6] = lab.outside_addresses();
         let dns = lab.dns_server();
-        let certificate = self_signed(dir, "pebble", &format!("IP:{hub}"))?;
+        let acme = format!("{hub_address}:{ACME_PORT}");
+        let management = format!("{hub_address}:{MANAGEMENT_PORT}");
+        // Unlike `root`, this certificate only protects pebble's own HTTPS API.
+        let api_certificate = self_signed(dir, "pebble", &format!("IP:{hub_address}"))?;
         let config = json!({"pebble": {
-            "listenAddress": format!("{hub}:14000"),
-            "managementListenAddress": format!("{hub}:15000"),
+            "listenAddress": acme,
+            "managementListenAddress": management,
             "certificate": "pebble.crt",
             "privateKey": "pebble.key",
             "httpPort": 80,
@@ -43,31 +50,34 @@ impl Authority {
         std::fs::write(dir.join("pebble.json"), config.to_string())?;
         // The variables disable pebble's random delays and its random rejection of nonces.
         let pebble_command = format!(
-            "PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 pebble -config pebble.json -dnsserver {dns}:53"
+            "PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 \
+             pebble -config pebble.json -dnsserver {dns}:53"
         );
         // The empty values disable the default answers, and the servers for other challenges.
         let dns_command = format!(
-            "pebble-challtestsrv -dns01={dns}:53 -defaultIPv4= -defaultIPv6= -http01= -https01= -tlsalpn01="
+            "pebble-challtestsrv -dns01={dns}:53 \
+             -defaultIPv4= -defaultIPv6= -http01= -https01= -tlsalpn01="
         );
         let authority = Self {
             pebble: lab.outside(|| Server::start(dir, "pebble", &pebble_command))?,
             _dns: lab.outside(|| Server::start(dir, "dns", &dns_command))?,
             consent: format!(
-                "update --acme https://{hub}:14000/dir --acme-root {}",
-                certificate.display()
+                "update --acme https://{acme}/dir --acme-root {}",
+                api_certificate.display()
             ),
             root: dir.join("root.crt"),
         };
         // Saves the root certificate, and waits until the ACME directory responds too.
-        curl(lab, &format!("-o root.crt https://{hub}:15000/roots/0 https://{hub}:14000/dir"))?;
+        curl(lab, &format!("-o root.crt https://{management}/roots/0 https://{acme}/dir"))?;
         hosts.iter().try_for_each(|host| Self::point(lab, host, address))?;
         Ok(authority)
     }
 
-    /// Makes the DNS server resolve `host` to `address`, through its management API at port 8055.
+    /// Makes the DNS server resolve `host` to `address`, and no longer to an earlier address.
     pub fn point(lab: &Lab, host: &str, address: IpAddr) -> Result<()> {
         let record = json!({"host": host, "addresses": [address.to_string()]});
-        curl(lab, &format!("-d {record} 127.0.0.1:8055/clear-a 127.0.0.1:8055/add-a"))
+        // The JSON has no spaces, so it stays one argument. curl posts it to both URLs.
+        curl(lab, &format!("-d {record} {DNS_MANAGEMENT_API}/clear-a {DNS_MANAGEMENT_API}/add-a"))
     }
 
     /// The number of times that pebble has logged a text.
@@ -76,6 +86,7 @@ impl Authority {
         self.pebble.output().matches(text).count()
     }
 
+    /// The number of certificates that pebble has issued.
     #[must_use]
     pub fn issued(&self) -> usize {
         self.count("Issued certificate")
@@ -88,7 +99,7 @@ fn curl(lab: &Lab, line: &str) -> Result<()> {
     curl.current_dir(lab.dir())
         .args(words("-fsS --fail-early --noproxy * --cacert pebble.crt"))
         .args(words(line));
-    lab.outside(|| wait_for(line, || run(&mut curl).map(|_| Ok(()))))
+    lab.outside(|| eventually(line, || run(&mut curl).map(|_output| true)))
 }
 
 /// Writes `NAME.crt`, `NAME.key`, and both as `NAME.pem`, for a subject such as `DNS:example.com`.
@@ -96,8 +107,8 @@ fn curl(lab: &Lab, line: &str) -> Result<()> {
 pub fn self_signed(dir: &Path, name: &str, subject: &str) -> Result<PathBuf> {
     let script = format!(
         "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name} \
-         -addext 'subjectAltName={subject}' -addext basicConstraints=CA:FALSE -keyout {name}.key -out {name}.crt \
-         && cat {name}.crt {name}.key >{name}.pem"
+         -addext 'subjectAltName={subject}' -addext basicConstraints=CA:FALSE \
+         -keyout {name}.key -out {name}.crt && cat {name}.crt {name}.key >{name}.pem"
     );
     run(Command::new("sh").current_dir(dir).args(["-c", &script]))?;
     Ok(dir.join(format!("{name}.crt")))

@@ -8,15 +8,19 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 
 use crate::server::Server;
-use crate::{Lab, Namespace, TIMEOUT, has_package, run, wait_for, words};
+use crate::{Lab, Namespace, TIMEOUT, eventually, has_package, run, words};
 
-const CHROMIUM_FLAGS: &str = "--headless --no-sandbox --no-proxy-server --disable-gpu --disable-dev-shm-usage \
-    --disable-background-networking --disable-component-update";
+/// Chromium only runs as root without its sandbox. The other flags keep it from depending on a
+/// display, shared memory or the internet.
+const CHROMIUM_FLAGS: &str = "--headless --no-sandbox --no-proxy-server --disable-gpu \
+    --disable-dev-shm-usage --disable-background-networking --disable-component-update";
+const DRIVER_PORT: u16 = 9515;
 
+/// A WebDriver session. Chromium and its driver end when it is dropped.
 pub struct Browser {
     hub: Namespace,
     /// The path prefix `session/ID/` of all commands. Empty until the session is created.
-    session: String,
+    session_path: String,
     _driver: Server,
 }
 
@@ -36,47 +40,48 @@ impl Browser {
             && has_package("curl", "curl")
     }
 
-    /// Starts a browser that also trusts the CA in `root`, and resolves `*.example.com` to node 0.
-    pub fn start(lab: &Lab, root: Option<&Path>) -> Result<Self> {
+    /// Starts a browser that also trusts `root_ca`, and resolves `*.example.com` to node 0.
+    pub fn start(lab: &Lab, root_ca: Option<&Path>) -> Result<Self> {
         let home = lab.dir().join("browser");
         let trust_store = home.join(".pki/nssdb");
         std::fs::create_dir_all(&trust_store)?;
-        if let Some(root) = root {
+        if let Some(root_ca) = root_ca {
+            // Adds it to Chromium's NSS database, as a trusted CA for TLS servers.
             run(Command::new("certutil")
                 .current_dir(trust_store)
                 .args(words("-A -d sql:. -t C,, -n root -i"))
-                .arg(root))?;
+                .arg(root_ca))?;
         }
-        let hub = lab.namespaces().pop().context("a lab has a hub")?;
+        let hub = lab.namespaces().pop().context("the last namespace of a lab is its hub")?;
+        let driver_command = format!("HOME=$PWD TMPDIR=$PWD chromedriver --port={DRIVER_PORT}");
         let mut browser = Self {
             hub: Namespace::open(format!("/run/netns/{hub}"))?,
-            session: String::new(),
-            _driver: lab.outside(|| {
-                Server::start(&home, "driver", "HOME=$PWD TMPDIR=$PWD chromedriver --port=9515")
-            })?,
+            session_path: String::new(),
+            _driver: lab.outside(|| Server::start(&home, "driver", &driver_command))?,
         };
-        wait_for("chromedriver", || browser.call("status", &Value::Null).map(Ok))?;
-        let hosts = format!("--host-resolver-rules=MAP *.example.com {}", lab.node(0).address());
+        eventually("chromedriver", || browser.call("status", &Value::Null).map(|_status| true))?;
+        let dns_flag = format!("--host-resolver-rules=MAP *.example.com {}", lab.node(0).address());
         let options = json!({"capabilities": {"alwaysMatch": {
-            "goog:chromeOptions": {"args": ([words(CHROMIUM_FLAGS), vec![&hosts]].concat())},
+            "goog:chromeOptions": {"args": ([words(CHROMIUM_FLAGS), vec![&dns_flag]].concat())},
             "goog:loggingPrefs": {"browser": "WARNING"},
-            "timeouts": {"script": TIMEOUT.as_secs() * 1000},
+            "timeouts": {"script": u64::try_from(TIMEOUT.as_millis())?},
         }}});
         let session = browser.call("session", &options)?;
-        browser.session =
-            format!("session/{}/", session["sessionId"].as_str().context("no session")?);
+        let session_id = session["sessionId"].as_str().context("no session")?;
+        browser.session_path = format!("session/{session_id}/");
         Ok(browser)
     }
 
     /// Sends a WebDriver command as POST, or as GET if `body` is null.
     pub fn call(&self, command: &str, body: &Value) -> Result<Value> {
+        let url = format!("127.0.0.1:{DRIVER_PORT}/{}{command}", self.session_path);
         let mut curl = Command::new("curl");
-        curl.args(["-sS", "--noproxy", "*", &format!("127.0.0.1:9515/{}{command}", self.session)]);
+        curl.args(["-sS", "--noproxy", "*", &url]);
         if !body.is_null() {
             curl.args(["-d", &body.to_string()]);
         }
-        let value =
-            serde_json::from_str::<Value>(&self.hub.inside(|| run(&mut curl))?)?["value"].take();
+        let response = self.hub.inside(|| run(&mut curl))?;
+        let value = serde_json::from_str::<Value>(&response)?["value"].take();
         ensure!(value["error"].is_null(), "{command} {body}: {}", value["message"]);
         Ok(value)
     }
@@ -92,12 +97,10 @@ impl Browser {
 
     /// Waits until a JavaScript expression is true. After a timeout, the error has the page text.
     pub fn wait(&self, condition: &str) -> Result<()> {
-        wait_for(condition, || {
-            if self.evaluate(&format!("!!({condition})"))? == true {
-                Ok(Ok(()))
-            } else {
-                self.text().map(Err)
-            }
+        eventually(condition, || {
+            let is_true = self.evaluate(&format!("!!({condition})"))? == true;
+            ensure!(is_true, "{}", self.text()?);
+            Ok(true)
         })
     }
 
@@ -117,7 +120,7 @@ impl Browser {
     }
 
     fn send_to_element(&self, selector: &str, command: &str, body: &Value) -> Result<()> {
-        wait_for(selector, || {
+        eventually(selector, || {
             let element =
                 self.call("element", &json!({"using": "css selector", "value": selector}))?;
             // The ID is the only value of the object, under a key that WebDriver defines.
@@ -125,7 +128,7 @@ impl Browser {
                 .as_object()
                 .and_then(|object| object.values().next()?.as_str())
                 .context("no element")?;
-            self.call(&format!("element/{id}/{command}"), body).map(|_| Ok(()))
+            self.call(&format!("element/{id}/{command}"), body).map(|_response| true)
         })
     }
 
@@ -134,21 +137,17 @@ impl Browser {
         self.call("se/log", &json!({"type": "browser"}))
     }
 
-    /// Sends a command of the DevTools protocol.
     pub fn devtools(&self, command: &str, parameters: &Value) -> Result<Value> {
         self.call("goog/cdp/execute", &json!({"cmd": command, "params": parameters}))
     }
 
-    /// Sets the size of the page in pixels, and the colors: `light` or `dark`.
-    pub fn emulate(&self, width: u32, height: u32, colors: &str) -> Result<()> {
+    /// Sets the size of the page in pixels, and the color scheme: `light` or `dark`.
+    pub fn emulate(&self, width: u32, height: u32, color_scheme: &str) -> Result<()> {
         let size =
             json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false});
         self.devtools("Emulation.setDeviceMetricsOverride", &size)?;
-        self.devtools(
-            "Emulation.setEmulatedMedia",
-            &json!({"features": [{"name": "prefers-color-scheme", "value": colors}]}),
-        )
-        .map(drop)
+        let media = json!({"features": [{"name": "prefers-color-scheme", "value": color_scheme}]});
+        self.devtools("Emulation.setEmulatedMedia", &media).map(drop)
     }
 
     /// Writes a PNG file.

@@ -2,7 +2,7 @@
 //! thread's network namespace.
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
-use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -11,6 +11,10 @@ use rustix::net::{AddressFamily, SocketType, ipproto};
 use crate::uninterrupted;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Over UDP and SCTP, the service answers any message as it answers `/whoami`.
+const ANY_MESSAGE: &[u8] = b"who?";
+const RESPONSE_BYTES_MAX: usize = 512;
 
 /// The response to `/whoami`, such as `host=a1 version=2 client=10.0.0.254`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,42 +49,43 @@ pub fn whoami(server: SocketAddr) -> Result<Caller> {
 
 /// Like [`whoami`], from a given client address.
 pub fn whoami_from(client: IpAddr, server: SocketAddr) -> Result<Caller> {
-    let family = if server.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
-    let socket = rustix::net::socket(family, SocketType::STREAM, None)?;
+    let socket = rustix::net::socket(family_of(server), SocketType::STREAM, None)?;
     rustix::net::bind(&socket, &SocketAddr::new(client, 0))?;
     rustix::net::connect(&socket, &server).with_context(|| format!("connecting to {server}"))?;
     Caller::parse(&Conversation::over(socket.into())?.last("GET /whoami")?)
 }
 
+fn family_of(server: SocketAddr) -> AddressFamily {
+    if server.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 }
+}
+
 /// Like [`whoami`], with a UDP datagram from a new port.
 pub fn whoami_by_udp(server: SocketAddr) -> Result<Caller> {
-    let any: IpAddr = if server.is_ipv4() { [0; 4].into() } else { [0_u16; 8].into() };
+    let any: IpAddr =
+        if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind(SocketAddr::new(any, 0))?;
     socket.set_read_timeout(Some(REQUEST_TIMEOUT))?;
     socket.connect(server)?;
-    socket.send(b"who?")?;
-    let mut response = [0; 512];
+    socket.send(ANY_MESSAGE)?;
+    let mut response = [0; RESPONSE_BYTES_MAX];
     let length = uninterrupted(|| socket.recv(&mut response))
         .with_context(|| format!("an answer by UDP of {server}"))?;
     Caller::parse(&String::from_utf8_lossy(&response[..length]))
 }
 
-/// Whether the kernel supports SCTP.
 #[must_use]
 pub fn has_sctp() -> bool {
     rustix::net::socket(AddressFamily::INET, SocketType::STREAM, Some(ipproto::SCTP)).is_ok()
 }
 
-/// Like [`whoami`], over SCTP.
 pub fn whoami_by_sctp(server: SocketAddr) -> Result<Caller> {
-    let family = if server.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
-    let socket = rustix::net::socket(family, SocketType::STREAM, Some(ipproto::SCTP))?;
+    let socket = rustix::net::socket(family_of(server), SocketType::STREAM, Some(ipproto::SCTP))?;
     rustix::net::connect(&socket, &server)
         .with_context(|| format!("connecting to {server} by SCTP"))?;
     // `TcpStream` only reads and writes the descriptor, which also works for SCTP.
     let mut stream = TcpStream::from(socket);
-    stream.write_all(b"who?")?;
-    let mut response = [0; 512];
+    stream.write_all(ANY_MESSAGE)?;
+    let mut response = [0; RESPONSE_BYTES_MAX];
     let length = uninterrupted(|| stream.read(&mut response))?;
     Caller::parse(&String::from_utf8_lossy(&response[..length]))
 }
@@ -102,6 +107,7 @@ pub struct Conversation {
 }
 
 impl Conversation {
+    /// Connects to a server.
     pub fn with(server: SocketAddr) -> Result<Self> {
         let stream = TcpStream::connect_timeout(&server, REQUEST_TIMEOUT);
         Self::over(stream.with_context(|| format!("connecting to {server}"))?)
@@ -138,7 +144,7 @@ impl Conversation {
     }
 
     /// Sends a request such as `GET /` without waiting for the response. `connection` is the value
-    /// of the `Connection` header.
+    /// of the `Connection` header: `keep-alive` or `close`.
     pub fn send(&mut self, request: &str, connection: &str, body: &[u8]) -> Result<()> {
         let head = format!(
             "{request} HTTP/1.1\r\nHost: service\r\nConnection: {connection}\r\n\

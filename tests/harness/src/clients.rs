@@ -12,6 +12,7 @@ use crate::{has_program, missing, run, skip};
 const DEBIAN_UNSTABLE: &str = "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] \
                                http://deb.debian.org/debian sid main\n";
 
+/// A third-party program or library. `Client::source` lists where each one comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Client {
     /// Docker's CLI in version 28.
@@ -19,26 +20,26 @@ pub enum Client {
     Cli29,
     Compose,
     Buildx,
-    /// Debian's buildx. Unlike [`Self::Buildx`], it knows its version, which `docker compose build`
-    /// requires.
+    /// From Debian. `docker compose build` checks the version of buildx, which [`Self::Buildx`]
+    /// does not report.
     DebianBuildx,
-    Ansible,
     /// The CLI for machines without micromamba. Its version changes with Debian unstable.
     DebianCli,
     /// Compose for machines without micromamba, also from Debian unstable.
     DebianCompose,
-    /// Not a client: the root file system in which [`crate::dockerd`] runs Docker's engine.
-    Dockerd,
+    Ansible,
     DockerPy,
     Dockerode,
+    Testcontainers,
     Prometheus,
     Syft,
-    Testcontainers,
     Traefik,
     Trivy,
-    /// Not a client: an external CA.
+    /// The Debian root file system in which [`crate::dockerd`] runs Docker's engine.
+    Dockerd,
+    /// An external CA, from Debian.
     Cfssl,
-    /// Not a client: a proxy with which the benchmarks compare ours.
+    /// A proxy with which the benchmarks compare ours.
     Caddy,
 }
 
@@ -46,7 +47,7 @@ pub enum Client {
 enum Source {
     CondaForge(&'static str),
     DebianUnstable(&'static str),
-    /// Also unpacks all that the package needs, including the C library.
+    /// A package of Debian unstable with all that it needs, including the C library.
     DebianSystem(&'static str),
     PyPi(&'static str),
     Npm(&'static str),
@@ -89,8 +90,8 @@ impl Client {
         let (source, path) = self.source();
         let installed = source.install().inspect_err(|error| {
             let reason = format!("cannot install {}: {error:#}", source.package());
-            // Unlike `skip`, `missing` fails the run in CI. That would be wrong for a machine
-            // without micromamba, for which Debian has no package.
+            // Unlike `skip`, `missing` fails the run in CI. A machine may lack micromamba, because
+            // Debian does not package it.
             if matches!(source, Source::CondaForge(_)) && !has_program("micromamba") {
                 skip(&reason);
             } else {
@@ -101,12 +102,11 @@ impl Client {
     }
 }
 
-/// The directory with all clients. It is in the target directory, which has a `CACHEDIR.TAG`.
+/// The directory of all downloads. It is in the target directory, which has a `CACHEDIR.TAG`.
 pub fn directory() -> Result<PathBuf> {
     let exe = std::env::current_exe()?;
-    let mut dirs = exe.ancestors();
-    let target = dirs.find(|dir| dir.join("CACHEDIR.TAG").exists());
-    let dir = target.unwrap_or(&exe.with_file_name("")).join("clients");
+    let target = exe.ancestors().find(|dir| dir.join("CACHEDIR.TAG").exists());
+    let dir = target.or(exe.parent()).context("the program has no directory")?.join("clients");
     fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
     Ok(dir)
 }
@@ -122,59 +122,60 @@ impl Source {
     }
 
     fn install(&self) -> Result<PathBuf> {
-        let name = self.package().replace("==", "-").replace(['=', '@'], "-");
+        let file_name = self.package().replace("==", "-").replace(['=', '@'], "-");
         let clients_dir = directory()?;
         // Other tests wait for this lock, so that the package is downloaded only once.
-        let lock = File::create(clients_dir.join(format!("{name}.lock")))?;
+        let lock = File::create(clients_dir.join(format!("{file_name}.lock")))?;
         lock.lock()?;
-        let dir = clients_dir.join(&name);
+        let dir = clients_dir.join(&file_name);
         if !dir.exists() {
-            let scratch = clients_dir.join(format!("{name}.partial"));
+            let scratch = clients_dir.join(format!("{file_name}.partial"));
             if scratch.exists() {
                 fs::remove_dir_all(&scratch)?;
             }
             fs::create_dir(&scratch)?;
-            self.download(&scratch, &scratch.join("files"))?;
-            fs::rename(scratch.join("files"), &dir)?;
+            let files = scratch.join("files");
+            self.download(&scratch, &files)?;
+            fs::rename(files, &dir)?;
             fs::remove_dir_all(&scratch)?;
         }
         Ok(dir)
     }
 
-    fn download(&self, scratch: &Path, to: &Path) -> Result<()> {
+    fn download(&self, scratch: &Path, destination: &Path) -> Result<()> {
         let package = self.package();
-        let command = |program: &str, words: &str| {
+        let in_scratch = |program: &str, arguments: &str| {
             let mut command = Command::new(program);
-            command.current_dir(scratch).args(words.split(' '));
+            command.current_dir(scratch).args(arguments.split(' '));
             command
+        };
+        let unpack_debian = |action: &[&str]| -> Result<()> {
+            for file in download_from_debian(scratch, action)? {
+                run(in_scratch("dpkg-deb", "-x").arg(file).arg(destination))?;
+            }
+            Ok(())
         };
         match self {
             Self::CondaForge(_) => {
                 // These programs only need the C library, so their dependencies are not installed.
-                let create = "create -qy --no-deps --override-channels -c conda-forge -r";
-                let mut create = command("micromamba", create);
-                run(create.arg(scratch).arg("-p").arg(to).arg(package))?;
+                let arguments = "create -qy --no-deps --override-channels -c conda-forge";
+                let mut create = in_scratch("micromamba", arguments);
+                run(create.arg("-r").arg(scratch).arg("-p").arg(destination).arg(package))?;
             }
             Self::PyPi(_) => {
-                let mut install = command("python3", "-m pip install -q --target");
-                run(install.arg(to).arg(package))?;
+                let mut install = in_scratch("python3", "-m pip install -q");
+                run(install.arg("--target").arg(destination).arg(package))?;
             }
             Self::Npm(_) => {
-                let install = "install --ignore-scripts --omit=optional --no-audit --prefix";
-                run(command("npm", install).arg(to).arg(package))?;
+                let arguments = "install --ignore-scripts --omit=optional --no-audit";
+                run(in_scratch("npm", arguments).arg("--prefix").arg(destination).arg(package))?;
             }
-            Self::DebianUnstable(_) => {
-                for file in download_from_debian(scratch, &["download", package])? {
-                    run(command("dpkg-deb", "-x").arg(file).arg(to))?;
-                }
-            }
+            Self::DebianUnstable(_) => unpack_debian(&["download", package])?,
             Self::DebianSystem(_) => {
                 let install = ["install", "-dy", "--no-install-recommends", package];
                 // For Docker's init program, for `docker top`, and to mount file systems.
-                let install = [&install[..], &["tini", "procps", "busybox-static"]].concat();
-                for file in download_from_debian(scratch, &install)? {
-                    run(command("dpkg-deb", "-x").arg(file).arg(to))?;
-                }
+                let tools = ["tini", "procps", "busybox-static"];
+                unpack_debian(&[&install[..], &tools[..]].concat())?;
             }
         }
         Ok(())
@@ -185,6 +186,7 @@ impl Source {
 /// files. It has its own lists of packages, so that those of this host do not change.
 fn download_from_debian(dir: &Path, action: &[&str]) -> Result<Vec<PathBuf>> {
     fs::write(dir.join("sources.list"), DEBIAN_UNSTABLE)?;
+    // With an empty status file, no package counts as installed, so all dependencies are fetched.
     fs::write(dir.join("status"), "")?;
     fs::create_dir_all(dir.join("lists/partial"))?;
     let options = [
@@ -195,10 +197,11 @@ fn download_from_debian(dir: &Path, action: &[&str]) -> Result<Vec<PathBuf>> {
         ("Cache::archives", ""),
     ]
     .map(|(name, path)| format!("-oDir::{name}={}", dir.join(path).display()));
-    for action in [&["update"], action] {
+    for arguments in [&["update"], action] {
         let mut apt = Command::new("apt-get");
+        // Ignores the host's `sources.list.d`, and stays root, which can write to `dir`.
         apt.args(["-qq", "-oDir::Etc::sourceparts=-", "-oAPT::Sandbox::User=root"]);
-        run(apt.current_dir(dir).args(&options).args(action))?;
+        run(apt.current_dir(dir).args(&options).args(arguments))?;
     }
     let files = fs::read_dir(dir)?.flatten().map(|entry| entry.path());
     let is_package = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "deb");

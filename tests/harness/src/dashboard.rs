@@ -11,6 +11,7 @@ use crate::{Lab, wait_for};
 /// An expression of JavaScript that is true once a page has received its first update.
 const IS_LIVE: &str = "'live' in document.body.dataset";
 
+/// A running `swarmctl dashboard`, which ends when this value is dropped.
 pub struct Dashboard<'a> {
     browser: &'a Browser,
     /// The URL that `swarmctl dashboard` prints.
@@ -28,38 +29,40 @@ impl<'a> Dashboard<'a> {
 
     /// Starts a dashboard that connects over TLS, as a new client with this name and role.
     pub fn of_client(lab: &Lab, browser: &'a Browser, name: &str, role: &str) -> Result<Self> {
-        let file = lab.dir().join(format!("{name}.context"));
-        lab.node(0)
-            .try_run(&format!("client create --role {role} -o {} {name}", file.display()))?;
+        let context_file = lab.dir().join(format!("{name}.context"));
+        let create = format!("client create --role {role} -o {} {name}", context_file.display());
+        lab.node(0).try_run(&create)?;
+        // The context is imported into the home directory that `start` also uses.
         let mut import = lab.node(0).ctl_command(&["context", "import", name]);
-        crate::run(import.arg(file).env_clear().env("HOME", lab.dir()))?;
+        crate::run(import.arg(context_file).env_clear().env("HOME", lab.dir()))?;
         Self::start(lab, browser, &format!("SWARM_CONTEXT={name}"))
     }
 
-    /// Runs `swarmctl dashboard` with `variable` (`NAME=value`) in its environment. It writes an
-    /// HTML file for the user's browser, which this function opens in `browser`.
-    fn start(lab: &Lab, browser: &'a Browser, variable: &str) -> Result<Self> {
+    /// Runs `swarmctl dashboard` with `assignment` (`NAME=value`) in its environment. The command
+    /// writes an HTML file for the user's browser, which this function opens in `browser`.
+    fn start(lab: &Lab, browser: &'a Browser, assignment: &str) -> Result<Self> {
         let home = lab.dir().display();
         let program = lab.programs().swarmctl.display();
-        // Each dashboard has its own `TMPDIR`, so that its HTML file is the only one there.
-        let dir = lab.dir().join(variable.replace('/', "-"));
+        // Each dashboard runs in a directory that is named after its assignment, without slashes.
+        // It is also `TMPDIR`, so it has only one HTML file. `BROWSER=/bin/true` opens nothing.
+        let dir = lab.dir().join(assignment.replace('/', "-"));
         std::fs::create_dir(&dir)?;
-        let line = format!(
-            "env -i HOME={home} TMPDIR=$PWD BROWSER=/bin/true {variable} {program} dashboard"
+        let command = format!(
+            "env -i HOME={home} TMPDIR=$PWD BROWSER=/bin/true {assignment} {program} dashboard"
         );
-        let server = lab.outside(|| Server::start(&dir, "dashboard", &line))?;
+        let server = lab.outside(|| Server::start(&dir, "dashboard", &command))?;
+        // The command prints the URL, and then a line that starts with "Opening".
         let url = wait_for("the dashboard", || {
             let output = server.output();
             Ok(output.split_once("\nOpening").map(|(url, _)| url.to_owned()).ok_or(output))
         })?;
         let mut files =
             std::fs::read_dir(dir)?.flatten().map(|entry| entry.path().display().to_string());
-        browser.open(&format!(
-            "file://{}",
-            files.find(|file| file.ends_with(".html")).context("no file")?
-        ))?;
+        let html_file = files.find(|file| file.ends_with(".html")).context("no HTML file")?;
+        browser.open(&format!("file://{html_file}"))?;
         browser.wait(IS_LIVE)?;
-        let base = browser.evaluate("document.baseURI")?.as_str().context("no address")?.to_owned();
+        let base_uri = browser.evaluate("document.baseURI")?;
+        let base = base_uri.as_str().context("no address")?.to_owned();
         Ok(Self { browser, url, base, _server: server })
     }
 

@@ -15,17 +15,8 @@ const APT_GET: &str = include_str!("../../../deploy/apt-get.sh");
 const BASE: &[&str] = &["base-files", "coreutils", "dash", "libc-bin", "libcrypt1"];
 
 /// Packages that only installation scripts need. They are marked as installed to skip them.
-const INSTALLERS: &[&str] = &[
-    "adduser",
-    "debconf",
-    "init-system-helpers",
-    "locales",
-    "lsb-base",
-    "perl",
-    "perl-base",
-    "ssl-cert",
-    "ucf",
-];
+const SCRIPT_DEPENDENCIES: &str =
+    "adduser debconf init-system-helpers locales lsb-base perl perl-base ssl-cert ucf";
 
 /// A cache of downloaded packages, with one directory for each requested list of names.
 pub struct Debian {
@@ -44,13 +35,13 @@ impl Debian {
         let lock = File::create(dir.join("lock"))?;
         lock.lock()?;
         let debian = Self { dir: dir.to_owned(), status: dir.join("status"), _lock: lock };
-        // First only the installers count as installed, then also the downloaded base packages.
-        let installers = INSTALLERS.iter().map(|name| {
-            // The high version satisfies every dependency on the package.
+        // First only these count as installed, then also the downloaded base packages.
+        let script_entries = SCRIPT_DEPENDENCIES.split(' ').map(|name| {
+            // The high version satisfies every dependency, and `Multi-Arch` also one on `NAME:any`.
             let fields = "Architecture: all\nMulti-Arch: allowed\nVersion: 9999";
             status_entry(&format!("Package: {name}\n{fields}\n"))
         });
-        let mut status: String = installers.collect();
+        let mut status: String = script_entries.collect();
         fs::write(&debian.status, &status)?;
         for package in debian.base()? {
             status += &status_entry(&run(Command::new("dpkg-deb").arg("--field").arg(package))?);
@@ -59,26 +50,28 @@ impl Debian {
         Ok(debian)
     }
 
+    /// The files of the base packages: a shell and the C library. Downloads them the first time.
     pub fn base(&self) -> Result<Vec<PathBuf>> {
         self.packages(BASE)
     }
 
-    /// Files of these packages and of those that they depend on, without the base packages.
+    /// Downloads these packages and their dependencies once, and returns all but the base files.
     pub fn packages(&self, names: &[&str]) -> Result<Vec<PathBuf>> {
         let dir = self.dir.join(names.join(","));
         if !dir.exists() {
-            let partial = self.dir.join("partial");
-            if partial.exists() {
-                fs::remove_dir_all(&partial)?;
+            // The staging directory gets its final name once the download is complete.
+            let staging = self.dir.join("partial");
+            if staging.exists() {
+                fs::remove_dir_all(&staging)?;
             }
             // The subdirectory is the one in which apt-get keeps incomplete files.
-            fs::create_dir_all(partial.join("partial"))?;
-            if self.download(names, &partial).is_err() {
-                // The package lists are missing or outdated.
+            fs::create_dir_all(staging.join("partial"))?;
+            if self.download(names, &staging).is_err() {
+                // The package lists may be missing or outdated. "apt-get" is the script's `$0`.
                 run(Command::new("sh").args(["-c", APT_GET, "apt-get", "-qq", "update"]))?;
-                self.download(names, &partial)?;
+                self.download(names, &staging)?;
             }
-            fs::rename(&partial, &dir)?;
+            fs::rename(&staging, &dir)?;
         }
         let mut files = Vec::new();
         for entry in fs::read_dir(&dir)? {
@@ -94,6 +87,7 @@ impl Debian {
     fn download(&self, names: &[&str], to: &Path) -> Result<()> {
         let mut install = Command::new("apt-get");
         install.args(["-qq", "--yes", "--no-install-recommends"]);
+        // By default, apt-get downloads as the user `_apt`, which cannot write to the cache.
         install.args(["--download-only", "-o", "APT::Sandbox::User=root"]);
         let dirs = [("State::status", self.status.as_path()), ("Cache::archives", to)];
         for (name, path) in dirs {

@@ -6,16 +6,17 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
-use test_machine::wait_for;
+use test_machine::{eventually, wait_for};
 
 use crate::image::{WEB_PORT, write_example_image};
 use crate::registry::{LabRegistry, Settings};
-use crate::{Lab, Node, Signal};
+use crate::{Lab, Node, Signal, words};
 
 /// Receives the output of the demo.
 pub trait Reporter {
     /// Prints the description of a step.
     fn report(&mut self, text: &str);
+    /// Prints a command with its output.
     fn show(&mut self, command: &str, output: &str);
 }
 
@@ -28,13 +29,13 @@ impl Reporter for Silent {
     fn show(&mut self, _: &str, _: &str) {}
 }
 
-/// The swarm of the demo.
 pub struct Demo<'a> {
     /// Its nodes, managers first.
     pub lab: &'a mut Lab,
     reporter: &'a mut dyn Reporter,
     /// The user's image archive, which replaces the example. It need not serve HTTP.
     custom_image: Option<PathBuf>,
+    /// `None` until [`Self::start_registry`]. Without it, the nodes must already have the images.
     registry: Option<LabRegistry>,
 }
 
@@ -44,6 +45,9 @@ pub const WORKERS: usize = 2;
 /// The published port of the service with the canary.
 const SHOP_PORT: u16 = 8000;
 
+/// With this many requests, the number of responses from the canary is its share in percent.
+const REQUESTS: usize = 100;
+
 impl<'a> Demo<'a> {
     /// Creates a demo in an empty lab, which runs `image` instead of the example if given.
     pub fn new(lab: &'a mut Lab, reporter: &'a mut dyn Reporter, image: Option<PathBuf>) -> Self {
@@ -51,7 +55,7 @@ impl<'a> Demo<'a> {
     }
 
     pub fn run(&mut self) -> Result<()> {
-        self.form()?;
+        self.form_swarm()?;
         self.start_registry()?;
         self.create_web()?;
         self.create_second_service()?;
@@ -66,7 +70,7 @@ impl<'a> Demo<'a> {
         Ok(())
     }
 
-    pub fn form(&mut self) -> Result<()> {
+    pub fn form_swarm(&mut self) -> Result<()> {
         self.reporter
             .report("Creating a swarm of five nodes with `swarmctl init` and `swarmctl join`.");
         let start = Instant::now();
@@ -96,9 +100,9 @@ impl<'a> Demo<'a> {
     }
 
     fn example_archive(&self, version: &str) -> Result<PathBuf> {
-        let to = self.lab.dir().join(format!("web-{version}.tar"));
-        write_example_image(&self.lab.programs().web, version, &to)?;
-        Ok(to)
+        let archive = self.lab.dir().join(format!("web-{version}.tar"));
+        write_example_image(&self.lab.programs().web, version, &archive)?;
+        Ok(archive)
     }
 
     pub fn create_web(&mut self) -> Result<()> {
@@ -106,25 +110,10 @@ impl<'a> Demo<'a> {
         self.reporter
             .report("Creating a service with five replicas, one per node, on the host network.");
         let start = Instant::now();
-        let create = [
-            "service",
-            "create",
-            "--name",
-            "web",
-            "--replicas",
-            "5",
-            "--replicas-max-per-node",
-            "1",
-            "--network",
-            "host",
-            "--restart-delay",
-            "0s",
-            "--update-monitor",
-            "1s",
-            "--detach",
-            &image,
-        ];
-        self.show(&create)?;
+        self.show(&words(&format!(
+            "service create --name web --replicas 5 --replicas-max-per-node 1 --network host \
+             --restart-delay 0s --update-monitor 1s --detach {image}"
+        )))?;
         self.wait_replicas("web", "5/5")?;
         self.reporter.report(&format!("Five replicas are running after {}.", seconds_since(start)));
         self.show(&["service", "ps", "web"])?;
@@ -135,7 +124,6 @@ impl<'a> Demo<'a> {
         self.expect_page_on_all_nodes("version 1")
     }
 
-    /// The name of the image of `web` on the nodes.
     fn web_image(&self, version: &str) -> String {
         match &self.registry {
             Some(registry) => format!("{}/web:{version}", registry.host()),
@@ -143,25 +131,16 @@ impl<'a> Demo<'a> {
         }
     }
 
-    /// Creates a second service without a network, which is scaled later.
+    /// Creates a second service, which is scaled later.
     pub fn create_second_service(&mut self) -> Result<()> {
         self.reporter.report("Creating a second service with two replicas.");
-        self.manager()?.ctl(&[
-            "service",
-            "create",
-            "--name",
-            "second",
-            "--replicas",
-            "2",
-            "--restart-delay",
-            "0s",
-            "--detach",
-            &self.web_image("1"),
-        ])?;
+        let image = self.web_image("1");
+        self.manager()?.try_run(&format!(
+            "service create --name second --replicas 2 --restart-delay 0s --detach {image}"
+        ))?;
         self.wait_replicas("second", "2/2")
     }
 
-    /// Kills a container and waits for its replacement.
     pub fn kill_container(&mut self) -> Result<()> {
         let first_worker = MANAGERS;
         let node = self.lab.node(first_worker);
@@ -170,18 +149,12 @@ impl<'a> Demo<'a> {
         self.reporter
             .report(&format!("Killing a container on {name} (PID {victim}) with SIGKILL."));
         let start = Instant::now();
-        self.lab.node(first_worker).signal(victim, Signal::KILL)?;
+        node.signal(victim, Signal::KILL)?;
         wait_for("a replacement of the container", || {
-            let history = self.manager()?.ctl(&[
-                "service",
-                "ps",
-                "web",
-                "second",
-                "--format",
-                "{{.CurrentState}}",
-            ])?;
-            let failed = history.lines().any(|state| state.starts_with("Failed"));
-            Ok(if failed { Ok(()) } else { Err(history) })
+            let history =
+                self.manager()?.try_run("service ps web second --format {{.CurrentState}}")?;
+            let has_failed = history.lines().any(|state| state.starts_with("Failed"));
+            Ok(if has_failed { Ok(()) } else { Err(history) })
         })?;
         self.wait_all_running()?;
         self.reporter
@@ -219,7 +192,7 @@ impl<'a> Demo<'a> {
 
     /// Powers off the leader and waits until a new leader accepts writes.
     pub fn kill_leader(&mut self) -> Result<()> {
-        let leader = self.leader()?;
+        let leader = self.leader_index()?;
         let name = self.lab.node(leader).name().to_owned();
         self.reporter.report(&format!("Powering off the leader, {name}."));
         self.lab.node_mut(leader).power_off();
@@ -252,17 +225,9 @@ impl<'a> Demo<'a> {
         self.reporter.report("Updating `web` to a new image, two replicas at a time.");
         let start = Instant::now();
         let image = self.web_image("2");
-        self.manager()?.ctl(&[
-            "service",
-            "update",
-            "--image",
-            &image,
-            "--force",
-            "--update-parallelism",
-            "2",
-            "--detach",
-            "web",
-        ])?;
+        self.manager()?.try_run(&format!(
+            "service update --image {image} --force --update-parallelism 2 --detach web"
+        ))?;
         wait_for("the update to complete", || {
             let inspect = ["service", "inspect", "--format", "{{.UpdateStatus.State}}", "web"];
             let state = self.manager()?.ctl(&inspect)?;
@@ -272,10 +237,9 @@ impl<'a> Demo<'a> {
         self.reporter.report(&format!("The update is complete after {}.", seconds_since(start)));
         self.show(&["service", "ps", "web"])?;
         if self.custom_image.is_some() {
-            Ok(())
-        } else {
-            self.expect_page_on_all_nodes("version 2")
+            return Ok(());
         }
+        self.expect_page_on_all_nodes("version 2")
     }
 
     /// Tries a new version of a service with a published port, and rolls it back.
@@ -283,15 +247,13 @@ impl<'a> Demo<'a> {
         self.reporter.report("Trying a new version on a tenth of the connections.");
         let [old, new] = ["1", "2"].map(|version| self.web_image(version));
         // The user's own image may not listen at the port of the example, so no port is published.
-        let publish = match self.custom_image {
-            Some(_) => String::new(),
-            None => format!("--publish {SHOP_PORT}:{WEB_PORT}"),
-        };
-        self.manager()?.try_run(&format!(
-            "service create --detach --name shop --replicas 3 {publish} {old}"
-        ))?;
+        let mut create = "service create --detach --name shop --replicas 3".to_owned();
+        if self.custom_image.is_none() {
+            create = format!("{create} --publish {SHOP_PORT}:{WEB_PORT}");
+        }
+        self.manager()?.try_run(&format!("{create} {old}"))?;
         self.wait_replicas("shop", "3/3")?;
-        self.show(&crate::words(&format!("service update --image {new} --update-steps 10% shop")))?;
+        self.show(&words(&format!("service update --image {new} --update-steps 10% shop")))?;
         self.show(&["service", "ps", "shop"])?;
         self.show_canary_percent(10)?;
         self.reporter.report("Rolling the canary back. The stable tasks keep running.");
@@ -299,7 +261,7 @@ impl<'a> Demo<'a> {
         self.show_canary_percent(0)
     }
 
-    /// Waits until version 2 answers this many of 100 requests, and shows the numbers.
+    /// Waits until version 2 answers this many of [`REQUESTS`] requests, and shows the numbers.
     fn show_canary_percent(&mut self, expected: usize) -> Result<()> {
         if self.custom_image.is_some() {
             return Ok(());
@@ -307,14 +269,16 @@ impl<'a> Demo<'a> {
         let address = self.manager()?.address();
         let new_count = wait_for("the share of version 2", || {
             let mut count = 0;
-            for _ in 0..100 {
-                count +=
-                    usize::from(self.lab.fetch(address, SHOP_PORT, "/")?.contains("version 2"));
+            for _ in 0..REQUESTS {
+                if self.lab.fetch(address, SHOP_PORT, "/")?.contains("version 2") {
+                    count += 1;
+                }
             }
             Ok(if count == expected { Ok(count) } else { Err(format!("{count} %")) })
         })?;
-        let counts = format!("version 1: {}\nversion 2: {new_count}\n", 100 - new_count);
-        self.reporter.show(&format!("curl http://{address}:{SHOP_PORT}/    # 100 times"), &counts);
+        let counts = format!("version 1: {}\nversion 2: {new_count}\n", REQUESTS - new_count);
+        let command = format!("curl http://{address}:{SHOP_PORT}/    # {REQUESTS} times");
+        self.reporter.show(&command, &counts);
         Ok(())
     }
 
@@ -323,6 +287,7 @@ impl<'a> Demo<'a> {
         let logs = self.manager()?.ctl(&["service", "logs", "--tail", "100", "web"])?;
         if self.custom_image.is_none() {
             for node in self.lab.nodes() {
+                // Each line starts with its task and node, such as `web.1.ID@n1 `.
                 let mark = format!("@{} ", node.name());
                 ensure!(logs.contains(&mark), "no line of {} in:\n{logs}", node.name());
             }
@@ -353,13 +318,12 @@ impl<'a> Demo<'a> {
         managers.find(|node| node.is_on()).context("no manager is switched on")
     }
 
-    /// Index of the leader.
-    fn leader(&self) -> Result<usize> {
+    fn leader_index(&self) -> Result<usize> {
         wait_for("a leader", || self.lab.current_leader().map(Ok))
     }
 
     fn wait_nodes_ready(&self, count: usize) -> Result<()> {
-        wait_for("the nodes to be ready", || self.lab.check_nodes_ready(count).map(Ok))
+        eventually("the nodes to be ready", || self.lab.check_nodes_ready(count).map(|()| true))
     }
 
     /// Waits until `service ls` shows `replicas`, such as `4/5`, for the service.
@@ -367,6 +331,7 @@ impl<'a> Demo<'a> {
         wait_for(&format!("{service} to be at {replicas}"), || {
             let list =
                 self.manager()?.ctl(&["service", "ls", "--format", "{{.Name}} {{.Replicas}}"])?;
+            // A remark can follow the numbers, as in `5/5 (max 1 per node)`.
             let wanted = format!("{service} {replicas}");
             let is_listed =
                 list.lines().any(|line| line == wanted || line.starts_with(&format!("{wanted} ")));
@@ -378,6 +343,7 @@ impl<'a> Demo<'a> {
         wait_for("all replicas to run", || {
             let list = self.manager()?.ctl(&["service", "ls", "--format", "{{.Replicas}}"])?;
             let are_complete = list.lines().all(|line| {
+                // The numbers are the first word of a line such as `5/5 (max 1 per node)`.
                 let counts = line.split(' ').next().unwrap_or("");
                 counts.split_once('/').is_some_and(|(running, wanted)| running == wanted)
             });

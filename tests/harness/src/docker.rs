@@ -40,20 +40,21 @@ pub struct Docker {
 }
 
 impl Docker {
-    /// The newest CLI, or prints why the test is skipped.
+    /// Uses the newest CLI. Returns `None`, and prints why, if it cannot be installed.
     #[must_use]
     pub fn new(node: &Node) -> Option<Self> {
         Self::with(node, Client::Cli29, &[])
     }
 
-    /// This CLI with these plugins, or prints why the test is skipped.
+    /// Like [`Self::new`], with this CLI and these plugins.
     ///
     /// # Panics
     /// If the directory of the node is not writable.
     #[must_use]
     pub fn with(node: &Node, cli: Client, plugins: &[Client]) -> Option<Self> {
-        let names: Vec<String> = plugins.iter().map(|plugin| format!("-{plugin:?}")).collect();
-        let home = node.dir().join(format!("{cli:?}{}", names.concat()));
+        // Each combination has its own home directory, because a CLI loads all plugins in it.
+        let suffix: Vec<String> = plugins.iter().map(|plugin| format!("-{plugin:?}")).collect();
+        let home = node.dir().join(format!("{cli:?}{}", suffix.concat()));
         let links = home.join(".docker/cli-plugins");
         fs::create_dir_all(&links).expect("the directory of the node is writable");
         for plugin in plugins {
@@ -88,8 +89,9 @@ impl Docker {
     #[must_use]
     pub fn program(&self, program: impl AsRef<OsStr>) -> Command {
         let inherited = std::env::var_os("PATH").unwrap_or_default();
-        let cli_dir = self.cli.parent().map(Path::to_owned).into_iter();
-        let path = std::env::join_paths(cli_dir.chain(std::env::split_paths(&inherited)));
+        let cli_dir = self.cli.parent().map(Path::to_owned);
+        let dirs = cli_dir.into_iter().chain(std::env::split_paths(&inherited));
+        let path = std::env::join_paths(dirs);
         let mut command = Command::new("nsenter");
         command
             .arg(format!("--net=/run/netns/{}", self.namespace))
@@ -105,7 +107,6 @@ impl Docker {
         command
     }
 
-    /// A `docker` command that the caller can customize.
     #[must_use]
     pub fn command(&self, args: &[&str]) -> Command {
         let mut command = self.program(&self.cli);
@@ -113,19 +114,12 @@ impl Docker {
         command
     }
 
-    /// Runs `docker` and returns its output.
-    ///
-    /// # Errors
-    /// If the exit code is not 0; contains the error output.
+    /// Runs `docker` and returns its output. Fails with the error output unless the exit code is 0.
     pub fn run(&self, args: &[&str]) -> Result<String> {
         self.output(self.command(args), &args.join(" "))
     }
 
-    /// Runs a line of the shell, such as `echo a | docker secret create a -`, and returns its
-    /// output.
-    ///
-    /// # Errors
-    /// If the exit code is not 0; contains the error output.
+    /// Like [`Self::run`], for a line of the shell, such as `echo a | docker secret create a -`.
     pub fn sh(&self, line: &str) -> Result<String> {
         let mut command = self.program("sh");
         command.args(["-ec", line]);
@@ -155,9 +149,7 @@ impl Docker {
         if !output.status.success() {
             let stdout = text(&output.stdout);
             let stderr = text(&output.stderr);
-            let node = &self.namespace;
-            let status = output.status;
-            bail!("{what} on {node}: {status}\n{stdout}{stderr}");
+            bail!("{what} on {}: {}\n{stdout}{stderr}", self.namespace, output.status);
         }
         Ok(text(&output.stdout))
     }
@@ -178,13 +170,13 @@ impl Drop for Docker {
 /// The unsupported calls in the log of a daemon for which the compatibility page gives no reason.
 #[must_use]
 pub fn unlisted_calls(log: &str) -> Vec<&str> {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(COMPATIBILITY_PAGE);
-    let page = fs::read_to_string(page).unwrap_or_default();
+    let page_path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(COMPATIBILITY_PAGE);
+    // If the page cannot be read, it gives no reasons, and all calls are reported.
+    let page = fs::read_to_string(page_path).unwrap_or_default();
     // The row of a supported call ends with "yes". Any other row explains what is missing.
     let has_reason = |call: &&str| {
         let row = format!("| `{call}` |");
-        let mut rows = page.lines();
-        rows.any(|line| line.starts_with(&row) && !line.ends_with("| yes |"))
+        page.lines().any(|line| line.starts_with(&row) && !line.ends_with("| yes |"))
     };
     // In the log line, the call is the first text in quotes after the message.
     let calls = log

@@ -5,22 +5,26 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
 use crate::debian::Debian;
+use crate::node::LOG_LINES_IN_ERRORS;
 use crate::registry::Authority;
-use crate::{Lab, Node, run, wait_for};
+use crate::{Lab, Node, eventually, run};
 
-/// The registry in image names. Nodes know the name from `/etc/hosts`.
+/// The registry in image names, which is `DNS_NAME:PORT`. Nodes know the name from `/etc/hosts`.
 pub const HOST: &str = "registry.test:5000";
 
 const DNS_NAME: &str = "registry.test";
 const PORT: u16 = 5000;
 
-/// The user `alice` with the password `secret`, as `htpasswd -B` writes it.
+const USER: &str = "alice";
+const PASSWORD: &str = "secret";
+/// [`USER`] and [`PASSWORD`], as `htpasswd -B` writes them.
 const HTPASSWD: &str = "alice:$2b$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW\n";
 
+/// A running registry. It ends with [`Self::stop`] or with the lab.
 pub struct DockerRegistry {
     node_index: usize,
     password_file: PathBuf,
@@ -29,16 +33,17 @@ pub struct DockerRegistry {
 impl DockerRegistry {
     /// Downloads the package. It is not installed, because it would start a registry on this host.
     pub fn download(debian: &Debian) -> Result<PathBuf> {
-        let packages = debian.packages(&["docker-registry"])?;
+        let with_dependencies = debian.packages(&["docker-registry"])?;
         let is_registry = |path: &PathBuf| path.to_string_lossy().contains("docker-registry_");
-        let package = packages.into_iter().find(is_registry);
+        let package = with_dependencies.into_iter().find(is_registry);
         package.context("apt-get downloads the requested package")
     }
 
-    /// Adds a node to the lab, starts the registry on it, and configures the other nodes.
+    /// Adds a node to the lab, starts the registry on it, and makes the earlier nodes trust it.
     pub fn start(lab: &mut Lab, package: &Path) -> Result<Self> {
         let node_index = lab.add_node()?;
-        let dir = lab.node(node_index).dir().to_owned();
+        let node = lab.node(node_index);
+        let dir = node.dir().to_owned();
         run(Command::new("dpkg-deb").arg("-x").args([package, &dir]))?;
         let authority = Authority::new();
         let identity = authority.issue(&[DNS_NAME]);
@@ -46,7 +51,7 @@ impl DockerRegistry {
             ("certificate.pem", identity.certificate.as_str()),
             ("key.pem", &identity.key),
             ("htpasswd", HTPASSWD),
-            ("password", "secret"),
+            ("password", PASSWORD),
         ];
         for (name, content) in files {
             fs::write(dir.join(name), content)?;
@@ -60,25 +65,26 @@ impl DockerRegistry {
                 "tls": { "certificate": dir.join("certificate.pem"), "key": dir.join("key.pem") },
             },
         });
-        let path = dir.join("config.yml");
+        let config_path = dir.join("config.yml");
         // The registry expects YAML, of which JSON is a subset.
-        fs::write(&path, config.to_string())?;
-        let args = ["serve".to_owned(), path.to_string_lossy().into_owned()];
-        lab.node(node_index).launch(&dir.join("usr/bin/docker-registry"), &args)?;
-        let address = SocketAddr::new(lab.node(node_index).address(), PORT);
-        wait_for("the registry", || {
-            let connected = lab.outside(|| Ok(TcpStream::connect(address)?));
-            Ok(connected.map(drop).map_err(|_| lab.node(node_index).log_tail(5)))
+        fs::write(&config_path, config.to_string())?;
+        let args = ["serve".to_owned(), config_path.to_string_lossy().into_owned()];
+        node.launch(&dir.join("usr/bin/docker-registry"), &args)?;
+        let address = SocketAddr::new(node.address(), PORT);
+        eventually("the registry", || {
+            let is_listening = lab.outside(|| Ok(TcpStream::connect(address)?)).is_ok();
+            ensure!(is_listening, "{}", node.log_tail(LOG_LINES_IN_ERRORS));
+            Ok(true)
         })?;
         for client in &lab.nodes()[..node_index] {
-            configure(client, address, &authority.pem())?;
+            trust_registry(client, address, &authority.pem())?;
         }
         Ok(Self { node_index, password_file: dir.join("password") })
     }
 
     /// Runs a command such as `docker login`, after adding the registry, its user and the password.
     pub fn login(&self, command: &mut Command) -> Result<()> {
-        let args = ["--username", "alice", "--password-stdin", HOST];
+        let args = ["--username", USER, "--password-stdin", HOST];
         run(command.args(args).stdin(File::open(&self.password_file)?)).map(drop)
     }
 
@@ -88,8 +94,8 @@ impl DockerRegistry {
     }
 }
 
-/// Configures the address and the CA of the registry on a node.
-fn configure(node: &Node, registry: SocketAddr, ca: &str) -> Result<()> {
+/// Writes the address and the CA of the registry to a private copy of the node's `/etc`.
+fn trust_registry(node: &Node, registry: SocketAddr, ca: &str) -> Result<()> {
     let etc = node.own_etc()?;
     let hosts = format!("127.0.0.1 localhost\n{} {DNS_NAME}\n", registry.ip());
     fs::write(etc.join("hosts"), hosts)?;

@@ -1,8 +1,8 @@
 //! Docker's engine on a node of a lab, in place of swarmd. Tests record its behavior as the
 //! reference for their scenarios, and the benchmarks compare swarmd with it.
 //!
-//! It comes from Debian unstable and is never installed. It has the socket and the state directory
-//! that swarmd would have, so [`crate::docker`] reaches both in the same way.
+//! It is unpacked from Debian unstable, and not installed on this host. It has the socket and state
+//! directory that swarmd would have, so [`crate::docker`] reaches both in the same way.
 
 use std::path::Path;
 
@@ -10,13 +10,14 @@ use anyhow::{Context, Result, ensure};
 
 use crate::clients::Client;
 use crate::docker::http;
-use crate::{Node, wait_for};
+use crate::node::LOG_LINES_IN_ERRORS;
+use crate::{Node, eventually};
 
-/// Gives the engine a root file system of its own.
+/// Runs the engine in a root file system. Its arguments are that root, the node's directory, and
+/// the options of the engine.
 const SCRIPT: &str = include_str!("dockerd.sh");
 
-/// Starts the engine with further options, and waits until it responds. Downloads it the first
-/// time.
+/// Starts the engine with further options, and waits until it responds. Downloads it on first use.
 pub fn start(node: &Node, options: &[&str]) -> Result<()> {
     let rootfs = Client::Dockerd
         .install()
@@ -35,9 +36,10 @@ pub fn start(node: &Node, options: &[&str]) -> Result<()> {
     ];
     arguments.extend(options.iter().map(|option| (*option).to_owned()));
     node.launch("unshare".as_ref(), &arguments)?;
-    wait_for("Docker's engine", || {
-        let response = http::request(node, "GET /_ping", "");
-        Ok(response.map(drop).map_err(|_| node.log_tail(5)))
+    eventually("Docker's engine", || {
+        let responds = http::request(node, "GET /_ping", "").is_ok();
+        ensure!(responds, "{}", node.log_tail(LOG_LINES_IN_ERRORS));
+        Ok(true)
     })
 }
 

@@ -1,7 +1,7 @@
 //! Properties of real hosts that a lab can imitate: systemd's mounts, IPv6 routers, additional
-//! networks and a small state disk.
+//! networks, a DNS server and a small state disk.
 
-use std::ffi::CStr;
+use std::ffi::{CStr, CString};
 use std::path::Path;
 use std::process::Command;
 
@@ -46,9 +46,11 @@ impl HostOptions {
 
     /// Whether the running test can create labs with such hosts. If not, prints why it is skipped.
     pub fn is_testable(&self) -> bool {
-        if !test_machine::has_namespaces()
-            || self.state_disk_mib.is_some() && !test_machine::has_package("mkfs.ext4", "e2fsprogs")
-        {
+        // These checks precede `unavailable`, so that a package is reported as missing, which fails
+        // the run in CI.
+        let has_disk_tools =
+            || self.state_disk_mib.is_none() || test_machine::has_package("mkfs.ext4", "e2fsprogs");
+        if !test_machine::has_namespaces() || !has_disk_tools() {
             return false;
         }
         let Some(reason) = self.unavailable() else { return true };
@@ -81,7 +83,7 @@ impl HostOptions {
 pub fn mount_dns_server(dir: &str) -> Result<()> {
     const PATH: &str = "/etc/resolv.conf";
     if !Path::new(PATH).exists() {
-        return Ok(());
+        return Ok(()); // A bind mount needs an existing file, and this host must not change.
     }
     let file = format!("{dir}/resolv.conf");
     std::fs::write(&file, format!("nameserver {}\n", Subnet::dns_server()))?;
@@ -112,44 +114,38 @@ pub fn mount_disk(image: &str, dir: &str) -> Result<()> {
 pub fn mount_cgroups() -> Result<()> {
     let text = std::fs::read_to_string("/proc/self/cgroup")?;
     // Lines are ID:CONTROLLERS:PATH; version 2 has no controllers.
-    let hierarchies: Vec<&str> = text.lines().filter_map(|line| line.split(':').nth(1)).collect();
-    let options = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
-    let relatime = options | MountFlags::RELATIME;
+    let controller_lists: Vec<&str> =
+        text.lines().filter_map(|line| line.split(':').nth(1)).collect();
+    let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
+    let cgroup_flags = flags | MountFlags::RELATIME;
     // Fails harmlessly on hosts that have no mounted cgroups.
     let _ = unmount(CGROUPS, UnmountFlags::DETACH);
-    if hierarchies.iter().all(|controllers| controllers.is_empty()) {
-        mount("cgroup2", CGROUPS, "cgroup2", relatime, None::<&CStr>).context("cgroup2")?;
+    if controller_lists.iter().all(|controllers| controllers.is_empty()) {
+        mount("cgroup2", CGROUPS, "cgroup2", cgroup_flags, None::<&CStr>).context("cgroup2")?;
     } else {
-        mount("tmpfs", CGROUPS, "tmpfs", options, Some(c"mode=755")).context("tmpfs")?;
-        for controllers in hierarchies {
-            mount_hierarchy(controllers, relatime)
+        mount("tmpfs", CGROUPS, "tmpfs", flags, Some(c"mode=755")).context("tmpfs")?;
+        for controllers in controller_lists {
+            mount_hierarchy(controllers, cgroup_flags)
                 .with_context(|| format!("failed to mount cgroup hierarchy {controllers:?}"))?;
         }
-        mount_remount(CGROUPS, options | MountFlags::RDONLY, c"mode=755").context("read-only")?;
+        mount_remount(CGROUPS, flags | MountFlags::RDONLY, c"mode=755").context("read-only")?;
     }
     mount_change("/", MountPropagationFlags::SHARED | MountPropagationFlags::REC)
         .context("failed to share the mounts")
 }
 
+/// `controllers` is empty for version 2, `name=X` for a named hierarchy, or a list like `a,b`.
 fn mount_hierarchy(controllers: &str, flags: MountFlags) -> Result<()> {
-    let name = match controllers.strip_prefix("name=") {
-        Some(name) => name,
-        None if controllers.is_empty() => "unified",
-        None => controllers,
+    let (name, kind, options) = match controllers.strip_prefix("name=") {
+        Some(name) => (name, "cgroup", Some(CString::new(format!("none,name={name}"))?)),
+        None if controllers.is_empty() => ("unified", "cgroup2", None),
+        None => (controllers, "cgroup", Some(CString::new(controllers)?)),
     };
     let dir = format!("{CGROUPS}/{name}");
     std::fs::create_dir(&dir)?;
-    if controllers.is_empty() {
-        mount("cgroup2", dir, "cgroup2", flags, None::<&CStr>)?;
-        return Ok(());
-    }
-    let data = match controllers.strip_prefix("name=") {
-        Some(name) => format!("none,name={name}"),
-        None => controllers.to_owned(),
-    };
-    let data = std::ffi::CString::new(data)?;
-    mount("cgroup", dir, "cgroup", flags, Some(data.as_c_str()))?;
-    // Controllers that are mounted together are also available under their own names.
+    mount(kind, dir, kind, flags, options.as_deref())?;
+    // Controllers that are mounted together also get links with their own names. A single one
+    // already has that name.
     for alias in controllers.split(',').filter(|alias| *alias != controllers) {
         std::os::unix::fs::symlink(controllers, format!("{CGROUPS}/{alias}"))?;
     }

@@ -16,18 +16,19 @@ pub struct Response {
 }
 
 impl Response {
-    /// Parses the first response in `bytes`.
+    /// Parses a response. Unless it is chunked, all bytes after the head are its body.
     pub fn parse(bytes: &[u8]) -> Result<Self> {
-        let parse_error = || format!("not a response: {:?}", String::from_utf8_lossy(bytes));
-        let (head, mut rest) = split_once(bytes, b"\r\n\r\n").with_context(parse_error)?;
+        let not_a_response = || format!("not a response: {:?}", String::from_utf8_lossy(bytes));
+        let (head, mut rest) = split_once(bytes, b"\r\n\r\n").with_context(not_a_response)?;
         let head = String::from_utf8(head.to_vec())?;
-        let status = head.split(' ').nth(1).with_context(parse_error)?.parse()?;
+        let status = head.split(' ').nth(1).with_context(not_a_response)?.parse()?;
         let mut body = vec![];
         if head.to_lowercase().contains("transfer-encoding: chunked") {
-            while let Some((size, chunk)) = split_once(rest, b"\r\n") {
-                let size = usize::from_str_radix(str::from_utf8(size)?, 16)?;
-                body.extend(chunk.get(..size).with_context(parse_error)?);
-                rest = chunk.get(size + "\r\n".len()..).with_context(parse_error)?;
+            // A chunk is a line with its size, its data, and a line end. The last one is empty.
+            while let Some((size_line, data)) = split_once(rest, b"\r\n") {
+                let size = usize::from_str_radix(str::from_utf8(size_line)?, 16)?;
+                body.extend(data.get(..size).with_context(not_a_response)?);
+                rest = data.get(size + "\r\n".len()..).with_context(not_a_response)?;
             }
         } else {
             body.extend(rest);
@@ -57,10 +58,11 @@ fn split_once<'a>(bytes: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u
 }
 
 /// The bytes of a request, with a `call` such as `GET /` and headers such as `Cookie: a=1`. The
-/// server closes the connection after its response.
+/// caller adds `Content-Length` for a body. The server closes the connection after its response.
 pub fn encode(call: &str, host: &str, headers: &[&str], body: &[u8]) -> Vec<u8> {
-    let start = format!("{call} HTTP/1.1\r\nHost: {host}\r\nConnection: close");
-    let head = [&[start.as_str()], headers, &["\r\n"]].concat().join("\r\n");
+    let mut head = format!("{call} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n");
+    head.extend(headers.iter().flat_map(|header| [*header, "\r\n"]));
+    head.push_str("\r\n");
     [head.as_bytes(), body].concat()
 }
 
@@ -73,10 +75,7 @@ pub fn send(mut stream: impl Read + Write, request: &[u8]) -> Result<Response> {
 }
 
 /// Fetches a page from the calling thread's network namespace and returns its body. `timeout`
-/// applies to the connection and to each read.
-///
-/// # Errors
-/// Also if the status is not 200.
+/// applies to the connection and to each read. Fails unless the status is 200.
 pub fn get(address: SocketAddr, path: &str, timeout: Duration) -> Result<String> {
     let stream = TcpStream::connect_timeout(&address, timeout)
         .with_context(|| format!("connecting to {address}"))?;

@@ -1,5 +1,5 @@
-//! A lab: nodes on a hub network. The hub is the network namespace with their bridge, and acts as a
-//! host outside of the cluster. Everything is removed when the lab is dropped.
+//! A lab: nodes that a bridge connects. The network namespace of the bridge is the hub, which acts
+//! as a host outside of the cluster. Everything is removed when the lab is dropped.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -25,6 +25,9 @@ const NAMESPACES_DIR: &str = "/run/netns";
 const AUTOCONF_PREFIX: Ipv6Addr = Ipv6Addr::new(0xfd79, 0, 0, 0, 0, 0, 0, 0);
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
+const MANAGER_PORT: u16 = 2377;
+const LOG_LINES_AFTER_PANIC: usize = 40;
+const CGROUP_REMOVAL_ATTEMPTS: u32 = 200;
 
 #[derive(Clone, Debug)]
 pub struct LabOptions {
@@ -52,13 +55,14 @@ impl LabOptions {
     }
 }
 
+/// The nodes of a test, with their networks and files.
 pub struct Lab {
     name: String,
     dir: PathBuf,
     options: LabOptions,
     nodes: Vec<Node>,
-    /// The namespace names of the hubs, one per network. The hub of `network` is last.
-    hubs: Vec<NamespaceName>,
+    /// One per network. The hub of `network` is last, as [`Self::namespaces`] promises.
+    hubs: Vec<NamedNamespace>,
     network: Network,
     /// Only with [`HostOptions::second_interface`].
     private: Option<Network>,
@@ -66,31 +70,33 @@ pub struct Lab {
     router: Option<Router>,
 }
 
-/// The name of a network namespace, which `ip -n` and other programs accept.
-pub(crate) struct NamespaceName {
-    text: String,
+/// A network namespace with a name for `ip -n` and other programs. It is deleted on drop.
+pub(crate) struct NamedNamespace {
+    name: String,
     /// Whether the namespace remains after this value is dropped.
     is_kept: bool,
 }
 
-impl NamespaceName {
-    pub(crate) fn create(text: String, options: &LabOptions) -> Result<(Self, Namespace)> {
-        run(Command::new("ip").args(["netns", "add", &text]))?;
-        let name = Self { text, is_kept: options.keep };
-        let namespace = Namespace::open(Path::new(NAMESPACES_DIR).join(name.as_str()))?;
+impl NamedNamespace {
+    /// Creates the namespace, and returns its owner and a handle for entering it.
+    pub(crate) fn create(name: String, options: &LabOptions) -> Result<(Self, Namespace)> {
+        run(Command::new("ip").args(["netns", "add", &name]))?;
+        let owner = Self { name, is_kept: options.keep };
+        let namespace = Namespace::open(Path::new(NAMESPACES_DIR).join(owner.name()))?;
         namespace.ip("link set lo up")?;
-        Ok((name, namespace))
+        Ok((owner, namespace))
     }
 
-    pub(crate) fn as_str(&self) -> &str {
-        &self.text
+    pub(crate) fn name(&self) -> &str {
+        &self.name
     }
 }
 
-impl Drop for NamespaceName {
+impl Drop for NamedNamespace {
     fn drop(&mut self) {
         if !self.is_kept {
-            drop(run(Command::new("ip").args(["netns", "del", &self.text])));
+            // An error is ignored, because `drop` may run while a test is already panicking.
+            drop(run(Command::new("ip").args(["netns", "del", &self.name])));
         }
     }
 }
@@ -103,16 +109,14 @@ impl Lab {
         }
         let name = unused_name(&options.parent_dir);
         let mut hubs = Vec::new();
-        let mut create_network = |part: &str, subnet| {
-            let (hub_name, hub) = NamespaceName::create(format!("{name}-{part}"), &options)?;
-            hubs.push(hub_name);
+        let mut create_network = |suffix: &str, subnet| {
+            let (named_hub, hub) = NamedNamespace::create(format!("{name}-{suffix}"), &options)?;
+            hubs.push(named_hub);
             Network::with_hub(hub, subnet)
         };
         let host = &options.host;
-        let mut private = None;
-        if host.second_interface {
-            private = Some(create_network("private", Subnet::PRIVATE)?);
-        }
+        let create_private = || create_network("private", Subnet::PRIVATE);
+        let private = host.second_interface.then(create_private).transpose()?;
         let network = create_network("hub", Subnet::NODES)?;
         let router =
             host.ipv6_autoconf.then(|| Router::start(network.hub(), BRIDGE, AUTOCONF_PREFIX));
@@ -138,7 +142,8 @@ impl Lab {
     /// Adds a node and powers it on, without starting its daemon. Returns its index, from 0.
     pub fn add_node(&mut self) -> Result<usize> {
         let index = self.nodes.len();
-        let number = u8::try_from(index + 1).context("a lab has at most 253 nodes")?;
+        // The number selects the name and the addresses of the node.
+        let number = u8::try_from(index + 1).context("a lab has too many nodes")?;
         let node = Node::new(&self.name, &self.network, number, &self.dir, &self.options)?;
         if let Some(private) = &self.private {
             private.connect(node.net(), "eth1", number)?;
@@ -157,7 +162,8 @@ impl Lab {
         let private_hub = private.hub();
         Subnet::PRIVATE.route(hub, node.address())?;
         Subnet::NODES.route(private_hub, node.private_address())?;
-        if Path::new("/proc/sys/net/ipv6").exists() {
+        let has_ipv6 = Path::new("/proc/sys/net/ipv6").exists();
+        if has_ipv6 {
             Subnet::PRIVATE.route(hub, node.address_v6())?;
             Subnet::NODES.route(private_hub, node.private_address_v6())?;
         }
@@ -168,7 +174,6 @@ impl Lab {
         &self.nodes[index]
     }
 
-    /// The node with this index, to power it on or off.
     pub fn node_mut(&mut self, index: usize) -> &mut Node {
         &mut self.nodes[index]
     }
@@ -190,15 +195,15 @@ impl Lab {
         index.with_context(|| format!("the lab has no node {leader:?}"))
     }
 
-    /// Waits until exactly `count` nodes are ready.
     #[track_caller]
     pub fn wait_nodes_ready(&self, count: usize) {
         wait_ok("the nodes to be ready", || self.check_nodes_ready(count));
     }
 
     pub(crate) fn check_nodes_ready(&self, count: usize) -> Result<()> {
-        let nodes = self.first_powered()?.ctl(&["node", "ls", "--format", "{{.Status}}"])?;
-        ensure!(nodes.lines().filter(|status| *status == "Ready").count() == count, nodes);
+        let statuses = self.first_powered()?.ctl(&["node", "ls", "--format", "{{.Status}}"])?;
+        let ready_count = statuses.lines().filter(|status| *status == "Ready").count();
+        ensure!(ready_count == count, statuses);
         Ok(())
     }
 
@@ -221,7 +226,7 @@ impl Lab {
     /// Names of all network namespaces. The last one is the hub.
     pub fn namespaces(&self) -> Vec<String> {
         let nodes = self.nodes.iter().map(Node::namespace);
-        let hubs = self.hubs.iter().map(NamespaceName::as_str);
+        let hubs = self.hubs.iter().map(NamedNamespace::name);
         nodes.chain(hubs).map(str::to_owned).collect()
     }
 
@@ -253,21 +258,19 @@ impl Lab {
         Subnet::dns_server().into()
     }
 
-    /// Runs `work` on a thread of the host on the private network, see
-    /// [`HostOptions::second_interface`].
+    /// Runs `work` in the hub of the private network ([`HostOptions::second_interface`]).
     pub fn in_private<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
         self.private.as_ref().context("no private network")?.hub().inside(work)
     }
 
-    /// Addresses of the host on the private network. The hub has a route to them through the first
-    /// node.
+    /// Addresses of the private network's hub. The main hub reaches them through the first node.
     pub fn private_addresses(&self) -> [IpAddr; 2] {
         addresses_of_hub(Subnet::PRIVATE)
     }
 
     /// Gives the hub `count` more addresses, so that a test can act as several clients.
     pub fn more_outside_addresses(&self, count: u8) -> Result<Vec<IpAddr>> {
-        // `HUB` is the last part of the hub's address. The new addresses are just below it.
+        // `HUB` is the last part of the hub's address. The new addresses lie below `HUB - 1`.
         let first = (HUB - 1).checked_sub(count).context("more addresses than the network has")?;
         (first..HUB - 1)
             .map(|number| {
@@ -279,8 +282,8 @@ impl Lab {
             .collect()
     }
 
-    /// Creates a swarm. The first node runs `swarmctl init`, the next `managers - 1` join as
-    /// managers, the others as workers.
+    /// Creates a swarm in a lab without nodes. The first node runs `swarmctl init`, the next
+    /// `managers - 1` join as managers, the others as workers.
     pub fn form_swarm(&mut self, managers: usize, workers: usize) -> Result<()> {
         self.form_swarm_with(managers, workers, &[])
     }
@@ -311,13 +314,11 @@ impl Lab {
         let node = &self.nodes[index];
         let token = first.ctl(&["join-token", "-q", role])?;
         let advertise = node.address().to_string();
-        let remote = format!("{}:2377", first.address());
-        let join = ["join", "--token", token.trim(), "--advertise-addr"];
-        node.ctl(&[&join[..], &[&advertise, &remote]].concat())?;
+        let remote = format!("{}:{MANAGER_PORT}", first.address());
+        node.ctl(&["join", "--token", token.trim(), "--advertise-addr", &advertise, &remote])?;
         Ok(())
     }
 
-    /// Loads an image on every node.
     pub fn load_image(&self, recipe: &ImageRecipe<'_>) -> Result<()> {
         let archive = self.dir.join("image.tar");
         write_archive(recipe, &archive)?;
@@ -357,15 +358,15 @@ impl Drop for Lab {
         for node in &mut self.nodes {
             node.power_off();
             if panicking {
-                // Show the logs after a failed test.
-                eprintln!("--- {} ---\n{}", node.name(), node.log_tail(40));
+                eprintln!("--- {} ---\n{}", node.name(), node.log_tail(LOG_LINES_AFTER_PANIC));
             }
         }
-        drop(self.router.take());
+        drop(self.router.take()); // Stops its thread before the hub is deleted.
         for cgroup in leftovers::cgroups(&self.name) {
             remove_cgroup(&cgroup);
         }
         // In parallel, because with the mount option `discard` each file can take milliseconds.
+        // Errors are ignored here, because the removal of the whole directory reports what remains.
         std::thread::scope(|scope| {
             for node in &self.nodes {
                 scope.spawn(|| std::fs::remove_dir_all(node.dir()));
@@ -381,22 +382,20 @@ impl Drop for Lab {
 /// that still have a namespace, a directory or a cgroup are skipped.
 fn unused_name(parent_dir: &Path) -> String {
     loop {
+        // The name is like `swl1234x0`: "swarm lab", the process ID, and a counter.
         let name =
             format!("swl{}x{}", std::process::id(), LAB_COUNT.fetch_add(1, Ordering::Relaxed));
         let prefix = format!("{name}-");
-        let mut namespaces =
-            std::fs::read_dir(NAMESPACES_DIR).into_iter().flatten().filter_map(Result::ok);
-        let is_used = namespaces
-            .any(|file| file.file_name().to_string_lossy().starts_with(&prefix))
-            || parent_dir.join(&name).exists()
-            || !leftovers::cgroups(&name).is_empty();
-        if !is_used {
+        let mut namespaces = std::fs::read_dir(NAMESPACES_DIR).into_iter().flatten().flatten();
+        let has_namespace =
+            namespaces.any(|file| file.file_name().to_string_lossy().starts_with(&prefix));
+        let has_dir = parent_dir.join(&name).exists();
+        if !has_namespace && !has_dir && leftovers::cgroups(&name).is_empty() {
             return name;
         }
     }
 }
 
-/// IPv4 and IPv6 address of a network's hub.
 fn addresses_of_hub(subnet: Subnet) -> [IpAddr; 2] {
     [subnet.address(HUB).into(), subnet.address_v6(HUB).into()]
 }
@@ -409,8 +408,8 @@ fn remove_cgroup(dir: &Path) {
             remove_cgroup(&entry.path());
         }
     }
-    // Killed processes may remain in the cgroup for a moment.
-    for _ in 0..200 {
+    // Killed processes may remain in the cgroup for a moment. Other errors are not retried.
+    for _ in 0..CGROUP_REMOVAL_ATTEMPTS {
         match std::fs::remove_dir(dir) {
             Err(error) if error.kind() == std::io::ErrorKind::ResourceBusy => {
                 std::thread::sleep(Duration::from_millis(10));

@@ -11,7 +11,7 @@ use tar::{Archive, Builder, EntryType, Header};
 
 use crate::image::digest;
 
-const ROOT_UID: u64 = 0;
+pub(crate) const ROOT_UID: u64 = 0;
 
 /// Directories that Debian has merged into `/usr`. Some packages still use the top-level paths.
 const MERGED_DIRS: &[&str] = &["bin", "lib", "lib64", "sbin"];
@@ -19,6 +19,7 @@ const MERGED_DIRS: &[&str] = &["bin", "lib", "lib64", "sbin"];
 /// Directories that containers do not need.
 const UNUSED_DIRS: &[&str] = &["usr/share/doc", "usr/share/locale", "usr/share/man"];
 
+/// A layer of an image: a tar archive, compressed with gzip.
 #[derive(Clone, Debug)]
 pub struct Layer {
     /// Digest of the archive before its compression.
@@ -29,9 +30,9 @@ pub struct Layer {
 
 impl Layer {
     pub fn pack(archive: &[u8]) -> Result<Self> {
-        let mut packed = GzEncoder::new(Vec::new(), Compression::fast());
-        packed.write_all(archive)?;
-        Ok(Self { diff_id: digest(archive), packed: packed.finish()? })
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+        encoder.write_all(archive)?;
+        Ok(Self { diff_id: digest(archive), packed: encoder.finish()? })
     }
 
     /// The compressed archive.
@@ -41,7 +42,6 @@ impl Layer {
     }
 }
 
-/// The files of a layer.
 pub struct LayerFiles {
     tar: Builder<Vec<u8>>,
     /// The directories that packages have added, so that each one is added only once.
@@ -56,7 +56,7 @@ impl Default for LayerFiles {
 
 impl LayerFiles {
     /// Adds the symbolic links of a merged `/usr`, such as `bin` to `usr/bin`.
-    pub fn add_links(&mut self) -> Result<()> {
+    pub fn add_merged_usr_links(&mut self) -> Result<()> {
         for name in MERGED_DIRS {
             let mut header = header(EntryType::Symlink, 0o777, ROOT_UID);
             self.tar.append_link(&mut header, name, format!("usr/{name}"))?;
@@ -64,9 +64,9 @@ impl LayerFiles {
         Ok(())
     }
 
-    /// Adds a directory that belongs to a user.
-    pub fn add_dir(&mut self, path: &str, mode: u32, user: u64) -> Result<()> {
-        let mut header = header(EntryType::Directory, mode, user);
+    /// Adds a directory whose user ID and group ID are `owner`.
+    pub fn add_dir(&mut self, path: &str, mode: u32, owner: u64) -> Result<()> {
+        let mut header = header(EntryType::Directory, mode, owner);
         Ok(self.tar.append_data(&mut header, path, std::io::empty())?)
     }
 
@@ -77,7 +77,6 @@ impl LayerFiles {
         Ok(self.tar.append_data(&mut header, path, content)?)
     }
 
-    /// Adds the files of a Debian package.
     pub fn add_package(&mut self, package: &Path) -> Result<()> {
         let mut unpack = Command::new("dpkg-deb")
             .arg("--fsys-tarfile")
@@ -85,7 +84,7 @@ impl LayerFiles {
             .stdout(Stdio::piped())
             .spawn()
             .context("running dpkg-deb")?;
-        let content = unpack.stdout.take().context("its stdout is a pipe")?;
+        let content = unpack.stdout.take().context("dpkg-deb has no output pipe")?;
         let added = self.add_archive(Archive::new(content));
         // `add_archive` has closed the pipe, so dpkg-deb ends even if output is left unread.
         if !unpack.wait()?.success() {
@@ -100,15 +99,18 @@ impl LayerFiles {
             let mut header = entry.header().clone();
             let kind = header.entry_type();
             let path = usr_merged_path(&entry.path()?);
-            // Some packages contain the links of `add_links`. Their `bin` would become `usr/bin`.
+            // Some packages contain a link such as `bin`. Mapped to `usr/bin`, it would replace
+            // that directory, so links directly in `usr` are skipped.
             let is_merge_link =
                 kind == EntryType::Symlink && path.parent() == Some(Path::new("usr"));
             let is_duplicate_dir = kind == EntryType::Directory && !self.dirs.insert(path.clone());
             let is_unused = UNUSED_DIRS.iter().any(|dir| path.starts_with(dir));
-            if is_merge_link || is_duplicate_dir || is_unused || path == Path::new("") {
+            let is_root = path == Path::new("");
+            if is_merge_link || is_duplicate_dir || is_unused || is_root {
                 continue;
             }
             match entry.link_name()? {
+                // The target of a hard link is a path in the archive, so it is mapped too.
                 Some(target) if kind == EntryType::Link => {
                     self.tar.append_link(&mut header, path, usr_merged_path(&target))?;
                 }
@@ -124,12 +126,12 @@ impl LayerFiles {
     }
 }
 
-fn header(kind: EntryType, mode: u32, user: u64) -> Header {
+fn header(kind: EntryType, mode: u32, owner: u64) -> Header {
     let mut header = Header::new_gnu();
     header.set_entry_type(kind);
     header.set_mode(mode);
-    header.set_uid(user);
-    header.set_gid(user);
+    header.set_uid(owner);
+    header.set_gid(owner);
     header.set_size(0);
     header
 }
@@ -149,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_of_packages_follow_the_moved_directories() {
+    fn paths_of_packages_follow_the_merged_directories() {
         let table = [
             ("./", ""),
             ("./bin/sh", "usr/bin/sh"),

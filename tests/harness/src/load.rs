@@ -13,9 +13,9 @@ use parking_lot::Mutex;
 use crate::Lab;
 use crate::calls::{Caller, Conversation, whoami};
 
-/// Number of clients that open a connection per request.
-const RECONNECTING_CLIENTS: usize = 8;
-const RECONNECTING_PAUSE: Duration = Duration::from_millis(20);
+/// Number of clients that open a connection per request, and the time between their requests.
+const ONE_SHOT_CLIENTS: usize = 8;
+const ONE_SHOT_PAUSE: Duration = Duration::from_millis(20);
 
 /// Time between requests on a persistent connection.
 const PERSISTENT_PAUSE: Duration = Duration::from_millis(100);
@@ -54,13 +54,13 @@ impl Load {
     pub fn start(lab: &Lab, servers: &[SocketAddr]) -> Self {
         let shared = Arc::new(Shared::default());
         let started = Instant::now();
-        // Each client is a thread on the host outside of the cluster.
+        // Each client is a thread outside of the cluster. `stay_outside` requires a `Result`.
         let mut clients = Vec::new();
-        for number in 0..RECONNECTING_CLIENTS {
+        for number in 0..ONE_SHOT_CLIENTS {
             let shared = Arc::clone(&shared);
             let servers = servers.to_vec();
             clients.push(
-                lab.stay_outside(move || reconnecting_client(&shared, &servers, number, started)),
+                lab.stay_outside(move || one_shot_client(&shared, &servers, number, started)),
             );
         }
         for &server in servers {
@@ -109,8 +109,8 @@ impl Shared {
     }
 
     /// Counts a response, or records a lost request with its time since `started`.
-    fn record(&self, outcome: Result<()>, server: SocketAddr, started: Instant) {
-        match outcome {
+    fn record(&self, result: Result<()>, server: SocketAddr, started: Instant) {
+        match result {
             Ok(()) => {
                 self.responses.fetch_add(1, Ordering::Relaxed);
             }
@@ -124,7 +124,7 @@ impl Shared {
 }
 
 /// Opens a connection for each request. `number` selects the first address of this client.
-fn reconnecting_client(
+fn one_shot_client(
     shared: &Shared,
     servers: &[SocketAddr],
     number: usize,
@@ -135,11 +135,12 @@ fn reconnecting_client(
             break;
         }
         let server = servers[turn % servers.len()];
-        let outcome = whoami(server).map(|caller| {
-            shared.versions.lock().insert(caller.version);
-        });
-        shared.record(outcome, server, started);
-        std::thread::sleep(RECONNECTING_PAUSE);
+        let result = whoami(server);
+        if let Ok(response) = &result {
+            shared.versions.lock().insert(response.version.clone());
+        }
+        shared.record(result.map(drop), server, started);
+        std::thread::sleep(ONE_SHOT_PAUSE);
     }
     Ok(())
 }
@@ -148,24 +149,25 @@ fn reconnecting_client(
 fn persistent_client(shared: &Shared, server: SocketAddr, started: Instant) -> Result<()> {
     let mut reusable: Option<Conversation> = None;
     while !shared.is_over() {
-        // The connection is only put back if it can take another request.
-        let mut send_request = || -> Result<()> {
-            let mut connection = match reusable.take() {
-                Some(connection) => connection,
-                None => Conversation::with(server)?,
-            };
-            let response =
-                connection.request("GET /whoami").context("on a persistent connection")?;
-            Caller::parse(&response)?;
-            if connection.is_kept_alive() {
-                reusable = Some(connection);
-            } else {
-                shared.reconnects.fetch_add(1, Ordering::Relaxed);
-            }
-            Ok(())
-        };
-        shared.record(send_request(), server, started);
+        shared.record(send_persistent(shared, server, &mut reusable), server, started);
         std::thread::sleep(PERSISTENT_PAUSE);
+    }
+    Ok(())
+}
+
+/// Sends a request on the `reusable` connection or a new one, and keeps it if it can take another.
+fn send_persistent(
+    shared: &Shared,
+    server: SocketAddr,
+    reusable: &mut Option<Conversation>,
+) -> Result<()> {
+    let mut connection = reusable.take().map_or_else(|| Conversation::with(server), Ok)?;
+    let response = connection.request("GET /whoami").context("on a persistent connection")?;
+    Caller::parse(&response)?; // An invalid response counts as a lost request.
+    if connection.is_kept_alive() {
+        *reusable = Some(connection);
+    } else {
+        shared.reconnects.fetch_add(1, Ordering::Relaxed);
     }
     Ok(())
 }

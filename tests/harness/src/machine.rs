@@ -1,4 +1,4 @@
-//! Virtual machines with Debian, systemd and a real kernel, emulated by QEMU.
+//! Virtual machines with Debian, systemd and a real kernel. QEMU runs them, with KVM if possible.
 //!
 //! The caller runs in its own PID, network and mount namespaces, see [`isolate`]. When it exits,
 //! the kernel removes the machines, their network and their disks, even if the caller was killed.
@@ -27,9 +27,7 @@ use crate::http;
 /// Timeout of starting the kernel and systemd. Emulation on a busy host takes a minute.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(400);
 
-/// Timeout of a command in a machine.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
-
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Longest interval for requesting the result of a command. Each request needs processor time of
@@ -60,6 +58,7 @@ pub fn isolate(dir: &Path) -> Result<()> {
     mount("tmpfs", dir, "tmpfs", MountFlags::empty(), None::<&CStr>).context("tmpfs")?;
     let namespace = Namespace::open("/proc/self/ns/net")?;
     namespace.ip("link set lo up")?;
+    // The bridge that connects the machines stays in this namespace after the handle is dropped.
     Network::with_hub(namespace, Subnet::NODES).map(drop)
 }
 
@@ -69,6 +68,7 @@ pub struct Machine {
     /// Last part of its address, starting at 1.
     number: u8,
     dir: PathBuf,
+    /// Its kernel and its base disk.
     system: System,
     /// `None` while the machine is off.
     emulator: Option<Emulator>,
@@ -90,12 +90,12 @@ impl Machine {
         let machine =
             Self { dir: dir.join(&name), name, number, system: system.clone(), emulator: None };
         std::fs::create_dir_all(&machine.dir)?;
+        // The disk is a copy-on-write overlay of the system's disk.
         let mut create = system.tool("qemu-img");
         create.args(["create", "-q", "-f", "qcow2", "-F", "raw", "-b"]);
         run(create.arg(system.disk()).arg(machine.disk()))?;
-        let name = &machine.name;
-        run(Command::new("ip").args(["tuntap", "add", name, "mode", "tap"]))?;
-        run(Command::new("ip").args(["link", "set", name, "master", BRIDGE, "up"]))?;
+        run(Command::new("ip").args(["tuntap", "add", machine.name(), "mode", "tap"]))?;
+        run(Command::new("ip").args(["link", "set", machine.name(), "master", BRIDGE, "up"]))?;
         Ok(machine)
     }
 
@@ -119,7 +119,9 @@ impl Machine {
     /// Powers on the machine without waiting until it has booted.
     pub fn power_on(&mut self) -> Result<()> {
         let process = self.emulator_command().spawn().context("failed to start QEMU")?;
-        let open = |name: &str| wait_for("QEMU", || Ok(Ok(Channel::open(&self.dir.join(name))?)));
+        // QEMU creates its sockets shortly after its start, so errors cause another attempt.
+        let open =
+            |socket: &str| wait_for("QEMU", || Channel::open(&self.dir.join(socket)).map(Ok));
         let monitor = open("monitor")?;
         // QEMU accepts no other request before this one.
         monitor.request("qmp_capabilities", &json!({}), COMMAND_TIMEOUT)?;
@@ -129,7 +131,8 @@ impl Machine {
 
     fn emulator_command(&self) -> Command {
         let Self { name, number, .. } = self;
-        let socket = |name: &str| format!("{},server=on,wait=off", self.dir.join(name).display());
+        let socket = |file: &str| format!("{},server=on,wait=off", self.dir.join(file).display());
+        // The fields of `ip` are address, NFS server, gateway, netmask, hostname, device and DHCP.
         let mut kernel_options = format!(
             "{KERNEL_OPTIONS} systemd.hostname={name} systemd.machine_id={number:032x} \
              ip={}::{}:255.255.255.0:{name}:eth0:none",
@@ -137,15 +140,16 @@ impl Machine {
             Subnet::NODES.address(HUB),
         );
         let [program, board, accelerator, processor] = if self.system.is_arm {
-            kernel_options += " console=ttyAMA0";
+            kernel_options += " console=ttyAMA0"; // The serial port of this board.
             ["qemu-system-aarch64", "virt", "tcg,thread=multi", "cortex-a76"]
         } else if has_kvm() {
             ["qemu-system-x86_64", "q35", "kvm", "host"]
         } else {
             // Westmere is an old model. Newer ones have features that slow down the emulation:
-            // five-level page tables, wide vectors, and an instruction that copies memory byte by
-            // byte.
-            kernel_options += &clock_option().unwrap_or_default();
+            // five-level page tables, wide vectors, and a copy instruction that works byte by byte.
+            if let Some(option) = clock_option() {
+                kernel_options = format!("{kernel_options} {option}");
+            }
             ["qemu-system-x86_64", "q35", "tcg,thread=multi", "Westmere"]
         };
         let mut command = self.system.tool(program);
@@ -158,7 +162,7 @@ impl Machine {
             .arg(self.system.initrd())
             .args(["-append", &kernel_options])
             .args(["-drive", &format!("if=virtio,file={}", self.disk().display())])
-            .args(["-serial", &format!("file:{}", self.console().display())])
+            .args(["-serial", &format!("file:{}", self.console_log().display())])
             .args(["-qmp", &format!("unix:{}", socket("monitor"))])
             .args(["-device", "virtio-serial", "-chardev"])
             .arg(format!("socket,id=agent,path={}", socket("agent")))
@@ -166,6 +170,7 @@ impl Machine {
             .arg("-netdev")
             .arg(format!("tap,id=net,ifname={name},script=no,downscript=no"))
             .arg("-device")
+            // The machine does not boot from the network, so the card needs no `romfile`.
             .arg(format!(
                 "virtio-net-pci,netdev=net,id=eth0,romfile=,mac=52:54:00:00:00:{number:02x}"
             ));
@@ -173,19 +178,17 @@ impl Machine {
         command
     }
 
-    fn console(&self) -> PathBuf {
+    fn console_log(&self) -> PathBuf {
         self.dir.join("console.log")
     }
 
-    /// Waits until the machine executes commands.
-    ///
-    /// # Errors
-    /// If it does not boot; contains the end of the kernel log.
+    /// Waits until the machine executes commands. An error contains the end of the kernel log.
     pub fn wait_booted(&self) -> Result<()> {
         let agent = &self.emulator()?.agent;
-        agent.synchronize(BOOT_TIMEOUT).with_context(|| {
-            let console = std::fs::read(self.console()).unwrap_or_default();
-            let console = String::from_utf8_lossy(&console);
+        agent.wait_responding(BOOT_TIMEOUT).with_context(|| {
+            // The log only adds detail to the error, so a missing one counts as empty.
+            let bytes = std::fs::read(self.console_log()).unwrap_or_default();
+            let console = String::from_utf8_lossy(&bytes);
             let end: Vec<&str> = console.lines().rev().take(10).collect();
             format!("{} does not boot; its console, last line first: {end:#?}", self.name)
         })
@@ -194,6 +197,7 @@ impl Machine {
     /// Cuts the power. Data that the machine has not flushed to its disk is lost.
     pub fn power_off(&mut self) {
         if let Some(mut emulator) = self.emulator.take() {
+            // Errors are ignored, because QEMU may have exited already.
             drop(emulator.process.kill());
             drop(emulator.process.wait());
         }
@@ -202,7 +206,7 @@ impl Machine {
     /// Reboots the machine with systemd and waits until it executes commands again.
     pub fn reboot(&self) -> Result<()> {
         let Emulator { agent, monitor, .. } = self.emulator()?;
-        agent.synchronize(BOOT_TIMEOUT)?;
+        agent.wait_responding(BOOT_TIMEOUT)?;
         // The reboot stops the agent before it can report a result, so wait for the reset event.
         let command = json!({ "path": "/bin/systemctl", "arg": ["reboot"] });
         agent.request("guest-exec", &command, COMMAND_TIMEOUT)?;
@@ -215,7 +219,6 @@ impl Machine {
         self.set_link(false)
     }
 
-    /// Connects the network cable again.
     pub fn plug(&self) -> Result<()> {
         self.set_link(true)
     }
@@ -226,18 +229,15 @@ impl Machine {
         monitor.request("set_link", &link, COMMAND_TIMEOUT).map(drop)
     }
 
-    /// Runs a shell script as root and returns its output.
-    ///
-    /// # Errors
-    /// If the exit code is not 0; contains the error output.
+    /// Runs a shell script as root and returns its output. Fails unless the exit code is 0.
     pub fn run(&self, script: &str) -> Result<String> {
         self.run_within(script, COMMAND_TIMEOUT)
     }
 
     /// Like [`Self::run`] with another timeout.
-    pub fn run_within(&self, script: &str, limit: Duration) -> Result<String> {
+    pub fn run_within(&self, script: &str, timeout: Duration) -> Result<String> {
         let agent = &self.emulator()?.agent;
-        agent.synchronize(BOOT_TIMEOUT)?;
+        agent.wait_responding(BOOT_TIMEOUT)?;
         let command = json!({ "path": "/bin/sh", "arg": ["-c", script], "capture-output": true });
         let started = agent.request("guest-exec", &command, COMMAND_TIMEOUT)?;
         let process = json!({ "pid": started["pid"] });
@@ -246,36 +246,33 @@ impl Machine {
         loop {
             let result = agent.request("guest-exec-status", &process, COMMAND_TIMEOUT)?;
             if result["exited"] == true {
-                let output = channel::text(&result["out-data"])?;
+                let output = channel::decode_output(&result["out-data"])?;
                 if result["exitcode"] == 0 {
                     return Ok(output);
                 }
-                let errors = channel::text(&result["err-data"])?;
-                bail!("{}: {script}: {}{}", self.name, output, errors.trim());
+                let errors = channel::decode_output(&result["err-data"])?;
+                bail!("{}: {script}: {output}{}", self.name, errors.trim());
             }
-            if start.elapsed() > limit {
-                bail!("{}: {script}: still running after {limit:?}", self.name);
+            if start.elapsed() > timeout {
+                bail!("{}: {script}: still running after {timeout:?}", self.name);
             }
             std::thread::sleep(interval);
             interval = (interval * 5 / 4).min(RESULT_INTERVAL_MAX);
         }
     }
 
-    /// Repeats a shell script until it succeeds.
-    ///
-    /// # Errors
-    /// After `limit`; contains the output of the last attempt.
-    pub fn wait_until(&self, condition: &str, limit: Duration) -> Result<()> {
+    /// Repeats a shell script until it succeeds. Fails with the output of the last attempt after
+    /// `timeout`, which must be below the five minutes that [`Self::run`] allows.
+    pub fn wait_until(&self, condition: &str, timeout: Duration) -> Result<()> {
         let repeat = format!(
             "end=$(($(date +%s) + {}))
             until output=$( ({condition}) 2>&1); do
                 [ $(date +%s) -lt $end ] || {{ echo \"$output\"; exit 1; }}
                 sleep 1
             done",
-            limit.as_secs()
+            timeout.as_secs()
         );
-        let waited = self.run(&repeat).map(drop);
-        waited.with_context(|| format!("waited {limit:?}"))
+        self.run(&repeat).map(drop).with_context(|| format!("waited {timeout:?}"))
     }
 
     /// Fetches a page from outside the cluster, through the network of the machine.
@@ -292,11 +289,13 @@ impl Drop for Machine {
     fn drop(&mut self) {
         self.power_off();
         // A later machine may reuse the name of the tap device, and the disk occupies a tmpfs.
+        // Errors are ignored, because both also disappear with the namespaces.
         drop(run(Command::new("ip").args(["link", "delete", &self.name])));
         drop(std::fs::remove_dir_all(&self.dir));
     }
 }
 
+/// Fetches a page from any address in the network of the machines.
 pub fn fetch(address: std::net::IpAddr, port: u16, path: &str) -> Result<String> {
     http::get((address, port).into(), path, FETCH_TIMEOUT)
 }
@@ -304,17 +303,17 @@ pub fn fetch(address: std::net::IpAddr, port: u16, path: &str) -> Result<String>
 /// Whether this host can run machines without emulating their processor. A host that is itself
 /// virtual may have `/dev/kvm`, but a processor without virtualization extensions.
 fn has_kvm() -> bool {
-    let processor = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-    let mut flags = processor.split_whitespace();
+    let cpuinfo = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+    let mut flags = cpuinfo.split_whitespace();
     Path::new("/dev/kvm").exists() && flags.any(|flag| flag == "vmx" || flag == "svm")
 }
 
 /// The kernel option with the frequency of the time stamp counter, which an emulated machine shares
 /// with this host. On a busy host, the guest measures it wrongly and falls back to a slow clock.
 fn clock_option() -> Option<String> {
-    let processor = std::fs::read_to_string("/proc/cpuinfo").ok()?;
-    // On x86, BogoMIPS is twice the frequency in MHz, so multiplying by 500 gives kHz.
-    let line = processor.lines().find(|line| line.starts_with("bogomips"))?;
+    let cpuinfo = std::fs::read_to_string("/proc/cpuinfo").ok()?;
+    let line = cpuinfo.lines().find(|line| line.starts_with("bogomips"))?;
     let bogomips: f64 = line.rsplit(' ').next()?.parse().ok()?;
-    Some(format!(" tsc_early_khz={:.0}", bogomips * 500.0))
+    // On x86, BogoMIPS is twice the frequency in MHz, so multiplying by 500 gives kHz.
+    Some(format!("tsc_early_khz={:.0}", bogomips * 500.0))
 }

@@ -13,21 +13,25 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use parking_lot::Mutex;
 use rustix::process::Signal;
 use test_machine::network::{Network, Subnet};
-use test_machine::{Namespace, wait_for};
+use test_machine::{Namespace, eventually};
 
-use crate::lab::NamespaceName;
+use crate::lab::NamedNamespace;
 use crate::{HostOptions, LabOptions, Programs, host};
 
 pub use commands::{Finished, words};
 pub use queries::Task;
 
+/// Number of lines of the daemon's log that an error includes.
+pub(crate) const LOG_LINES_IN_ERRORS: usize = 5;
+
+/// A machine of a lab, which can be powered on and off, and runs a daemon.
 pub struct Node {
     name: String,
-    namespace_name: NamespaceName,
+    named_namespace: NamedNamespace,
     net: Namespace,
     /// Last part of its addresses, starting at 1.
     number: u8,
@@ -44,6 +48,7 @@ pub struct Node {
 struct Init {
     /// The parent of PID 1, outside of the PID namespace. It exits after PID 1.
     process: Child,
+    /// The pipes for commands to PID 1 and for its responses.
     pipes: Mutex<(ChildStdin, BufReader<ChildStdout>)>,
 }
 
@@ -58,9 +63,9 @@ impl Node {
         let name = format!("n{number}");
         let dir = lab_dir.join(&name);
         std::fs::create_dir_all(&dir).with_context(|| format!("making {}", dir.display()))?;
-        let (namespace_name, net) = NamespaceName::create(format!("{lab}-{name}"), options)?;
+        let (named_namespace, net) = NamedNamespace::create(format!("{lab}-{name}"), options)?;
         let node = Self {
-            namespace_name,
+            named_namespace,
             net,
             number,
             cgroup_parent: format!("{lab}/{name}"),
@@ -118,9 +123,9 @@ impl Node {
         pid: u32,
         work: impl FnOnce() -> Result<T> + Send,
     ) -> Result<T> {
-        let init = self.pid().context("the machine is switched off")?;
-        // The node's /proc, as its PID 1 sees it.
-        Namespace::open(format!("/proc/{init}/root/proc/{pid}/ns/net"))?.inside(work)
+        let outer_pid = self.pid().context("the node is powered off")?;
+        // The parent of PID 1 shares the node's mounts, so its root has the node's `/proc`.
+        Namespace::open(format!("/proc/{outer_pid}/root/proc/{pid}/ns/net"))?.inside(work)
     }
 
     /// Directory with `state/`, `swarmd.sock` and `swarmd.log`.
@@ -131,7 +136,7 @@ impl Node {
     /// The daemon's state directory. With [`HostOptions::state_disk_mib`], it is only readable
     /// while the node is on, because only the node mounts the disk.
     pub fn state_dir(&self) -> PathBuf {
-        let dir = self.dir.join("state");
+        let dir = self.state_dir_in_node();
         match (self.host.state_disk_mib, self.pid()) {
             (Some(_), Some(pid)) => {
                 let dir = dir.strip_prefix("/").unwrap_or(&dir);
@@ -139,6 +144,14 @@ impl Node {
             }
             _ => dir,
         }
+    }
+
+    fn state_dir_in_node(&self) -> PathBuf {
+        self.dir.join("state")
+    }
+
+    fn log_path(&self) -> PathBuf {
+        self.dir.join("swarmd.log")
     }
 
     fn disk(&self) -> PathBuf {
@@ -156,7 +169,7 @@ impl Node {
 
     /// Name of the network namespace.
     pub fn namespace(&self) -> &str {
-        self.namespace_name.as_str()
+        self.named_namespace.name()
     }
 
     /// The network namespace itself.
@@ -173,7 +186,7 @@ impl Node {
         self.init.is_some()
     }
 
-    /// Powers on the node without starting the daemon.
+    /// Powers on the node without starting the daemon. `bin/node-init.rs` defines the arguments.
     pub fn power_on(&mut self) -> Result<()> {
         let mut command = Command::new(&self.programs.node_init);
         command.args(["outer", self.namespace(), &self.name, &self.cgroup_parent]);
@@ -183,7 +196,7 @@ impl Node {
             command.arg("cgroups");
         }
         if self.host.state_disk_mib.is_some() {
-            command.arg("disk").arg(self.disk()).arg(self.dir.join("state"));
+            command.arg("disk").arg(self.disk()).arg(self.state_dir_in_node());
         }
         let mut process = command
             .stdin(Stdio::piped())
@@ -193,7 +206,7 @@ impl Node {
         let stdin = process.stdin.take().context("the input is a pipe")?;
         let stdout = BufReader::new(process.stdout.take().context("the output is a pipe")?);
         self.init = Some(Init { process, pipes: Mutex::new((stdin, stdout)) });
-        self.send_to_init("ping")?;
+        self.send_to_init("ping")?; // PID 1 responds once it has created its mounts.
         Ok(())
     }
 
@@ -202,7 +215,7 @@ impl Node {
         if let Some(mut init) = self.init.take() {
             // Closing its input ends PID 1, so the kernel kills all other processes of the node.
             drop(init.pipes);
-            drop(init.process.wait());
+            drop(init.process.wait()); // Only its end matters, not its status.
         }
     }
 
@@ -211,7 +224,6 @@ impl Node {
         self.net.ip("link set eth0 down").map(drop)
     }
 
-    /// Connects the network link again.
     pub fn plug(&self) -> Result<()> {
         self.net.ip("link set eth0 up")?;
         // The kernel has removed the route through the hub when the link went down.
@@ -224,37 +236,30 @@ impl Node {
     }
 
     /// Starts the daemon and waits for its socket. Returns its PID in the node.
-    ///
-    /// # Errors
-    /// If the daemon is not ready in time; contains the end of its log.
     pub fn start_daemon(&self) -> Result<u32> {
         let pid = self.launch_daemon()?;
-        wait_for("the daemon's socket", || {
-            if std::os::unix::net::UnixStream::connect(self.socket()).is_ok() {
-                return Ok(Ok(()));
-            }
-            Ok(Err(self.log_tail(5)))
+        eventually("the daemon's socket", || {
+            let is_listening = std::os::unix::net::UnixStream::connect(self.socket()).is_ok();
+            ensure!(is_listening, "{}", self.log_tail(LOG_LINES_IN_ERRORS));
+            Ok(true)
         })?;
         Ok(pid)
     }
 
     /// Starts the daemon without waiting for it.
     pub fn launch_daemon(&self) -> Result<u32> {
-        let text = |path: PathBuf| path.to_string_lossy().into_owned();
-        let args = [
-            "--state-dir".into(),
-            text(self.dir.join("state")),
-            "--socket".into(),
-            text(self.socket()),
-            "--shim".into(),
-            text(self.programs.shim.clone()),
-            "--cgroup-parent".into(),
-            self.cgroup_parent.clone(),
+        let path_arg = |path: &Path| path.to_string_lossy().into_owned();
+        let options = [
+            ("--state-dir", path_arg(&self.state_dir_in_node())),
+            ("--socket", path_arg(&self.socket())),
+            ("--shim", path_arg(&self.programs.shim)),
+            ("--cgroup-parent", self.cgroup_parent.clone()),
             // The registry on the hub has no certificate.
-            "--insecure-registry".into(),
-            Subnet::NODES.prefix(),
+            ("--insecure-registry", Subnet::NODES.ipv4_subnet()),
         ];
-        self.launch(&self.programs.swarmd, &[&args[..], &self.daemon_args].concat())
+        let mut args = options.map(|(flag, value)| [flag.to_owned(), value]).concat();
+        args.extend_from_slice(&self.daemon_args);
+        self.launch(&self.programs.swarmd, &args)
     }
 
     /// Sends a signal to the daemon and waits until it exits.
@@ -269,20 +274,19 @@ impl Node {
 
     /// PIDs (in the node) of all processes with this program name.
     pub fn pids_of(&self, program: &str) -> Result<Vec<u32>> {
-        let answer = self.send_to_init(&format!("pids\t{program}"))?;
-        answer.split_whitespace().map(|pid| Ok(pid.parse()?)).collect()
+        self.request_pids(&format!("pids\t{program}"))
     }
 
     /// PIDs (in the node) of the init processes of all containers.
     pub fn container_pids(&self) -> Result<Vec<u32>> {
-        let answer = self.send_to_init("children\tswarm-shim")?;
-        answer.split_whitespace().map(|pid| Ok(pid.parse()?)).collect()
+        self.request_pids("children\tswarm-shim")
     }
 
-    /// Runs `swarmctl` on this node and returns its output.
-    ///
-    /// # Errors
-    /// If the exit code is not 0; contains the error output.
+    fn request_pids(&self, command: &str) -> Result<Vec<u32>> {
+        self.send_to_init(command)?.split_whitespace().map(|pid| Ok(pid.parse()?)).collect()
+    }
+
+    /// Runs `swarmctl` on this node and returns its output. Fails unless the exit code is 0.
     pub fn ctl(&self, args: &[&str]) -> Result<String> {
         let output = self.ctl_command(args).output().context("running swarmctl")?;
         if !output.status.success() {
@@ -305,27 +309,26 @@ impl Node {
         command
     }
 
-    /// Like [`Node::ctl`], with parsed JSON output.
     pub fn ctl_json(&self, args: &[&str]) -> Result<serde_json::Value> {
         let text = self.ctl(args)?;
         serde_json::from_str(&text).with_context(|| format!("{args:?} printed {text:?}"))
     }
 
-    /// The last lines of the daemon's log.
+    /// The last lines of the daemon's log. Before its first start there is no log, and no lines.
     pub fn log_tail(&self, lines: usize) -> String {
-        let log = std::fs::read_to_string(self.dir.join("swarmd.log")).unwrap_or_default();
+        let log = std::fs::read_to_string(self.log_path()).unwrap_or_default();
         // The daemon may be in the middle of a line.
         let complete = log.rsplit_once('\n').map_or("", |(complete, _)| complete);
         let all: Vec<&str> = complete.lines().collect();
         all[all.len().saturating_sub(lines)..].join("\n")
     }
 
-    /// Resident memory of a process, in KiB.
+    /// Resident memory in KiB of a process, identified by its PID in the node.
     pub fn memory_kib(&self, pid: u32) -> Result<u64> {
         Ok(self.send_to_init(&format!("rss\t{pid}"))?.parse()?)
     }
 
-    /// CPU time of all current and past processes of the node.
+    /// CPU time of all current and past processes of the node. Needs a host with cgroup v1.
     pub fn cpu_time(&self) -> Result<Duration> {
         let path = format!("/sys/fs/cgroup/cpuacct/{}/cpuacct.usage", self.cgroup_parent);
         let text = std::fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
@@ -345,7 +348,7 @@ impl Node {
 
     /// Sends a command to PID 1 and returns the response. `bin/node-init.rs` defines the protocol.
     fn send_to_init(&self, command: &str) -> Result<String> {
-        let init = self.init.as_ref().with_context(|| format!("{} is switched off", self.name))?;
+        let init = self.init.as_ref().with_context(|| format!("{} is powered off", self.name))?;
         let mut pipes = init.pipes.lock();
         let (stdin, stdout) = &mut *pipes;
         writeln!(stdin, "{command}").context("sending a command to pid 1")?;
@@ -361,15 +364,14 @@ impl Node {
 
     /// Keeps all processes running after the lab is dropped.
     pub(crate) fn leave_running(&mut self) {
-        // Without this command, closing the pipe would power off the node.
+        // Otherwise, closing the pipe would power off the node. An error means that it is off.
         drop(self.send_to_init("stay"));
         self.init = None;
     }
 
     /// Appends a line to the daemon's log, to mark the steps of a test.
     pub fn remark(&self, text: &str) -> Result<()> {
-        let path = self.dir.join("swarmd.log");
-        let mut log = OpenOptions::new().append(true).create(true).open(path)?;
+        let mut log = OpenOptions::new().append(true).create(true).open(self.log_path())?;
         writeln!(log, "=== {text}")?;
         Ok(())
     }

@@ -14,7 +14,6 @@ use test_machine::{Namespace, run, uninterrupted, wait_for};
 
 use crate::{Lab, Node, http};
 
-/// The DNS server of containers.
 pub const DNS_SERVER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11)), 53);
 
 /// Timeout of a connection or datagram.
@@ -25,6 +24,10 @@ const DNS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum size of a DNS response over UDP, in bytes.
 const DNS_BYTES_MAX: u16 = 4096;
+const WHOAMI_BYTES_MAX: usize = 4096;
+
+/// The short ID of a container has twelve hexadecimal digits.
+const SHORT_ID_BYTES: usize = 6;
 
 /// A running task and its network namespace.
 #[derive(Debug)]
@@ -51,8 +54,7 @@ pub struct Answer {
 /// The default hostname of a task: the short ID of its container, from the SHA-256 of the task ID.
 pub fn hostname(task: &str) -> String {
     let digest = Sha256::digest(task.as_bytes());
-    let digits = digest.iter().take(6).map(|byte| format!("{byte:02x}"));
-    digits.collect::<Vec<_>>().concat()
+    digest.iter().take(SHORT_ID_BYTES).map(|byte| format!("{byte:02x}")).collect()
 }
 
 impl Probe {
@@ -67,7 +69,7 @@ impl Probe {
         wait_for(&what, || Self::of_running(lab, manager, service, count))
     }
 
-    /// Like [`Self::of_service`] without waiting. The inner error is the output of `service ps`,
+    /// Makes one attempt of [`Self::of_service`]. The inner error is the output of `service ps`,
     /// if another number of tasks runs or a task is still starting or stopping.
     pub fn of_running(
         lab: &Lab,
@@ -81,15 +83,16 @@ impl Probe {
         let mut probes = Vec::new();
         for line in list.lines() {
             let words: Vec<&str> = line.split(' ').collect();
-            let [task, name, node, desired, current, ..] = words[..] else { continue };
+            // Only an empty line has fewer columns.
+            let [task, name, node_name, desired, current, ..] = words[..] else { continue };
             let has_ended =
                 ["Complete", "Failed", "Shutdown", "Rejected", "Orphaned"].contains(&current);
             if desired == "Running" && current == "Running" {
                 let node = lab
                     .nodes()
                     .iter()
-                    .position(|candidate| candidate.name() == node)
-                    .context("a task's node is one of the lab's")?;
+                    .position(|candidate| candidate.name() == node_name)
+                    .with_context(|| format!("the lab has no node {node_name}"))?;
                 probes.push(Self::of_task(lab, node, task, name)?);
             } else if !has_ended {
                 return Ok(Err(list));
@@ -98,7 +101,6 @@ impl Probe {
         Ok(if probes.len() == count { Ok(probes) } else { Err(list) })
     }
 
-    /// The probe of a task on a given node.
     pub fn of_task(lab: &Lab, node: usize, task: &str, name: &str) -> Result<Self> {
         let pid = lab.node(node).container_pid(task)?;
         Ok(Self {
@@ -118,7 +120,7 @@ impl Probe {
 
     /// Sends a DNS query, and repeats it over TCP if the response is truncated.
     pub fn resolve(&self, name: &str, kind: RecordType) -> Result<Answer> {
-        self.within(|| resolve(name, kind))
+        self.within(|| query_dns(name, kind))
             .with_context(|| format!("failed to resolve {name} {kind}"))
     }
 
@@ -126,9 +128,9 @@ impl Probe {
     pub fn addresses_of(&self, name: &str) -> Result<Vec<IpAddr>> {
         let mut addresses = Vec::new();
         for kind in [RecordType::A, RecordType::AAAA] {
-            let answer = self.resolve(name, kind)?;
-            let parsed = answer.data.iter().map(|address| Ok(address.parse()?));
-            addresses.extend(parsed.collect::<Result<Vec<IpAddr>>>()?);
+            for address in self.resolve(name, kind)?.data {
+                addresses.push(address.parse::<IpAddr>()?);
+            }
         }
         addresses.sort();
         Ok(addresses)
@@ -148,7 +150,7 @@ impl Probe {
     /// The response of the example service: `host` (see [`hostname`]), `version` and
     /// `client` (the source address).
     pub fn whoami(&self, address: SocketAddr) -> Result<BTreeMap<String, String>> {
-        Ok(whoami(&self.get(address, "/whoami")?))
+        Ok(parse_whoami(&self.get(address, "/whoami")?))
     }
 
     pub fn connect(&self, address: SocketAddr) -> Result<TcpStream> {
@@ -161,7 +163,6 @@ impl Probe {
         })
     }
 
-    /// Like [`Probe::whoami`], over UDP.
     pub fn whoami_udp(&self, address: SocketAddr) -> Result<BTreeMap<String, String>> {
         self.within(|| whoami_udp(address))
     }
@@ -171,10 +172,11 @@ impl Probe {
         let list = self.ip(&["-o", "addr", "show", "scope", "global"])?;
         let lines = list.lines().map(|line| {
             let words: Vec<&str> = line.split_whitespace().collect();
-            let [_, interface, _, address, ..] = words[..] else {
-                bail!("ip prints four words");
+            let [_, interface, _, cidr, ..] = words[..] else {
+                bail!("ip printed fewer than four words: {line}");
             };
-            let (address, prefix) = address.split_once('/').unwrap_or((address, "0"));
+            // For a point-to-point address, `ip` prints the prefix length after the peer instead.
+            let (address, prefix) = cidr.split_once('/').unwrap_or((cidr, "0"));
             Ok((interface.to_owned(), address.parse()?, prefix.parse()?))
         });
         lines.collect()
@@ -182,7 +184,8 @@ impl Probe {
 
     /// The task's address in a subnet such as `10.0.9.0/24` or `fd00::/64`.
     pub fn address_in(&self, subnet: &str) -> Result<IpAddr> {
-        let (network, prefix) = subnet.split_once('/').context("NETWORK/PREFIX")?;
+        let (network, prefix) =
+            subnet.split_once('/').context("the subnet has no prefix length")?;
         let network: IpAddr = network.parse()?;
         let prefix: u32 = prefix.parse()?;
         let addresses = self.addresses()?;
@@ -203,23 +206,29 @@ impl Node {
     /// Host PID of the init process of the container that runs the task with this ID.
     pub fn container_pid(&self, task: &str) -> Result<u32> {
         let entries = std::fs::read_dir("/proc").context("reading /proc")?;
-        let pids = entries.flatten().filter_map(|entry| {
-            let pid: u32 = entry.file_name().to_str()?.parse().ok()?;
-            let groups = std::fs::read_to_string(entry.path().join("cgroup")).ok()?;
-            let cgroup = format!("/{}/{task}", self.cgroup_parent());
-            if !groups.lines().any(|line| line.ends_with(&cgroup)) {
-                return None;
-            }
-            let status = std::fs::read_to_string(entry.path().join("status")).ok()?;
-            // The last number of `NSpid` is the PID in the innermost namespace, the container's.
-            let line = status.lines().find(|line| line.starts_with("NSpid:"))?;
-            (line.split_whitespace().next_back()? == "1").then_some(pid)
-        });
+        let cgroup = format!("/{}/{task}", self.cgroup_parent());
+        // A process may end during the search, so one whose files cannot be read is skipped.
+        let pids = entries
+            .flatten()
+            .filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok())
+            .filter(|pid| is_init_in(*pid, &cgroup).unwrap_or(false));
         match pids.collect::<Vec<_>>()[..] {
             [pid] => Ok(pid),
             ref pids => bail!("containers of task {task} on {}: {pids:?}", self.name()),
         }
     }
+}
+
+/// Whether a process is in this cgroup, and is PID 1 of its container.
+fn is_init_in(pid: u32, cgroup: &str) -> std::io::Result<bool> {
+    let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup"))?;
+    if !groups.lines().any(|line| line.ends_with(cgroup)) {
+        return Ok(false);
+    }
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
+    // The last number of `NSpid` is the PID in the innermost namespace, the container's.
+    let pids = status.lines().find(|line| line.starts_with("NSpid:"));
+    Ok(pids.and_then(|line| line.split_whitespace().next_back()) == Some("1"))
 }
 
 fn is_in_subnet(address: IpAddr, network: IpAddr, prefix: u32) -> bool {
@@ -236,7 +245,7 @@ fn is_in_subnet(address: IpAddr, network: IpAddr, prefix: u32) -> bool {
     }
 }
 
-fn resolve(name: &str, kind: RecordType) -> Result<Answer> {
+fn query_dns(name: &str, kind: RecordType) -> Result<Answer> {
     let mut query = Message::query();
     query.metadata.recursion_desired = true;
     query.add_query(Query::query(Name::from_ascii(name)?, kind));
@@ -256,11 +265,11 @@ fn resolve(name: &str, kind: RecordType) -> Result<Answer> {
         let mut stream = TcpStream::connect_timeout(&DNS_SERVER, DNS_TIMEOUT)?;
         stream.set_read_timeout(Some(DNS_TIMEOUT))?;
         // Over TCP, two bytes with its length precede each message.
-        let length = u16::try_from(bytes.len())?.to_be_bytes();
-        stream.write_all(&[&length[..], &bytes].concat())?;
-        let mut length = [0; 2];
-        stream.read_exact(&mut length)?;
-        packet.resize(u16::from_be_bytes(length).into(), 0);
+        let query_length = u16::try_from(bytes.len())?.to_be_bytes();
+        stream.write_all(&[&query_length[..], &bytes].concat())?;
+        let mut reply_length = [0; 2];
+        stream.read_exact(&mut reply_length)?;
+        packet.resize(u16::from_be_bytes(reply_length).into(), 0);
         stream.read_exact(&mut packet)?;
         reply = Message::from_vec(&packet)?;
     }
@@ -289,16 +298,15 @@ pub fn whoami_udp(address: SocketAddr) -> Result<BTreeMap<String, String>> {
     socket.set_read_timeout(Some(ANSWER_MAX))?;
     socket.connect(address)?;
     socket.send(b"who?")?;
-    let mut packet = [0; 4096];
+    let mut packet = [0; WHOAMI_BYTES_MAX];
     let length = uninterrupted(|| socket.recv(&mut packet))
         .with_context(|| format!("waiting for a datagram from {address}"))?;
-    let answer = String::from_utf8_lossy(&packet[..length]);
-    Ok(whoami(&answer))
+    Ok(parse_whoami(&String::from_utf8_lossy(&packet[..length])))
 }
 
 /// Parses the `name=value` pairs in a response of the example service.
 #[must_use]
-pub fn whoami(text: &str) -> BTreeMap<String, String> {
+pub fn parse_whoami(text: &str) -> BTreeMap<String, String> {
     let words = text.split_whitespace().filter_map(|word| word.split_once('='));
     words.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }

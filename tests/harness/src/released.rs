@@ -8,31 +8,31 @@ use anyhow::{Context as _, Result};
 
 use crate::{Programs, run};
 
-/// The commit of the last release.
-const COMMIT: &str = include_str!("../../released/commit.txt");
+const COMMIT: &str = include_str!("../../released/commit.txt").trim_ascii();
 /// The programs to build. Each has a Cargo package of the same name.
 const PROGRAMS: [&str; 5] = ["swarmd", "swarmctl", "swarm-shim", "swarm-datapath", "swarm-proxy"];
 
-/// Why the release cannot be built here, if so.
+/// The reason why the release cannot be built here, if there is one.
 #[must_use]
 pub fn unavailable() -> Option<String> {
-    let commit = COMMIT.trim();
-    let is_missing = run(git().args(["cat-file", "-e", commit])).is_err();
-    is_missing.then(|| format!("needs git, and a clone with the commit {commit}"))
+    let is_missing = run(git().args(["cat-file", "-e", COMMIT])).is_err();
+    is_missing.then(|| format!("needs git, and a clone with the commit {COMMIT}"))
 }
 
-/// The programs of the last release; only the example service and `node-init` come from `current`.
-/// The first call for a `cache` takes as long as a clean build of the project.
+/// The programs of the last release; `swarmd` finds the datapath and the proxy beside itself. Only
+/// the lab's own programs, `web` and `node-init`, come from `current`. The first call for a `cache`
+/// takes as long as a clean build of the project.
 pub fn programs(current: &Programs, cache: &Path) -> Result<Programs> {
-    let dir = cache.join(format!("release-{}", COMMIT.trim()));
+    let dir = cache.join(format!("release-{COMMIT}"));
     fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
+    // Tests in parallel processes share the cache, and only one of them must build.
     let lock = File::create(dir.join("lock"))?;
     lock.lock()?;
     let programs_dir = dir.join("programs");
     if !programs_dir.exists() {
         let work = dir.join("work");
         build(&work)?;
-        fs::rename(work.join("programs"), &programs_dir)?;
+        fs::rename(work.join("programs"), &programs_dir)?; // It only appears when it is complete.
         fs::remove_dir_all(work)?;
     }
     Ok(Programs {
@@ -47,19 +47,20 @@ pub fn programs(current: &Programs, cache: &Path) -> Result<Programs> {
 /// interrupted build.
 fn build(work: &Path) -> Result<()> {
     let archive = work.join("source.tar");
-    let programs = work.join("programs");
-    fs::create_dir_all(&programs)?;
-    run(git().args(["archive", COMMIT.trim(), "-o"]).arg(&archive))?;
+    let programs_dir = work.join("programs");
+    fs::create_dir_all(&programs_dir)?;
+    run(git().args(["archive", COMMIT, "-o"]).arg(&archive))?;
     run(Command::new("tar").arg("-xf").arg(&archive).current_dir(work))?;
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(["build", "--locked", "--bins", "--message-format=json"]);
     cargo.args(PROGRAMS.iter().flat_map(|name| ["-p", name]));
     let messages = run(cargo.args(["--target-dir", "target"]).current_dir(work))?;
+    // Cargo's JSON messages name the executables that it has built.
     for line in messages.lines() {
         let message: serde_json::Value = serde_json::from_str(line)?;
         if let Some(path) = message["executable"].as_str().map(Path::new) {
             let name = path.file_name().context("a program has a name")?;
-            fs::copy(path, programs.join(name))?;
+            fs::copy(path, programs_dir.join(name))?;
         }
     }
     Ok(())

@@ -1,6 +1,6 @@
-//! The first lines of an end-to-end test: a lab, or the reason why the test is skipped.
+//! Labs for end-to-end tests, and helpers for their processes. A function that returns `None` has
+//! printed why the test is skipped.
 
-use std::fmt::Write as _;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Child;
@@ -9,25 +9,21 @@ use std::time::{Duration, Instant};
 use crate::image::ImageRecipe;
 use crate::{HostOptions, Lab, LabOptions, Programs, has_containers, missing};
 
-/// Creates a lab, or prints why the test is skipped.
-///
-/// # Panics
-/// If the machine supports labs, but creating one fails.
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Creates a lab with default options. Panics if the machine supports labs, but that fails.
 #[must_use]
 pub fn lab() -> Option<Lab> {
     lab_with(&[])
 }
 
 /// Like [`lab`], with additional daemon options.
-///
-/// # Panics
-/// If the machine supports labs, but creating one fails.
 #[must_use]
 pub fn lab_with(daemon_args: &[&str]) -> Option<Lab> {
     lab_on(HostOptions::default(), daemon_args)
 }
 
-/// Like [`lab_with`], with nodes that resemble real hosts.
+/// Like [`lab_with`], with the properties `host` for each node.
 ///
 /// # Panics
 /// If the machine supports labs, but creating one fails.
@@ -61,7 +57,8 @@ pub fn lab_with_busybox(host: HostOptions, daemon_args: &[&str]) -> Option<Lab> 
         return None;
     }
     let mut lab = lab_on(host, daemon_args)?;
-    lab.form_swarm(1, 0).expect("a swarm");
+    let workers = 0;
+    lab.form_swarm(1, workers).expect("a new lab can form a swarm");
     lab.load_image(&ImageRecipe::busybox()).expect("the image is loaded");
     Some(lab)
 }
@@ -73,7 +70,7 @@ pub fn lab_with_busybox(host: HostOptions, daemon_args: &[&str]) -> Option<Lab> 
 #[must_use]
 pub fn swarm(managers: usize, workers: usize) -> Option<Lab> {
     let mut lab = lab()?;
-    lab.form_swarm(managers, workers).expect("a swarm");
+    lab.form_swarm(managers, workers).expect("a new lab can form a swarm");
     lab.wait_nodes_ready(managers + workers);
     lab.load_example("1").expect("the image is loaded");
     Some(lab)
@@ -86,15 +83,15 @@ pub fn swarm(managers: usize, workers: usize) -> Option<Lab> {
 pub fn finish(mut child: Child, time_max: Duration) -> bool {
     let start = Instant::now();
     loop {
-        if let Some(status) = child.try_wait().expect("a child process") {
+        if let Some(status) = child.try_wait().expect("the process is our child") {
             return status.success();
         }
         if start.elapsed() > time_max {
-            child.kill().expect("a child process");
-            child.wait().expect("a child process");
+            child.kill().expect("the process is our child");
+            child.wait().expect("the process is our child");
             return false;
         }
-        std::thread::sleep(Duration::from_millis(2));
+        std::thread::sleep(EXIT_POLL_INTERVAL);
     }
 }
 
@@ -105,12 +102,10 @@ pub fn with_environment(
     dir: &Path,
     variables: &[(&str, &str)],
 ) -> std::io::Result<Programs> {
-    let mut script = "#!/bin/sh\n".to_owned();
-    for (name, value) in variables {
-        writeln!(script, "export {name}={value}").expect("a String accepts all writes");
-    }
-    writeln!(script, "exec {} \"$@\"", programs.swarmd.display())
-        .expect("a String accepts all writes");
+    let exports: Vec<String> =
+        variables.iter().map(|(name, value)| format!("export {name}={value}\n")).collect();
+    let script =
+        format!("#!/bin/sh\n{}exec {} \"$@\"\n", exports.concat(), programs.swarmd.display());
     let swarmd = dir.join("swarmd-with-environment");
     std::fs::write(&swarmd, script)?;
     std::fs::set_permissions(&swarmd, PermissionsExt::from_mode(0o755))?;

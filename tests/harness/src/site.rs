@@ -13,9 +13,11 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use crate::http::{self, Response};
-use crate::{Lab, wait_for};
+use crate::{Lab, eventually};
 
 const IO_TIMEOUT: Duration = Duration::from_secs(5);
+const HTTP_PORT: u16 = 80;
+const HTTPS_PORT: u16 = 443;
 
 /// A host name that the proxies of the nodes serve. Each request has a connection of its own.
 #[derive(Clone)]
@@ -55,7 +57,30 @@ impl Site {
         body: &[u8],
     ) -> Result<Response> {
         let length = format!("Content-Length: {}", body.len());
-        self.send(node, call, &[headers, &[&length]].concat(), body, crate::TIMEOUT)
+        let all_headers = [headers, &[&length]].concat();
+        self.send(node, call, &all_headers, body, crate::TIMEOUT)
+    }
+
+    /// Returns the text of a successful response.
+    pub fn get(&self, node: IpAddr, path: &str, headers: &[&str]) -> Result<String> {
+        let response = self.request(node, &format!("GET {path}"), headers)?;
+        ensure!(response.status == 200, "{node}: {} {}", response.status, response.text());
+        Ok(response.text())
+    }
+
+    /// Waits until these nodes serve the host. The requests come from outside of the cluster.
+    pub fn wait(&self, lab: &Lab, nodes: impl IntoIterator<Item = usize>) -> Result<()> {
+        for node in nodes.into_iter().map(|index| lab.node(index).address()) {
+            lab.outside(|| eventually(&self.host, || self.get(node, "/", &[]).map(|_page| true)))?;
+        }
+        Ok(())
+    }
+
+    /// The verified certificate that a node presents.
+    pub fn certificate(&self, node: IpAddr) -> Result<Vec<u8>> {
+        let stream = self.handshake(node)?;
+        let chain = stream.conn.peer_certificates().context("no certificate")?;
+        Ok(chain[0].to_vec())
     }
 
     fn send(
@@ -68,37 +93,17 @@ impl Site {
     ) -> Result<Response> {
         let request = http::encode(call, &self.host, headers, body);
         if self.tls.is_none() {
-            return http::send(connect(node, 80, read_timeout)?, &request);
+            return http::send(connect(node, HTTP_PORT, read_timeout)?, &request);
         }
         let stream = self.handshake(node)?;
         stream.sock.set_read_timeout(Some(read_timeout))?;
         http::send(stream, &request)
     }
 
-    /// Returns the text of a successful response.
-    pub fn get(&self, node: IpAddr, path: &str, headers: &[&str]) -> Result<String> {
-        let response = self.request(node, &format!("GET {path}"), headers)?;
-        ensure!(response.status == 200, "{node}: {} {}", response.status, response.text());
-        Ok(response.text())
-    }
-
-    /// Waits until these nodes of the lab serve the host.
-    pub fn wait(&self, lab: &Lab, nodes: impl IntoIterator<Item = usize>) -> Result<()> {
-        for node in nodes.into_iter().map(|index| lab.node(index).address()) {
-            lab.outside(|| wait_for(&self.host, || self.get(node, "/", &[]).map(Ok)))?;
-        }
-        Ok(())
-    }
-
-    /// The verified certificate that a node presents.
-    pub fn certificate(&self, node: IpAddr) -> Result<Vec<u8>> {
-        Ok(self.handshake(node)?.conn.peer_certificates().context("no certificate")?[0].to_vec())
-    }
-
     fn handshake(&self, node: IpAddr) -> Result<StreamOwned<ClientConnection, TcpStream>> {
         let config = self.tls.clone().context("the site has no TLS")?;
         let connection = ClientConnection::new(config, self.host.clone().try_into()?)?;
-        let mut stream = StreamOwned::new(connection, connect(node, 443, IO_TIMEOUT)?);
+        let mut stream = StreamOwned::new(connection, connect(node, HTTPS_PORT, IO_TIMEOUT)?);
         while stream.conn.is_handshaking() {
             stream.conn.complete_io(&mut stream.sock)?;
         }
@@ -108,6 +113,7 @@ impl Site {
     /// Opens a TLS connection, and leaves it idle after the first byte of a response.
     pub fn idle(&self, node: IpAddr) -> Result<TcpStream> {
         let mut stream = self.handshake(node)?;
+        // A request from `http::encode` would make the proxy close the connection.
         stream.write_all(format!("GET / HTTP/1.1\r\nHost: {}\r\n\r\n", self.host).as_bytes())?;
         stream.read_exact(&mut [0])?;
         Ok(stream.sock)

@@ -1,10 +1,10 @@
-//! A lab's nodes run programs, can be cut off and switched off, and leave nothing behind.
+//! A lab's nodes run programs, can be cut off and powered off, imitate real hosts (cgroups, IPv6,
+//! a private network, a state disk), and leave nothing behind.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -13,7 +13,10 @@ use swarm_harness::{
     HostOptions, Lab, LabOptions, Programs, Signal, ipv6, missing, wait_ok, wait_until,
 };
 
-fn lab(host: HostOptions) -> Option<Lab> {
+const DISK_MIB: u32 = 16;
+
+/// Creates a lab without nodes, or prints why the test is skipped.
+fn new_lab(host: HostOptions) -> Option<Lab> {
     if !host.is_testable() {
         return None;
     }
@@ -21,34 +24,39 @@ fn lab(host: HostOptions) -> Option<Lab> {
         missing("the programs are not built; run `cargo xtask test`");
         return None;
     };
-    // The example service replaces the daemon: it listens on a port and exits on SIGTERM.
+    // The example service `web` replaces the daemon: it listens on a port and exits on SIGTERM.
     let programs = Programs { swarmd: programs.web.clone(), ..programs };
     let options = LabOptions { host, ..LabOptions::new(programs) };
     Some(Lab::new(options).unwrap())
 }
 
+fn connect(target: SocketAddr) -> anyhow::Result<()> {
+    TcpStream::connect_timeout(&target, Duration::from_secs(1))?;
+    Ok(())
+}
+
 #[test]
-fn lab_removes_all_resources() {
-    let Some(mut lab) = lab(HostOptions::default()) else { return };
+fn nodes_can_be_unplugged_and_restarted_and_leave_nothing_behind() {
+    let Some(mut lab) = new_lab(HostOptions::default()) else { return };
     let dir = lab.dir().to_owned();
     for _ in 0..2 {
         let index = lab.add_node().unwrap();
         lab.node(index).launch_daemon().unwrap();
     }
-    let page = |lab: &Lab, index: usize| lab.fetch(lab.node(index).address(), WEB_PORT, "/");
+    let fetch_page = |lab: &Lab, index: usize| lab.fetch(lab.node(index).address(), WEB_PORT, "/");
     for index in 0..2 {
         let name = lab.node(index).name().to_owned();
         wait_ok("a page", || {
-            let page = page(&lab, index)?;
+            let page = fetch_page(&lab, index)?;
             ensure!(page.contains(&name), page);
             Ok(())
         });
     }
 
     lab.node(0).unplug().unwrap();
-    assert!(page(&lab, 0).is_err(), "a disconnected node does not respond");
+    assert!(fetch_page(&lab, 0).is_err(), "a disconnected node does not respond");
     lab.node(0).plug().unwrap();
-    wait_until("the node to be reachable", || Ok(page(&lab, 0).is_ok()));
+    wait_until("the node to be reachable", || Ok(fetch_page(&lab, 0).is_ok()));
 
     let pid = lab.node(0).pids_of("web").unwrap()[0];
     assert!(lab.node(0).memory_kib(pid).unwrap() > 0);
@@ -57,11 +65,11 @@ fn lab_removes_all_resources() {
     assert!(lab.node(0).stop_daemon(Signal::TERM).is_err(), "the process no longer exists");
 
     lab.node_mut(1).power_off();
-    assert!(page(&lab, 1).is_err());
+    assert!(fetch_page(&lab, 1).is_err());
     assert!(lab.node(1).pids_of("web").is_err(), "a node that is off runs no commands");
     lab.node_mut(1).power_on().unwrap();
     lab.node(1).launch_daemon().unwrap();
-    wait_until("the node to be reachable again", || Ok(page(&lab, 1).is_ok()));
+    wait_until("the node to be reachable again", || Ok(fetch_page(&lab, 1).is_ok()));
 
     let namespaces = lab.namespaces();
     drop(lab);
@@ -73,9 +81,8 @@ fn lab_removes_all_resources() {
 
 #[test]
 fn systemd_cgroups_are_mounted_like_systemd_mounts_them() {
-    let Some(mut lab) = lab(HostOptions { systemd_cgroups: true, ..HostOptions::default() }) else {
-        return;
-    };
+    let host = HostOptions { systemd_cgroups: true, ..HostOptions::default() };
+    let Some(mut lab) = new_lab(host) else { return };
     lab.add_node().unwrap();
     let pid = lab.node(0).pid().unwrap();
     let mounts = std::fs::read_to_string(format!("/proc/{pid}/mountinfo")).unwrap();
@@ -90,7 +97,8 @@ fn systemd_cgroups_are_mounted_like_systemd_mounts_them() {
         assert!(mount.contains(" shared:"), "{mount}");
     }
     // With cgroup version 1, a read-only tmpfs contains one mount per hierarchy.
-    if cgroups.len() > 1 {
+    let has_cgroup_v1 = cgroups.len() > 1;
+    if has_cgroup_v1 {
         assert!(cgroups[0].contains(" /sys/fs/cgroup ro,"), "{}", cgroups[0]);
         assert!(mounts.contains(" /sys/fs/cgroup/unified "), "{mounts}");
         assert!(mounts.contains(" /sys/fs/cgroup/memory "), "{mounts}");
@@ -99,50 +107,40 @@ fn systemd_cgroups_are_mounted_like_systemd_mounts_them() {
 
 #[test]
 fn ipv6_autoconf_configures_address_and_default_route() {
-    let Some(mut lab) = lab(HostOptions { ipv6_autoconf: true, ..HostOptions::default() }) else {
-        return;
-    };
+    let host = HostOptions { ipv6_autoconf: true, ..HostOptions::default() };
+    let Some(mut lab) = new_lab(host) else { return };
     lab.add_node().unwrap();
-    let route = |interface: &str| {
-        lab.node(0).inside(|| {
-            let words = ["-6", "route", "show", "default", "dev", interface];
-            let output = Command::new("ip").args(words).output()?;
-            Ok(String::from_utf8(output.stdout)?)
-        })
-    };
-    // `proto ra` marks the routes that come from a router advertisement.
-    wait_until("a default route", || Ok(route("eth0")?.contains("proto ra")));
-    let output = lab.node(0).inside(|| {
-        let words = ["-6", "addr", "show", "dev", "eth0", "scope", "global"];
-        Ok(Command::new("ip").args(words).output()?)
-    });
-    let addresses = String::from_utf8(output.unwrap().stdout).unwrap();
-    let advertised_prefix = "fd79::";
+    let net = lab.node(0).net();
+    let default_routes =
+        |interface: &str| net.ip(&format!("-6 route show default dev {interface}"));
+    // The lab runs an IPv6 router. `proto ra` marks the routes from a router advertisement.
+    wait_until("a default route", || Ok(default_routes("eth0")?.contains("proto ra")));
+    let addresses = net.ip("-6 addr show dev eth0 scope global").unwrap();
+    let advertised_prefix = "fd79::"; // The private constant `AUTOCONF_PREFIX` of the lab.
     assert!(addresses.contains(advertised_prefix), "{addresses}");
 
-    // On a veth pair that the lab's own router does not reach, an advertisement from `b0` gives
-    // the node a second default route, through `a0`.
+    // On a veth pair that this router does not reach, an advertisement from `b0` gives the node a
+    // second default route, through `a0`.
     for command in ["link add a0 type veth peer b0", "link set a0 up", "link set b0 up"] {
-        lab.node(0).net().ip(command).unwrap();
+        net.ip(command).unwrap();
     }
     let prefix = Ipv6Addr::new(0xfd66, 0, 0, 0, 0, 0, 0, 0);
     wait_until("a route through a0", || {
         lab.node(0).inside(|| ipv6::send_router_advertisement("b0", prefix))?;
-        Ok(route("a0")?.contains("proto ra"))
+        Ok(default_routes("a0")?.contains("proto ra"))
     });
 }
 
+/// The private network connects all nodes and one further host, on which `in_private` runs code.
 #[test]
 fn private_network_is_reachable_through_first_node_only() {
-    let Some(mut lab) = lab(HostOptions { second_interface: true, ..HostOptions::default() })
-    else {
-        return;
-    };
+    let host = HostOptions { second_interface: true, ..HostOptions::default() };
+    let Some(mut lab) = new_lab(host) else { return };
     lab.add_node().unwrap();
     lab.add_node().unwrap();
     for address in lab.private_addresses() {
-        let listener = lab.in_private(|| Ok(TcpListener::bind((address, 0))?));
-        let target = listener.as_ref().unwrap().local_addr().unwrap();
+        let listener = lab.in_private(|| Ok(TcpListener::bind((address, 0))?)).unwrap();
+        let target = listener.local_addr().unwrap();
         for node in lab.nodes() {
             node.inside(|| connect(target)).unwrap();
         }
@@ -157,21 +155,15 @@ fn private_network_is_reachable_through_first_node_only() {
     }
 }
 
-fn connect(target: SocketAddr) -> anyhow::Result<()> {
-    TcpStream::connect_timeout(&target, Duration::from_secs(1))?;
-    Ok(())
-}
-
 #[test]
 fn state_disk_has_fixed_size_and_survives_power_off() {
-    let Some(mut lab) = lab(HostOptions { state_disk_mib: Some(16), ..HostOptions::default() })
-    else {
-        return;
-    };
+    let host = HostOptions { state_disk_mib: Some(DISK_MIB), ..HostOptions::default() };
+    let Some(mut lab) = new_lab(host) else { return };
     lab.add_node().unwrap();
     let dir = lab.node(0).state_dir();
     std::fs::write(dir.join("kept"), "kept").unwrap();
-    let error = std::fs::write(dir.join("large"), vec![1; 16 << 20]).unwrap_err();
+    let disk_bytes = usize::try_from(DISK_MIB << 20).unwrap();
+    let error = std::fs::write(dir.join("large"), vec![1; disk_bytes]).unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::StorageFull);
 
     lab.node_mut(0).power_off();

@@ -2,6 +2,7 @@
 
 use std::io::Write as _;
 use std::net::Ipv4Addr;
+use std::num::NonZeroU32;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
@@ -14,10 +15,7 @@ use parking_lot::{Mutex, MutexGuard};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{AddressFamily, Protocol, RecvFlags, SocketFlags, SocketType};
 
-/// UDP port of VXLAN.
 pub const VXLAN_PORT: u16 = 4789;
-
-/// UDP port of WireGuard.
 pub const WIREGUARD_PORT: u16 = 51_820;
 
 /// Size of the kernel's buffer: several seconds of a test's traffic.
@@ -26,7 +24,12 @@ const BUFFER_BYTES: usize = 64 << 20;
 /// Maximum frame size with segmentation offload between virtual devices.
 const FRAME_BYTES_MAX: usize = 256 << 10;
 
-const STOP_CHECK_INTERVAL_NS: i64 = 20_000_000;
+const STOP_CHECK_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 20_000_000 };
+
+const ETH_P_ALL: u16 = 3;
+const PCAP_MAGIC: u32 = 0xa1b2_c3d4;
+const PCAP_VERSION_2_4: u32 = 2 | (4 << 16);
+const LINKTYPE_ETHERNET: u32 = 1;
 
 /// A running capture; it stops when dropped. On a bridge, a frame can be captured twice: when it
 /// enters and when it leaves.
@@ -38,13 +41,13 @@ pub struct Capture {
 struct Shared {
     socket: OwnedFd,
     frames: Mutex<Vec<Frame>>,
-    is_over: AtomicBool,
+    should_stop: AtomicBool,
 }
 
 #[derive(Clone, Debug)]
 pub struct Frame {
     /// Time since the Unix epoch.
-    at: Duration,
+    captured_at: Duration,
     /// The content, starting with the Ethernet header.
     pub bytes: Vec<u8>,
 }
@@ -61,16 +64,15 @@ pub struct Datagram<'a> {
 impl Capture {
     /// Starts a capture on all links of the calling thread's network namespace.
     pub fn start() -> Result<Self> {
-        // ETH_P_ALL in network byte order.
-        let all_protocols =
-            std::num::NonZeroU32::new(u32::from(3_u16.to_be())).map(Protocol::from_raw);
+        // A packet socket expects the protocol in network byte order.
+        let all_protocols = NonZeroU32::new(ETH_P_ALL.to_be().into()).map(Protocol::from_raw);
         let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
         let socket =
             rustix::net::socket_with(AddressFamily::PACKET, SocketType::RAW, flags, all_protocols)
                 .context("opening a packet socket")?;
         rustix::net::sockopt::set_socket_recv_buffer_size_force(&socket, BUFFER_BYTES)?;
-        let shared =
-            Arc::new(Shared { socket, frames: Mutex::default(), is_over: AtomicBool::new(false) });
+        let should_stop = AtomicBool::new(false);
+        let shared = Arc::new(Shared { socket, frames: Mutex::default(), should_stop });
         let thread = {
             let shared = Arc::clone(&shared);
             std::thread::spawn(move || shared.run())
@@ -105,14 +107,15 @@ impl Capture {
         let file = std::fs::File::create(path).with_context(|| path.display().to_string())?;
         let mut file = std::io::BufWriter::new(file);
         let snapshot_length = u32::try_from(FRAME_BYTES_MAX)?;
-        // Magic number, version 2.4, time zone and accuracy, snapshot length, Ethernet.
-        for word in [0xa1b2_c3d4, 2 | 4 << 16, 0, 0, snapshot_length, 1] {
+        // The zeros are the unused fields for time zone and accuracy.
+        for word in [PCAP_MAGIC, PCAP_VERSION_2_4, 0, 0, snapshot_length, LINKTYPE_ETHERNET] {
             file.write_all(&u32::to_le_bytes(word))?;
         }
-        for Frame { at, bytes } in &*self.frames() {
+        for Frame { captured_at, bytes } in &*self.frames() {
             let length = u32::try_from(bytes.len())?;
-            let seconds = u32::try_from(at.as_secs())?;
-            for word in [seconds, at.subsec_micros(), length, length] {
+            let seconds = u32::try_from(captured_at.as_secs())?;
+            // Frames are complete, so the captured length equals the original length.
+            for word in [seconds, captured_at.subsec_micros(), length, length] {
                 file.write_all(&word.to_le_bytes())?;
             }
             file.write_all(bytes)?;
@@ -123,7 +126,7 @@ impl Capture {
 
 impl Drop for Capture {
     fn drop(&mut self) {
-        self.shared.is_over.store(true, Ordering::Relaxed);
+        self.shared.should_stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
             // The thread does not panic.
             drop(thread.join());
@@ -132,16 +135,17 @@ impl Drop for Capture {
 }
 
 impl Shared {
-    /// Empties the kernel's buffer from time to time.
+    /// Empties the kernel's buffer whenever frames arrive, until the capture stops.
     fn run(&self) {
-        while !self.is_over.load(Ordering::Relaxed) {
-            let timeout = Timespec { tv_sec: 0, tv_nsec: STOP_CHECK_INTERVAL_NS };
+        while !self.should_stop.load(Ordering::Relaxed) {
             // An error is ignored: `receive` reads until it fails, and the loop then polls again.
-            let _ = poll(&mut [PollFd::new(&self.socket, PollFlags::IN)], Some(&timeout));
-            drop(self.receive());
+            let _ =
+                poll(&mut [PollFd::new(&self.socket, PollFlags::IN)], Some(&STOP_CHECK_INTERVAL));
+            drop(self.receive()); // Releases the lock on the frames.
         }
     }
 
+    /// Appends the frames that wait in the kernel, and returns all frames.
     #[expect(clippy::disallowed_methods, reason = "frames have timestamps for analysis")]
     fn receive(&self) -> MutexGuard<'_, Vec<Frame>> {
         let mut frames = self.frames.lock();
@@ -149,14 +153,15 @@ impl Shared {
         while let Ok((length, _)) =
             rustix::net::recv(&self.socket, &mut buffer[..], RecvFlags::empty())
         {
-            let at = SystemTime::now().duration_since(UNIX_EPOCH);
-            frames.push(Frame { at: at.unwrap_or_default(), bytes: buffer[..length].to_vec() });
+            let captured_at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+            frames.push(Frame { captured_at, bytes: buffer[..length].to_vec() });
         }
         frames
     }
 }
 
 impl Frame {
+    /// Whether the frame contains these bytes.
     pub fn holds(&self, text: &[u8]) -> bool {
         self.bytes.windows(text.len()).any(|window| window == text)
     }
@@ -170,9 +175,12 @@ impl Frame {
         // The low four bits of the first byte are the length of the IP header, in 32-bit words.
         let ip_length = usize::from(packet.first()? & 0x0f) * 4;
         let (ip, rest) = packet.split_at_checked(ip_length)?;
-        if ethernet[12..] != [0x08, 0x00] || ip.len() < IP_HEADER_MIN || ip[9] != UDP {
+        let is_ipv4 = ethernet[12..] == [0x08, 0x00] && ip.len() >= IP_HEADER_MIN;
+        // In the IP header, byte 9 is the protocol, and bytes 12 to 15 are the source address.
+        if !is_ipv4 || ip[9] != UDP {
             return None;
         }
+        // The UDP header has 8 bytes, of which bytes 2 and 3 are the destination port.
         let (udp, content) = rest.split_first_chunk::<8>()?;
         Some(Datagram {
             from: Ipv4Addr::new(ip[12], ip[13], ip[14], ip[15]),
@@ -183,7 +191,7 @@ impl Frame {
 }
 
 impl Datagram<'_> {
-    /// The VXLAN network identifier, if this is a VXLAN packet.
+    /// The VXLAN network identifier (bytes 4 to 6 of the 8-byte header), if this is a VXLAN packet.
     pub fn vni(&self) -> Option<u32> {
         if self.port != VXLAN_PORT {
             return None;

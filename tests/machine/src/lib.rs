@@ -1,5 +1,5 @@
-//! The machine of a test: network namespaces and the network between them, a root file system for
-//! containers, and conditions to wait for.
+//! The machine of a test: its programs, the reasons to skip a test, and the size of tests. The
+//! modules add network namespaces, a root file system for containers, and conditions to wait for.
 
 pub mod busybox;
 pub mod capture;
@@ -18,10 +18,7 @@ pub use namespace::Namespace;
 pub use network::Network;
 pub use wait::{TIMEOUT, eventually, uninterrupted, until, wait_for, with_timeout};
 
-/// Runs a command and returns its output.
-///
-/// # Errors
-/// If the exit code is not 0; contains the error output.
+/// Runs a command and returns its output. Fails with the error output unless the exit code is 0.
 pub fn run(command: &mut Command) -> Result<String> {
     let output =
         command.output().with_context(|| format!("failed to run {:?}", command.get_program()))?;
@@ -32,7 +29,7 @@ pub fn run(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Whether a program can be started.
+/// Whether a program can be started. Its exit code is ignored, because it may not know `--version`.
 pub fn has_program(name: &str) -> bool {
     Command::new(name).arg("--version").output().is_ok()
 }
@@ -41,7 +38,8 @@ fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
 
-/// The reason why network namespaces cannot be created here, if there is one.
+/// The reason why network namespaces cannot be created here, if there is one. Unlike
+/// [`has_namespaces`], it prints nothing, so that programs other than tests can use it.
 pub fn obstacle() -> Option<&'static str> {
     if !is_root() {
         return Some("needs root");
@@ -51,20 +49,20 @@ pub fn obstacle() -> Option<&'static str> {
 
 /// Whether the running test can create network namespaces. If not, prints why it is skipped.
 pub fn has_namespaces() -> bool {
-    has_root() && has_package("ip", "iproute2")
+    is_root_or_skip() && has_package("ip", "iproute2")
 }
 
 /// Whether the running test can start containers. If not, prints why it is skipped.
 pub fn has_containers() -> bool {
-    has_root() && has_package(busybox::PROGRAM, "busybox-static")
+    is_root_or_skip() && has_package(busybox::PROGRAM, "busybox-static")
 }
 
-/// Like [`is_root`], but also prints why the test is skipped.
-fn has_root() -> bool {
-    if !is_root() {
+fn is_root_or_skip() -> bool {
+    let has_root = is_root();
+    if !has_root {
         skip("needs root");
     }
-    is_root()
+    has_root
 }
 
 /// Whether a program of a Debian package is installed. If not, prints why the test is skipped.
@@ -112,7 +110,5 @@ pub fn short_or_long<T>(short: T, long: T) -> T {
 /// If the variable contains something else.
 pub fn number_from_env<T: FromStr>(name: &str) -> Option<T> {
     let text = std::env::var(name).ok()?;
-    let number = text.parse().ok();
-    assert!(number.is_some(), "{name} is {text:?}, but must be a number");
-    number
+    Some(text.parse().unwrap_or_else(|_| panic!("{name} is {text:?}, but must be a number")))
 }

@@ -1,4 +1,4 @@
-//! Network namespaces.
+//! Network namespaces that tests create and enter, to run code and programs in them.
 
 use std::fs::File;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
@@ -23,11 +23,9 @@ pub struct Namespace {
 impl Namespace {
     /// Creates a namespace that only has the loopback interface.
     pub fn new() -> Result<Self> {
+        // `unshare` moves the calling thread into the new namespace, so a new thread calls it.
         let create = || {
-            #[expect(
-                deprecated,
-                reason = "safe here: a thread of its own that shares no descriptors"
-            )]
+            #[expect(deprecated, reason = "only unsound for descriptors, which stay shared here")]
             rustix::thread::unshare(UnshareFlags::NEWNET)?;
             Self::open("/proc/thread-self/ns/net")
         };
@@ -58,14 +56,11 @@ impl Namespace {
         format!("/proc/{}/fd/{}", std::process::id(), self.file.as_raw_fd())
     }
 
-    /// PID of a process in the namespace, for functions that expect a container.
+    /// PID of a process in the namespace, for functions that expect a container. The process ends
+    /// on drop, or after ten minutes if the test is killed.
     pub fn pid(&self) -> u32 {
-        let start = || {
-            let mut sleep = Command::new("sleep");
-            Ok(sleep.arg("600").stdin(Stdio::null()).spawn()?)
-        };
-        let process = || self.inside(start).expect("sleep is installed");
-        self.process.get_or_init(process).id()
+        let start_sleep = || Ok(Command::new("sleep").arg("600").stdin(Stdio::null()).spawn()?);
+        self.process.get_or_init(|| self.inside(start_sleep).expect("sleep is installed")).id()
     }
 
     /// Moves the calling thread, and everything it starts, into the namespace.
@@ -99,14 +94,14 @@ impl Namespace {
         })
     }
 
-    /// Runs a program in the namespace and returns its output.
-    pub fn run(&self, program: &str, words: &str) -> Result<String> {
-        self.inside(|| run(Command::new(program).args(words.split_ascii_whitespace())))
+    /// Runs a program in the namespace and returns its output. `arguments` is split at white space.
+    pub fn run(&self, program: &str, arguments: &str) -> Result<String> {
+        self.inside(|| run(Command::new(program).args(arguments.split_ascii_whitespace())))
     }
 
     /// Runs the `ip` program in the namespace and returns its output.
-    pub fn ip(&self, words: &str) -> Result<String> {
-        self.run("ip", words)
+    pub fn ip(&self, arguments: &str) -> Result<String> {
+        self.run("ip", arguments)
     }
 
     /// Writes a kernel parameter below `/proc/sys`.

@@ -1,4 +1,5 @@
-//! Waits for conditions. All have the same timeout, which only matters for tests that fail.
+//! Waits for conditions and system calls. After [`TIMEOUT`], [`wait_for`] and [`eventually`] return
+//! an error, while the async functions [`until`] and [`with_timeout`] panic.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -11,17 +12,14 @@ pub const TIMEOUT: Duration = Duration::from_secs(180);
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 const INTERVAL_MAX: Duration = Duration::from_millis(200);
 
-/// The pause between two checks. It grows with the elapsed time, because a check such as `service
-/// ls` needs processor time that the condition may depend on.
+/// The interval between two checks: a tenth of the elapsed time. It grows, because a check such as
+/// `service ls` needs processor time that the condition may depend on.
 fn interval(start: Instant) -> Duration {
     (start.elapsed() / 10).clamp(INTERVAL_MIN, INTERVAL_MAX)
 }
 
 /// Calls `check` until it returns `Ok(Ok(value))`. Both kinds of error cause another call; the
-/// inner error describes a state that is not yet the expected one.
-///
-/// # Errors
-/// After [`TIMEOUT`]; contains the last error.
+/// inner error describes a state that is not yet the expected one. A timeout reports the last one.
 pub fn wait_for<T>(what: &str, mut check: impl FnMut() -> Result<Result<T, String>>) -> Result<T> {
     let start = Instant::now();
     loop {
@@ -34,15 +32,15 @@ pub fn wait_for<T>(what: &str, mut check: impl FnMut() -> Result<Result<T, Strin
         if start.elapsed() > TIMEOUT {
             bail!("waited {TIMEOUT:?} for {what}; last: {problem}");
         }
-        // On a busy machine, checks must not take the processor from the processes they wait for.
-        let pause = check_start.elapsed().min(INTERVAL_MAX) * 2;
-        std::thread::sleep(interval(start).max(pause));
+        // Checks are slow on a busy machine, so also sleep twice as long as this one took.
+        let load_interval = check_start.elapsed().min(INTERVAL_MAX) * 2;
+        std::thread::sleep(interval(start).max(load_interval));
     }
 }
 
 /// Waits until `check` returns true.
 pub fn eventually(what: &str, mut check: impl FnMut() -> Result<bool>) -> Result<()> {
-    wait_for(what, || Ok(check()?.then_some(()).ok_or("not yet".to_owned())))
+    wait_for(what, || Ok(if check()? { Ok(()) } else { Err("not yet".to_owned()) }))
 }
 
 /// Repeats a system call that a signal interrupts. The end of any child process can interrupt a

@@ -13,12 +13,12 @@ use types::route::{RequestCounts, RequestReport};
 use types::trial::Side;
 use types::{ServiceId, ServiceSpec, Task, TaskState, Timestamp};
 
-use super::workers::{Behavior, busy_time};
+use super::workers::Behavior;
 
-/// The CPU usage of a container after its start, for the time in its image (`web+busy@3s`).
+/// An image such as `web+busy@3s` makes a container use this much CPU for 3 s after its start.
 const BUSY_NANO_CPUS: u64 = 2_000_000_000;
 /// Number of requests that the stable and the candidate version each receive per report.
-const REQUESTS: u64 = 50;
+const REQUESTS_PER_REPORT: u64 = 50;
 
 /// The total CPU usage of each service, in billionths of a CPU. Clones share it.
 #[derive(Clone, Default)]
@@ -31,13 +31,8 @@ impl Demands {
 
     /// The planners that depend on reports of nodes, with their names, as a new leader starts them.
     pub(super) fn planners(&self) -> [(&'static str, Box<dyn Planner>); 2] {
-        [
-            (
-                "autoscaler",
-                Box::new(LoadReporter { autoscaler: Autoscaler::default(), demands: self.clone() }),
-            ),
-            ("error rates", Box::new(RequestReporter::default())),
-        ]
+        let load = LoadReporter { autoscaler: Autoscaler::default(), demands: self.clone() };
+        [("autoscaler", Box::new(load)), ("error rates", Box::new(RequestReporter::default()))]
     }
 }
 
@@ -59,21 +54,25 @@ impl Planner for RequestReporter {
     }
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
-        let previous_report = std::mem::replace(&mut self.reported_at, context.now);
-        if previous_report >= context.now {
+        let has_time_passed = self.reported_at < context.now;
+        self.reported_at = context.now;
+        if !has_time_passed {
             return self.rates.plan(context);
         }
-        let errors = |spec: &ServiceSpec| if Behavior::of(&spec.task).hangs { REQUESTS } else { 0 };
+        let error_count = |spec: &ServiceSpec| {
+            if Behavior::of(&spec.task).hangs { REQUESTS_PER_REPORT } else { 0 }
+        };
         for service in context.state.services() {
             self.rates.record(&RequestReport {
                 service: service.id,
+                // A report only counts if it names the start of the trial's present step.
                 counted_since: service.counted_since().unwrap_or_default(),
-                elapsed: Duration::from_secs(1),
+                elapsed: Duration::from_secs(1), // Error rates do not depend on it.
                 counts: RequestCounts {
-                    stable: REQUESTS,
-                    stable_errors: errors(service.stable_spec()),
-                    candidate: REQUESTS,
-                    candidate_errors: errors(&service.spec),
+                    stable: REQUESTS_PER_REPORT,
+                    stable_errors: error_count(service.stable_spec()),
+                    candidate: REQUESTS_PER_REPORT,
+                    candidate_errors: error_count(&service.spec),
                 },
             });
         }
@@ -105,8 +104,9 @@ impl Planner for LoadReporter {
                 .and_then(|id| state.node(id))
                 .is_some_and(|node| node.status.state == NodeState::Ready)
         };
-        for service in state.services().filter(|service| service.scaling.is_some()) {
-            let total = demands.0.lock().get(&service.id).copied().unwrap_or(0);
+        let autoscaled = state.services().filter(|service| service.scaling.is_some());
+        for service in autoscaled {
+            let total_nano_cpus = demands.0.lock().get(&service.id).copied().unwrap_or(0);
             // During a canary deployment, the new version gets this percentage of the load.
             let share = u64::from(service.candidate_share().unwrap_or(0));
             for (side, percent) in [(Side::Stable, 100 - share), (Side::Candidate, share)] {
@@ -115,14 +115,13 @@ impl Planner for LoadReporter {
                     .filter(|task| service.side(task) == side)
                     .filter(|task| task.is_runnable() && task.status.state == TaskState::Running)
                     .collect();
-                let loads = tasks.iter().filter(|task| has_ready_node(task)).map(|task| TaskLoad {
-                    task: task.id,
-                    nano_cpus: if now.since(task.status.applied_at) < busy_time(task) {
-                        BUSY_NANO_CPUS
-                    } else {
-                        total * percent / 100 / tasks.len() as u64
-                    },
-                    received_at: now,
+                // Tasks on nodes that are not ready take their share, but report nothing.
+                let loads = tasks.iter().filter(|task| has_ready_node(task)).map(|task| {
+                    let own_share = total_nano_cpus * percent / 100 / tasks.len() as u64;
+                    let uptime = now.since(task.status.applied_at);
+                    let is_busy = uptime < Behavior::of(&task.spec).busy_time;
+                    let nano_cpus = if is_busy { BUSY_NANO_CPUS } else { own_share };
+                    TaskLoad { task: task.id, nano_cpus, received_at: now }
                 });
                 autoscaler.record(state, loads);
             }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, Result, bail};
 use types::container_spec::{Mount, MountKind};
 use types::schedule::Overlap;
 use types::service::ServiceMode;
@@ -12,63 +12,67 @@ use types::{ServiceSpec, TaskSpec};
 
 use super::values;
 
-/// Applies flags to a spec, like `swarmctl`.
-pub(super) fn apply(spec: &mut ServiceSpec, words: &[&str]) -> anyhow::Result<()> {
+/// Applies flags to a spec. Many are short forms of those of `swarmctl`.
+pub(super) fn apply(spec: &mut ServiceSpec, words: &[&str]) -> Result<()> {
     let mut words = words.iter();
     while let Some(flag) = words.next() {
-        let mut value = || words.next().copied().with_context(|| format!("{flag} needs a value"));
+        let mut next_value =
+            || words.next().copied().with_context(|| format!("{flag} needs a value"));
         let task = Arc::make_mut(&mut spec.task);
         match *flag {
             "--replicas" => {
-                spec.mode = ServiceMode::Replicated { replicas: value()?.parse()? };
+                spec.mode = ServiceMode::Replicated { replicas: next_value()?.parse()? };
             }
             "--global" => spec.mode = ServiceMode::Global {},
             "--global-job" => spec.mode = ServiceMode::GlobalJob {},
-            // `5` for all at once, or `2/5` for two at a time.
+            // `5` for five completions at once, or `2/5` for five completions, two at a time.
             "--job" => {
-                let value = value()?;
-                let (at_once, total) = value.split_once('/').unwrap_or((value, value));
+                let counts = next_value()?;
+                let (at_once, total) = counts.split_once('/').unwrap_or((counts, counts));
                 spec.mode = ServiceMode::ReplicatedJob {
                     max_concurrent: at_once.parse()?,
                     total_completions: total.parse()?,
                 };
             }
             // `db:healthy`, or `db:healthy!` if an update of `db` also restarts this service.
-            "--depends-on" => spec.depends_on.push(values::dependency(value()?)?),
+            "--depends-on" => spec.depends_on.push(values::dependency(next_value()?)?),
             // Scripts are split at spaces, so `_` stands for a space: `0_3_*_*_*`.
             "--schedule" => {
                 let schedule = spec.schedule.get_or_insert_default();
-                schedule.expression = value()?.replace('_', " ");
+                schedule.expression = next_value()?.replace('_', " ");
             }
             "--overlap" => {
                 let schedule = spec.schedule.get_or_insert_default();
-                schedule.overlap = match value()? {
+                schedule.overlap = match next_value()? {
                     "forbid" => Overlap::Forbid,
                     "allow" => Overlap::Allow,
                     "replace" => Overlap::Replace,
                     other => bail!("{other:?} is not a valid overlap policy"),
                 };
             }
-            "--label" => spec.labels.extend([values::pair(value()?)?]),
-            // These flags set the label `swarm.FLAG`. The value `-` stands for an empty text.
+            "--label" => spec.labels.extend([values::pair(next_value()?)?]),
+            // These flags set the label `swarm.FLAG`. The value `-` empties it, which disables the
+            // feature. The arm must precede that for other `--update-` flags.
             "--update-steps" | "--autoscale" | "--rebalance" => {
-                let value = value()?.trim_start_matches('-').to_owned();
-                spec.labels.insert(flag.replacen("--", "swarm.", 1), value);
+                let label = format!("swarm.{}", flag.trim_start_matches("--"));
+                spec.labels.insert(label, next_value()?.trim_start_matches('-').to_owned());
             }
             "--force" => task.force_update += 1,
-            _ if flag.starts_with("--update-") => {
-                apply_to_update(&mut spec.update_config, &flag["--update-".len()..], value()?)?;
+            other => {
+                if let Some(setting) = other.strip_prefix("--update-") {
+                    apply_to_update(&mut spec.update_config, setting, next_value()?)?;
+                } else if let Some(setting) = other.strip_prefix("--rollback-") {
+                    apply_to_update(&mut spec.rollback_config, setting, next_value()?)?;
+                } else {
+                    apply_to_task(task, other, next_value()?)?;
+                }
             }
-            _ if flag.starts_with("--rollback-") => {
-                apply_to_update(&mut spec.rollback_config, &flag["--rollback-".len()..], value()?)?;
-            }
-            flag => apply_to_task(task, flag, value()?)?,
         }
     }
     Ok(())
 }
 
-fn apply_to_task(task: &mut TaskSpec, flag: &str, value: &str) -> anyhow::Result<()> {
+fn apply_to_task(task: &mut TaskSpec, flag: &str, value: &str) -> Result<()> {
     let restart = &mut task.restart_policy;
     let placement = &mut task.placement;
     let reserved = &mut task.resources.reservations;
@@ -82,8 +86,8 @@ fn apply_to_task(task: &mut TaskSpec, flag: &str, value: &str) -> anyhow::Result
         }),
         "--reserve-cpu" => reserved.nano_cpus = values::nano_cpus(value)?,
         "--reserve-memory" => reserved.memory_bytes = values::bytes(value)?,
-        "--constraint-rm" => placement.constraints.retain(|constraint| *constraint != value),
         "--constraint" => placement.constraints.push(value.into()),
+        "--constraint-rm" => placement.constraints.retain(|constraint| *constraint != value),
         "--spread" => placement.preferences.push(value.into()),
         "--max-per-node" => placement.max_replicas = value.parse()?,
         "--platform" => {
@@ -106,8 +110,9 @@ fn apply_to_task(task: &mut TaskSpec, flag: &str, value: &str) -> anyhow::Result
     Ok(())
 }
 
-fn apply_to_update(config: &mut UpdateConfig, flag: &str, value: &str) -> anyhow::Result<()> {
-    match flag {
+/// Changes one setting of updates or rollbacks, such as `delay`.
+fn apply_to_update(config: &mut UpdateConfig, setting: &str, value: &str) -> Result<()> {
+    match setting {
         "parallelism" => config.parallelism = value.parse()?,
         "delay" => config.delay = values::duration(value)?,
         "monitor" => config.monitor = values::duration(value)?,
@@ -127,7 +132,7 @@ fn apply_to_update(config: &mut UpdateConfig, flag: &str, value: &str) -> anyhow
                 _ => bail!("{value:?} is not a valid update order"),
             };
         }
-        _ => bail!("unknown flag {flag} of an update"),
+        _ => bail!("unknown flag {setting} of an update"),
     }
     Ok(())
 }

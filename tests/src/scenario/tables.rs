@@ -9,23 +9,21 @@ use types::{Node, NodeId, Service, Task, TaskState};
 use super::values::shorten_ids;
 
 /// Tasks by service and slot, starting with the newest. Older ones of a slot are marked with `\_`.
-#[must_use]
-pub(super) fn tasks(state: &State, service: Option<&str>) -> String {
+pub(super) fn tasks(state: &State, only_service: Option<&str>) -> String {
     let mut tasks: Vec<&Task> = state
         .tasks()
         .map(|task| &**task)
-        .filter(|task| service.is_none_or(|name| task.service_name == name))
+        .filter(|task| only_service.is_none_or(|name| task.service_name == name))
         .collect();
-    let position = |task: &Task| (task.service_name.clone(), task.slot, slot_node(task));
-    tasks.sort_by_cached_key(|task| {
-        (position(task), std::cmp::Reverse((task.meta.created_at, task.id)))
-    });
+    let slot_key = |task: &Task| (task.service_name.clone(), task.slot, slot_node(task));
+    let newest_first = |task: &Task| std::cmp::Reverse((task.meta.created_at, task.id));
+    tasks.sort_by_cached_key(|task| (slot_key(task), newest_first(task)));
     let mut rows =
         vec![["NAME", "ID", "IMAGE", "NODE", "DESIRED", "STATE", "ERROR"].map(String::from)];
-    let mut previous_position = None;
+    let mut previous_slot = None;
     for task in tasks {
-        let is_older = previous_position == Some(position(task));
-        previous_position = Some(position(task));
+        let is_older = previous_slot == Some(slot_key(task));
+        previous_slot = Some(slot_key(task));
         let name = display_name(state, task);
         rows.push([
             if is_older { format!("\\_ {name}") } else { name },
@@ -40,10 +38,9 @@ pub(super) fn tasks(state: &State, service: Option<&str>) -> String {
     table(&rows)
 }
 
-/// The error of a task, or the service for which it waits.
+/// The service for which a task waits, or else its error, which may be empty.
 fn explanation(state: &State, task: &Task) -> String {
-    let reason = state.awaited_dependency(task);
-    reason.unwrap_or_else(|| task.status.err.clone())
+    state.awaited_dependency(task).unwrap_or_else(|| task.status.err.clone())
 }
 
 /// The node that serves as the slot of a global task (slot 0); `None` for other tasks.
@@ -67,7 +64,6 @@ fn node_name(state: &State, node: NodeId) -> String {
 }
 
 /// Nodes with the number of running tasks per service.
-#[must_use]
 pub(super) fn nodes(state: &State) -> String {
     let mut rows = vec![["NODE", "STATE", "AVAILABILITY", "RUNNING"].map(String::from)];
     for node in state.nodes() {
@@ -93,7 +89,6 @@ fn running_per_service(state: &State, node: &Node) -> String {
 }
 
 /// Services with the number of running tasks and the update status.
-#[must_use]
 pub(super) fn services(state: &State) -> String {
     let mut rows = vec![["SERVICE", "RUNNING", "IMAGE", "UPDATE", "MESSAGE"].map(String::from)];
     let mut services: Vec<_> = state.services().collect();
@@ -114,16 +109,16 @@ pub(super) fn services(state: &State) -> String {
 /// The column MESSAGE: the status of the update, the percentage of requests for a canary version,
 /// the reason and problem of autoscaling, and the state of rebalancing. Empty texts are omitted.
 fn messages(service: &Service) -> String {
-    let update = service.update_status.iter().map(|status| shorten_ids(&status.message));
-    let share = service.trial.map(|trial| format!("share {}", trial.share));
-    let scaling = service
-        .scaling
-        .iter()
-        .flat_map(|scaling| [scaling.reason.clone(), scaling.problem.clone()]);
-    let moving = service.rebalancing.is_active().then(|| "moving".to_owned());
-    let all =
-        update.chain(share).chain(scaling).chain(moving).chain([service.rebalancing.error.clone()]);
-    all.filter(|text| !text.is_empty()).collect::<Vec<_>>().join(" | ")
+    let mut texts: Vec<String> = Vec::new();
+    texts.extend(service.update_status.as_ref().map(|status| shorten_ids(&status.message)));
+    texts.extend(service.trial.map(|trial| format!("share {}", trial.share)));
+    if let Some(scaling) = &service.scaling {
+        texts.extend([scaling.reason.clone(), scaling.problem.clone()]);
+    }
+    texts.extend(service.rebalancing.is_active().then(|| "moving".to_owned()));
+    texts.push(service.rebalancing.error.clone());
+    texts.retain(|text| !text.is_empty());
+    texts.join(" | ")
 }
 
 fn running_count(state: &State, service: &Service) -> usize {
@@ -142,6 +137,7 @@ fn desired_count(state: &State, service: &Service) -> String {
     }
 }
 
+/// Aligns the cells in columns, two spaces apart.
 fn table<const N: usize>(rows: &[[String; N]]) -> String {
     let mut widths = [0; N];
     for row in rows {

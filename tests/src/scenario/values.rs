@@ -5,26 +5,31 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use types::dependency::{Dependency, DependencyCondition};
 
+/// Splits `300ms` into `300` and `ms`.
+fn split_unit(text: &str) -> (&str, &str) {
+    text.split_at(text.trim_end_matches(|symbol: char| !symbol.is_ascii_digit()).len())
+}
+
 /// Parses `300ms`, `5s` or `2m`.
 pub(super) fn duration(text: &str) -> anyhow::Result<Duration> {
-    let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
+    let (digits, unit) = split_unit(text);
     let number: u64 = digits.parse().with_context(|| format!("{text:?} is not a valid time"))?;
-    Ok(match &text[digits.len()..] {
+    Ok(match unit {
         "ms" => Duration::from_millis(number),
         "s" => Duration::from_secs(number),
         "m" => Duration::from_secs(number * 60),
-        unit => bail!("{text:?} has the unknown unit {unit:?}"),
+        _ => bail!("{text:?} has the unknown unit {unit:?}"),
     })
 }
 
 /// Parses `512M` or `2G`.
 pub(super) fn bytes(text: &str) -> anyhow::Result<u64> {
-    let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
+    let (digits, unit) = split_unit(text);
     let number: u64 = digits.parse().with_context(|| format!("{text:?} is not a valid size"))?;
-    Ok(match &text[digits.len()..] {
+    Ok(match unit {
         "M" => number << 20,
         "G" => number << 30,
-        unit => bail!("{text:?} has the unknown unit {unit:?}"),
+        _ => bail!("{text:?} has the unknown unit {unit:?}"),
     })
 }
 
@@ -47,10 +52,11 @@ pub(super) fn dependency(text: &str) -> anyhow::Result<Dependency> {
 /// Parses a number of CPUs, such as `1.5`, into billionths of a CPU.
 pub(super) fn nano_cpus(text: &str) -> anyhow::Result<u64> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let billionths = format!("{fraction:0<9}");
-    let parse_digits =
-        |text: &str| text.parse::<u64>().with_context(|| format!("{text:?} is not a valid number"));
-    Ok(parse_digits(whole)? * 1_000_000_000 + parse_digits(&billionths)?)
+    let billionths = format!("{fraction:0<9}"); // Pads to nine digits: `5` becomes `500000000`.
+    let parse = |digits: &str| {
+        digits.parse::<u64>().with_context(|| format!("{digits:?} is not a valid number"))
+    };
+    Ok(parse(whole)? * 1_000_000_000 + parse(&billionths)?)
 }
 
 /// Parses `key=value`.
@@ -60,18 +66,13 @@ pub(super) fn pair(text: &str) -> anyhow::Result<(String, String)> {
 }
 
 /// Removes the leading zeros of each ID in `text`. IDs in scenarios are consecutive numbers.
-#[must_use]
 pub(super) fn shorten_ids(text: &str) -> String {
-    let words = text.split_inclusive(|c: char| !c.is_ascii_alphanumeric());
+    let is_separator = |symbol: char| !symbol.is_ascii_alphanumeric();
     let mut short = String::new();
-    for word in words {
-        let token = word.trim_end_matches(|c: char| !c.is_ascii_alphanumeric());
-        if token.parse::<types::TaskId>().is_ok() {
-            short.push_str(token.trim_start_matches('0'));
-            short.push_str(&word[token.len()..]);
-        } else {
-            short.push_str(word);
-        }
+    for piece in text.split_inclusive(is_separator) {
+        let word = piece.trim_end_matches(is_separator);
+        let is_id = word.parse::<types::TaskId>().is_ok();
+        short.push_str(if is_id { piece.trim_start_matches('0') } else { piece });
     }
     short
 }

@@ -7,10 +7,12 @@ use store::{Action, State};
 use types::task::CONTAINER_LOST;
 use types::{NodeId, ServiceId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp};
 
-use super::values;
+use super::{EXIT_ERROR, values};
 
-/// Behavior of a container, encoded in the image name (`web:2+fail@3s+stop@1s`), or in the same
-/// way in the environment variable `DOES`.
+const PORT_DEFAULT: u16 = 80;
+
+/// Behavior of a container, encoded in suffixes of its image (`web:2+fail@3s+stop@1s`) or of an
+/// environment variable (`DOES=+fail@3s`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Behavior {
     /// The port on which it listens.
@@ -24,25 +26,25 @@ pub struct Behavior {
     start_time: Duration,
     stop_time: Duration,
     /// The time of high CPU usage after the start.
-    busy_time: Duration,
+    pub(super) busy_time: Duration,
     fails_after: Option<Duration>,
     exits_after: Option<Duration>,
 }
 
 impl Behavior {
     pub fn of(spec: &TaskSpec) -> Self {
-        let mut behavior = Self { port: 80, ..Self::default() };
-        let variables = spec.container.env.iter();
-        let texts = variables
-            .filter_map(|variable| variable.strip_prefix("DOES="))
-            .chain([&*spec.container.image]);
-        for part in texts.flat_map(|text| text.split('+').skip(1)) {
-            if let Some(port) = part.strip_prefix("port@") {
-                behavior.port = port.parse().expect("images of scenarios name ports");
+        let mut behavior = Self { port: PORT_DEFAULT, ..Self::default() };
+        let variables = spec.container.env.iter().filter_map(|entry| entry.strip_prefix("DOES="));
+        let sources = variables.chain([&*spec.container.image]);
+        // The text before the first `+` is the name of the image, or empty.
+        for suffix in sources.flat_map(|source| source.split('+').skip(1)) {
+            if let Some(port) = suffix.strip_prefix("port@") {
+                behavior.port = port.parse().unwrap_or_else(|_| panic!("invalid port {port:?}"));
                 continue;
             }
-            let (word, time) = part.split_once('@').unwrap_or((part, "0s"));
-            let time = values::duration(time).expect("images of scenarios name times");
+            // Suffixes such as `crash` need no time.
+            let (word, time_text) = suffix.split_once('@').unwrap_or((suffix, "0s"));
+            let time = values::duration(time_text).unwrap_or_else(|error| panic!("{error:#}"));
             match word {
                 "crash" => behavior.crashes = true,
                 "hang" => behavior.hangs = true,
@@ -52,16 +54,11 @@ impl Behavior {
                 "stop" => behavior.stop_time = time,
                 "fail" => behavior.fails_after = Some(time),
                 "exit" => behavior.exits_after = Some(time),
-                _ => panic!("images of scenarios know no behavior {word:?}"),
+                _ => panic!("unknown behavior {word:?}"),
             }
         }
         behavior
     }
-}
-
-/// The time for which the start of a container keeps processors busy.
-pub(super) fn busy_time(task: &Task) -> Duration {
-    Behavior::of(&task.spec).busy_time
 }
 
 /// The node's record of a task.
@@ -79,17 +76,17 @@ struct TaskRecord {
     /// When it entered `state`.
     since: Timestamp,
     stopping_since: Option<Timestamp>,
-    err: String,
+    error: String,
     has_container: bool,
 }
 
-/// A node with its containers.
 #[derive(Clone, Debug)]
 struct Worker {
     is_reachable: bool,
     tasks: BTreeMap<TaskId, TaskRecord>,
 }
 
+/// The workers of all nodes.
 #[derive(Clone, Debug, Default)]
 pub struct Workers {
     nodes: BTreeMap<NodeId, Worker>,
@@ -113,48 +110,47 @@ impl Workers {
     }
 
     /// Ends a container. Returns false if it is not running.
-    pub fn end(&mut self, task: TaskId, state: TaskState, err: &str, now: Timestamp) -> bool {
+    pub fn end(&mut self, task: TaskId, state: TaskState, error: &str, now: Timestamp) -> bool {
         let mut records = self.nodes.values_mut().filter_map(|worker| worker.tasks.get_mut(&task));
         let Some(record) = records.find(|record| record.state == TaskState::Running) else {
             return false;
         };
-        record.enter(state, now);
-        err.clone_into(&mut record.err);
+        record.end(state, error, now);
         true
     }
 
     /// Ends all containers of a node at once.
     pub fn reboot(&mut self, node: NodeId, now: Timestamp) {
-        let worker = self.nodes.get_mut(&node).into_iter();
-        for record in worker.flat_map(|worker| worker.tasks.values_mut()) {
+        let Some(worker) = self.nodes.get_mut(&node) else { return };
+        for record in worker.tasks.values_mut() {
             if record.has_container && !record.state.is_terminal() {
-                record.fail(TaskState::Failed, CONTAINER_LOST, now);
+                record.end(TaskState::Failed, CONTAINER_LOST, now);
             }
         }
     }
 
     /// Advances each task by at most one state, and returns the status reports.
-    pub fn step(&mut self, state: &State, now: Timestamp) -> Vec<Action> {
+    pub fn step(&mut self, store: &State, now: Timestamp) -> Vec<Action> {
         let mut reports = Vec::new();
         for (node, worker) in &mut self.nodes {
             if worker.is_reachable {
-                worker.receive_assignments(*node, state, now);
+                worker.receive_assignments(*node, store, now);
             }
             // A task waits in READY while a stopping task of its slot still uses the volumes.
             let stopping = worker.tasks.values().filter(|record| {
                 record.desired >= TaskState::Shutdown && !record.state.is_terminal()
             });
-            let held: Vec<_> = stopping.filter_map(|record| record.volume_slot).collect();
+            let slots_in_use: Vec<_> = stopping.filter_map(|record| record.volume_slot).collect();
             for record in worker.tasks.values_mut() {
-                let is_held = record.volume_slot.is_some_and(|slot| held.contains(&slot));
+                let is_in_use = record.volume_slot.is_some_and(|slot| slots_in_use.contains(&slot));
                 let is_about_to_start =
                     record.state == TaskState::Ready && record.desired == TaskState::Running;
-                if !(is_held && is_about_to_start) {
+                if !(is_in_use && is_about_to_start) {
                     record.step(now);
                 }
             }
             if worker.is_reachable {
-                worker.report(state, now, &mut reports);
+                worker.report(store, now, &mut reports);
             }
         }
         reports
@@ -166,14 +162,14 @@ impl Workers {
         records.flat_map(TaskRecord::timers).filter(|at| *at > now).min()
     }
 
-    /// Running containers on all nodes.
     pub fn running(&self) -> Vec<(NodeId, TaskId)> {
-        let all = self.nodes.iter().flat_map(|(node, worker)| {
-            worker.tasks.iter().map(move |(task, record)| (*node, *task, record.state))
-        });
-        all.filter(|(_, _, state)| *state == TaskState::Running)
-            .map(|(node, task, _)| (node, task))
-            .collect()
+        let mut running = Vec::new();
+        for (node, worker) in &self.nodes {
+            let records =
+                worker.tasks.iter().filter(|(_, record)| record.state == TaskState::Running);
+            running.extend(records.map(|(task, _)| (*node, *task)));
+        }
+        running
     }
 
     /// Whether the program of a task has started and not ended, whatever the managers know.
@@ -184,8 +180,8 @@ impl Workers {
 }
 
 impl Worker {
-    fn receive_assignments(&mut self, node: NodeId, state: &State, now: Timestamp) {
-        for task in state.tasks_on_node(node) {
+    fn receive_assignments(&mut self, node: NodeId, store: &State, now: Timestamp) {
+        for task in store.tasks_on_node(node) {
             if task.status.state < TaskState::Assigned {
                 continue;
             }
@@ -196,41 +192,27 @@ impl Worker {
                 }
                 continue;
             }
-            let record = self.tasks.entry(task.id).or_insert_with(|| TaskRecord {
-                behavior: Behavior::of(&task.spec),
-                has_wrong_port: task
-                    .routes
-                    .iter()
-                    .any(|route| route.port != Behavior::of(&task.spec).port),
-                listen_timeout: task.listen_timeout,
-                volume_slot: task.spec.lasting_data().map(|_| (task.service_id, task.slot)),
-                desired: task.desired_state,
-                state: TaskState::Assigned,
-                since: now,
-                stopping_since: None,
-                err: String::new(),
-                has_container: false,
-            });
+            let record = self.tasks.entry(task.id).or_insert_with(|| TaskRecord::new(task, now));
             record.desired = record.desired.max(task.desired_state);
         }
         for (id, record) in &mut self.tasks {
-            if state.task(*id).is_none() {
+            if store.task(*id).is_none() {
                 record.desired = TaskState::Remove;
             }
         }
-        self.tasks.retain(|id, record| state.task(*id).is_some() || !record.state.is_terminal());
+        self.tasks.retain(|id, record| store.task(*id).is_some() || !record.state.is_terminal());
     }
 
-    fn report(&self, state: &State, now: Timestamp, reports: &mut Vec<Action>) {
+    fn report(&self, store: &State, now: Timestamp, reports: &mut Vec<Action>) {
         for (id, record) in &self.tasks {
-            if state.task(*id).is_some_and(|task| task.status.state < record.state) {
+            if store.task(*id).is_some_and(|task| task.status.state < record.state) {
                 reports.push(Action::TaskStatus {
                     task: *id,
                     status: TaskStatus {
                         state: record.state,
                         timestamp: now,
                         message: record.state.to_string(),
-                        err: record.err.clone(),
+                        err: record.error.clone(),
                         container_status: record.has_container.then(Default::default),
                         ..TaskStatus::default()
                     },
@@ -241,15 +223,32 @@ impl Worker {
 }
 
 impl TaskRecord {
+    fn new(task: &Task, now: Timestamp) -> Self {
+        let behavior = Behavior::of(&task.spec);
+        let has_volumes = task.spec.lasting_data().is_some();
+        Self {
+            behavior,
+            has_wrong_port: task.routes.iter().any(|route| route.port != behavior.port),
+            listen_timeout: task.listen_timeout,
+            volume_slot: has_volumes.then_some((task.service_id, task.slot)),
+            desired: task.desired_state,
+            state: TaskState::Assigned,
+            since: now,
+            stopping_since: None,
+            error: String::new(),
+            has_container: false,
+        }
+    }
+
     fn enter(&mut self, state: TaskState, now: Timestamp) {
         self.state = state;
         self.since = now;
-        self.has_container |= state == TaskState::Ready;
+        self.has_container |= state == TaskState::Ready; // The container exists from READY on.
     }
 
-    fn fail(&mut self, state: TaskState, err: &str, now: Timestamp) {
+    fn end(&mut self, state: TaskState, error: &str, now: Timestamp) {
         self.enter(state, now);
-        err.clone_into(&mut self.err);
+        error.clone_into(&mut self.error);
     }
 
     fn step(&mut self, now: Timestamp) {
@@ -268,18 +267,18 @@ impl TaskRecord {
             TaskState::Assigned => self.enter(TaskState::Accepted, now),
             TaskState::Accepted => self.enter(TaskState::Preparing, now),
             TaskState::Preparing if self.behavior.is_rejected => {
-                self.fail(TaskState::Rejected, "no such image", now);
+                self.end(TaskState::Rejected, "no such image", now);
             }
             TaskState::Preparing => self.enter(TaskState::Ready, now),
             TaskState::Ready if self.desired > TaskState::Ready => {
                 self.enter(TaskState::Starting, now);
             }
             TaskState::Starting if self.behavior.crashes => {
-                self.fail(TaskState::Failed, "task: non-zero exit (1)", now);
+                self.end(TaskState::Failed, EXIT_ERROR, now);
             }
             TaskState::Starting if self.has_wrong_port => {
                 if self.listen_timeout.is_some_and(|limit| now >= self.since.plus(limit)) {
-                    self.fail(TaskState::Failed, "no program in the container listens", now);
+                    self.end(TaskState::Failed, "no program in the container listens", now);
                 }
             }
             TaskState::Starting if now >= self.since.plus(self.behavior.start_time) => {
@@ -301,7 +300,7 @@ impl TaskRecord {
 
     fn end_if_due(&mut self, now: Timestamp) {
         if self.behavior.fails_after.is_some_and(|after| now >= self.since.plus(after)) {
-            self.fail(TaskState::Failed, "task: non-zero exit (1)", now);
+            self.end(TaskState::Failed, EXIT_ERROR, now);
         } else if self.behavior.exits_after.is_some_and(|after| now >= self.since.plus(after)) {
             self.enter(TaskState::Complete, now);
         }

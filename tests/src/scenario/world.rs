@@ -17,7 +17,7 @@ use types::{
     TaskStatus, Timestamp, Version,
 };
 
-use super::audit::Audit;
+use super::audit;
 use super::load::Demands;
 use super::workers::Workers;
 
@@ -38,21 +38,21 @@ impl RandomSource for CountedIds {
     }
 }
 
-/// The whole control plane in virtual time.
+/// The whole control plane in virtual time. Changes to a missing node or service are ignored,
+/// except for its removal, which panics.
 pub struct World {
     state: State,
     now: Timestamp,
     ids: CountedIds,
-    /// The leader loops with their names. "Planner" is the trait of such a loop.
+    /// The leader loops, which implement [`Planner`], with their names.
     planners: Vec<(&'static str, Box<dyn Planner>)>,
     workers: Workers,
-    /// The simulated CPU usage of each service.
+    /// The simulated CPU load of each service.
     demands: Demands,
     nodes_added: u128,
-    /// Number of proposed transactions.
-    pub transactions: usize,
+    pub transaction_count: usize,
     /// Real time used by leader loops, without store and workers.
-    pub planning: Duration,
+    pub planning_time: Duration,
 }
 
 /// Properties of a new node.
@@ -81,8 +81,8 @@ impl Default for World {
             demands,
             workers: Workers::default(),
             nodes_added: 0,
-            transactions: 0,
-            planning: Duration::ZERO,
+            transaction_count: 0,
+            planning_time: Duration::ZERO,
         }
     }
 }
@@ -115,7 +115,7 @@ impl World {
 
     fn settle_with(&mut self, observer: &mut dyn FnMut(&mut Self)) {
         for _ in 0..ROUNDS_MAX {
-            let has_planned = self.plan_once();
+            let has_changed = self.plan_once();
             let version = self.state.version();
             observer(self);
             let reports = self.workers.step(&self.state, self.now);
@@ -123,7 +123,7 @@ impl World {
                 self.commit(part.to_vec()).expect("reports are never refused");
             }
             observer(self);
-            if !has_planned && self.state.version() == version {
+            if !has_changed && self.state.version() == version {
                 return;
             }
         }
@@ -141,8 +141,7 @@ impl World {
         let end = self.now.plus(by);
         loop {
             self.settle_with(observer);
-            let next = self.next_event().filter(|at| *at <= end);
-            match next {
+            match self.next_event().filter(|at| *at <= end) {
                 Some(at) => self.now = at,
                 None if self.now < end => self.now = end,
                 None => return,
@@ -168,32 +167,33 @@ impl World {
         let start = std::time::Instant::now();
         let (_, planner) = &mut self.planners[index];
         let plan = planner.plan(&mut context);
-        self.planning += start.elapsed();
+        self.planning_time += start.elapsed();
         plan
     }
 
     /// Runs each leader loop once. Returns false if nothing changed.
     fn plan_once(&mut self) -> bool {
-        let mut changed = false;
+        let mut has_changed = false;
         for index in 0..self.planners.len() {
             let plan = self.plan(index);
             let (name, _) = self.planners[index];
             let mut is_refused = false;
             // A planner that wants to run again at once has only done a part of its work.
-            changed |= plan.wake_at == Some(self.now);
+            has_changed |= plan.wake_at == Some(self.now);
             for actions in plan.transactions {
-                changed = true;
-                self.transactions += 1;
-                Audit::check_plan(name, &actions, &self.state);
+                has_changed = true;
+                self.transaction_count += 1;
+                audit::check_plan(name, &actions, &self.state);
                 is_refused |= self.commit(actions).is_err();
             }
-            // After a refusal, a planner examines the same objects again, or else the whole state.
+            // After a refusal, a planner examines the objects of its last plan again. If it does
+            // not know them, `mark_last_plan` returns false, and it examines the whole state.
             let (_, planner) = &mut self.planners[index];
             if is_refused && !planner.mark_last_plan() {
                 planner.resync(&self.state);
             }
         }
-        changed
+        has_changed
     }
 
     /// Applies a transaction and notifies all leader loops.
@@ -202,7 +202,7 @@ impl World {
         let transaction = Transaction { now: self.now, actions };
         let changes = self.state.apply(version, &transaction)?;
         for change in &changes {
-            Audit::check_change(change, &self.state);
+            audit::check_change(change, &self.state);
             self.observe(change);
         }
         Ok(())
@@ -213,7 +213,7 @@ impl World {
         for (_, planner) in &mut self.planners {
             planner.observe(change);
         }
-        self.planning += start.elapsed();
+        self.planning_time += start.elapsed();
     }
 
     /// Elects a new leader: all state in memory is lost.
@@ -235,7 +235,8 @@ impl World {
         self.change_leader();
     }
 
-    /// Simulates two leaders at the same time, and commits the decisions of both.
+    /// Simulates two leaders at the same time, and commits the decisions of both. The second one
+    /// has no reports from nodes, so it neither scales services nor judges error rates.
     pub fn split_leadership(&mut self) {
         let mut decisions = Vec::new();
         for (_, mut planner) in planners() {
@@ -258,7 +259,7 @@ impl World {
     pub fn add_node(&mut self, machine: &Machine) -> NodeId {
         self.nodes_added += 1;
         let id = NodeId::from_number(self.nodes_added);
-        let octet = u8::try_from(self.nodes_added).unwrap_or(u8::MAX);
+        let octet = u8::try_from(self.nodes_added).unwrap_or(u8::MAX); // Later nodes share it.
         let node = Node {
             spec: machine.spec.clone(),
             description: Some(NodeDescription {
@@ -300,7 +301,7 @@ impl World {
         self.must_commit(vec![Action::Update(node.into())]);
     }
 
-    /// Removes a node. Its tasks become ORPHANED, and its volumes lost.
+    /// Removes a node. Its tasks become ORPHANED, and its volumes are recorded as lost.
     pub fn remove_node(&mut self, id: NodeId) {
         let node = self.state.node(id).expect("only existing nodes are removed");
         let names = scheduler::needed_volumes(&self.state, node).into_iter();
@@ -324,20 +325,22 @@ impl World {
     pub fn create_service(&mut self, spec: ServiceSpec) -> Result<ServiceId, Refusal> {
         let id = ServiceId::generate(&mut self.ids);
         let mut service = Service::new(id, spec);
-        let schedule = service.spec.schedule.as_ref();
-        service.job_status = service.job_status.map(|_| JobStatus::new(schedule, self.now));
+        if service.job_status.is_some() {
+            service.job_status = Some(JobStatus::new(service.spec.schedule.as_ref(), self.now));
+        }
         self.commit(vec![Action::Create(service.into())])?;
         Ok(id)
     }
 
     /// Updates the spec of a service like a user.
     pub fn update_service(&mut self, id: ServiceId, edit: impl FnOnce(&mut ServiceSpec)) {
-        let Some(service) = self.state.service(id) else { return };
-        let mut spec = service.spec.clone();
-        edit(&mut spec);
-        let mut changed = service.with_spec(spec);
-        changed.job_status = service.updated_job(&changed.spec, self.now);
-        self.must_commit(vec![Action::Update(changed.into())]);
+        self.change_service(id, |service, now| {
+            let mut spec = service.spec.clone();
+            edit(&mut spec);
+            let mut changed = service.with_spec(spec);
+            changed.job_status = service.updated_job(&changed.spec, now);
+            Some(changed)
+        });
     }
 
     /// Restores the previous spec of a service. Returns false if there is none.
@@ -399,7 +402,7 @@ impl World {
     }
 
     /// Ends a running container. Returns false if it is not running.
-    pub fn end_task(&mut self, task: TaskId, state: TaskState, err: &str) -> bool {
-        self.workers.end(task, state, err, self.now)
+    pub fn end_task(&mut self, task: TaskId, state: TaskState, error: &str) -> bool {
+        self.workers.end(task, state, error, self.now)
     }
 }

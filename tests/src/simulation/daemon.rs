@@ -8,44 +8,44 @@ use types::NodeRole;
 use super::Simulation;
 
 impl Simulation {
-    /// Adds a manager that joins the Raft group in the background.
-    pub async fn start_manager(&mut self) {
+    /// Adds a machine whose manager joins the Raft group in the background.
+    pub async fn add_manager_in_background(&mut self) {
         let node_id = self.register_node(NodeRole::Manager).await;
         let bootstrap = Bootstrap::Join(self.addrs());
         self.add_machine(node_id, bootstrap).await;
     }
 
     /// Starts or stops the manager of a machine according to the current role of its node, as the
-    /// daemon does. The machine must be able to reach the leader.
+    /// daemon does. Does nothing without a leader, which the machine must be able to reach.
     ///
     /// # Panics
     /// If the manager has failed.
-    pub async fn run_daemon(&mut self, index: usize) {
-        let Some(leader) = self.leader().and_then(|index| self.managers[index].manager()) else {
-            return;
-        };
+    pub async fn apply_node_role(&mut self, index: usize) {
+        let Some(leader) = self.leading_manager() else { return };
         let state = leader.store().state();
         let machine = &mut self.managers[index];
         let node = state.node(machine.node_id);
         let is_manager = node.is_some_and(|node| node.spec.role == NodeRole::Manager);
-        // A demoted node receives a worker certificate after it has left the Raft group.
-        let must_stop = node.is_none_or(|node| !is_manager && node.manager_status.is_none());
-        // The final state of its Raft member; `None` while the manager keeps running.
-        let ended = match machine.manager() {
-            Some(manager) => manager.ended().now_or_never(),
-            // The node was promoted, and its manager does not run yet.
-            None if is_manager && !machine.is_off => {
+        // The real daemon stops its manager once its node is removed, or has left the Raft group
+        // after a demotion and so receives a worker certificate.
+        let has_left_raft_group = node.is_some_and(|node| node.manager_status.is_none());
+        let must_stop = node.is_none() || (!is_manager && has_left_raft_group);
+        let Some(running_manager) = machine.manager() else {
+            let is_promoted = is_manager && !machine.is_off;
+            if is_promoted {
                 let bootstrap = Bootstrap::Join(self.addrs());
-                return self.run_manager(index, bootstrap).await;
+                self.run_manager(index, bootstrap).await;
             }
-            None => return,
+            return;
         };
-        match ended {
-            // A manager keeps running until it is demoted, or removed as node or as Raft member.
+        // The final state of its Raft member; `None` while that still runs.
+        let final_state = running_manager.ended().now_or_never();
+        match final_state {
             None if !must_stop => return,
             None | Some(MemberState::Removed) => {}
             Some(other) => panic!("the manager of machine {index} has ended: {other:?}"),
         }
+        // The manager stops in the background, and must no longer reach the network or the disk.
         let (manager, port) = machine.running.take().expect("it was running");
         port.unplug();
         machine.disk.detach();

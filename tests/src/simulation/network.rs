@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -25,34 +25,34 @@ use tonic::transport::{Channel, Endpoint, Server};
 use transport::authorize::{CallerIdentity, Origin};
 use types::NodeId;
 
-use super::quality::Quality;
+use super::quality::LinkQuality;
 
-/// The unit of delay and loss.
+/// Data is delayed and lost in packets of at most this size.
 const PACKET_BYTES: usize = 16 << 10;
 /// Maximum number of packets on the way in one direction.
 const PACKETS_MAX: usize = 64;
+/// Size of the buffer at each end of a connection.
 const BUFFER_BYTES: usize = 64 << 10;
 /// Maximum number of connections that a node has not accepted yet.
 const BACKLOG_MAX: usize = 64;
 /// Time limit for connecting to an unreachable node, as between daemons.
 const CONNECT_TIMEOUT: Duration = transport::tls::CONNECT_TIMEOUT;
-/// Keepalive of connections, as between daemons.
+/// The interval of keepalive pings, and also their timeout, as between daemons.
 pub(super) const KEEPALIVE: Duration = Duration::from_secs(3);
 /// The source address of machines that have no socket address of their own.
-const CLIENT_ADDR: ([u8; 4], u16) = ([10, 0, 1, 1], 40_000);
+const CLIENT_ADDR: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 1, 1)), 40_000);
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The network of a simulated cluster. Clones share it.
 #[derive(Clone, Default)]
 pub struct Network {
-    /// The listeners by address.
     listeners: Arc<Mutex<BTreeMap<String, Listener>>>,
     /// The side of the partition on which each node is. All missing nodes share another side.
     sides: Arc<watch::Sender<BTreeMap<NodeId, usize>>>,
-    /// Whether each machine is on, for those that answer the probes between nodes (gossip).
-    machines: Arc<Mutex<BTreeMap<NodeId, bool>>>,
-    quality: Quality,
+    /// Whether a machine is on. Only those that take part in gossip have an entry.
+    is_powered: Arc<Mutex<BTreeMap<NodeId, bool>>>,
+    quality: LinkQuality,
     /// The tasks that forward the data of open connections.
     forwarders: TaskTracker,
 }
@@ -74,12 +74,22 @@ pub struct Port {
 }
 
 impl Network {
-    /// Splits the network: nodes in different groups cannot communicate. Nodes that are in no group
-    /// form another one. Open connections stall. An empty list ends the partition.
-    pub fn partition(&self, groups: &[&[NodeId]]) {
-        let groups = (1..).zip(groups);
-        let sides = groups.flat_map(|(side, nodes)| nodes.iter().map(move |node| (*node, side)));
+    /// Splits the network: nodes on different sides cannot communicate. Nodes that are not listed
+    /// form another side. Open connections stall. An empty list ends the partition.
+    pub fn partition(&self, nodes_by_side: &[&[NodeId]]) {
+        let numbered = (1..).zip(nodes_by_side);
+        let sides = numbered.flat_map(|(side, nodes)| nodes.iter().map(move |node| (*node, side)));
         self.sides.send_replace(sides.collect());
+    }
+
+    /// Separates one node from all others.
+    pub fn isolate(&self, node: NodeId) {
+        self.partition(&[&[node]]);
+    }
+
+    /// Ends the partition.
+    pub fn heal(&self) {
+        self.partition(&[]);
     }
 
     /// Sets the round-trip time and the percentage of lost packets of all links.
@@ -87,12 +97,12 @@ impl Network {
         self.quality.set(round_trip, loss_percent);
     }
 
-    /// Connects a node that accepts no connections.
+    /// Attaches a node that accepts no connections.
     pub(super) fn port(&self, identity: NodeIdentity) -> Port {
         Port { identity: Some(identity), ..self.anonymous_port() }
     }
 
-    /// Connects a machine without a certificate.
+    /// Attaches a machine without a certificate.
     pub(super) fn anonymous_port(&self) -> Port {
         Port {
             network: self.clone(),
@@ -102,14 +112,14 @@ impl Network {
         }
     }
 
-    /// Connects a node that accepts connections at `addr`.
+    /// Attaches a node that listens at `addr`. Returns its port and its incoming connections.
     pub(super) fn listen(
         &self,
         identity: NodeIdentity,
         addr: &str,
     ) -> (Port, mpsc::Receiver<io::Result<Connection>>) {
         let port = Port { addr: addr.parse().ok(), ..self.port(identity) };
-        let incoming = port.listen(identity.node_id, addr);
+        let incoming = port.listen(addr);
         (port, incoming)
     }
 }
@@ -125,12 +135,9 @@ impl Port {
         self.identity.map(|identity| identity.node_id)
     }
 
-    /// Accepts connections of this node at `addr`.
-    pub(super) fn listen(
-        &self,
-        node_id: NodeId,
-        addr: &str,
-    ) -> mpsc::Receiver<io::Result<Connection>> {
+    /// Accepts connections at `addr`: `ip:port` for a manager and the node ID for a worker.
+    pub(super) fn listen(&self, addr: &str) -> mpsc::Receiver<io::Result<Connection>> {
+        let node_id = self.node_id().expect("only nodes with a certificate listen");
         let (connections, incoming) = mpsc::channel(BACKLOG_MAX);
         let listener = Listener { node_id, unplugged: self.unplugged.clone(), connections };
         self.network.listeners.lock().insert(addr.to_owned(), listener);
@@ -139,19 +146,20 @@ impl Port {
 
     /// Turns the machine of this node on or off. Its gossip does not depend on its daemon.
     pub(super) fn set_power(&self, is_on: bool) {
-        let mut machines = self.network.machines.lock();
-        machines.extend(self.node_id().map(|node| (node, is_on)));
+        if let Some(node) = self.node_id() {
+            self.network.is_powered.lock().insert(node, is_on);
+        }
     }
 
     /// Whether the machine of another node answers gossip; `None` if it takes no part in gossip.
     pub(super) fn answers_gossip(&self, node: NodeId) -> Option<bool> {
-        let machines = self.network.machines.lock();
-        let is_on = *machines.get(&node)?;
+        let is_on = *self.network.is_powered.lock().get(&node)?;
         let sides = self.network.sides.borrow();
         let own = self.node_id()?;
         Some(is_on && sides.get(&own) == sides.get(&node))
     }
 
+    /// Connects to a listener, after simulated handshakes. A task then forwards the data.
     async fn connect(&self, addr: &str) -> io::Result<DuplexStream> {
         let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
         let (link, connections, unplug_tokens) = {
@@ -174,31 +182,25 @@ impl Port {
         if unplug_tokens.iter().any(CancellationToken::is_cancelled) {
             return Err(refused());
         }
-        let (client, client_side) = tokio::io::duplex(BUFFER_BYTES);
-        let (server_side, server) = tokio::io::duplex(BUFFER_BYTES);
+        let (client, near_end) = tokio::io::duplex(BUFFER_BYTES);
+        let (far_end, server) = tokio::io::duplex(BUFFER_BYTES);
         let connection = Connection {
             stream: server,
             origin: Origin {
-                peer: match self.identity {
-                    Some(identity) => CallerIdentity::Node(identity),
-                    None => CallerIdentity::Anonymous,
-                },
-                remote_addr: Some(self.addr.unwrap_or(CLIENT_ADDR.into())),
+                peer: self.identity.map_or(CallerIdentity::Anonymous, CallerIdentity::Node),
+                remote_addr: Some(self.addr.unwrap_or(CLIENT_ADDR)),
                 forwarded_by: None,
             },
         };
         connections.send(Ok(connection)).await.map_err(|_| refused())?;
         self.network.forwarders.spawn(async move {
-            let (from_client, to_client) = tokio::io::split(client_side);
-            let (from_server, to_server) = tokio::io::split(server_side);
+            let (from_client, to_client) = tokio::io::split(near_end);
+            let (from_server, to_server) = tokio::io::split(far_end);
             let [client_unplugged, server_unplugged] = &unplug_tokens;
+            let requests = forward(from_client, to_server, link.clone());
+            let responses = forward(from_server, to_client, link);
             tokio::select! {
-                ((), ()) = async {
-                    tokio::join!(
-                        forward(from_client, to_server, link.clone()),
-                        forward(from_server, to_client, link.clone()),
-                    )
-                } => {}
+                ((), ()) = async { tokio::join!(requests, responses) } => {}
                 () = client_unplugged.cancelled() => {}
                 () = server_unplugged.cancelled() => {}
             }
@@ -212,7 +214,7 @@ impl Port {
 struct Link {
     sides: watch::Receiver<BTreeMap<NodeId, usize>>,
     nodes: [Option<NodeId>; 2],
-    quality: Quality,
+    quality: LinkQuality,
 }
 
 impl Link {
@@ -220,8 +222,8 @@ impl Link {
     async fn wait_until_open(mut self) {
         let nodes = self.nodes;
         let is_open = |sides: &BTreeMap<NodeId, usize>| {
-            let [a, b] = nodes.map(|node| node.and_then(|node| sides.get(&node)));
-            a == b
+            let [one_side, other_side] = nodes.map(|end| end.and_then(|node| sides.get(&node)));
+            one_side == other_side
         };
         // Waiting only fails if the network is dropped, which outlives its connections.
         drop(self.sides.wait_for(is_open).await);
@@ -230,19 +232,20 @@ impl Link {
 
 /// Forwards data until one end closes.
 async fn forward(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, link: Link) {
-    let (sender, mut on_the_way) = mpsc::channel(PACKETS_MAX);
+    let (packet_sender, mut packets) = mpsc::channel(PACKETS_MAX);
     let quality = link.quality.clone();
     let send = async move {
         let mut buffer = vec![0; PACKET_BYTES];
         while let Ok(length @ 1..) = from.read(&mut buffer).await {
             let packet = (Instant::now() + quality.delay(), buffer[..length].to_vec());
-            if sender.send(packet).await.is_err() {
+            if packet_sender.send(packet).await.is_err() {
                 return;
             }
         }
     };
     let deliver = async move {
-        while let Some((arrival, bytes)) = on_the_way.recv().await {
+        while let Some((arrival, bytes)) = packets.recv().await {
+            // Even a sleep that is already due could last until the next tick of the timer.
             if arrival > Instant::now() {
                 tokio::time::sleep_until(arrival).await;
             }
@@ -267,7 +270,7 @@ impl raft::Dialer for Port {
             let addr = addr.clone();
             async move { port.connect(&addr).await.map(TokioIo::new) }
         });
-        let endpoint = Endpoint::from_static("http://node")
+        let endpoint = Endpoint::from_static("http://node") // The connector ignores this URL.
             .http2_keep_alive_interval(KEEPALIVE)
             .keep_alive_timeout(KEEPALIVE)
             .keep_alive_while_idle(true);
@@ -283,6 +286,7 @@ impl manager::NodeDialer for Port {
     }
 }
 
+/// The server's end of a connection, with the identity of the client.
 pub(super) struct Connection {
     stream: DuplexStream,
     origin: Origin,
@@ -325,7 +329,7 @@ impl AsyncWrite for Connection {
     }
 }
 
-/// Serves the services of a node to others until it is disconnected.
+/// Serves the services of a node to others, until the task is canceled or its listener is replaced.
 pub(super) async fn serve(
     routes: Routes,
     incoming: mpsc::Receiver<io::Result<Connection>>,

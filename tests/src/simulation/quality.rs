@@ -8,13 +8,16 @@ use parking_lot::Mutex;
 /// Linux waits this much longer than a round trip before it retransmits a packet.
 const RETRANSMISSION_MIN: Duration = Duration::from_millis(200);
 
-/// Longest delay of a packet. A longer one could make a keepalive ping time out, which closes the
-/// connection. That is a broken link, not a lossy one, and tests choose it with a partition.
+/// Longest delay of a packet: half the timeout of a keepalive ping, which needs a packet each way.
+/// A ping that times out closes the connection. Tests choose such a broken link with a partition.
 const DELAY_MAX: Duration = super::network::KEEPALIVE.checked_div(2).unwrap();
+
+const MINSTD_MULTIPLIER: u64 = 48_271;
+const MINSTD_MODULUS: u64 = 0x7fff_ffff;
 
 /// The latency and loss of all links. Clones share the settings.
 #[derive(Clone)]
-pub(super) struct Quality(Arc<Mutex<Settings>>);
+pub(super) struct LinkQuality(Arc<Mutex<Settings>>);
 
 struct Settings {
     round_trip: Duration,
@@ -23,7 +26,7 @@ struct Settings {
     random_state: u64,
 }
 
-impl Default for Quality {
+impl Default for LinkQuality {
     fn default() -> Self {
         Self(Arc::new(Mutex::new(Settings {
             round_trip: Duration::from_millis(2),
@@ -33,7 +36,7 @@ impl Default for Quality {
     }
 }
 
-impl Quality {
+impl LinkQuality {
     pub(super) fn set(&self, round_trip: Duration, loss_percent: u64) {
         let mut settings = self.0.lock();
         settings.round_trip = round_trip;
@@ -44,15 +47,15 @@ impl Quality {
     pub(super) fn delay(&self) -> Duration {
         let mut settings = self.0.lock();
         let mut delay = settings.round_trip / 2;
-        let mut pause = settings.round_trip + RETRANSMISSION_MIN;
+        let mut retransmission_timeout = settings.round_trip + RETRANSMISSION_MIN;
         loop {
-            settings.random_state = settings.random_state * 48_271 % 0x7fff_ffff;
+            settings.random_state = settings.random_state * MINSTD_MULTIPLIER % MINSTD_MODULUS;
             let is_lost = settings.random_state % 100 < settings.loss_percent;
-            if !is_lost || delay + pause >= DELAY_MAX {
+            if !is_lost || delay + retransmission_timeout >= DELAY_MAX {
                 return delay;
             }
-            delay += pause;
-            pause *= 2;
+            delay += retransmission_timeout;
+            retransmission_timeout *= 2;
         }
     }
 }

@@ -14,20 +14,12 @@ use crate::sim_executor::SimExecutor;
 pub struct WorkerMachine {
     pub node_id: NodeId,
     pub executor: SimExecutor,
-    /// Its access to the simulated network.
-    port: Port,
+    network_port: Port,
     system: System,
     /// The worker's state and its task records, which both survive a restart of the worker.
     state: Files,
     records: Files,
     running: Option<Worker>,
-}
-
-#[boxed::future]
-impl ManagerDialer for Port {
-    async fn dial(&self, addr: &str) -> Result<Channel, DialError> {
-        raft::Dialer::dial(self, addr).await
-    }
 }
 
 impl WorkerMachine {
@@ -37,7 +29,7 @@ impl WorkerMachine {
         let mut machine = Self {
             node_id,
             executor: SimExecutor::new(node_id.as_str()),
-            port,
+            network_port: port,
             system,
             state: Files::in_memory(),
             records: Files::in_memory(),
@@ -49,7 +41,8 @@ impl WorkerMachine {
 
     /// Runs a worker as the daemon does, with simulated containers and connections.
     fn run(&mut self, managers: Vec<String>) {
-        self.port.set_power(true);
+        self.network_port.set_power(true);
+        // Managers call this service to announce their addresses.
         let announcements = watch::Sender::default();
         let routes = Routes::new(AnnouncementService::server(announcements.clone()));
         let worker = Worker::start(Parts {
@@ -58,7 +51,7 @@ impl WorkerMachine {
             manager_port: types::network::MANAGER_PORT_DEFAULT,
             managers,
             announcements,
-            dialer: Arc::new(self.port.clone()),
+            dialer: Arc::new(self.network_port.clone()),
             engine: self.executor.engine(),
             state: self.state.clone(),
             records: self.records.clone(),
@@ -67,11 +60,11 @@ impl WorkerMachine {
             events: worker::NodeEvents::new(&worker::events::Journal::default()),
             connected: watch::Sender::default(),
             activity: types::Activity::default(),
-            tls: watch::channel(Default::default()).1,
+            tls: watch::Sender::default().subscribe(),
             system: self.system.clone(),
         });
         // A worker has no IP address, so it listens with its node ID as address.
-        let incoming = self.port.listen(self.node_id, self.node_id.as_str());
+        let incoming = self.network_port.listen(self.node_id.as_str());
         let serving = network::serve(routes, incoming);
         worker.tasks().spawn("announcements", serving);
         self.running = Some(worker);
@@ -83,21 +76,28 @@ impl WorkerMachine {
     }
 
     /// Ends the worker without warning. The containers keep running, and the machine stays on.
-    pub fn kill(&mut self) {
+    pub fn kill_daemon(&mut self) {
         self.running = None;
     }
 
     /// Ends the worker without warning, and starts another one. The containers keep running.
     pub fn restart(&mut self, managers: Vec<String>) {
-        self.kill();
+        self.kill_daemon();
         self.run(managers);
     }
 
-    /// The power fails: the worker ends without warning, and its containers with it.
-    pub fn crash(&mut self) {
-        self.port.set_power(false);
-        self.port.unplug();
-        self.kill();
+    /// The power fails for good: the worker ends without warning, and its containers with it.
+    pub fn crash_machine(&mut self) {
+        self.network_port.set_power(false); // The machine no longer answers gossip.
+        self.network_port.unplug(); // Its connections close.
+        self.kill_daemon();
         self.executor = SimExecutor::new(self.node_id.as_str());
+    }
+}
+
+#[boxed::future]
+impl ManagerDialer for Port {
+    async fn dial(&self, addr: &str) -> Result<Channel, DialError> {
+        raft::Dialer::dial(self, addr).await
     }
 }

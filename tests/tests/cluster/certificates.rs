@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::ensure;
-use control::{GetClusterRequest, RotateRootRequest, UpdateNodeRequest};
-use proto::control;
+use anyhow::{Result, ensure};
+use proto::control::{
+    ClusterView, GetClusterRequest, NodeView, RotateRootRequest, UpdateNodeRequest,
+};
 use swarm_tests::cluster::{Cluster, Machine, assert_eventually};
 use swarmd::RaftTiming;
 use test_machine::{number_from_env, short_or_long};
@@ -19,15 +20,12 @@ const VALIDITY_DEFAULT_SECS: u64 = 8;
 const TIMING: RaftTiming =
     RaftTiming { heartbeat_ms: 200, election_min_ms: 5_000, election_max_ms: 6_000 };
 
-async fn cluster_view(machine: &Machine) -> anyhow::Result<control::ClusterView> {
+async fn cluster_view(machine: &Machine) -> Result<ClusterView> {
     let response = machine.control().await?.get_cluster(GetClusterRequest {}).await?;
     Ok(response.cluster.unwrap_or_default())
 }
 
-async fn rotate_root(
-    machine: &Machine,
-    request: RotateRootRequest,
-) -> anyhow::Result<control::ClusterView> {
+async fn rotate_root(machine: &Machine, request: RotateRootRequest) -> Result<ClusterView> {
     let response = machine.control().await?.rotate_root(request).await?;
     Ok(response.cluster.unwrap_or_default())
 }
@@ -38,17 +36,12 @@ async fn wait_for_new_root(machine: &Machine, old_digest: &str, count: usize) {
         let cluster = cluster_view(machine).await?;
         ensure!(cluster.root_rotation.is_none(), "the rotation is in progress");
         ensure!(cluster.trust_root_digest != old_digest, "the previous root CA is still in use");
-        let trusting = machine
-            .nodes()
-            .await?
-            .into_iter()
-            .filter(|node| {
-                let description = node.node.clone().unwrap_or_default().description;
-                let tls = description.and_then(|description| description.tls).unwrap_or_default();
-                tls.trust_root_digest == cluster.trust_root_digest
-                    && tls.cert_issuer_public_key == cluster.issuer_public_key
-            })
-            .count();
+        let trusts_only_new_root = |view: &&NodeView| {
+            let tls = view.node.clone().and_then(|node| node.description?.tls).unwrap_or_default();
+            tls.trust_root_digest == cluster.trust_root_digest
+                && tls.cert_issuer_public_key == cluster.issuer_public_key
+        };
+        let trusting = machine.nodes().await?.iter().filter(trusts_only_new_root).count();
         ensure!(trusting == count, "{trusting} of {count} nodes trust the new root CA");
         Ok(())
     })
@@ -70,17 +63,17 @@ async fn two_root_rotations_interrupt_no_task() {
     assert_eq!(ids(&tasks_before), ids(&tasks_after));
 
     // The second rotation skips a node that is down, which then returns with the outdated root.
-    cluster.machines[4].power_off().await;
+    cluster.machines[4].stop_daemon().await;
     cluster.ready(4).await.unwrap();
     rotate_root(&cluster.machines[0], RotateRootRequest::default()).await.unwrap();
-    // `only_skip` applies to the rotation in progress, and starts no new one.
+    // `only_skip` starts no new rotation, but sets whether the present one skips unreachable nodes.
     let skip = RotateRootRequest { only_skip: true, ..RotateRootRequest::default() };
     rotate_root(&cluster.machines[0], skip).await.unwrap();
     wait_for_new_root(&cluster.machines[0], &with_second_root.trust_root_digest, 4).await;
-    cluster.machines[4].power_on().await.unwrap();
+    cluster.machines[4].start_daemon().await.unwrap();
     let rejoined = cluster.ready(5).await;
-    let view = cluster.machines[4].daemon.as_ref().unwrap().view();
-    rejoined.unwrap_or_else(|error| panic!("{error:#}; status: {:?}", *view.borrow()));
+    let status = cluster.machines[4].local_status().unwrap();
+    rejoined.unwrap_or_else(|error| panic!("{error:#}; status: {status:?}"));
     wait_for_new_root(&cluster.machines[0], &with_second_root.trust_root_digest, 5).await;
     cluster.shutdown().await;
 }
@@ -93,12 +86,13 @@ async fn nodes_rejoin_after_certificate_expiry() {
     // The machines that are off: the worker, the manager, then both.
     for down in [vec![1], vec![0], vec![0, 1]] {
         for index in &down {
-            cluster.machines[*index].power_off().await;
+            cluster.machines[*index].stop_daemon().await;
         }
         // Waiting for certificates to expire is the purpose of this test.
-        tokio::time::sleep(validity + Duration::from_secs(2)).await;
+        let margin = Duration::from_secs(2);
+        tokio::time::sleep(validity + margin).await;
         for index in &down {
-            cluster.machines[*index].power_on().await.unwrap();
+            cluster.machines[*index].start_daemon().await.unwrap();
         }
         cluster.ready(2).await.unwrap();
     }
@@ -107,31 +101,33 @@ async fn nodes_rejoin_after_certificate_expiry() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificate_renewal_interrupts_no_write() {
+    const MANAGERS: usize = 3;
+    const NODES: usize = 5;
     let validity = number_from_env("SWARM_TEST_CERT_LIFE").unwrap_or(VALIDITY_DEFAULT_SECS);
+    // Despite its name, the variable counts keys: the first one, and one for each renewal.
     let keys_per_node = number_from_env("SWARM_TEST_RENEWALS").unwrap_or(short_or_long(2, 3));
     let spec =
         ClusterSpec { node_cert_expiry: Duration::from_secs(validity), ..ClusterSpec::default() };
-    let cluster =
-        Cluster::new().managers(3).workers(2).spec(spec).timing(TIMING).start().await.unwrap();
-    // For each of the five nodes: its latest key, and the number of keys. A renewal adds one.
-    let mut renewals: BTreeMap<String, (Vec<u8>, usize)> = BTreeMap::new();
+    let builder = Cluster::new().managers(MANAGERS).workers(NODES - MANAGERS);
+    let cluster = builder.spec(spec).timing(TIMING).start().await.unwrap();
+    // The keys that each node has had, oldest first.
+    let mut keys_by_node: BTreeMap<String, Vec<Vec<u8>>> = BTreeMap::new();
     let mut writes = 0;
-    // The three managers take turns to write a label, until every node has had enough keys.
-    while renewals.len() < 5 || renewals.values().any(|(_, count)| *count < keys_per_node) {
-        let machine = &cluster.machines[writes % 3];
+    // The managers take turns to write a label, until every node has had enough keys.
+    while keys_by_node.len() < NODES || keys_by_node.values().any(|keys| keys.len() < keys_per_node)
+    {
+        let machine = &cluster.machines[writes % MANAGERS];
         let nodes = machine.nodes().await.unwrap();
         for view in &nodes {
             let node = view.node.clone().unwrap();
-            let key = node.certificate.unwrap_or_default().keys.remove(0);
-            let (last, count) = renewals.entry(node.id).or_default();
-            if *last != key {
-                *last = key;
-                *count += 1;
+            let current_key = node.certificate.unwrap_or_default().keys.remove(0);
+            let keys = keys_by_node.entry(node.id).or_default();
+            if keys.last() != Some(&current_key) {
+                keys.push(current_key);
             }
         }
-        let mut node = nodes[writes % 5].node.clone().unwrap();
-        let spec = node.spec.as_mut().unwrap();
-        spec.labels.insert("writes".to_owned(), writes.to_string());
+        let mut node = nodes[writes % NODES].node.clone().unwrap();
+        node.spec.as_mut().unwrap().labels.insert("writes".to_owned(), writes.to_string());
         let request = UpdateNodeRequest {
             version: node.meta.unwrap_or_default().version,
             id: node.id,
@@ -146,7 +142,7 @@ async fn certificate_renewal_interrupts_no_write() {
         writes += 1;
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    let key_counts: Vec<_> = renewals.values().map(|(_, count)| count).collect();
+    let key_counts: Vec<_> = keys_by_node.values().map(Vec::len).collect();
     println!("{writes} writes, renewals: {key_counts:?}");
     cluster.shutdown().await;
 }

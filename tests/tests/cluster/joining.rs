@@ -1,56 +1,60 @@
 //! Joining and leaving. `Cluster::machines` has the managers first, then the workers.
 
-use super::*;
+use anyhow::ensure;
+use proto::control::RotateJoinTokenRequest;
+use proto::objects;
+use swarm_tests::cluster::{Cluster, assert_eventually, wait_until};
+use swarmd::{Error, Init, LocalNodeState};
+use types::NodeRole;
 
+/// Values for the parameter `force` of `Daemon::leave`.
 const FORCE: bool = true;
 const NO_FORCE: bool = false;
 
+/// The lengths of the parts of a token, which is `SWMTKN-1-DIGEST-SECRET`.
+const DIGEST_CHARS: usize = 50;
+const SECRET_CHARS: usize = 25;
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leaving() {
+async fn workers_leave_freely_and_managers_only_by_force() {
     let cluster = Cluster::new().managers(3).workers(1).start().await.unwrap();
-    let machines = &cluster.machines;
-    machines[0].create_service("web", 8).await.unwrap();
+    let [managers @ .., worker] = &cluster.machines[..] else { panic!("four machines") };
+    managers[0].create_service("web", 8).await.unwrap();
     cluster.wait_for_tasks("web", 8).await.unwrap();
 
     // A worker leaves without force.
-    let worker = &machines[3];
     worker.daemon().unwrap().leave(NO_FORCE).await.unwrap();
     assert!(worker.executor.running().is_empty(), "its containers are removed");
-    let view = worker.daemon().unwrap().view().borrow().clone();
-    assert_eq!(view.state, LocalNodeState::Inactive);
-    let again = worker.daemon().unwrap().leave(NO_FORCE).await.unwrap_err();
-    assert!(matches!(again, Error::NotMember), "{again}");
+    assert_eq!(worker.local_status().unwrap().state, LocalNodeState::Inactive);
+    let refused = worker.daemon().unwrap().leave(NO_FORCE).await.unwrap_err();
+    assert!(matches!(refused, Error::NotMember), "{refused}");
     assert_eventually("the node that left to be down", async || {
-        let nodes = machines[0].nodes().await?;
+        let nodes = managers[0].nodes().await?;
         let statuses = nodes.into_iter().filter_map(|view| view.node?.status);
-        let left = statuses.filter(|status| status.message == "node left the swarm").count();
-        ensure!(left == 1, "no node is marked as having left");
+        let left = statuses.filter(|status| status.message == "node left the swarm");
+        ensure!(left.count() == 1, "no node is marked as having left");
         Ok(())
     })
     .await;
 
     // A manager only leaves with force.
-    let leader = cluster.leader().await.unwrap();
-    let daemon = machines[leader].daemon().unwrap();
+    let leader = cluster.wait_for_leader().await.unwrap();
+    let daemon = managers[leader].daemon().unwrap();
     let refused = daemon.leave(NO_FORCE).await.unwrap_err();
     assert!(refused.to_string().contains("--force"), "{refused}");
     daemon.leave(FORCE).await.unwrap();
     cluster.wait_for_tasks("web", 8).await.unwrap();
 
-    // The remaining managers have quorum, because the leaving one was removed first.
-    let remaining: Vec<_> = (0..3).filter(|index| *index != leader).collect();
-    machines[remaining[0]].daemon().unwrap().leave(FORCE).await.unwrap();
-    let last = &machines[remaining[1]];
-    assert_eventually("the last manager to lead", async || {
-        ensure!(last.self_view().await?.leader, "it is not the leader");
-        Ok(())
-    })
-    .await;
+    // A manager leaves the Raft group before it stops, so even the last one keeps a quorum.
+    let remaining: Vec<_> = (0..managers.len()).filter(|index| *index != leader).collect();
+    managers[remaining[0]].daemon().unwrap().leave(FORCE).await.unwrap();
+    let last = &managers[remaining[1]];
+    wait_until("the last manager to lead", async || Ok(last.view_as_manager().await?.leader)).await;
     let refused = last.daemon().unwrap().leave(NO_FORCE).await.unwrap_err();
     assert!(refused.to_string().contains("last manager"), "{refused}");
     last.daemon().unwrap().leave(FORCE).await.unwrap();
-    let view = last.daemon().unwrap().view().borrow().clone();
-    assert_eq!(view.state, LocalNodeState::Inactive);
+    assert_eq!(last.local_status().unwrap().state, LocalNodeState::Inactive);
+    // Afterwards, it can create a new swarm.
     let init = Init { listen_addr: "127.0.0.1:0".to_owned(), ..Init::default() };
     last.daemon().unwrap().init(init).await.unwrap();
     assert!(last.tasks("web").await.is_err(), "no state of the previous swarm remains");
@@ -58,17 +62,16 @@ async fn leaving() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn join_with_invalid_token_leaves_no_state() {
+async fn only_a_valid_token_joins_and_failed_joins_leave_no_state() {
     let mut cluster = Cluster::new().managers(1).start().await.unwrap();
     let index = cluster.add_machine("late").await.unwrap();
     let manager = &cluster.machines[0];
     let joiner = &cluster.machines[index];
-    let remote = manager.advertise_addr().unwrap();
-    let valid_token = cluster.token(NodeRole::Worker).await.unwrap();
-    // A token is `SWMTKN-1-DIGEST-SECRET`: 50 characters of digest and 25 of secret.
-    let secret_start = valid_token.len() - 25;
-    let wrong_secret = format!("{}{}", &valid_token[..secret_start], "0".repeat(25));
-    let wrong_digest = format!("SWMTKN-1-{}-{}", "1".repeat(50), &valid_token[secret_start..]);
+    let manager_addr = manager.advertise_addr().unwrap();
+    let valid_token = cluster.join_token(NodeRole::Worker).await.unwrap();
+    let (start, secret) = valid_token.split_at(valid_token.len() - SECRET_CHARS);
+    let wrong_secret = format!("{start}{}", "0".repeat(SECRET_CHARS));
+    let wrong_digest = format!("SWMTKN-1-{}-{secret}", "1".repeat(DIGEST_CHARS));
     for (token, expected_error) in [
         ("", "empty"),
         ("nonsense", "join token"),
@@ -76,9 +79,9 @@ async fn join_with_invalid_token_leaves_no_state() {
         (&wrong_secret, "valid join token"),
         (&wrong_digest, "does not match the root CA"),
     ] {
-        let refused = joiner.join(token, &remote).await.unwrap_err().to_string();
+        let refused = joiner.join(token, &manager_addr).await.unwrap_err().to_string();
         assert!(refused.contains(expected_error), "{token}: {refused}");
-        assert_eq!(joiner.daemon().unwrap().view().borrow().state, LocalNodeState::Inactive);
+        assert_eq!(joiner.local_status().unwrap().state, LocalNodeState::Inactive);
     }
     // Nothing listens on port 1.
     let unreachable = joiner.join(&valid_token, "127.0.0.1:1").await.unwrap_err();
@@ -89,14 +92,14 @@ async fn join_with_invalid_token_leaves_no_state() {
     let request = RotateJoinTokenRequest { role: objects::NodeRole::Worker.into() };
     let control = manager.control().await.unwrap();
     let new_token = control.rotate_join_token(request).await.unwrap().token;
-    joiner.join(&valid_token, &remote).await.unwrap_err();
-    joiner.join(&new_token, &remote).await.unwrap();
-    cluster.ready(2).await.unwrap();
+    joiner.join(&valid_token, &manager_addr).await.unwrap_err();
+    joiner.join(&new_token, &manager_addr).await.unwrap();
+    cluster.ready(cluster.machines.len()).await.unwrap();
     for machine in &cluster.machines {
-        let again = machine.join(&new_token, &remote).await.unwrap_err().to_string();
-        assert!(again.contains("already part of a swarm"), "{again}");
-        let again = machine.daemon().unwrap().init(Init::default()).await.unwrap_err();
-        assert!(matches!(again, Error::AlreadyMember), "{again}");
+        let join_error = machine.join(&new_token, &manager_addr).await.unwrap_err().to_string();
+        assert!(join_error.contains("already part of a swarm"), "{join_error}");
+        let init_error = machine.daemon().unwrap().init(Init::default()).await.unwrap_err();
+        assert!(matches!(init_error, Error::AlreadyMember), "{init_error}");
     }
     cluster.shutdown().await;
 }

@@ -2,8 +2,8 @@
 
 use proto::daemon::ForceNewClusterRequest;
 use proto::daemon::daemon_client::DaemonClient;
-
-use super::*;
+use swarm_tests::cluster::{Cluster, assert_eventually};
+use swarmd::LocalNodeState;
 
 /// A client disconnects, for example, when its user presses Ctrl-C.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -19,7 +19,7 @@ async fn recovery_is_completed_if_the_client_disconnects() {
         _ = status.wait_for(|status| status.state == LocalNodeState::Pending) => {}
     }
     drop(client);
-    assert_eventually("the manager", async || machine.self_view().await).await;
+    assert_eventually("the manager", async || machine.view_as_manager().await).await;
     machine.create_service("web", 1).await.unwrap();
     cluster.wait_for_tasks("web", 1).await.unwrap();
     cluster.shutdown().await;

@@ -1,6 +1,14 @@
-//! Restarts of daemons. `Cluster::machines` has the managers first, then the workers.
+//! Restarts and second starts of daemons. `Cluster::machines` has the managers first.
 
-use super::*;
+use anyhow::ensure;
+use swarm_tests::cluster::{Cluster, assert_eventually, node_state, wait_until};
+use swarmd::Daemon;
+use types::node::NodeState;
+use types::{NodeId, NodeRole};
+
+fn node_ids(cluster: &Cluster) -> Vec<NodeId> {
+    cluster.machines.iter().map(|machine| machine.node_id().unwrap()).collect()
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarted_swarm_keeps_its_state() {
@@ -9,60 +17,52 @@ async fn restarted_swarm_keeps_its_state() {
     cluster.wait_for_tasks("web", 8).await.unwrap();
     let containers: Vec<_> =
         cluster.machines.iter().map(|machine| machine.executor.running()).collect();
-    let ids_before: Vec<_> =
-        cluster.machines.iter().map(|machine| machine.node_id().unwrap()).collect();
+    let ids_before = node_ids(&cluster);
     for machine in &mut cluster.machines {
-        machine.power_off().await;
+        machine.stop_daemon().await;
     }
     for machine in &mut cluster.machines {
-        machine.power_on().await.unwrap();
+        machine.start_daemon().await.unwrap();
     }
-    cluster.ready(4).await.unwrap();
+    cluster.ready(cluster.machines.len()).await.unwrap();
     cluster.wait_for_tasks("web", 8).await.unwrap();
     for (machine, before) in cluster.machines.iter().zip(containers) {
         assert_eq!(machine.executor.running(), before, "{}", machine.name);
     }
-    let ids_after: Vec<_> =
-        cluster.machines.iter().map(|machine| machine.node_id().unwrap()).collect();
-    assert_eq!(ids_before, ids_after, "all nodes keep their IDs");
+    assert_eq!(ids_before, node_ids(&cluster), "all nodes keep their IDs");
+    // The swarm accepts writes again.
     cluster.machines[1].scale("web", 9).await.unwrap();
     cluster.wait_for_tasks("web", 9).await.unwrap();
     cluster.shutdown().await;
 }
 
 async fn is_ready(cluster: &Cluster, id: NodeId) -> anyhow::Result<bool> {
-    let nodes = cluster.a_manager().await?.nodes().await?;
-    let mut ready = nodes.iter().filter(|node| node_state(node) == NodeState::Ready);
-    Ok(ready.any(|view| view.node.as_ref().is_some_and(|node| node.id == id.to_string())))
+    let views = cluster.any_manager().await?.nodes().await?;
+    let ready = views.into_iter().filter(|view| node_state(view) == NodeState::Ready);
+    Ok(ready.filter_map(|view| view.node).any(|node| node.id == id.to_string()))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarted_worker_finds_managers_that_joined_later() {
+    const FIRST_MANAGER: usize = 0;
+    const WORKER: usize = 1;
     let mut cluster = Cluster::new().managers(1).workers(1).start().await.unwrap();
     for name in ["m2", "m3"] {
         cluster.join(name, NodeRole::Manager).await.unwrap();
     }
-    let worker = cluster.machines[1].node_id().unwrap();
+    let worker = cluster.machines[WORKER].node_id().unwrap();
     assert_eventually("the worker to know all managers", async || {
-        let managers = cluster.machines[1].daemon()?.view().borrow().managers.len();
-        ensure!(managers == 3, "it knows {managers}");
+        let known = cluster.machines[WORKER].local_status()?.managers;
+        ensure!(known.len() == 3, "it knows {known:?}");
         Ok(())
     })
     .await;
-    // The manager that the worker joined is off for good.
-    cluster.machines[1].power_off().await;
-    cluster.machines[0].power_off().await;
-    assert_eventually("the managers to notice", async || {
-        ensure!(!is_ready(&cluster, worker).await?, "the worker is ready");
-        Ok(())
-    })
-    .await;
-    cluster.machines[1].power_on().await.unwrap();
-    assert_eventually("the worker to return", async || {
-        ensure!(is_ready(&cluster, worker).await?, "the worker is not ready");
-        Ok(())
-    })
-    .await;
+    // The worker stops for a while, and the manager that it joined stops for good.
+    cluster.machines[WORKER].stop_daemon().await;
+    cluster.machines[FIRST_MANAGER].stop_daemon().await;
+    wait_until("the managers to notice", async || Ok(!is_ready(&cluster, worker).await?)).await;
+    cluster.machines[WORKER].start_daemon().await.unwrap();
+    wait_until("the worker to return", async || is_ready(&cluster, worker).await).await;
     cluster.shutdown().await;
 }
 
@@ -73,7 +73,7 @@ async fn state_directory_is_used_by_one_daemon() {
     options.socket.set_extension("other"); // Only the state directory is shared.
     let refused = Daemon::start(options).await.err().unwrap();
     assert!(refused.to_string().contains("in use"), "{refused}");
-    cluster.machines[0].self_view().await.unwrap();
+    cluster.machines[0].view_as_manager().await.expect("the first daemon still answers");
     cluster.shutdown().await;
 }
 
@@ -86,27 +86,28 @@ async fn state_of_a_newer_version_is_kept() {
     cluster.wait_for_tasks("web", 3).await.unwrap();
     let machine = &mut cluster.machines[2];
     let containers = machine.executor.running();
-    machine.power_off().await;
+    machine.stop_daemon().await;
 
     // Forcing a new Raft group appends an entry to the log, here one with a higher feature level.
     let state_dir = machine.options().state_dir;
     let files = identity::NodeFiles::open(state_dir.join("certificates")).unwrap();
-    let stored_key = files.key_file().unwrap().unwrap().raft_dek().unwrap();
-    let log_key = raft::DataKey::new(*stored_key.unwrap().bytes());
+    let key_file = files.key_file().unwrap().expect("the manager has a key file");
+    let stored_key = key_file.raft_dek().unwrap().expect("the file has the key of the Raft log");
+    let log_key = raft::DataKey::new(*stored_key.bytes());
     let newer =
         types::Cluster { feature_level: types::FEATURE_LEVEL + 1, ..types::testing::cluster() };
     let change = store::codec::encode_transaction(&store::Transaction {
         now: types::Timestamp::from_secs(1),
         actions: vec![store::Action::Update(newer.into())],
     });
+    // The member ID and the address are arbitrary. The closure supplies the entry.
     let member_id = 1;
     let options = raft::Options::new(state_dir.join("raft"), member_id, log_key);
-    let written = raft::force_new_group(options, "127.0.0.1:1".to_owned(), Box::new(|_| change));
-    written.await.unwrap();
+    raft::force_new_group(options, "127.0.0.1:1".to_owned(), Box::new(|_| change)).await.unwrap();
 
-    machine.power_on().await.unwrap();
+    machine.start_daemon().await.unwrap();
     assert_eventually("the error", async || {
-        let error = machine.daemon()?.view().borrow().error.clone();
+        let error = machine.local_status()?.error;
         ensure!(error.contains("install a newer version"), "{error:?}");
         Ok(())
     })

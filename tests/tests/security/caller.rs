@@ -1,4 +1,4 @@
-//! Clients in all roles, with valid certificates, that can send arbitrary bytes.
+//! Clients that can send arbitrary bytes: in all roles, and without a certificate.
 
 use std::time::Duration;
 
@@ -20,53 +20,57 @@ use types::access::ClientRole;
 
 /// Bytes that are not a valid protobuf message.
 pub(crate) const INVALID_MESSAGE: &[u8] = &[0xff];
+pub(crate) const EMPTY_MESSAGE: &[u8] = &[];
 
-pub(crate) async fn roots(machine: &Machine) -> RootBundle {
-    let unverified = bootstrap_channel(&machine.advertise_addr().unwrap()).await;
-    let response =
-        CaClient::new(unverified.unwrap()).get_root_certificate(GetRootCertificateRequest {}).await;
-    RootBundle::from_pem(response.unwrap().bundle_pem).unwrap()
+const CALL_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Downloads the root certificates from a manager, without verifying it.
+pub(crate) async fn fetch_roots(machine: &Machine) -> RootBundle {
+    let client =
+        CaClient::new(bootstrap_channel(&machine.advertise_addr().unwrap()).await.unwrap());
+    let response = client.get_root_certificate(GetRootCertificateRequest {}).await.unwrap();
+    RootBundle::from_pem(response.bundle_pem).unwrap()
 }
 
-/// Connects without a certificate.
-pub(crate) async fn stranger(machine: &Machine) -> Channel {
-    let roots = roots(machine).await;
-    let addr = machine.advertise_addr().unwrap();
-    pinned_channel(&addr, &roots).await.unwrap()
+pub(crate) async fn connect_without_certificate(machine: &Machine) -> Channel {
+    pinned_channel(&machine.advertise_addr().unwrap(), &fetch_roots(machine).await).await.unwrap()
 }
 
 /// Requests a certificate with a join token, without a daemon.
 pub(crate) async fn try_join(machine: &Machine, token: &str) -> Result<Identity, Status> {
     let key = PrivateKey::generate().unwrap();
-    let roots = roots(machine).await;
+    let roots = fetch_roots(machine).await;
     let request = IssueNodeCertificateRequest {
         csr_pem: key.csr_pem().unwrap(),
         token: token.to_owned(),
         ..Default::default()
     };
-    let issued = CaClient::new(stranger(machine).await).issue_node_certificate(request).await?;
-    let chain = issued.chain_pem;
-    Ok(Identity::new(key, &chain, roots).unwrap())
+    let issued = CaClient::new(connect_without_certificate(machine).await)
+        .issue_node_certificate(request)
+        .await?;
+    Ok(Identity::new(key, &issued.chain_pem, roots).unwrap())
 }
 
 /// Joins a node with a token only, like an attacker who controls a machine.
 pub(crate) async fn join_without_daemon(cluster: &Cluster, role: NodeRole) -> Identity {
-    let token = cluster.token(role).await.unwrap();
+    let token = cluster.join_token(role).await.unwrap();
     token.parse::<JoinToken>().expect("the manager returns a valid token");
-    let machine = cluster.a_manager().await.unwrap();
+    let machine = cluster.any_manager().await.unwrap();
     try_join(machine, &token).await.unwrap()
 }
 
-/// Connects with a node certificate.
-pub(crate) async fn as_node(identity: &Identity, machine: &Machine) -> Channel {
+pub(crate) async fn connect_as_node(identity: &Identity, machine: &Machine) -> Channel {
     let tls = Tls::new(Some(identity.clone())).unwrap();
     let addr = machine.advertise_addr().unwrap();
-    let options = DialOptions::default();
-    tls.connect(&addr, ExpectRole::Manager, &options).await.unwrap()
+    tls.connect(&addr, ExpectRole::Manager, &DialOptions::default()).await.unwrap()
 }
 
 /// Registers a remote client, which is a user with a certificate, and returns its credential.
-pub(crate) async fn client(machine: &Machine, name: &str, role: ClientRole) -> ClientCredential {
+pub(crate) async fn register_client(
+    machine: &Machine,
+    name: &str,
+    role: ClientRole,
+) -> ClientCredential {
     let key = PrivateKey::generate().unwrap();
     let request = CreateClientRequest {
         name: name.to_owned(),
@@ -80,10 +84,8 @@ pub(crate) async fn client(machine: &Machine, name: &str, role: ClientRole) -> C
     ClientCredential::new(key, &response.certificate_pem, roots).unwrap()
 }
 
-/// Connects as a remote client.
-pub(crate) async fn as_client(credential: &ClientCredential, machine: &Machine) -> Channel {
-    let addr = machine.advertise_addr().unwrap();
-    client_channel(&addr, credential).await.unwrap()
+pub(crate) async fn connect_as_client(credential: &ClientCredential, machine: &Machine) -> Channel {
+    client_channel(&machine.advertise_addr().unwrap(), credential).await.unwrap()
 }
 
 /// Calls any RPC with one message of these bytes. Returns the final status.
@@ -94,8 +96,7 @@ pub(crate) async fn call(
 ) -> Result<(), Status> {
     let mut grpc = tonic::client::Grpc::new(channel.clone());
     grpc.ready().await.map_err(|error| Status::from_error(Box::new(error)))?;
-    let message = Bytes::copy_from_slice(message);
-    let request = Request::new(futures::stream::iter([message]));
+    let request = Request::new(futures::stream::iter([Bytes::copy_from_slice(message)]));
     let exchange = async {
         let path = PathAndQuery::from_static(path);
         let response = grpc.streaming(request, path, RawCodec).await?;
@@ -103,7 +104,7 @@ pub(crate) async fn call(
         while messages.message().await?.is_some() {}
         Ok(())
     };
-    tokio::time::timeout(Duration::from_secs(20), exchange)
+    tokio::time::timeout(CALL_TIMEOUT, exchange)
         .await
         .unwrap_or_else(|_| panic!("{path} neither responds nor rejects"))
 }

@@ -5,12 +5,13 @@ use proto::control::{
     CreateJoinTokenRequest, GetClusterRequest, ListJoinTokensRequest, ListNodesRequest,
     RemoveClientRequest, RotateJoinTokenRequest, WatchServiceRequest,
 };
-use swarm_tests::cluster::{Cluster, assert_eventually};
+use swarm_tests::cluster::{Cluster, TIMEOUT, assert_eventually};
 use tonic::Code;
 use types::access::ClientRole;
 
-use crate::security::caller::{as_client, client};
+use crate::security::caller::{connect_as_client, register_client};
 
+/// Readers can neither see nor rotate them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_operators_see_join_tokens() {
     let cluster = Cluster::new().managers(1).start().await.unwrap();
@@ -19,16 +20,15 @@ async fn only_operators_see_join_tokens() {
     let request = CreateJoinTokenRequest { name: "batch".to_owned(), ..Default::default() };
     local.create_join_token(request).await.unwrap();
     for (role, is_privileged) in [(ClientRole::Reader, false), (ClientRole::Operator, true)] {
-        let credential = client(machine, &role.to_string(), role).await;
-        let control = ControlClient::new(as_client(&credential, machine).await);
-        let response = control.get_cluster(GetClusterRequest {}).await.unwrap();
-        let view = response.cluster.unwrap();
-        assert_eq!(view.worker_token.is_empty(), !is_privileged, "{role}");
-        assert_eq!(view.manager_token.is_empty(), !is_privileged, "{role}");
-        let response = control.list_join_tokens(ListJoinTokensRequest {}).await;
-        let tokens = response.unwrap().tokens;
+        let credential = register_client(machine, &role.to_string(), role).await;
+        let control = ControlClient::new(connect_as_client(&credential, machine).await);
+        let view = control.get_cluster(GetClusterRequest {}).await.unwrap().cluster.unwrap();
+        let tokens = control.list_join_tokens(ListJoinTokensRequest {}).await.unwrap().tokens;
         assert_eq!(tokens.len(), 1);
-        assert_eq!(tokens[0].token.is_empty(), !is_privileged, "{role}");
+        for token in [&view.worker_token, &view.manager_token, &tokens[0].token] {
+            let is_shown = !token.is_empty();
+            assert_eq!(is_shown, is_privileged, "{role}");
+        }
         let rotated = control.rotate_join_token(RotateJoinTokenRequest::default()).await;
         assert_eq!(rotated.is_ok(), is_privileged, "{role}");
     }
@@ -39,9 +39,10 @@ async fn only_operators_see_join_tokens() {
 async fn revocation_closes_client_connections() {
     let cluster = Cluster::new().managers(1).start().await.unwrap();
     let machine = &cluster.machines[0];
-    machine.create_service("web", 1).await.unwrap();
-    let credential = client(machine, "ci", ClientRole::Operator).await;
-    let control = ControlClient::new(as_client(&credential, machine).await);
+    let replicas = 1;
+    machine.create_service("web", replicas).await.unwrap();
+    let credential = register_client(machine, "ci", ClientRole::Operator).await;
+    let control = ControlClient::new(connect_as_client(&credential, machine).await);
     let watch = WatchServiceRequest { key: "web".to_owned() };
     let mut progress = control.watch_service(watch).await.unwrap();
     progress.message().await.unwrap().expect("the stream is open before the revocation");
@@ -49,7 +50,7 @@ async fn revocation_closes_client_connections() {
     local.remove_client(RemoveClientRequest { key: "ci".to_owned() }).await.unwrap();
     // The stream may contain another change before it ends.
     let ended = async { while let Ok(Some(_)) = progress.message().await {} };
-    tokio::time::timeout(swarm_tests::cluster::TIMEOUT, ended).await.unwrap();
+    tokio::time::timeout(TIMEOUT, ended).await.unwrap();
     assert_eventually("the refusal", async || {
         let refused = control.clone().list_nodes(ListNodesRequest::default()).await;
         let status = refused.expect_err("it is revoked");

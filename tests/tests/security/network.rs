@@ -15,10 +15,12 @@ use transport::Tls;
 use transport::tls::{CertificateRejection, DialOptions, ExpectRole, refusal};
 use types::{ClusterId, NodeId, NodeRole, Timestamp};
 
-use crate::security::caller::{call, roots, try_join};
+use crate::security::caller::{EMPTY_MESSAGE, call, fetch_roots, try_join};
+
+const TLS_ALERT_RECORD: u8 = 21;
 
 /// A key and a manager certificate with the IDs of a real node, signed by `root`.
-fn forged(cluster_id: ClusterId, node_id: NodeId, root: &RootCa) -> (PrivateKey, String) {
+fn forge_manager(cluster_id: ClusterId, node_id: NodeId, root: &RootCa) -> (PrivateKey, String) {
     let key = PrivateKey::generate().unwrap();
     let subject = Subject { cluster_id, role: NodeRole::Manager, node_id };
     let day = Duration::from_secs(86_400);
@@ -39,40 +41,37 @@ async fn certificate_of_another_root_is_rejected() {
     let machine = &cluster.machines[0];
     let (cluster_id, node_id) = cluster_and_node_id(machine);
     let root = RootCa::generate(Timestamp::now()).unwrap();
-    let (key, chain) = forged(cluster_id, node_id, &root);
-    // The client trusts the real roots, so only the manager can reject it.
-    let both_pem = [roots(machine).await.pem(), root.bundle().pem()].concat();
-    let both = identity::RootBundle::from_pem(both_pem).unwrap();
-    let tls = Tls::new(Some(Identity::new(key, &chain, both).unwrap())).unwrap();
+    let (key, chain) = forge_manager(cluster_id, node_id, &root);
+    // The client trusts the real root, so only the manager can reject it. It also trusts the forged
+    // root, because an identity must be valid under its own roots.
+    let pem = [fetch_roots(machine).await.pem(), root.bundle().pem()].concat();
+    let both_roots = identity::RootBundle::from_pem(pem).unwrap();
+    let tls = Tls::new(Some(Identity::new(key, &chain, both_roots).unwrap())).unwrap();
     let addr = machine.advertise_addr().unwrap();
-    let options = DialOptions::default();
-    let channel = tls.connect(&addr, ExpectRole::Manager, &options).await;
-    let refused = match channel {
+    // `refusal` finds the rejection of a certificate among the causes of an error.
+    let rejection = match tls.connect(&addr, ExpectRole::Manager, &DialOptions::default()).await {
         Err(error) => refusal(&error),
         Ok(channel) => {
             let path = "/swarm.ca.v1.Ca/GetRootCertificate";
-            let response = call(&channel, path, &[]).await;
+            let response = call(&channel, path, EMPTY_MESSAGE).await;
             refusal(&response.expect_err("not even the public root CA is returned"))
         }
     };
     // The TLS alert with the reason is lost if the connection closes first.
-    assert!(
-        refused.as_ref().is_none_or(|why| *why == CertificateRejection::OurCertificate),
-        "{refused:?}"
-    );
+    let is_ours = |why: &CertificateRejection| *why == CertificateRejection::OurCertificate;
+    assert!(rejection.as_ref().is_none_or(is_ours), "{rejection:?}");
     cluster.shutdown().await;
 }
 
-/// A man in the middle presents the correct names under another root. The joining node compares the
-/// root with its token and sends neither the token nor anything else.
+/// A manager of another cluster, with another root, acts as a man in the middle. The joining node
+/// compares the root with its token and sends neither the token nor anything else.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn join_token_is_not_sent_to_impostors() {
     let mut cluster = Cluster::new().managers(1).start().await.unwrap();
-    let token = cluster.token(NodeRole::Worker).await.unwrap();
-    let (cluster_id, node_id) = cluster_and_node_id(&cluster.machines[0]);
+    let token = cluster.join_token(NodeRole::Worker).await.unwrap();
     let other = Cluster::new().managers(1).start().await.unwrap();
     let impostor = other.machines[0].advertise_addr().unwrap();
-    assert_ne!(cluster_and_node_id(&other.machines[0]), (cluster_id, node_id));
+    assert_ne!(cluster_and_node_id(&other.machines[0]), cluster_and_node_id(&cluster.machines[0]));
     let index = cluster.add_machine("victim").await.unwrap();
     let refused = cluster.machines[index].join(&token, &impostor).await;
     let text = format!("{:#}", refused.unwrap_err());
@@ -83,6 +82,7 @@ async fn join_token_is_not_sent_to_impostors() {
     cluster.shutdown().await;
 }
 
+/// Also tests expired tokens and those of other clusters.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revoked_and_used_tokens_are_rejected() {
     let cluster = Cluster::new().managers(1).start().await.unwrap();
@@ -94,28 +94,21 @@ async fn revoked_and_used_tokens_are_rejected() {
         assert!(status.message().contains(expected_error), "{status}");
     };
     // A rotation revokes the previous token.
-    let permanent = cluster.token(NodeRole::Worker).await.unwrap();
+    let permanent = cluster.join_token(NodeRole::Worker).await.unwrap();
     try_join(machine, &permanent).await.unwrap();
     let role = objects::NodeRole::Worker.into();
     let rotate = RotateJoinTokenRequest { role };
     control.rotate_join_token(rotate).await.unwrap();
     assert_refused(&permanent, "was revoked").await;
-    // Used up, expired and revoked tokens. The arguments are name, lifetime and number of uses.
-    let create = async |name: &str, expires_in: Option<u64>, uses_max: Option<u64>| {
-        let request = CreateJoinTokenRequest {
-            name: name.to_owned(),
-            role,
-            expires_in,
-            uses_max,
-            node: String::new(),
-        };
-        let created = control.create_join_token(request).await.unwrap();
-        created.token.unwrap().token
+    let create = async |request: CreateJoinTokenRequest| {
+        control.create_join_token(request).await.unwrap().token.unwrap().token
     };
-    let single_use = create("once", None, Some(1)).await;
-    let one_second_in_nanos = 1_000_000_000;
-    let short_lived = create("brief", Some(one_second_in_nanos), None).await;
-    let revoked = create("revoked", None, None).await;
+    let named =
+        |name: &str| CreateJoinTokenRequest { name: name.to_owned(), role, ..Default::default() };
+    let single_use = create(CreateJoinTokenRequest { uses_max: Some(1), ..named("once") }).await;
+    let expires_in = Some(1_000_000_000); // One second in nanoseconds.
+    let short_lived = create(CreateJoinTokenRequest { expires_in, ..named("brief") }).await;
+    let revoked = create(named("revoked")).await;
     try_join(machine, &single_use).await.unwrap();
     assert_refused(&single_use, "used up").await;
     assert_eventually("the end of the token", async || {
@@ -129,7 +122,7 @@ async fn revoked_and_used_tokens_are_rejected() {
     control.remove_join_token(remove).await.unwrap();
     assert_refused(&revoked, "was revoked").await;
     // A token of another cluster with the digest of this root.
-    let foreign = JoinToken::generate(&roots(machine).await).unwrap();
+    let foreign = JoinToken::generate(&fetch_roots(machine).await).unwrap();
     assert_refused(&foreign.reveal(), "was revoked").await;
     cluster.shutdown().await;
 }
@@ -139,6 +132,7 @@ async fn plaintext_connections_are_rejected() {
     let cluster = Cluster::new().managers(1).start().await.unwrap();
     let addr = cluster.machines[0].advertise_addr().unwrap();
     for greeting in [
+        // The preface of HTTP/2, and an empty SETTINGS frame.
         &b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0"[..],
         b"GET /info HTTP/1.1\r\nHost: swarm\r\n\r\n",
         b"SSH-2.0-x\r\n",
@@ -148,8 +142,7 @@ async fn plaintext_connections_are_rejected() {
         let mut received = vec![];
         // The connection may end normally or with a reset.
         let _ = stream.read_to_end(&mut received).await;
-        // At most a TLS alert: record type 21.
-        assert!(received.is_empty() || received[0] == 21, "{received:?}");
+        assert!(received.is_empty() || received[0] == TLS_ALERT_RECORD, "{received:?}");
     }
     cluster.shutdown().await;
 }
@@ -175,6 +168,7 @@ async fn old_tls_versions_and_weak_ciphers_are_rejected() {
         let printed = [output.stdout, output.stderr].concat();
         String::from_utf8_lossy(&printed).into_owned()
     };
+    // As a control, valid settings must succeed.
     let printed = connect(&["-tls1_3", "-alpn", "h2"]).await;
     assert!(printed.contains("Cipher is TLS_"), "{printed}");
     assert!(printed.contains("ALPN protocol: h2"), "{printed}");
@@ -187,9 +181,9 @@ async fn old_tls_versions_and_weak_ciphers_are_rejected() {
         &["-tls1_3", "-alpn", "http/1.1"],
     ] {
         let printed = connect(arguments).await;
-        let shown = printed.contains("BEGIN CERTIFICATE");
-        let refused = printed.contains("no peer certificate available");
-        assert!(refused && !shown, "{arguments:?}: {printed}");
+        let shows_certificate = printed.contains("BEGIN CERTIFICATE");
+        let is_refused = printed.contains("no peer certificate available");
+        assert!(is_refused && !shows_certificate, "{arguments:?}: {printed}");
     }
     cluster.shutdown().await;
 }

@@ -5,8 +5,9 @@ use std::time::Duration;
 use proto::ca::ca_client::CaClient;
 use proto::ca::{IssueNodeCertificateRequest, ReissueNodeCertificateRequest};
 use proto::control::ServiceLogsRequest;
+use proto::dispatcher::assignment_change::Change;
 use proto::dispatcher::dispatcher_client::DispatcherClient;
-use proto::dispatcher::{self as wire, agent_message, assignment_change, manager_message};
+use proto::dispatcher::{self as wire, agent_message, manager_message};
 use proto::logs::log_broker_client::LogBrokerClient;
 use proto::logs::{self, broker_message};
 use proto::objects;
@@ -16,22 +17,24 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 use tonic::transport::Channel;
-use types::{NodeRole, Task, TaskState};
+use types::{NodeId, NodeRole, Task, TaskState};
 
-use crate::security::caller::{as_node, call, join_without_daemon};
+use crate::security::caller::{EMPTY_MESSAGE, call, connect_as_node, join_without_daemon};
 
 const FORGED_STATUS: &str = "owned";
+const QUEUE_LENGTH: usize = 16;
+const GET_ROOT_CERTIFICATE: &str = "/swarm.ca.v1.Ca/GetRootCertificate";
 /// RPCs that workers may call. A new one must be listed here, and needs a test of an attack on it.
 const WORKER_RPCS: [&str; 8] = [
-    "/swarm.ca.v1.Ca/GetRootCertificate",
+    GET_ROOT_CERTIFICATE,
     "/swarm.ca.v1.Ca/IssueNodeCertificate",
     "/swarm.ca.v1.Ca/ReissueNodeCertificate",
     "/swarm.dispatcher.v1.Dispatcher/Session",
     "/swarm.logs.v1.LogBroker/Publish",
-    // Nodes serve these two to each other. The test `nodes_read_only_permitted_images` covers them.
+    // Nodes serve these two to each other. `worker/image/transfer/src/transfer.rs` tests them.
     "/swarm.images.v1.ImageTransfer/GetImage",
     "/swarm.images.v1.ImageTransfer/GetLayer",
-    // The test `only_the_target_of_a_move_reads_its_volumes` covers this RPC between nodes.
+    // Nodes serve this one to each other. `worker/src/moves/source.rs` tests it.
     "/swarm.volumes.v1.VolumeTransfer/ReadVolumes",
 ];
 
@@ -39,16 +42,15 @@ const WORKER_RPCS: [&str; 8] = [
 async fn workers_can_only_call_worker_rpcs() {
     let cluster = Cluster::new().managers(1).start().await.unwrap();
     let identity = join_without_daemon(&cluster, NodeRole::Worker).await;
-    let channel = as_node(&identity, &cluster.machines[0]).await;
+    let channel = connect_as_node(&identity, &cluster.machines[0]).await;
     let forbidden = proto::rpc_paths().filter(|path| !WORKER_RPCS.contains(path));
     for path in forbidden {
-        let refused = call(&channel, path, &[]).await;
-        let status = refused.expect_err(path);
+        let status = call(&channel, path, EMPTY_MESSAGE).await.expect_err(path);
         assert_eq!(status.code(), Code::PermissionDenied, "{path}: {status}");
         assert!(status.message().starts_with("a worker may not"), "{status}");
     }
     // The worker may call `GetRootCertificate`, because the root certificate is public.
-    call(&channel, WORKER_RPCS[0], &[]).await.unwrap();
+    call(&channel, GET_ROOT_CERTIFICATE, EMPTY_MESSAGE).await.unwrap();
     cluster.shutdown().await;
 }
 
@@ -56,7 +58,7 @@ async fn workers_can_only_call_worker_rpcs() {
 async fn renewal_cannot_change_node_or_role() {
     let cluster = Cluster::new().managers(1).workers(1).start().await.unwrap();
     let identity = join_without_daemon(&cluster, NodeRole::Worker).await;
-    let client = CaClient::new(as_node(&identity, &cluster.machines[0]).await);
+    let client = CaClient::new(connect_as_node(&identity, &cluster.machines[0]).await);
     // The request contains neither node ID nor role: both come from the certificate.
     let key = identity::PrivateKey::generate().unwrap();
     let request =
@@ -64,13 +66,13 @@ async fn renewal_cannot_change_node_or_role() {
     let issued = client.issue_node_certificate(request).await.unwrap();
     assert_eq!(issued.node_id, identity.node_id().to_string());
     assert_eq!(issued.role(), objects::NodeRole::Worker);
-    // An invalid token gives it no other role.
-    let bad = IssueNodeCertificateRequest {
+    // An invalid token, with zeros as digest (50 characters) and secret (25), gives no other role.
+    let with_invalid_token = IssueNodeCertificateRequest {
         csr_pem: key.csr_pem().unwrap(),
         token: format!("SWMTKN-1-{}-{}", "0".repeat(50), "0".repeat(25)),
         ..Default::default()
     };
-    let refused = client.issue_node_certificate(bad).await.unwrap_err();
+    let refused = client.issue_node_certificate(with_invalid_token).await.unwrap_err();
     assert_eq!(refused.code(), Code::InvalidArgument, "{refused}");
     cluster.shutdown().await;
 }
@@ -79,15 +81,14 @@ async fn renewal_cannot_change_node_or_role() {
 async fn certificate_is_not_reissued_for_unknown_key() {
     let cluster = Cluster::new().managers(1).workers(1).start().await.unwrap();
     let identity = join_without_daemon(&cluster, NodeRole::Worker).await;
-    let client = CaClient::new(as_node(&identity, &cluster.machines[0]).await);
+    let client = CaClient::new(connect_as_node(&identity, &cluster.machines[0]).await);
     let nodes = cluster.machines[0].nodes().await.unwrap();
     let own_id = identity.node_id().to_string();
     // Tests its own and a new key for every node. Only its own key for its own node is accepted.
     let new_key = identity::PrivateKey::generate().unwrap();
-    let keys = [(identity.key(), true), (&new_key, false)];
     let mut attempts = 0;
     for node in nodes.into_iter().filter_map(|view| view.node) {
-        for (key, is_certified) in keys {
+        for (key, is_certified) in [(identity.key(), true), (&new_key, false)] {
             let request = ReissueNodeCertificateRequest {
                 node_id: node.id.clone(),
                 csr_pem: key.csr_pem().unwrap(),
@@ -110,15 +111,13 @@ struct Session {
 
 impl Session {
     async fn open(channel: &Channel) -> Self {
-        let (sender, messages) = mpsc::channel(16);
+        let (sender, messages) = mpsc::channel(QUEUE_LENGTH);
         let description =
             objects::NodeDescription { hostname: "hostile".to_owned(), ..Default::default() };
         let register = wire::Register { description: Some(description), ..Default::default() };
-        let message = agent_message::Message::Register(register);
-        sender.send(wrap(message)).await.unwrap();
+        sender.send(envelope(agent_message::Message::Register(register))).await.unwrap();
         let client = DispatcherClient::new(channel.clone());
-        let received = client.session(ReceiverStream::new(messages)).await;
-        Self { sender, received: received.unwrap() }
+        Self { sender, received: client.session(ReceiverStream::new(messages)).await.unwrap() }
     }
 
     async fn report(&self, sequence: u64, task: &Task, state: TaskState) {
@@ -127,24 +126,45 @@ impl Session {
         let report =
             wire::TaskReport { task_id: task.id.to_string(), status: Some((&status).into()) };
         let batch = wire::StatusBatch { sequence, reports: vec![report] };
-        let message = agent_message::Message::Statuses(batch);
-        self.sender.send(wrap(message)).await.unwrap();
+        self.sender.send(envelope(agent_message::Message::Statuses(batch))).await.unwrap();
     }
 
     async fn request_image(&self, task: &Task) {
         let request =
             wire::ImageRequest { task_id: task.id.to_string(), ..wire::ImageRequest::default() };
-        let message = agent_message::Message::ImageRequest(request);
-        self.sender.send(wrap(message)).await.unwrap();
+        self.sender.send(envelope(agent_message::Message::ImageRequest(request))).await.unwrap();
     }
 
-    async fn next(&mut self) -> manager_message::Message {
-        let message = tokio::time::timeout(TIMEOUT, self.received.message()).await;
-        message.unwrap().unwrap().unwrap().message.unwrap()
+    /// Waits for the acknowledgment of a report, and checks that nothing foreign arrives before it.
+    async fn wait_for_ack(&mut self, sequence: u64, own_id: NodeId) {
+        use manager_message::Message;
+        loop {
+            let next = tokio::time::timeout(TIMEOUT, self.received.message()).await;
+            let received = next.expect("a message arrives in time").expect("the session works");
+            match received.expect("the session stays open").message.unwrap() {
+                Message::Ack(ack) => return assert_eq!(ack.sequence, sequence),
+                Message::Assignments(assignments) => assert_no_foreign_objects(&assignments),
+                Message::Node(notice) => assert_eq!(notice.node.unwrap().id, own_id.to_string()),
+                Message::Started(_)
+                | Message::Heartbeat(_)
+                | Message::Probe(_)
+                | Message::CheckNetworks(_) => {}
+                // The node runs no proxy, so it must receive no keys for HTTPS.
+                Message::RouteKeys(keys) => assert_eq!(keys, wire::RouteKeys::default()),
+                Message::Measure(_) => panic!("no service has autoscaling"),
+                Message::ImageSource(_) | Message::ImagePermission(_) => {
+                    panic!("the node received an image of another node's task")
+                }
+                Message::ContainerPermission(_)
+                | Message::ConfirmEndpoints(_)
+                | Message::ContainersAttached(_)
+                | Message::EventsAck(_) => panic!("nothing requested this"),
+            }
+        }
     }
 }
 
-fn wrap(message: agent_message::Message) -> wire::AgentMessage {
+fn envelope(message: agent_message::Message) -> wire::AgentMessage {
     wire::AgentMessage { message: Some(message) }
 }
 
@@ -155,43 +175,15 @@ async fn worker_receives_and_reports_only_its_own_tasks() {
     machine.create_service("web", 4).await.unwrap();
     let tasks = cluster.wait_for_tasks("web", 4).await.unwrap();
     let identity = join_without_daemon(&cluster, NodeRole::Worker).await;
-    let channel = as_node(&identity, machine).await;
+    let channel = connect_as_node(&identity, machine).await;
     let mut session = Session::open(&channel).await;
     // Reports and image requests for tasks of other nodes are ignored.
     for (sequence, task) in (1..).zip(&tasks) {
         session.request_image(task).await;
         session.report(sequence, task, TaskState::Failed).await;
-        loop {
-            match session.next().await {
-                manager_message::Message::Ack(ack) => {
-                    assert_eq!(ack.sequence, sequence);
-                    break;
-                }
-                manager_message::Message::Assignments(set) => assert_no_foreign_objects(&set),
-                manager_message::Message::Node(notice) => {
-                    let node = notice.node.unwrap();
-                    assert_eq!(node.id, identity.node_id().to_string());
-                }
-                manager_message::Message::Started(_)
-                | manager_message::Message::Heartbeat(_)
-                | manager_message::Message::Probe(_)
-                | manager_message::Message::CheckNetworks(_) => {}
-                manager_message::Message::RouteKeys(keys) => {
-                    assert_eq!(keys, wire::RouteKeys::default())
-                }
-                manager_message::Message::Measure(_) => panic!("no service has autoscaling"),
-                manager_message::Message::ImageSource(_)
-                | manager_message::Message::ImagePermission(_) => {
-                    panic!("the node received an image of another node's task")
-                }
-                manager_message::Message::ContainerPermission(_)
-                | manager_message::Message::ConfirmEndpoints(_)
-                | manager_message::Message::ContainersAttached(_)
-                | manager_message::Message::EventsAck(_) => panic!("nothing requested this"),
-            }
-        }
+        session.wait_for_ack(sequence, identity.node_id()).await;
     }
-    let tasks_after = cluster.wait_for_tasks("web", 4).await.unwrap();
+    let tasks_after = cluster.wait_for_tasks("web", tasks.len()).await.unwrap();
     let ids = |tasks: &[Task]| tasks.iter().map(|task| task.id).collect::<Vec<_>>();
     assert_eq!(ids(&tasks_after), ids(&tasks), "no task was replaced");
     assert!(tasks_after.iter().all(|task| task.status.message != FORGED_STATUS));
@@ -199,9 +191,8 @@ async fn worker_receives_and_reports_only_its_own_tasks() {
 }
 
 /// This node has no tasks, so any assigned object belongs to another node.
-fn assert_no_foreign_objects(set: &wire::Assignments) {
-    for change in &set.changes {
-        use assignment_change::Change;
+fn assert_no_foreign_objects(assignments: &wire::Assignments) {
+    for change in &assignments.changes {
         match change.change.as_ref().unwrap() {
             // Every node receives addresses and public keys of its peers.
             Change::UpdatePeer(_) | Change::RemovePeer(_) | Change::NetworkSettings(_) => {}
@@ -228,10 +219,10 @@ async fn log_lines_for_tasks_of_other_nodes_are_dropped() {
     machine.create_service("web", 2).await.unwrap();
     let tasks = cluster.wait_for_tasks("web", 2).await.unwrap();
     let identity = join_without_daemon(&cluster, NodeRole::Worker).await;
-    let broker = LogBrokerClient::new(as_node(&identity, machine).await);
-    let (lines, messages) = mpsc::channel(16);
+    let broker = LogBrokerClient::new(connect_as_node(&identity, machine).await);
+    let (sender, messages) = mpsc::channel(QUEUE_LENGTH);
     let mut requests = broker.publish(ReceiverStream::new(messages)).await.unwrap();
-    // The attacker knows no ID of a log subscription, so it guesses until it is disconnected.
+    // The attacker knows no ID of a log subscription, so it guesses some, unless disconnected.
     for number in 0..32 {
         let forged = |task: &Task| logs::LogLine {
             service_id: task.service_id.to_string(),
@@ -246,7 +237,7 @@ async fn log_lines_for_tasks_of_other_nodes_are_dropped() {
             lines: tasks.iter().map(forged).collect(),
             ..Default::default()
         };
-        if lines.send(message).await.is_err() {
+        if sender.send(message).await.is_err() {
             break;
         }
     }
@@ -259,10 +250,10 @@ async fn log_lines_for_tasks_of_other_nodes_are_dropped() {
     while let Some(batch) = batches.message().await.unwrap() {
         assert!(batch.lines.iter().all(|line| line.line != b"forged"));
     }
-    // It does not receive requests for the logs of other tasks.
+    // A request for these logs would have been sent by now. Silence and a closed stream are fine.
     let received = tokio::time::timeout(Duration::from_millis(200), requests.message()).await;
-    if let Ok(Ok(Some(order))) = received {
-        assert!(!matches!(order.message, Some(broker_message::Message::Open(_))), "{order:?}");
+    if let Ok(Ok(Some(request))) = received {
+        assert!(!matches!(request.message, Some(broker_message::Message::Open(_))), "{request:?}");
     }
     cluster.shutdown().await;
 }

@@ -11,11 +11,12 @@ use tokio::time::{Instant, sleep};
 use types::service::ServiceMode;
 use types::{ServiceSpec, TaskState};
 
+const MANAGERS: usize = 3;
 const SECOND: Duration = Duration::from_secs(1);
 
-/// One of three managers. The index wraps around.
+/// The manager with this index, which wraps around.
 fn manager(cluster: &Simulation, index: usize) -> &Manager {
-    cluster.managers[index % 3].manager().unwrap()
+    cluster.managers[index % MANAGERS].manager().unwrap()
 }
 
 fn spec(name: &str, replicas: u64) -> ServiceSpec {
@@ -32,14 +33,15 @@ fn spec(name: &str, replicas: u64) -> ServiceSpec {
 /// that it uses, and the one in its store, where 0 means 1.
 fn timeout_factors(cluster: &Simulation) -> Vec<u32> {
     let managers = cluster.managers.iter().filter_map(|machine| machine.manager());
-    let timeout_factors = managers.map(Manager::status).flat_map(|status| {
-        let stored = status.state.cluster().map_or(0, |cluster| cluster.timeout_factor);
+    let factors = managers.map(Manager::status).flat_map(|status| {
+        let stored = status.state.cluster().map_or(0, |object| object.timeout_factor);
         [status.raft.timeout_factor, stored.max(1)]
     });
-    timeout_factors.collect()
+    factors.collect()
 }
 
-/// Writes through each manager in turn, and reads at once through the others.
+/// Creates `count` services, named `prefix` and a number, through each manager in turn, and reads
+/// each at once through the others.
 async fn write_and_read(cluster: &Simulation, prefix: &str, count: usize, pause: Duration) {
     for number in 0..count {
         let name = format!("{prefix}{number}");
@@ -58,25 +60,24 @@ async fn write_and_read(cluster: &Simulation, prefix: &str, count: usize, pause:
 #[tokio::test(start_paused = true)]
 async fn slow_and_lossy_links_keep_their_leader() {
     for (round_trip_ms, loss_percent) in [(2, 5), (150, 0), (500, 5)] {
-        let what = format!("{round_trip_ms} ms and {loss_percent} % loss");
-        let cluster = Simulation::start(3, 0).await;
-        let network = &cluster.network;
-        network.set_quality(Duration::from_millis(round_trip_ms), loss_percent);
+        let case = format!("{round_trip_ms} ms and {loss_percent} % loss");
+        let cluster = Simulation::start(MANAGERS, 0).await;
+        cluster.network.set_quality(Duration::from_millis(round_trip_ms), loss_percent);
         // The change itself can cause an election.
         sleep(SECOND * 30).await;
         let leader = cluster.wait_for_leader().await;
         let term = manager(&cluster, leader).status().raft.term;
         write_and_read(&cluster, "s", short_or_long(9, 30), SECOND * 5).await;
         let status = manager(&cluster, leader).status().raft;
-        assert_eq!((status.is_leader, status.term), (true, term), "{what}");
+        assert_eq!((status.is_leader, status.term), (true, term), "{case}");
         // The factor must grow by at least 1 for every 100 ms of round trip.
         let is_enough = |factor: &u32| u64::from(*factor) * 100 > round_trip_ms;
-        assert!(timeout_factors(&cluster).iter().all(is_enough), "{what}");
+        assert!(timeout_factors(&cluster).iter().all(is_enough), "{case}");
 
         cluster.network.set_quality(Duration::from_millis(2), 0);
-        let is_fast = |cluster: &Simulation| timeout_factors(cluster) == [1; 6];
+        let is_fast = |cluster: &Simulation| timeout_factors(cluster) == [1; 2 * MANAGERS];
         cluster.until("the timeouts are short again", is_fast).await;
-        assert_eq!(manager(&cluster, leader).status().raft.term, term, "{what}");
+        assert_eq!(manager(&cluster, leader).status().raft.term, term, "{case}");
     }
 }
 
@@ -91,37 +92,41 @@ async fn managers_join_and_elect_on_slow_links() {
     write_and_read(&cluster, "a", 3, SECOND).await;
     cluster.crash(old_leader, Loss::Power);
     assert_ne!(cluster.wait_for_leader().await, old_leader);
+}
 
-    // The links become slow while all managers are off.
-    let mut cluster = Simulation::start(3, 0).await;
-    (0..3).for_each(|index| cluster.crash(index, Loss::Power));
+#[tokio::test(start_paused = true)]
+async fn managers_restart_on_links_that_have_become_slow() {
+    let mut cluster = Simulation::start(MANAGERS, 0).await;
+    for index in 0..MANAGERS {
+        cluster.crash(index, Loss::Power);
+    }
     cluster.network.set_quality(Duration::from_millis(500), 5);
-    for index in 0..3 {
+    for index in 0..MANAGERS {
         cluster.restart(index).await;
     }
     cluster.wait_for_leader().await;
-    sleep(SECOND * 10).await;
+    sleep(SECOND * 10).await; // Further elections can occur until the timeouts have grown.
     write_and_read(&cluster, "b", 3, SECOND).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn separated_managers_answer_within_the_election_timeout() {
-    // Separate the leader, then a follower.
+    // Separate the leader, then a follower. It must refuse each of several writes in time.
     for offset in [0, 1] {
-        let cluster = Simulation::start(3, 0).await;
+        let cluster = Simulation::start(MANAGERS, 0).await;
         write_and_read(&cluster, "before", 3, Duration::ZERO).await;
-        let index = (cluster.wait_for_leader().await + offset) % 3;
-        cluster.network.partition(&[&[cluster.managers[index].node_id]]);
+        let index = (cluster.wait_for_leader().await + offset) % MANAGERS;
+        cluster.network.isolate(cluster.managers[index].node_id);
         let api = manager(&cluster, index).api();
         for number in 0..4 {
             let start = Instant::now();
-            let created = api.create_service(spec(&format!("s{number}"), 0)).await;
-            assert!(created.is_err());
+            assert!(api.create_service(spec(&format!("s{number}"), 0)).await.is_err());
             // The election timeout, plus one heartbeat interval each to notice and confirm it.
             let took = start.elapsed();
             assert!(took.as_millis() <= 1_020, "{offset} {number}: {took:?}");
         }
-        assert!(api.catch_up().await.unwrap_err().age > SECOND);
+        let time_without_leader = api.catch_up().await.unwrap_err().age;
+        assert!(time_without_leader > SECOND);
     }
 }
 
@@ -129,15 +134,16 @@ async fn separated_managers_answer_within_the_election_timeout() {
 #[tokio::test(start_paused = true)]
 async fn new_leader_continues_with_a_large_state() {
     const REPLICAS: usize = 3_000;
-    let mut cluster = Simulation::start(3, 0).await;
+    let mut cluster = Simulation::start(MANAGERS, 0).await;
     let old_leader = cluster.wait_for_leader().await;
     // Counts the tasks for which the scheduler has recorded why they have no node.
-    let pending = |cluster: &Simulation, index: usize| {
+    let explained_tasks = |cluster: &Simulation, index: usize| {
         let state = manager(cluster, index).store().state();
         let tasks = state.tasks().filter(|task| task.status.state == TaskState::Pending);
         tasks.filter(|task| !task.status.err.is_empty()).count()
     };
-    for name in ["a", "b", "c", "d"] {
+    let names = ["a", "b", "c", "d"];
+    for name in names {
         cluster.create_service(name, REPLICAS as u64).await;
     }
     let term = manager(&cluster, old_leader).status().raft.term;
@@ -147,7 +153,8 @@ async fn new_leader_continues_with_a_large_state() {
     api.create_service(spec("after", 1)).await.unwrap();
     assert!(start.elapsed() < SECOND, "{:?}", start.elapsed());
     let new_leader = cluster.wait_for_leader().await;
-    let is_planned = |cluster: &Simulation| pending(cluster, new_leader) == 4 * REPLICAS + 1;
+    let task_count = names.len() * REPLICAS + 1; // Including that of the service `after`.
+    let is_planned = |cluster: &Simulation| explained_tasks(cluster, new_leader) == task_count;
     cluster.until("all tasks are planned", is_planned).await;
-    assert_eq!(manager(&cluster, new_leader).status().raft.term, term + 1);
+    assert_eq!(manager(&cluster, new_leader).status().raft.term, term + 1, "one election only");
 }

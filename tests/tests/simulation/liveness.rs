@@ -1,7 +1,5 @@
-//! Containers keep running while their machine answers, even if daemons, managers or links fail.
-//!
-//! `web_nodes` lists the node of each running task of `web`. `has_containers` holds if the
-//! containers on the machines match the running tasks. `kill` ends a daemon, `crash` its machine.
+//! Containers keep running while their machine answers gossip, which does not need its daemon,
+//! even if daemons, managers or links fail.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,26 +11,27 @@ use types::container_spec::{Mount, MountKind};
 use types::node::NodeState;
 use types::{NodeId, TaskId};
 
-use super::{has_containers, wait_for_replacements, web_nodes};
+use super::{containers_match_tasks, wait_for_replacements, web_nodes};
 
+const WORKERS: usize = 3;
 const REPLICAS: usize = 6;
 /// How long containers are watched after a recovery: longer than a new leader waits for nodes.
 const OBSERVATION_TIME: Duration = Duration::from_secs(15);
 
-/// Running containers, each with a number that is unique on its node.
+/// Running containers, each with a number that changes if the container is recreated.
 type Containers = BTreeMap<(NodeId, TaskId), u32>;
 
 fn containers(cluster: &Simulation) -> Containers {
-    let machines = cluster.workers.iter().flat_map(|machine| {
+    let entries = cluster.workers.iter().flat_map(|machine| {
         let running = machine.executor.running().into_iter();
         running.map(|(task, number)| ((machine.node_id, task), number))
     });
-    machines.collect()
+    entries.collect()
 }
 
-/// A cluster with three workers in which all tasks of `web` run, and their containers.
+/// A cluster in which all tasks of `web` run, and their containers.
 async fn start(managers: usize) -> (Simulation, Containers) {
-    let cluster = Simulation::start(managers, 3).await;
+    let cluster = Simulation::start(managers, WORKERS).await;
     cluster.create_service("web", REPLICAS as u64).await;
     settle(&cluster).await;
     let running = containers(&cluster);
@@ -40,22 +39,19 @@ async fn start(managers: usize) -> (Simulation, Containers) {
 }
 
 async fn settle(cluster: &Simulation) {
-    cluster
-        .until("all tasks run", |cluster| {
-            web_nodes(cluster).len() == REPLICAS
-                && has_containers(cluster)
-                && states(cluster) == [NodeState::Ready; 3]
-        })
-        .await;
+    let is_settled = |_: &Simulation| {
+        let are_ready = worker_states(cluster) == [NodeState::Ready; WORKERS];
+        are_ready && web_nodes(cluster).len() == REPLICAS && containers_match_tasks(cluster)
+    };
+    cluster.until("all tasks run", is_settled).await;
 }
 
 /// States of the workers according to the leader.
-fn states(cluster: &Simulation) -> Vec<NodeState> {
-    let leader = cluster.leader().and_then(|index| cluster.managers[index].manager());
-    let state = leader.map(|leader| leader.store().state());
-    let node = |id| Some(state.as_ref()?.node(id)?.status.state);
-    let workers = cluster.workers.iter();
-    workers.filter_map(|machine| node(machine.node_id)).collect()
+fn worker_states(cluster: &Simulation) -> Vec<NodeState> {
+    let Some(leader) = cluster.leading_manager() else { return vec![] };
+    let store = leader.store().state();
+    let nodes = cluster.workers.iter().filter_map(|machine| store.node(machine.node_id));
+    nodes.map(|node| node.status.state).collect()
 }
 
 /// Lets time pass, and checks that no container is replaced.
@@ -77,21 +73,22 @@ async fn containers_survive_their_daemon() {
         target: "/data".into(),
         ..Mount::default()
     };
-    cluster.create_service_with("db", 3, vec![volume]).await;
-    let has_database =
-        |cluster: &Simulation| cluster.running("db").len() == 3 && has_containers(cluster);
+    cluster.create_service_with_mounts("db", WORKERS as u64, vec![volume]).await;
+    let has_database = |cluster: &Simulation| {
+        cluster.running("db").len() == WORKERS && containers_match_tasks(cluster)
+    };
     cluster.until("the database runs", has_database).await;
     let running = containers(&cluster);
-    // How long the daemon is off, and the state of its node after that time.
+    // How long the daemon is off, and the state of its node then. Only long outages disconnect it.
     for (seconds, state) in [
         (5, NodeState::Ready),
         (35, NodeState::Disconnected),
         (short_or_long(90, 600), NodeState::Disconnected),
     ] {
         let what = format!("the daemon is off for {seconds} s");
-        cluster.workers[0].kill();
+        cluster.workers[0].kill_daemon();
         assert_stable(&cluster, Duration::from_secs(seconds), &running, &what).await;
-        assert_eq!(states(&cluster)[0], state, "{what}");
+        assert_eq!(worker_states(&cluster)[0], state, "{what}");
         assert_eq!(web_nodes(&cluster).len(), REPLICAS, "{what}");
         assert!(has_database(&cluster), "{what}");
         let managers = cluster.addrs();
@@ -107,7 +104,7 @@ async fn containers_survive_loss_of_quorum() {
     for seconds in short_or_long(vec![60], vec![20, 60, 600]) {
         let what = format!("no quorum for {seconds} s");
         for index in [1, 2] {
-            cluster.crash(index, Loss::Process);
+            cluster.crash(index, Loss::Process); // All its writes reach the disk.
         }
         assert_stable(&cluster, Duration::from_secs(seconds), &running, &what).await;
         for index in [1, 2] {
@@ -127,38 +124,39 @@ async fn only_long_separations_of_a_machine_replace_its_containers() {
     let (cluster, running) = start(1).await;
     let separated = cluster.workers[0].node_id;
     let separated_tasks = cluster.workers[0].executor.running().len();
-    // After a short separation, any replacements stop again and the original containers remain.
+    // Replacements start after 2 s. After a short separation they stop, and the originals remain.
     for (millis, replacements) in [(900, 0), (3_000, separated_tasks), (8_000, separated_tasks)] {
         let what = format!("separated for {millis} ms");
-        cluster.network.partition(&[&[separated]]);
+        cluster.network.isolate(separated);
         tokio::time::sleep(Duration::from_millis(millis)).await;
         assert_eq!(containers(&cluster).len(), REPLICAS + replacements, "{what}");
-        cluster.network.partition(&[]);
+        cluster.network.heal();
         settle(&cluster).await;
         assert_stable(&cluster, OBSERVATION_TIME, &running, &what).await;
     }
-    cluster.network.partition(&[&[separated]]);
-    cluster
-        .until("its tasks are replaced", |cluster| {
-            web_nodes(cluster).len() == REPLICAS && !web_nodes(cluster).contains(&separated)
-        })
-        .await;
-    let all = containers(&cluster);
-    assert!(running.iter().all(|(key, number)| all.get(key) == Some(number)), "its containers run");
-    tokio::time::sleep(Duration::from_secs(50)).await;
-    cluster.network.partition(&[]);
+    cluster.network.isolate(separated);
+    let is_replaced = |_: &Simulation| {
+        web_nodes(&cluster).len() == REPLICAS && !web_nodes(&cluster).contains(&separated)
+    };
+    cluster.until("its tasks are replaced", is_replaced).await;
+    let during = containers(&cluster);
+    let are_kept = running.iter().all(|(key, number)| during.get(key) == Some(number));
+    assert!(are_kept, "the separated machine keeps its containers");
+    tokio::time::sleep(Duration::from_secs(50)).await; // Makes it a long separation.
+    cluster.network.heal();
     // Once the node is back, each slot has only one container again.
     settle(&cluster).await;
     let mut others = running.iter().filter(|((node, _), _)| *node != separated);
-    let all = containers(&cluster);
-    assert!(others.all(|(key, number)| all.get(key) == Some(number)));
+    let after = containers(&cluster);
+    assert!(others.all(|(key, number)| after.get(key) == Some(number)));
 }
 
+/// The machine fails some time after its daemon.
 #[tokio::test(start_paused = true)]
 async fn failed_machines_lose_their_tasks_after_their_daemon() {
     let (mut cluster, running) = start(1).await;
-    cluster.workers[0].kill();
+    cluster.workers[0].kill_daemon();
     assert_stable(&cluster, Duration::from_secs(60), &running, "the daemon is off").await;
-    cluster.workers[0].crash();
+    cluster.workers[0].crash_machine();
     wait_for_replacements(&cluster, cluster.workers[0].node_id, REPLICAS).await;
 }

@@ -5,6 +5,7 @@
 //! alone. `SEEDS=n` runs the first n.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -38,6 +39,7 @@ impl Sequence {
         usize::try_from(self.random.roll(limit as u64)).expect("it is below the limit")
     }
 
+    /// Applies the event that a random number selects. An unsafe failure becomes a repair.
     async fn random_event(&mut self) {
         let index = self.random_below(self.cluster.managers.len());
         let node = self.cluster.managers[index].node_id;
@@ -66,7 +68,7 @@ impl Sequence {
         let state = self.manager(leader).store().state();
         let managers = state.nodes().filter(|node| node.spec.role == NodeRole::Manager);
         if managers.count() < MANAGERS_MAX {
-            self.cluster.start_manager().await;
+            self.cluster.add_manager_in_background().await;
         }
     }
 
@@ -109,7 +111,7 @@ impl Sequence {
     async fn run_daemons(&mut self) {
         for index in 0..self.cluster.managers.len() {
             if !self.separated.contains(&index) {
-                self.cluster.run_daemon(index).await;
+                self.cluster.apply_node_role(index).await;
             }
         }
     }
@@ -137,17 +139,19 @@ impl Sequence {
             let state = manager.store().state();
             let voting = status.members.iter().filter(|member| member.voter);
             let voters: BTreeSet<u64> = voting.map(|member| member.id).collect();
-            let member_id = |node: &Node| node.manager_status.as_ref().map(|status| status.raft_id);
-            let managers: BTreeSet<u64> = state
-                .nodes()
-                .filter(|node| node.spec.role == NodeRole::Manager)
-                .filter_map(|node| member_id(node))
+            let member_id =
+                |node: &Arc<Node>| node.manager_status.as_ref().map(|raft| raft.raft_id);
+            let managers = state.nodes().filter(|node| node.spec.role == NodeRole::Manager);
+            // These voters respond, and are not about to be demoted.
+            let remaining: BTreeSet<u64> = managers
+                .filter_map(member_id)
+                .filter(|id| voters.contains(id) && alive.contains(id))
                 .collect();
-            let declared = state.nodes().filter_map(|node| member_id(node));
-            let all: BTreeSet<u64> = declared.chain(voters.iter().copied()).collect();
-            let remaining = voters.intersection(&managers).filter(|id| alive.contains(id)).count();
+            let members: BTreeSet<u64> =
+                state.nodes().filter_map(member_id).chain(voters.iter().copied()).collect();
+            let silent_count = members.difference(&alive).count();
             // A joining manager knows no voters yet.
-            voters.is_empty() || (!status.is_changing && remaining > all.difference(&alive).count())
+            voters.is_empty() || (!status.is_changing && remaining.len() > silent_count)
         })
     }
 
@@ -174,7 +178,7 @@ impl Sequence {
                 mode: ServiceMode::Replicated { replicas: 0 },
                 ..ServiceSpec::default()
             };
-            std::sync::Arc::make_mut(&mut spec.task).container.image = "web:1".into();
+            Arc::make_mut(&mut spec.task).container.image = "web:1".into();
             let leader = self.leader().await;
             let created = self.manager(leader).api().create_service(spec).await;
             match created {
@@ -198,28 +202,24 @@ impl Sequence {
             let manager = self.manager(leader);
             let status = manager.raft().current_status();
             let state = manager.store().state();
-            // Each set contains member IDs, and whether the member votes.
-            let voters: BTreeSet<(u64, bool)> =
-                status.members.iter().map(|member| (member.id, member.voter)).collect();
-            let member = |node: &Node| {
+            let members: BTreeSet<u64> = status.members.iter().map(|member| member.id).collect();
+            let all_vote = status.members.iter().all(|member| member.voter);
+            let running_id = |node: &Arc<Node>| {
                 let machine =
-                    self.cluster.managers.iter().find(|manager| manager.node_id == node.id)?;
-                Some((machine.manager()?.raft().member_id(), true))
+                    self.cluster.managers.iter().find(|other| other.node_id == node.id)?;
+                Some(machine.manager()?.raft().member_id())
             };
             let managers = || state.nodes().filter(|node| node.spec.role == NodeRole::Manager);
-            let running: BTreeSet<(u64, bool)> =
-                managers().filter_map(|manager| member(manager)).collect();
-            let declared: BTreeSet<(u64, bool)> = state
-                .nodes()
-                .filter_map(|node| node.manager_status.as_ref())
-                .map(|status| (status.raft_id, true))
-                .collect();
-            if voters == running && voters == declared && managers().count() == voters.len() {
+            let running: BTreeSet<u64> = managers().filter_map(running_id).collect();
+            let statuses = state.nodes().filter_map(|node| node.manager_status.as_ref());
+            let declared: BTreeSet<u64> = statuses.map(|raft| raft.raft_id).collect();
+            let is_complete = all_vote && managers().count() == members.len();
+            if is_complete && members == running && members == declared {
                 break;
             }
             assert!(
                 Instant::now() < deadline,
-                "members {voters:x?}, declared {declared:x?}, running {running:x?}"
+                "members {members:x?}, declared {declared:x?}, running {running:x?}"
             );
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -236,7 +236,7 @@ async fn run(seed: u64) {
     let mut sequence = Sequence {
         cluster: Simulation::start(1 + usize::try_from(seed % 3).expect("it is small"), 0).await,
         seed,
-        random: Random(seed),
+        random: Random::new(seed),
         separated: BTreeSet::new(),
         written: vec![],
     };
@@ -308,13 +308,10 @@ async fn dead_manager_can_be_demoted_and_removed() {
     let dead = (leader + 1) % 3;
     let id = cluster.managers[dead].node_id;
     cluster.crash(dead, Loss::Power);
-    cluster
-        .until("the leader notices", |cluster| {
-            let status = cluster.managers[leader].manager().unwrap().status().raft;
-            status.members.iter().any(|member| !member.reachable)
-        })
-        .await;
     let manager = cluster.managers[leader].manager().unwrap();
+    let has_noticed =
+        |_: &Simulation| manager.status().raft.members.iter().any(|member| !member.reachable);
+    cluster.until("the leader notices", has_noticed).await;
     let node = manager.api().get_node(id.as_str()).unwrap().node;
     let mut spec = node.spec.clone();
     spec.role = NodeRole::Worker;
@@ -329,7 +326,7 @@ async fn dead_manager_can_be_demoted_and_removed() {
 #[tokio::test(start_paused = true)]
 async fn promotion_and_immediate_demotion_leave_no_voter() {
     let mut cluster = Simulation::start(1, 0).await;
-    cluster.start_manager().await;
+    cluster.add_manager_in_background().await;
     let id = cluster.managers[1].node_id;
     for pause_ms in (0..400).step_by(short_or_long(80, 20)) {
         for role in [NodeRole::Manager, NodeRole::Worker] {
@@ -343,18 +340,16 @@ async fn promotion_and_immediate_demotion_leave_no_voter() {
                     break;
                 }
             }
-            cluster.run_daemon(1).await;
+            cluster.apply_node_role(1).await;
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
         }
     }
-    cluster
-        .until("the group has one member", |cluster| {
-            let manager = cluster.managers[0].manager().unwrap();
-            let is_released = |node: &Node| node.manager_status.is_none();
-            let state = manager.store().state();
-            manager.raft().current_status().members.len() == 1
-                && state.node(id).is_some_and(|node| is_released(node))
-        })
-        .await;
+    let manager = cluster.managers[0].manager().unwrap();
+    let is_alone = |_: &Simulation| {
+        let state = manager.store().state();
+        let is_released = state.node(id).is_some_and(|node| node.manager_status.is_none());
+        is_released && manager.raft().current_status().members.len() == 1
+    };
+    cluster.until("the group has one member", is_alone).await;
     cluster.create_service("web", 0).await;
 }

@@ -10,7 +10,7 @@ use types::network::NetworkAttachmentSpec;
 use types::service::ServiceMode;
 use types::{ServiceSpec, Task, TaskId, TaskSpec};
 
-/// Task specs that each test one value, with a name for failure messages.
+/// Task specs that each test one value or a few simple ones, with a name for failure messages.
 fn specs() -> Vec<(String, TaskSpec)> {
     let mut specs = vec![];
     let mut add = |name: &str, change: &dyn Fn(&mut TaskSpec)| {
@@ -21,20 +21,18 @@ fn specs() -> Vec<(String, TaskSpec)> {
     };
     let numbers = (1..=Signal::MAX).map(|number| number.to_string());
     for signal in Signal::names().chain(numbers) {
-        add(&signal, &|spec| spec.container.stop_signal = (&*signal).into());
+        add(&signal, &|spec| spec.container.stop_signal = signal.as_str().into());
     }
     for name in Capability::names().chain(["ALL".to_owned()]) {
         add(&name, &|spec| {
-            spec.container.capability_add = [(&*name).into()].into();
-            spec.container.capability_drop = [(&*name).into()].into();
+            spec.container.capability_add = [name.as_str().into()].into();
+            spec.container.capability_drop = [name.as_str().into()].into();
         });
     }
-    for (name, _) in UlimitName::ALL {
-        let soft = 1;
-        let hard = -1; // Unlimited.
+    for (name, _resource) in UlimitName::ALL {
+        let unlimited = -1;
         add(name, &|spec| {
-            let name = name.into();
-            spec.container.ulimits = vec![Ulimit { name, soft, hard }];
+            spec.container.ulimits = vec![Ulimit { name: name.into(), soft: 1, hard: unlimited }];
         });
     }
     for name in Sysctl::names() {
@@ -58,7 +56,7 @@ fn specs() -> Vec<(String, TaskSpec)> {
             spec.container.mounts = vec![Mount {
                 kind,
                 source: source.to_owned(),
-                target: "/a/./b/".into(),
+                target: "/a/./b/".into(), // Accepted, although it is not normalized.
                 ..Mount::default()
             }];
         });
@@ -72,7 +70,7 @@ fn specs() -> Vec<(String, TaskSpec)> {
             }
         });
     }
-    add("others", &|spec| {
+    add("env, dir and device rules", &|spec| {
         let container = &mut spec.container;
         container.env = vec!["A=1".to_owned(), "HOME".to_owned()];
         container.dir = "/srv".into();
@@ -83,20 +81,22 @@ fn specs() -> Vec<(String, TaskSpec)> {
 
 #[tokio::test(start_paused = true)]
 async fn every_accepted_value_can_run() {
-    let cluster = Simulation::start(1, 0).await;
+    let workers = 0;
+    let cluster = Simulation::start(1, workers).await;
     let api = cluster.managers[0].manager().unwrap().api();
     let mut refused = vec![];
-    for (number, (name, task)) in specs().into_iter().enumerate() {
+    for (number, (name, task_spec)) in specs().into_iter().enumerate() {
         let spec = ServiceSpec {
             name: format!("s{number}"),
-            mode: ServiceMode::Replicated { replicas: 0 },
-            task: Arc::new(task),
+            mode: ServiceMode::Replicated { replicas: 0 }, // The test creates the task itself.
+            task: Arc::new(task_spec),
             ..ServiceSpec::default()
         };
         match api.create_service(spec).await {
             Ok(created) => {
                 let slot = 1;
                 let task = Task::new(TaskId::from_number(1), &created.service, slot);
+                // Derives the container as a node would, without starting it.
                 assert_eq!(containers::try_plan(&task), Ok(()), "{name}");
             }
             Err(error) => refused.push((name, error.to_string())),

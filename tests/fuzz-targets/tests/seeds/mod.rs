@@ -1,4 +1,4 @@
-//! Seeds of the corpus: one valid input of each kind, and an empty request for every RPC.
+//! Seeds of the corpus: mostly valid inputs of each kind, and an empty request for every RPC.
 
 use identity::{JoinToken, PrivateKey, RootCa, UnlockKey};
 use proto::{control, dispatcher, objects};
@@ -16,7 +16,7 @@ fn request(path: &str, message: &impl prost::Message) -> Vec<u8> {
     [path.as_bytes(), &[0], &message.encode_to_vec()].concat()
 }
 
-/// All seeds. The keys in them were generated for this purpose and are not used elsewhere.
+/// All seeds. Their times and numbers are arbitrary, and their keys are not used elsewhere.
 pub(crate) fn all() -> Vec<Seed> {
     let root = RootCa::generate(Timestamp::from_secs(1_800_000_000)).unwrap();
     let key = PrivateKey::generate().unwrap();
@@ -29,7 +29,7 @@ pub(crate) fn all() -> Vec<Seed> {
     let unlock = UnlockKey::generate().unwrap();
     let mut seeds = vec![
         seed("join_token", "good", token.reveal().as_bytes()),
-        seed("join_token", "cut", &token.reveal().as_bytes()[..60]),
+        seed("join_token", "cut", &token.reveal().as_bytes()[..60]), // Ends inside the token.
         seed("unlock_key", "good", unlock.reveal().as_bytes()),
         seed("key_file", "plain", key.to_pem().as_bytes()),
         seed("csr", "pem", csr.as_bytes()),
@@ -38,25 +38,32 @@ pub(crate) fn all() -> Vec<Seed> {
         seed("transaction", "empty", store::codec::encode_transaction(&transaction)),
         seed("transaction", "outcome", outcome),
         seed("snapshot", "empty", snapshot),
-        seed("sealed_record", "short", &b"nonce"[..]),
+        seed("sealed_record", "short", &b"nonce"[..]), // Too short for an encrypted record.
+        // Each part has an entry index, a part number, a length, and then its content.
         seed("sealed_record", "parts", vec![0, 2, 1, 2, 3, 0, 1]),
     ];
     for path in proto::rpc_paths() {
         let name = path.trim_start_matches("/swarm.").replace('/', ".");
-        seeds.push(seed("rpc_request", &name, [path.as_bytes(), &[0]].concat()));
+        seeds.push(seed("rpc_request", &name, request(path, &()))); // `()` is an empty message.
     }
-    seeds.extend(requests());
-    seeds.extend(images());
-    seeds.extend(containers());
+    seeds.extend(request_seeds());
+    seeds.extend(image_seeds());
+    seeds.extend(container_seeds());
     seeds
 }
 
-/// Users with the files of an image, and seccomp profiles.
-fn containers() -> [Seed; 4] {
+/// Seccomp profiles, and users in the form: user, NUL, `/etc/passwd`, NUL, `/etc/group`.
+fn container_seeds() -> Vec<Seed> {
     let passwd = "root:x:0:0:root:/root:/bin/sh\nweb:x:1000:1001:Web:/srv:/bin/sh\n";
     let group = "root:x:0:\nweb:x:1001:\nwww:x:33:web\n";
-    let profile = r#"{"defaultAction":"SCMP_ACT_ERRNO","architectures":["SCMP_ARCH_X86"],"syscalls":[{"names":["read","write"],"action":"SCMP_ACT_ALLOW"},{"names":["personality"],"action":"SCMP_ACT_ALLOW","args":[{"index":0,"value":8,"valueTwo":0,"op":"SCMP_CMP_MASKED_EQ"},{"index":1,"value":8,"op":"SCMP_CMP_GT"}]}]}"#;
-    [
+    let profile = concat!(
+        r#"{"defaultAction":"SCMP_ACT_ERRNO","architectures":["SCMP_ARCH_X86"],"syscalls":["#,
+        r#"{"names":["read","write"],"action":"SCMP_ACT_ALLOW"},"#,
+        r#"{"names":["personality"],"action":"SCMP_ACT_ALLOW","args":["#,
+        r#"{"index":0,"value":8,"valueTwo":0,"op":"SCMP_CMP_MASKED_EQ"},"#,
+        r#"{"index":1,"value":8,"op":"SCMP_CMP_GT"}]}]}"#,
+    );
+    vec![
         seed("container_user", "name", format!("web\0{passwd}\0{group}")),
         seed("container_user", "group", format!("1000:www\0{passwd}\0{group}")),
         seed("seccomp_profile", "rules", profile),
@@ -65,7 +72,7 @@ fn containers() -> [Seed; 4] {
 }
 
 /// Names, manifests, headers of registries, and layers.
-fn images() -> [Seed; 8] {
+fn image_seeds() -> Vec<Seed> {
     let digest = oci::Digest::of(b"");
     let descriptor = format!(r#"{{"mediaType":"","digest":"{digest}","size":0}}"#);
     // The leading space is the byte with which the target `manifest` selects a media type.
@@ -73,13 +80,14 @@ fn images() -> [Seed; 8] {
     let index = format!(r#" {{"manifests":[{descriptor}]}}"#);
     let bearer =
         r#"Bearer realm="https://auth.example/token",service="r",scope="repository:a:pull""#;
-    let mut layer = tar::Builder::new(Vec::new());
+    let content = b"ab".as_slice();
+    let mut builder = tar::Builder::new(Vec::new());
     let mut header = tar::Header::new_gnu();
-    header.set_size(2);
+    header.set_size(content.len() as u64);
     header.set_mode(0o644);
-    layer.append_data(&mut header, "dir/file", &b"ab"[..]).unwrap();
-    let layer = layer.into_inner().unwrap();
-    [
+    builder.append_data(&mut header, "dir/file", content).unwrap();
+    let layer = builder.into_inner().unwrap();
+    vec![
         seed("image_reference", "short", "web:1"),
         seed("image_reference", "long", format!("r.example:5000/a/b:1@{digest}")),
         seed("manifest", "image", manifest),
@@ -91,12 +99,11 @@ fn images() -> [Seed; 8] {
     ]
 }
 
-/// Requests with content.
-fn requests() -> Vec<Seed> {
+fn request_seeds() -> Vec<Seed> {
     let create =
         control::CreateServiceRequest { spec: Some((&ServiceSpec::default()).into()), image: None };
-    let node = control::UpdateNodeRequest {
-        id: "1".repeat(25),
+    let update = control::UpdateNodeRequest {
+        id: "1".repeat(25), // Any ID of the valid length.
         version: 3,
         spec: Some((&NodeSpec::default()).into()),
     };
@@ -114,19 +121,11 @@ fn requests() -> Vec<Seed> {
     let session = dispatcher::AgentMessage {
         message: Some(dispatcher::agent_message::Message::Register(register)),
     };
-    let control = "/swarm.control.v1.Control";
-    vec![
-        seed(
-            "rpc_request",
-            "full-create-service",
-            request(&format!("{control}/CreateService"), &create),
-        ),
-        seed("rpc_request", "full-update-node", request(&format!("{control}/UpdateNode"), &node)),
-        seed("rpc_request", "full-init", request("/swarm.daemon.v1.Daemon/Init", &init)),
-        seed(
-            "rpc_request",
-            "full-register",
-            request("/swarm.dispatcher.v1.Dispatcher/Session", &session),
-        ),
-    ]
+    let inputs = [
+        ("full-create-service", request("/swarm.control.v1.Control/CreateService", &create)),
+        ("full-update-node", request("/swarm.control.v1.Control/UpdateNode", &update)),
+        ("full-init", request("/swarm.daemon.v1.Daemon/Init", &init)),
+        ("full-register", request("/swarm.dispatcher.v1.Dispatcher/Session", &session)),
+    ];
+    inputs.into_iter().map(|(name, data)| seed("rpc_request", name, data)).collect()
 }

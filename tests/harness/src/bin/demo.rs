@@ -17,6 +17,9 @@ Options:
       --image FILE  Run this image archive instead of the example service
       --keep        Leave the swarm running";
 
+const SCREENSHOT_WIDTH: u32 = 1280;
+const SCREENSHOT_HEIGHT: u32 = 820;
+
 /// Prints each step with the time since the start.
 struct Printer {
     start: Instant,
@@ -38,7 +41,7 @@ impl Reporter for Printer {
 fn main() -> Result<()> {
     let mut keep = false;
     let mut image = None;
-    let mut screenshot: Option<String> = None;
+    let mut screenshot = None;
     let mut args = std::env::args().skip(1);
     while let Some(arg) = args.next() {
         match arg.as_str() {
@@ -47,7 +50,8 @@ fn main() -> Result<()> {
                 return Ok(());
             }
             "--keep" => keep = true,
-            "--screenshot" => screenshot = args.next(),
+            // Not in the usage, because only `xtask/src/recording.rs` passes it.
+            "--screenshot" => screenshot = args.next().map(PathBuf::from),
             "--image" => image = Some(PathBuf::from(args.next().context("--image needs a file")?)),
             _ => bail!("unknown option {arg:?}: valid options are --image FILE and --keep"),
         }
@@ -56,10 +60,10 @@ fn main() -> Result<()> {
     let programs = Programs::in_dir(exe.parent().unwrap_or(Path::new(".")))?;
     let mut lab = Lab::new(LabOptions { keep, ..LabOptions::new(programs) })?;
     let mut printer = Printer { start: Instant::now() };
-    let result = Demo::new(&mut lab, &mut printer, image).run().and_then(|()| match screenshot {
-        Some(file) => screenshot_dashboard(&mut lab, file.as_ref()),
-        None => Ok(()),
-    });
+    let mut result = Demo::new(&mut lab, &mut printer, image).run();
+    if let Some(file) = screenshot {
+        result = result.and_then(|()| screenshot_dashboard(&mut lab, &file));
+    }
     if keep {
         print_instructions(&lab);
     }
@@ -73,12 +77,15 @@ fn main() -> Result<()> {
 
 /// Takes a picture of the dashboard after the loss of the last worker. Node 0 is a manager.
 fn screenshot_dashboard(lab: &mut Lab, file: &Path) -> Result<()> {
-    // `web` runs at most one task per node, so only four replicas fit after the loss of a node.
-    lab.node(0).try_run("service scale -q web=4")?;
-    let browser = Browser::start(lab, None)?;
-    browser.emulate(1280, 820, "light")?;
+    // `web` runs at most one task per node, so one replica fewer fits after the loss of a node.
+    lab.node(0).try_run(&format!("service scale -q web={}", MANAGERS + WORKERS - 1))?;
+    let trusted_ca = None;
+    let browser = Browser::start(lab, trusted_ca)?;
+    browser.emulate(SCREENSHOT_WIDTH, SCREENSHOT_HEIGHT, "light")?;
+    let client_name = "demo";
     let role = "operator";
-    let _dashboard = Dashboard::of_client(lab, &browser, "demo", role)?;
+    let _dashboard = Dashboard::of_client(lab, &browser, client_name, role)?;
+    // The overview shows "checking…" until its examination of the machines has ended.
     browser.wait_text("DNS: checked")?;
     lab.node_mut(MANAGERS + WORKERS - 1).power_off();
     browser.wait_text("the node is down")?;
@@ -101,8 +108,8 @@ fn print_instructions(lab: &Lab) {
     for namespace in lab.namespaces() {
         println!("    ip netns del {namespace}");
     }
-    let directory = lab.dir().display();
-    println!("    rm -r {directory}");
-    let name = lab.dir().file_name().unwrap_or_default().display();
-    println!("    find /sys/fs/cgroup -depth -type d -path '*/{name}*' -exec rmdir {{}} +");
+    println!("    rm -r {}", lab.dir().display());
+    // The cgroups of a lab have the name of its directory.
+    let lab_name = lab.dir().file_name().unwrap_or_default().display();
+    println!("    find /sys/fs/cgroup -depth -type d -path '*/{lab_name}*' -exec rmdir {{}} +");
 }

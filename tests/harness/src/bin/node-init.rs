@@ -8,13 +8,17 @@
 //! Each command gets one line as its response. Tabs separate the fields:
 //!
 //! ```text
-//! start  LOG  PROGRAM  ARGUMENT...   ->  ok  7
-//! pids   swarmd                      ->  ok  7
-//! stop   SIGNAL-NUMBER               ->  ok
-//! stop   SIGNAL-NUMBER               ->  error  no daemon was started
+//! start     LOG  PROGRAM  ARGUMENT...  ->  ok  PID
+//! stop      SIGNAL-NUMBER              ->  ok, or for example: error  no daemon was started
+//! signal    PID  SIGNAL-NUMBER         ->  ok
+//! pids      PROGRAM                    ->  ok  PID PID ...
+//! children  PROGRAM                    ->  ok  PID PID ...
+//! rss       PID                        ->  ok  KIB
+//! pss                                  ->  ok  PROGRAM=KIB  PROGRAM=KIB ...
+//! ping, stay                           ->  ok
 //! ```
 
-use std::collections::HashMap;
+use std::collections::HashSet;
 use std::fs::OpenOptions;
 use std::io::{BufRead, Write};
 use std::os::fd::AsFd;
@@ -46,7 +50,7 @@ fn main() -> Result<()> {
 
 #[expect(unsafe_code, reason = "unshare is unsafe in rustix; this process has one thread")]
 fn outer(namespace: &str, name: &str, cgroup: &str, mounts: &[&str]) -> Result<()> {
-    // Errors are ignored, because this cgroup is only used to measure the CPU time of the node.
+    // This cgroup only measures CPU time, and only works with cgroup v1, so errors are ignored.
     let dir = format!("/sys/fs/cgroup/cpuacct/{cgroup}");
     if std::fs::create_dir_all(&dir).is_ok() {
         drop(std::fs::write(format!("{dir}/cgroup.procs"), std::process::id().to_string()));
@@ -62,13 +66,14 @@ fn outer(namespace: &str, name: &str, cgroup: &str, mounts: &[&str]) -> Result<(
         )
     }
     .context("making namespaces")?;
-    // The first child of a process that unshared its pid namespace is pid 1 there.
-    // The path of this program would differ in the new namespace if the caller is in a chroot.
+    // The first child after `unshare` is PID 1 of the new namespace. It is started through
+    // `/proc/self/exe`, because the path of this program would differ if the caller is in a chroot.
     let status = Command::new("/proc/self/exe")
         .args(["inner", name])
         .args(mounts)
         .status()
         .context("starting PID 1 of the node")?;
+    // A signal leaves no exit code. The lab only waits for this process, and ignores the code.
     std::process::exit(status.code().unwrap_or(0));
 }
 
@@ -77,13 +82,13 @@ fn inner(name: &str, mounts: &[&str]) -> Result<()> {
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
     rustix::system::sethostname(name.as_bytes())?;
     mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
-    mount("proc", "/proc", "proc", MountFlags::empty(), None::<&std::ffi::CStr>)
-        .context("mounting /proc")?;
+    let no_options = None::<&std::ffi::CStr>;
+    mount("proc", "/proc", "proc", MountFlags::empty(), no_options).context("mounting /proc")?;
     // A tmpfs is empty after a reboot of the node, like `/run` on a real host.
     std::fs::create_dir_all(RUN_DIR).context("making /run/swarm")?;
-    mount("tmpfs", RUN_DIR, "tmpfs", MountFlags::empty(), None::<&std::ffi::CStr>)
+    mount("tmpfs", RUN_DIR, "tmpfs", MountFlags::empty(), no_options)
         .context("mounting /run/swarm")?;
-    host::mount_dns_server(RUN_DIR)?;
+    host::mount_dns_server(RUN_DIR)?; // Replaces `/etc/resolv.conf`.
     // Must run before the reaper starts, which would consume the exit status of mount programs.
     let mut remaining = mounts;
     while !remaining.is_empty() {
@@ -94,24 +99,19 @@ fn inner(name: &str, mounts: &[&str]) -> Result<()> {
         };
     }
     let init = Init::default();
-    let reaped = init.reaped.clone();
-    std::thread::spawn(move || reap(&reaped));
+    let running = Arc::clone(&init.running);
+    std::thread::spawn(move || reap(&running));
     init.serve()
 }
 
-/// The PID of each process that was started here, and whether it has ended.
-type HasEndedByPid = Arc<Mutex<HashMap<u32, bool>>>;
-
-fn reap(reaped: &HasEndedByPid) {
+/// Reaps all children and orphans, and removes their PIDs from `running`.
+fn reap(running: &Mutex<HashSet<u32>>) {
     loop {
         match rustix::process::wait(WaitOptions::empty()) {
             Ok(Some((pid, _))) => {
-                let pid = u32::try_from(pid.as_raw_nonzero().get()).unwrap_or(0);
-                if let Some(ended) = reaped.lock().get_mut(&pid) {
-                    *ended = true;
-                }
+                running.lock().remove(&pid.as_raw_nonzero().get().unsigned_abs());
             }
-            // There is no notification for new children, so poll.
+            // Without children, `wait` fails at once. New ones are not announced, so poll.
             Ok(None) | Err(_) => std::thread::sleep(Duration::from_millis(5)),
         }
     }
@@ -120,7 +120,8 @@ fn reap(reaped: &HasEndedByPid) {
 #[derive(Default)]
 struct Init {
     daemon_pid: Mutex<Option<u32>>,
-    reaped: HasEndedByPid,
+    /// The PIDs of the processes that were started here and have not ended.
+    running: Arc<Mutex<HashSet<u32>>>,
 }
 
 impl Init {
@@ -128,14 +129,12 @@ impl Init {
         let mut stay = false;
         for line in std::io::stdin().lock().lines() {
             let line = line?;
-            if line == "stay" {
-                stay = true;
-            }
-            let answer = match self.run_command(&line) {
-                Ok(answer) => format!("ok\t{answer}"),
+            stay |= line == "stay";
+            let response = match self.run_command(&line) {
+                Ok(result) => format!("ok\t{result}"),
                 Err(error) => format!("error\t{error:#}").replace('\n', "; "),
             };
-            writeln!(std::io::stdout(), "{answer}")?;
+            writeln!(std::io::stdout(), "{response}")?;
             std::io::stdout().flush()?;
         }
         if !stay {
@@ -155,38 +154,20 @@ impl Init {
                 send_signal(pid.parse()?, signal.parse()?)?;
                 Ok(String::new())
             }
-            ["pids", name] => {
-                let pids = processes().filter(|(_, program)| program == name);
-                Ok(pids.map(|(pid, _)| pid.to_string()).collect::<Vec<_>>().join(" "))
-            }
-            ["children", name] => {
-                let parents: Vec<u32> = processes()
-                    .filter(|(_, program)| program == name)
-                    .map(|(pid, _)| pid)
-                    .collect();
-                let children = processes()
-                    .map(|(pid, _)| pid)
-                    .filter(|pid| parent_pid(*pid).is_ok_and(|parent| parents.contains(&parent)));
-                Ok(children.map(|pid| pid.to_string()).collect::<Vec<_>>().join(" "))
-            }
-            ["rss", pid] => read_kib_field(&format!("/proc/{pid}/status"), "VmRSS:")
-                .map(|size| size.to_string()),
-            ["pss"] => Ok(processes()
-                .filter_map(|(pid, name)| {
-                    let kib = read_kib_field(&format!("/proc/{pid}/smaps_rollup"), "Pss:").ok()?;
-                    Some(format!("{name}={kib}"))
-                })
-                .collect::<Vec<_>>()
-                .join("\t")),
+            ["pids", name] => Ok(join_pids(pids_of(name))),
+            ["children", name] => Ok(join_pids(children_of(name))),
+            ["rss", pid] => Ok(read_number(&format!("/proc/{pid}/status"), "VmRSS:")?.to_string()),
+            ["pss"] => Ok(pss_by_process().join("\t")),
             _ => bail!("unknown command {line:?}"),
         }
     }
 
-    fn start(&self, log: &str, program: &str, args: &[&str]) -> Result<String> {
-        let log = OpenOptions::new().create(true).append(true).open(log).context(log.to_owned())?;
+    fn start(&self, log_path: &str, program: &str, args: &[&str]) -> Result<String> {
+        let opened = OpenOptions::new().create(true).append(true).open(log_path);
+        let log = opened.context(log_path.to_owned())?;
         // The lock keeps the reaper from consuming the exit of a short-lived process before it is
         // registered.
-        let mut reaped = self.reaped.lock();
+        let mut running = self.running.lock();
         let child = Command::new(program)
             .args(args)
             .stdin(Stdio::null())
@@ -196,19 +177,19 @@ impl Init {
             .spawn()
             .with_context(|| format!("running {program}"))?;
         let pid = child.id();
-        reaped.insert(pid, false);
+        running.insert(pid);
         *self.daemon_pid.lock() = Some(pid);
         Ok(pid.to_string())
     }
 
     fn stop(&self, signal: i32) -> Result<String> {
         let pid = self.daemon_pid.lock().take().context("no daemon was started")?;
-        let ended = || self.reaped.lock().get(&pid) == Some(&true);
-        if !ended() {
+        let is_running = || self.running.lock().contains(&pid);
+        if is_running() {
             send_signal(pid, signal)?;
         }
         let start = Instant::now();
-        while !ended() {
+        while is_running() {
             if start.elapsed() > STOP_TIMEOUT {
                 bail!(
                     "the daemon (pid {pid}) did not end within {STOP_TIMEOUT:?} of signal {signal}"
@@ -232,21 +213,40 @@ fn processes() -> impl Iterator<Item = (u32, String)> {
     entries.filter_map(|entry| {
         let pid: u32 = entry.file_name().to_str()?.parse().ok()?;
         let name = std::fs::read_to_string(entry.path().join("comm")).ok()?;
-        // In `stat`, the state follows the program name in parentheses.
+        // In `stat`, the state follows the name in parentheses. The name can contain `) `.
         let stat = std::fs::read_to_string(entry.path().join("stat")).ok()?;
-        let zombie = stat.rsplit(") ").next().is_some_and(|rest| rest.starts_with('Z'));
-        (!zombie).then(|| (pid, name.trim_end().to_owned()))
+        let is_zombie = stat.rsplit(") ").next().is_some_and(|rest| rest.starts_with('Z'));
+        (!is_zombie).then(|| (pid, name.trim_end().to_owned()))
     })
 }
 
-fn parent_pid(pid: u32) -> Result<u32> {
-    let path = format!("/proc/{pid}/status");
-    let text = std::fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
-    let line = text.lines().find_map(|line| line.strip_prefix("PPid:")).context("no such field")?;
-    Ok(line.trim().parse()?)
+fn pids_of(program: &str) -> impl Iterator<Item = u32> {
+    processes().filter(move |(_, name)| name == program).map(|(pid, _)| pid)
 }
 
-fn read_kib_field(path: &str, field: &str) -> Result<u64> {
+fn children_of(program: &str) -> impl Iterator<Item = u32> {
+    let parents: Vec<u64> = pids_of(program).map(u64::from).collect();
+    processes().map(|(pid, _)| pid).filter(move |pid| {
+        let parent = read_number(&format!("/proc/{pid}/status"), "PPid:");
+        parent.is_ok_and(|parent_pid| parents.contains(&parent_pid))
+    })
+}
+
+fn join_pids(pids: impl Iterator<Item = u32>) -> String {
+    pids.map(|pid| pid.to_string()).collect::<Vec<_>>().join(" ")
+}
+
+/// The proportional set size of each process, as `PROGRAM=KIB`.
+fn pss_by_process() -> Vec<String> {
+    let entries = processes().filter_map(|(pid, name)| {
+        let kib = read_number(&format!("/proc/{pid}/smaps_rollup"), "Pss:").ok()?;
+        Some(format!("{name}={kib}"))
+    });
+    entries.collect()
+}
+
+/// Reads the number in a line such as `VmRSS: 120 kB`.
+fn read_number(path: &str, field: &str) -> Result<u64> {
     let text = std::fs::read_to_string(path).with_context(|| format!("reading {path}"))?;
     let line = text.lines().find(|line| line.starts_with(field)).context("no such field")?;
     Ok(line.split_whitespace().nth(1).context("no value")?.parse()?)

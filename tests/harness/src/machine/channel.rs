@@ -1,4 +1,4 @@
-//! Requests to QEMU and to its agent in the guest. Both exchange JSON objects, one per line.
+//! Requests to QEMU and to its guest agent. Both exchange JSON objects, one per line.
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 /// The ID for the next `guest-sync` request, which the agent echoes in its response.
 static NEXT_SYNC_ID: AtomicU32 = AtomicU32::new(0);
 
-/// A connection to QEMU or to the agent.
+/// A connection to QEMU or to the guest agent.
 pub(super) struct Channel(Mutex<BufReader<UnixStream>>);
 
 impl Channel {
@@ -23,7 +23,6 @@ impl Channel {
         Ok(Self(Mutex::new(BufReader::new(stream))))
     }
 
-    /// Sends a command and returns its result.
     pub(super) fn request(
         &self,
         command: &str,
@@ -34,13 +33,12 @@ impl Channel {
     }
 
     /// Waits until the agent responds. Discards responses to requests from before a reboot.
-    pub(super) fn synchronize(&self, timeout: Duration) -> Result<()> {
+    pub(super) fn wait_responding(&self, timeout: Duration) -> Result<()> {
         let id = NEXT_SYNC_ID.fetch_add(1, Ordering::Relaxed);
         let arguments = json!({ "id": id });
         self.exchange("guest-sync", &arguments, timeout, |value| *value == id).map(drop)
     }
 
-    /// Waits until QEMU reports an event.
     pub(super) fn wait_event(&self, event: &str, timeout: Duration) -> Result<()> {
         let mut stream = self.0.lock();
         while receive(&mut stream, event, timeout)?["event"] != event {}
@@ -72,20 +70,23 @@ impl Channel {
     }
 }
 
-/// Reads the next message; a line of invalid JSON yields null. `what` describes it in errors.
+/// Reads the next message, which `what` describes in errors. Invalid JSON yields null, because a
+/// reboot can cut a line short.
 fn receive(stream: &mut BufReader<UnixStream>, what: &str, timeout: Duration) -> Result<Value> {
     stream.get_ref().set_read_timeout(Some(timeout))?;
     let mut line = String::new();
-    let length = stream.read_line(&mut line);
-    if length.with_context(|| format!("no response to {what} in {timeout:?}"))? == 0 {
+    let length = stream
+        .read_line(&mut line)
+        .with_context(|| format!("no response to {what} in {timeout:?}"))?;
+    if length == 0 {
         bail!("QEMU has exited");
     }
     Ok(serde_json::from_str(&line).unwrap_or_default())
 }
 
-/// Decodes the output of a command. It is missing if the command printed nothing.
-pub(super) fn text(output: &Value) -> Result<String> {
-    let encoded = output.as_str().unwrap_or_default();
+/// Decodes a base64 field of `guest-exec-status`, which is absent if the command printed nothing.
+pub(super) fn decode_output(field: &Value) -> Result<String> {
+    let encoded = field.as_str().unwrap_or_default();
     let bytes = base64::engine::general_purpose::STANDARD.decode(encoded)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }

@@ -1,5 +1,5 @@
-//! The servers that replace the internet for virtual machines: DNS, a registry and a web server on
-//! the hub, the host side of their network. They need the namespaces of [`super::isolate`].
+//! The servers that replace the internet for virtual machines: DNS, a registry and a web server.
+//! They run on the hub, which is the host side of the network that [`super::isolate`] creates.
 
 use std::fs;
 use std::net::{IpAddr, TcpStream, UdpSocket};
@@ -19,10 +19,13 @@ use crate::server::Server;
 /// the whole resolver chain of a machine works.
 pub const NAME: &str = "hub.test";
 
-/// The registry's part of image names.
+/// The registry's part of image names, which must be `NAME:REGISTRY_PORT`.
 pub const REGISTRY: &str = "hub.test:5000";
 
 const REGISTRY_PORT: u16 = 5000;
+const HTTP_PORT: u16 = 80;
+const DNS_PORT: u16 = 53;
+const QUERY_BYTES_MAX: usize = 4096;
 
 pub struct Hub {
     /// The directory of the web server. Its `ca.crt` verifies the registry.
@@ -36,7 +39,7 @@ impl Hub {
     /// Starts the servers, with their files in `dir`. The DNS server runs until this process exits.
     pub fn start(dir: &Path) -> Result<Self> {
         let address = Subnet::NODES.address(HUB);
-        let socket = UdpSocket::bind((Subnet::dns_server(), 53))?;
+        let socket = UdpSocket::bind((Subnet::dns_server(), DNS_PORT))?;
         std::thread::spawn(move || {
             loop {
                 if let Err(error) = answer_query(&socket) {
@@ -54,13 +57,14 @@ impl Hub {
         let runtime = Runtime::new()?;
         let registry = runtime.block_on(Registry::start(settings))?;
 
-        let files = dir.join("hub");
+        let site = "hub"; // Names the directory of the web server, and its log.
+        let files = dir.join(site);
         fs::create_dir(&files)?;
         fs::write(files.join("ca.crt"), authority.pem())?;
         fs::write(files.join("index.html"), NAME)?;
-        let line = format!("{} httpd -f -p {address}:80 -h hub", busybox::PROGRAM);
-        let web = Server::start(dir, "hub", &line)?;
-        eventually("the web server", || Ok(TcpStream::connect((address, 80)).is_ok()))?;
+        let command = format!("{} httpd -f -p {address}:{HTTP_PORT} -h {site}", busybox::PROGRAM);
+        let web = Server::start(dir, site, &command)?;
+        eventually("the web server", || Ok(TcpStream::connect((address, HTTP_PORT)).is_ok()))?;
         Ok(Self { files, registry, _web: web, _runtime: runtime })
     }
 
@@ -68,16 +72,17 @@ impl Hub {
     /// full name. A layer with the tag ensures that each tag has a new blob to download.
     pub fn push_busybox(&self, tag: &str, programs: &[(&str, PathBuf)]) -> Result<String> {
         let mut images = vec![];
-        for (architecture, program) in programs {
-            let program = fs::read(program).with_context(|| program.display().to_string())?;
+        for (architecture, path) in programs {
+            let program = fs::read(path).with_context(|| path.display().to_string())?;
             let no_variant = "";
-            let image = TestImage::new().platform("linux", architecture, no_variant);
-            let image =
-                image.layer(&[("bin/busybox", &program, 0o755), ("bin/sh", &program, 0o755)]);
-            images.push(image.layer(&[("tag", tag, 0o644)]));
+            let image = TestImage::new()
+                .platform("linux", architecture, no_variant)
+                .layer(&[("bin/busybox", &program, 0o755), ("bin/sh", &program, 0o755)])
+                .layer(&[("tag", tag, 0o644)]);
+            images.push(image);
         }
         self.registry.push_index("busybox", tag, &images);
-        self.registry.clear_requests();
+        self.registry.clear_requests(); // `has_served_blob` only counts later requests.
         Ok(format!("{REGISTRY}/busybox:{tag}"))
     }
 
@@ -89,7 +94,7 @@ impl Hub {
 }
 
 fn answer_query(socket: &UdpSocket) -> Result<()> {
-    let mut packet = [0; 4096];
+    let mut packet = [0; QUERY_BYTES_MAX];
     let (length, client) = uninterrupted(|| socket.recv_from(&mut packet))?;
     let query = Message::from_vec(&packet[..length])?;
     let question = query.queries.first().context("it has no question")?.clone();

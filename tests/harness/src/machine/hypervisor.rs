@@ -1,4 +1,4 @@
-//! A computer with Vagrant and libvirt. It is a Debian system of its own, so that this host gets
+//! Vagrant and libvirt, running in a chroot with a separate Debian system, so that this host gets
 //! neither libvirt's services nor its networks. It must run in the private PID, mount and network
 //! namespaces that [`super::isolate`] creates, and ends with them.
 
@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use test_machine::{run, wait_for};
+use test_machine::{eventually, run};
 
 use super::KERNEL_OPTIONS;
-use super::system::{RELEASES, System, create_cached};
+use super::system::{DEBIAN_12, System, create_cached};
 
-const PACKAGES: &str = "vagrant,vagrant-libvirt,libvirt-daemon-system,libvirt-clients,qemu-system-x86,\
-                        qemu-utils,dnsmasq-base,iproute2,iptables,openssh-client,procps,tini";
+const PACKAGES: &str = "vagrant,vagrant-libvirt,libvirt-daemon-system,libvirt-clients,\
+    qemu-system-x86,qemu-utils,dnsmasq-base,iproute2,iptables,openssh-client,procps,tini";
 
 /// The name of the Vagrant box, the image from which Vagrant creates machines.
 const BOX: &str = "debian";
@@ -21,14 +21,14 @@ const BOX: &str = "debian";
 /// In the notation of the program `timeout`.
 const COMMAND_TIMEOUT: &str = "25m";
 
-/// Creates the Debian system in `dir` unless it exists, and returns its root directory.
+/// Creates the Debian system in `dir` unless one with the same packages exists. Returns its root.
 pub fn download(dir: &Path) -> Result<PathBuf> {
-    create_cached(dir, "hypervisor", &[PACKAGES], |to| {
+    create_cached(dir, "hypervisor", &[PACKAGES], |root| {
         eprintln!("Creating a Debian system with Vagrant and libvirt: about a minute");
         let mut create = Command::new("mmdebstrap");
         create.args(["--quiet", "--variant=essential", "--format=directory"]);
         create.args(["--dpkgopt=force-unsafe-io", "--include", PACKAGES]);
-        run(create.arg(RELEASES[0].name).arg(to)).map(drop)
+        run(create.arg(DEBIAN_12.name).arg(root)).map(drop)
     })
 }
 
@@ -38,18 +38,18 @@ pub struct Hypervisor {
 }
 
 impl Hypervisor {
-    /// Starts a copy of a system from [`download`] in `dir`, and makes a box from the disk of
-    /// `guest`.
-    pub fn start(system: &Path, guest: &System, dir: &Path) -> Result<Self> {
+    /// Starts a copy of a system from [`download`] in `dir`, with a box from the disk of `guest`.
+    pub fn start(system_root: &Path, guest: &System, dir: &Path) -> Result<Self> {
         let root = dir.join("hypervisor");
+        // The script mounts a writable copy of the system at `root`, with `/debian.box` in it.
         let mut prepare = Command::new("sh");
         prepare.args(["-euc", include_str!("hypervisor.sh"), "hypervisor.sh"]);
-        run(prepare.args([system, &root, guest.dir()]).arg(KERNEL_OPTIONS))?;
+        run(prepare.args([system_root, &root, guest.dir()]).arg(KERNEL_OPTIONS))?;
         let hypervisor = Self { root };
         // libvirt waits until a stopped QEMU has been reaped. This test is PID 1 but reaps no
         // orphans, so tini does that as a subreaper.
         hypervisor.run("setsid -f tini -s libvirtd > /libvirtd.log 2>&1")?;
-        wait_for("libvirt", || hypervisor.run("virsh uri").map(Ok))?;
+        eventually("libvirt", || hypervisor.run("virsh uri").map(|_uri| true))?;
         hypervisor.run(&format!("vagrant box add {BOX} /debian.box; rm /debian.box"))?;
         Ok(hypervisor)
     }
@@ -75,10 +75,10 @@ impl Hypervisor {
         command.args(["timeout", COMMAND_TIMEOUT, "sh", "-ec", script]);
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let status = command.status().context("failed to run chroot")?;
-        let output = fs::read(path)?;
-        let output = String::from_utf8_lossy(&output);
+        let bytes = fs::read(path)?;
+        let text = String::from_utf8_lossy(&bytes);
         // Progress bars redraw their line after a carriage return. Keep only the last state.
-        let lines = output.lines().filter_map(|line| line.rsplit('\r').next());
+        let lines = text.lines().filter_map(|line| line.rsplit('\r').next());
         let output = lines.collect::<Vec<_>>().join("\n");
         ensure!(status.success(), "{script}: {status}\n{output}");
         Ok(output)

@@ -1,7 +1,7 @@
-//! The disk of virtual machines: a Debian system in which the swarm package is installed.
+//! The disks of virtual machines, made of Debian packages and cached until an input changes.
 //!
-//! Everything consists of Debian packages. The results are kept and used again until an input
-//! changes.
+//! A [`Base`] is an archive of a Debian system, and a [`System`] a bootable disk made from one. A
+//! [`Server`] describes a system that imitates a kind of real server.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,12 +16,15 @@ use test_machine::run;
 #[derive(Clone, Copy, Debug)]
 pub struct Release {
     pub name: &'static str,
+    /// The release from which the kernel comes.
     kernel_release: &'static str,
 }
 
+pub(super) const DEBIAN_12: Release = Release { name: "bookworm", kernel_release: "bookworm" };
+
 /// Debian 12, 11 and 13, with systemd 252, 247 and 257.
 pub const RELEASES: [Release; 3] = [
-    Release { name: "bookworm", kernel_release: "bookworm" },
+    DEBIAN_12,
     // Tests an old systemd on a newer kernel. `tests/vm/src/hosts` covers the kernel of bullseye.
     Release { name: "bullseye", kernel_release: "bookworm" },
     // With the newest kernel that Debian has packaged for it.
@@ -56,7 +59,8 @@ const KERNEL_PACKAGE: &str = "linux-image-cloud-amd64";
 const ARM_PACKAGES: &str = "mawk,systemd-sysv,udev,kmod,iproute2,procps,qemu-guest-agent,\
                             busybox-static,curl,linux-image-arm64-16k";
 
-/// Does the work of the installation scripts of [`ARM_PACKAGES`], which do not run.
+/// Does the work of the installation scripts of [`ARM_PACKAGES`], which do not run. Its arguments
+/// are the emulator's directory and the address of the DNS server.
 const ARM_SCRIPT: &str = include_str!("arm.sh");
 
 /// Runs before the kernel is installed.
@@ -65,7 +69,7 @@ const PREPARE_SCRIPT: &str = include_str!("prepare.sh");
 /// Runs after all packages are installed.
 const CUSTOMIZE_SCRIPT: &str = include_str!("customize.sh");
 
-/// Adds a user, DHCP and a trusted certificate to a system without swarm.
+/// Adds a user, DHCP and a trusted certificate to a system without swarm, for [`Base::fresh`].
 const FRESH_SCRIPT: &str = include_str!("fresh.sh");
 
 /// The files that [`FRESH_SCRIPT`] writes to `/tmp`. They are moved out of the disk, for the tests.
@@ -73,6 +77,16 @@ const SECRETS: [&str; 3] = ["ssh.key", "server.key", "server.crt"];
 
 /// Size of the disk. The file is sparse.
 const DISK_SIZE: &str = "4G";
+
+const DISK: &str = "disk.img";
+const KERNEL: &str = "vmlinuz";
+const INITRD: &str = "initrd.img";
+
+/// Library directories of the emulator.
+const LIBRARIES: [&str; 3] =
+    ["lib/x86_64-linux-gnu", "usr/lib/x86_64-linux-gnu", "usr/lib/x86_64-linux-gnu/pulseaudio"];
+
+const CACHE_KEY_BYTES: usize = 8;
 
 /// The files that QEMU needs to start a machine.
 #[derive(Clone, Debug)]
@@ -85,7 +99,7 @@ pub struct System {
 
 /// Downloaded Debian packages: the emulator and a system without swarm.
 pub struct Base {
-    /// Part of the names of its files.
+    /// Distinguishes its files in the cache from those of other bases.
     label: &'static str,
     emulator: PathBuf,
     /// A tar file of the root file system.
@@ -98,7 +112,7 @@ impl Base {
         Self::with_packages(dir, release.name, release, "")
     }
 
-    /// Like [`Self::create`], with `extra` packages, separated by commas.
+    /// Like [`Self::create`], with a list of `extra` packages: separated by commas, or empty.
     fn with_packages(
         dir: &Path,
         label: &'static str,
@@ -108,24 +122,24 @@ impl Base {
         let Release { name, kernel_release } = release;
         let packages = format!("{PACKAGES},{KERNEL_PACKAGE}/{kernel_release},{extra}");
         let inputs = [name, &packages, PREPARE_SCRIPT, CUSTOMIZE_SCRIPT].map(str::as_bytes);
-        let archive = create_cached(dir, &format!("{label}.tar"), &inputs, |to| {
+        let archive = create_cached(dir, &format!("{label}.tar"), &inputs, |output| {
             eprintln!("Creating the Debian system {label} for virtual machines: about a minute");
-            let mut create = Command::new("mmdebstrap");
-            create
+            let mut mmdebstrap = Command::new("mmdebstrap");
+            mmdebstrap
                 .args(["--quiet", "--variant=essential", "--format=tar"])
                 // Otherwise, dpkg waits for the disk after each file.
                 .arg("--dpkgopt=force-unsafe-io")
-                .args(["--aptopt=APT::Install-Recommends \"false\""])
+                .arg("--aptopt=APT::Install-Recommends \"false\"")
                 .args(
                     ["doc", "man", "locale"]
-                        .map(|dir| format!("--dpkgopt=path-exclude=/usr/share/{dir}/*")),
+                        .map(|unused| format!("--dpkgopt=path-exclude=/usr/share/{unused}/*")),
                 )
                 .arg(hook("essential", PREPARE_SCRIPT))
                 .arg(hook("customize", CUSTOMIZE_SCRIPT))
                 .args(["--include", &packages]);
             if kernel_release != name {
-                // Only the kernel comes from the other release.
-                create
+                // Adds the other release as a source, but keeps it from providing other packages.
+                mmdebstrap
                     .arg(format!(
                         "--aptopt=APT::Default-Release \"/^{name}(-security|-updates)?$/\""
                     ))
@@ -134,18 +148,18 @@ impl Base {
                          > \"$1/etc/apt/sources.list.d/kernel.list\""
                     ));
             }
-            run(create.arg(name).arg(to)).map(drop)
+            run(mmdebstrap.arg(name).arg(output)).map(drop)
         })?;
         Ok(Self { label, emulator: unpack_emulator(dir)?, archive })
     }
 
     /// Installs the swarm package with these daemon `options`, and copies `files` to `/root`.
     pub fn install(&self, package: &Path, files: &[PathBuf], options: &str) -> Result<System> {
-        let files = [files, &[package.to_owned()]].concat();
-        self.create_disk("system", &files, options, |root| {
+        let with_package = [files, &[package.to_owned()]].concat();
+        self.create_disk("system", &with_package, options, |root| {
             eprintln!("Installing swarm on the disk of the virtual machines");
-            let package = Path::new("/root").join(package.file_name().context("a file name")?);
-            run(Command::new("chroot").arg(root).args(["dpkg", "--install"]).arg(package))?;
+            let copy = Path::new("/root").join(package.file_name().context("a file name")?);
+            run(Command::new("chroot").arg(root).args(["dpkg", "--install"]).arg(copy))?;
             let settings = format!("SWARMD_OPTIONS=\"{options}\"\n");
             Ok(fs::write(root.join("etc/default/swarmd"), settings)?)
         })
@@ -177,42 +191,36 @@ impl Base {
             inputs.push(fs::read(file).with_context(|| file.display().to_string())?);
         }
         let parent = self.archive.parent().context("the archive has a directory")?;
-        let name = format!("{}-{name}", self.label);
-        let dir = create_cached(parent, &name, &inputs, |dir| {
-            let root = dir.join("root");
-            fs::create_dir_all(&root)?;
-            run(Command::new("tar").arg("-xf").arg(&self.archive).arg("-C").arg(&root))?;
+        let cache_name = format!("{}-{name}", self.label);
+        let dir = create_cached(parent, &cache_name, &inputs, |output| {
+            let rootfs = output.join("root");
+            fs::create_dir_all(&rootfs)?;
+            run(Command::new("tar").arg("-xf").arg(&self.archive).arg("-C").arg(&rootfs))?;
             for file in files {
-                run(Command::new("cp").arg(file).arg(root.join("root")))?;
+                run(Command::new("cp").arg(file).arg(rootfs.join("root")))?;
             }
-            change(&root)?;
-            for name in [KERNEL, INITRD] {
+            change(&rootfs)?;
+            for link in [KERNEL, INITRD] {
                 // In the root directory, these names are symbolic links to the installed kernel.
-                fs::copy(root.join(name), dir.join(name))?;
+                fs::copy(rootfs.join(link), output.join(link))?;
             }
-            let mut format = Command::new("mkfs.ext4");
-            run(format.args(["-q", "-d"]).arg(&root).arg(dir.join(DISK)).arg(DISK_SIZE))?;
-            Ok(fs::remove_dir_all(root)?)
+            let mut mkfs = Command::new("mkfs.ext4");
+            run(mkfs.args(["-q", "-d"]).arg(&rootfs).arg(output.join(DISK)).arg(DISK_SIZE))?;
+            Ok(fs::remove_dir_all(rootfs)?)
         })?;
         Ok(System { emulator: self.emulator.clone(), dir, is_arm: false })
     }
 }
 
-/// Library directories of the emulator.
-const LIBRARIES: [&str; 3] =
-    ["lib/x86_64-linux-gnu", "usr/lib/x86_64-linux-gnu", "usr/lib/x86_64-linux-gnu/pulseaudio"];
-
-const DISK: &str = "disk.img";
-const KERNEL: &str = "vmlinuz";
-const INITRD: &str = "initrd.img";
-
 impl System {
-    /// Creates the disk of the machine with this number in `dir` unless it exists.
+    /// Creates a server's disk in `dir` unless it exists. `number` selects the machine's address.
     pub fn of_server(dir: &Path, name: &'static str, server: &Server, number: u8) -> Result<Self> {
         let &Server::Debian { release, packages, setup } = server else {
             return Self::of_arm_server(dir, name);
         };
         let release = Release { name: release, kernel_release: release };
+        // The gateway is the hub, the host side of the network. Without `/etc/hostname`, the
+        // machine has the name from its kernel options.
         let script = format!(
             "ADDRESS={} GATEWAY={} DNS={}
             rm -f /etc/hostname
@@ -229,12 +237,12 @@ impl System {
     }
 
     fn of_arm_server(dir: &Path, name: &'static str) -> Result<Self> {
-        let archive = create_cached(dir, &format!("{name}.tar"), &[ARM_PACKAGES], |to| {
+        let archive = create_cached(dir, &format!("{name}.tar"), &[ARM_PACKAGES], |output| {
             eprintln!("Unpacking a Debian system for Arm");
             let mut unpack = Command::new("mmdebstrap");
             unpack.args(["--quiet", "--variant=extract", "--format=tar", "--arch=arm64"]);
             unpack.args(["--skip=check/qemu", "--include=?essential"]);
-            run(unpack.args(["--include", ARM_PACKAGES, "trixie"]).arg(to)).map(drop)
+            run(unpack.args(["--include", ARM_PACKAGES, "trixie"]).arg(output)).map(drop)
         })?;
         let base = Base { label: name, emulator: unpack_emulator(dir)?, archive };
         let system = base.create_disk("server", &[], ARM_SCRIPT, |root| {
@@ -247,7 +255,7 @@ impl System {
 
     /// The directory with the disk. After [`Base::fresh`], it also has `ssh.key` for the user
     /// `vagrant`, and `server.key` and `server.crt`, which the machines trust for the address of
-    /// the hub. For [`Server::Arm`], it also has a `busybox` for that processor.
+    /// this host. For [`Server::Arm`], it also has a `busybox` for that processor.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
@@ -266,7 +274,7 @@ impl System {
 
     /// A program of the emulator. It runs with its own C library, not with that of the host.
     pub(super) fn tool(&self, name: &str) -> Command {
-        let path = |path: &str| self.emulator.join(path);
+        let path = |relative: &str| self.emulator.join(relative);
         let libraries = LIBRARIES.map(|dir| path(dir).display().to_string());
         let mut command = Command::new(path("lib64/ld-linux-x86-64.so.2"));
         command.args(["--library-path", &libraries.join(":")]);
@@ -281,11 +289,11 @@ impl System {
 }
 
 fn unpack_emulator(dir: &Path) -> Result<PathBuf> {
-    create_cached(dir, "emulator", &[EMULATOR_PACKAGES], |to| {
+    create_cached(dir, "emulator", &[EMULATOR_PACKAGES], |output| {
         eprintln!("Unpacking QEMU");
         let mut unpack = Command::new("mmdebstrap");
         unpack.args(["--quiet", "--variant=extract", "--include", EMULATOR_PACKAGES]);
-        run(unpack.arg(RELEASES[0].name).arg(to)).map(drop)
+        run(unpack.arg(DEBIAN_12.name).arg(output)).map(drop)
     })
 }
 
@@ -301,16 +309,17 @@ pub(super) fn create_cached(
     for input in inputs {
         hash.update(Sha256::digest(input));
     }
-    let key: String = hash.finalize()[..8].iter().map(|byte| format!("{byte:02x}")).collect();
+    let digest = hash.finalize();
+    let key: String = digest[..CACHE_KEY_BYTES].iter().map(|byte| format!("{byte:02x}")).collect();
     let path = dir.join(format!("{key}-{name}"));
     if path.exists() {
         return Ok(path);
     }
     fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
     for entry in fs::read_dir(dir)? {
-        let old = entry?;
-        if old.file_name().to_string_lossy().ends_with(&format!("-{name}")) {
-            run(Command::new("rm").arg("-rf").arg(old.path()))?;
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().ends_with(&format!("-{name}")) {
+            run(Command::new("rm").arg("-rf").arg(entry.path()))?;
         }
     }
     let incomplete = dir.join(format!("incomplete-{name}"));

@@ -1,4 +1,4 @@
-//! Commands of `swarmctl` as a user types them, for tests.
+//! Runs commands for tests, mostly those of `swarmctl` as a user types them.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
@@ -17,8 +17,9 @@ pub fn words(line: &str) -> Vec<&str> {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Finished {
     pub code: i32,
+    /// The standard output.
     pub output: String,
-    /// The standard error; `output` is the standard output.
+    /// The standard error.
     pub errors: String,
 }
 
@@ -26,7 +27,7 @@ impl Finished {
     /// Runs a command with this input.
     ///
     /// # Panics
-    /// If it cannot be started, does not read its input, or is killed by a signal.
+    /// If it does not start, ignores its input, prints invalid UTF-8, or is killed by a signal.
     #[track_caller]
     pub fn run(command: &mut Command, input: &str) -> Self {
         let mut child = command
@@ -38,19 +39,19 @@ impl Finished {
         let mut stdin = child.stdin.take().expect("the input is a pipe");
         // A thread writes the input, because the command may block on a full output pipe before it
         // has read all input.
-        let (written, output) = std::thread::scope(|scope| {
+        let (written, ended) = std::thread::scope(|scope| {
             let writer = scope.spawn(move || stdin.write_all(input.as_bytes()));
             let output = child.wait_with_output().expect("the command is a child");
             (writer.join().expect("the writer does not panic"), output)
         });
-        let text = |bytes| String::from_utf8(bytes).expect("the output is text");
-        let status = output.status;
-        let errors = text(output.stderr);
-        assert!(written.is_ok(), "{command:?}: {written:?}: {errors}");
+        let decode = |bytes| String::from_utf8(bytes).expect("the output is text");
+        let status = ended.status;
+        let errors = decode(ended.stderr);
+        assert!(written.is_ok(), "{command:?}: writing the input failed: {written:?}: {errors}");
         let Some(code) = status.code() else {
             panic!("{command:?}: {status}: {errors}");
         };
-        Self { code, output: text(output.stdout), errors }
+        Self { code, output: decode(ended.stdout), errors }
     }
 
     /// The output, and then the errors.
@@ -74,7 +75,7 @@ impl Node {
         self.ctl(&words(line))
     }
 
-    /// Like [`Node::run`], but writes `input` to its standard input, and accepts any exit code.
+    /// Runs `swarmctl` to its end with this standard input. Accepts any exit code.
     #[track_caller]
     pub fn finish(&self, line: &str, input: &str) -> Finished {
         Finished::run(&mut self.ctl_command(&words(line)), input)
@@ -90,7 +91,7 @@ impl Node {
         })
     }
 
-    /// Repeats a command until its output or its errors contain this text, with any exit code.
+    /// Like [`Node::wait_output`], but also searches the errors, and accepts any exit code.
     #[track_caller]
     pub fn wait_printed(&self, line: &str, expected: &str) {
         wait_ok(&format!("{expected:?} from `{line}`"), || {
@@ -100,7 +101,7 @@ impl Node {
         });
     }
 
-    /// Runs a command that must fail with this text in its errors.
+    /// Runs a command, and asserts that it fails with this text in its errors.
     ///
     /// # Panics
     /// If it succeeds, or fails for another reason.

@@ -13,9 +13,10 @@ use super::Node;
 impl Node {
     /// Starts a program as this node's daemon, in place of swarmd. Returns its PID in the node.
     pub fn launch(&self, program: &Path, args: &[String]) -> Result<u32> {
-        let log = self.dir.join("swarmd.log");
-        let program = program.display();
-        let command = format!("start\t{}\t{program}\t{}", log.display(), args.join("\t"));
+        let log_path = self.log_path();
+        // The node's PID 1 expects the log file, the program and its arguments, separated by tabs.
+        let command =
+            format!("start\t{}\t{}\t{}", log_path.display(), program.display(), args.join("\t"));
         let pid = self.send_to_init(&command)?;
         pid.parse().with_context(|| format!("{pid:?} should be the daemon's pid"))
     }
@@ -38,10 +39,10 @@ impl Node {
     /// this host. Returns the path at which the test can change these files from outside.
     pub fn own_etc(&self) -> Result<PathBuf> {
         let mut options = "lowerdir=/etc".to_owned();
-        for name in ["upperdir", "workdir"] {
-            let dir = self.dir.join("etc").join(name);
+        for option in ["upperdir", "workdir"] {
+            let dir = self.dir.join("etc").join(option);
             std::fs::create_dir_all(&dir)?;
-            write!(options, ",{name}={}", dir.display())?;
+            write!(options, ",{option}={}", dir.display())?;
         }
         let mut mount = self.command("mount")?;
         run(mount.args(["-t", "overlay", "overlay", "-o", &options, "/etc"]))?;

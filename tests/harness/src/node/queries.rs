@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::Node;
 use crate::wait_ok;
 
-/// A row of `service ps --no-trunc`.
+/// A row of `service ps --no-trunc`. Each field is the text of a column.
 #[derive(Clone, Debug)]
 pub struct Task {
     pub id: String,
@@ -18,7 +18,7 @@ pub struct Task {
     pub desired_state: String,
     /// The current state without its age, for example `Running`.
     pub state: String,
-    /// In quotes, or empty if the task has no error.
+    /// `service ps` prints it in quotes, and leaves the column empty if the task has no error.
     pub error: String,
 }
 
@@ -63,7 +63,10 @@ impl Node {
         wait_ok(&format!("{service} to be at {replicas}"), || {
             let list = self.ctl(&["service", "ls", "--format", "{{.Name}} {{.Replicas}}"])?;
             // A remark such as "(max 1 per node)" can follow the numbers.
-            let is_expected = |line: &str| line.split(' ').take(2).eq([service, &replicas]);
+            let is_expected = |line: &str| {
+                let mut columns = line.split(' ');
+                columns.next() == Some(service) && columns.next() == Some(replicas.as_str())
+            };
             ensure!(list.lines().any(is_expected), "{list}{:#?}", self.tasks(service));
             Ok(())
         });

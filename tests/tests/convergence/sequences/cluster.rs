@@ -10,7 +10,6 @@ use parking_lot::{Mutex, MutexGuard};
 use store::{Action, Propose, ProposeError, State, Store};
 use swarm_tests::scenario::{Machine, World};
 use transport::authorize::Caller;
-use types::id::RandomSource;
 use types::logs::{LogOptions, LogSelector};
 use types::network_check::NodeCheck;
 use types::node::{NodeDescription, NodeState, NodeVolume};
@@ -26,7 +25,7 @@ pub(super) struct Manager {
 }
 
 impl Manager {
-    /// A swarm with three nodes, which have the label `zone`.
+    /// Starts a cluster with three nodes that have the label `zone`. Returns its manager and API.
     pub(super) fn start() -> (Arc<Self>, ControlApi) {
         let mut world = World::default();
         // The first edit creates the cluster object.
@@ -38,15 +37,12 @@ impl Manager {
         }
         let manager = Arc::new(Self { world: Mutex::new(world), store: Store::new() });
         manager.publish();
-        let clock = Arc::clone(&manager);
-        let system = System::new(move || clock.world().now(), Random(0));
-        let api = ControlApi::new(
-            manager.store.clone(),
-            // The manager implements all three traits that the API needs.
-            manager.clone(),
-            manager.clone(),
-            manager.clone(),
-        );
+        let manager_for_clock = Arc::clone(&manager);
+        let seed = 0;
+        let system = System::new(move || manager_for_clock.world().now(), Random::new(seed));
+        // The manager implements all three traits that the API needs.
+        let store = manager.store.clone();
+        let api = ControlApi::new(store, manager.clone(), manager.clone(), manager.clone());
         (manager, api.as_caller(Caller::Local).with_system(system))
     }
 
@@ -61,17 +57,10 @@ impl Manager {
     }
 }
 
-impl RandomSource for Random {
-    fn bytes(&mut self) -> [u8; 16] {
-        [0; 16].map(|_| self.roll(256) as u8)
-    }
-}
-
 #[boxed::future]
 impl Propose for Manager {
     async fn propose(&self, actions: Vec<Action>) -> Result<Version, ProposeError> {
-        let result = self.world().commit(actions);
-        result?;
+        self.world().commit(actions)?;
         Ok(self.publish().version())
     }
 
@@ -83,11 +72,11 @@ impl Propose for Manager {
 #[boxed::future]
 impl MembershipStatus for Manager {
     fn self_id(&self) -> NodeId {
-        NodeId::from_number(1)
+        NodeId::from_number(1) // The first node of the world.
     }
 
     fn leader(&self) -> Option<u64> {
-        Some(1)
+        Some(1) // Any ID of a Raft member: the cluster always has a leader.
     }
 
     fn reachable(&self, _member: u64) -> bool {
@@ -109,7 +98,7 @@ impl LeaderRequests for Manager {
         Err(Error::NotReady)
     }
 
-    async fn check_networks(&self, _: bool) -> Result<Vec<NodeCheck>, Error> {
+    async fn check_networks(&self, _with_hosts: bool) -> Result<Vec<NodeCheck>, Error> {
         Ok(vec![])
     }
 
@@ -139,30 +128,35 @@ pub(super) fn report_volumes(world: &mut World) {
 /// The description of a node with its current volumes and moves, or `None` if nothing has changed.
 fn changed_description(state: &State, node: &Node) -> Option<NodeDescription> {
     let stored = node.description.as_ref()?;
-    let mut names: BTreeSet<&String> = stored.volumes.iter().map(|volume| &volume.name).collect();
+    let mut volume_names: BTreeSet<&String> =
+        stored.volumes.iter().map(|volume| &volume.name).collect();
+    // The mounts of tasks create volumes.
     let tasks = state.tasks_on_node(node.id).filter(|task| task.holds_resources());
-    names.extend(tasks.flat_map(|task| &task.spec.container.mounts).map(|mount| &mount.source));
+    let mounts = tasks.flat_map(|task| &task.spec.container.mounts);
+    volume_names.extend(mounts.map(|mount| &mount.source));
     let mut volume_moves = vec![];
-    for moving in state.volume_moves().iter().filter(|moving| moving.pending.contains(&node.id)) {
-        let step = match moving.phase {
+    // A move lists the nodes that still have to confirm it as `pending`.
+    let pending = state.volume_moves().iter().filter(|listed| listed.pending.contains(&node.id));
+    for volume_move in pending {
+        let step = match volume_move.phase {
             MovePhase::Copying => MoveStep::CaughtUp,
             MovePhase::Stopping => MoveStep::Verified,
             MovePhase::Switched | MovePhase::Canceled => MoveStep::Finished,
         };
         // The holder is the node with the valid copy.
-        if moving.holder() == node.id {
-            names.extend(&moving.volumes);
+        if volume_move.holder() == node.id {
+            volume_names.extend(&volume_move.volumes);
         } else {
-            names.retain(|name| !moving.volumes.contains(*name));
+            volume_names.retain(|name| !volume_move.volumes.contains(*name));
         }
-        volume_moves.push(MoveReport { id: moving.id, step, ..MoveReport::default() });
+        volume_moves.push(MoveReport { id: volume_move.id, step, ..MoveReport::default() });
     }
-    if volume_moves == stored.volume_moves
-        && stored.volumes.iter().map(|volume| &volume.name).eq(names.clone())
-    {
+    let has_same_volumes =
+        stored.volumes.iter().map(|volume| &volume.name).eq(volume_names.clone());
+    if has_same_volumes && volume_moves == stored.volume_moves {
         return None;
     }
-    let volumes = names.into_iter().map(|name| NodeVolume {
+    let volumes = volume_names.into_iter().map(|name| NodeVolume {
         name: name.clone(),
         is_shared: false,
         imported_at: Timestamp::default(),

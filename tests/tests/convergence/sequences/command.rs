@@ -1,5 +1,5 @@
-//! The commands of a sequence. Each is valid in any state, or is refused, so any part of a sequence
-//! can run.
+//! The commands of a sequence, and their random generation. Each is valid in any state, or is
+//! refused, so that a failing sequence can be shortened by removing any commands.
 
 use types::update::{FailureAction, UpdateOrder};
 
@@ -16,20 +16,25 @@ pub(super) enum Target {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Good,
+    /// It takes two seconds to start and to stop.
     Slow,
     /// It works, but listens on another port, to which its route changes.
     OtherPort,
     Crashes,
+    /// It fails after three seconds.
     CrashesLate,
+    /// It leaves requests unanswered.
     Hangs,
     NeverListens,
 }
+
+type NodeNumber = u128;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Command {
     /// Sets order, parallelism and failure action of updates and rollbacks of the web service.
     Settings(UpdateOrder, u64, FailureAction),
-    /// Sets the steps of the web service's canary deployments, such as `10%:3s,50%`.
+    /// Sets the canary steps of the web service, such as `10%:3s,50%`. Empty disables them.
     Steps(&'static str),
     /// Makes the web service global. It only has an effect before the first deployment.
     Global,
@@ -42,41 +47,43 @@ pub(super) enum Command {
     Repeat(Target),
     Scale(Target, u64),
     /// Changes a label of the web service, which affects no task.
-    Label,
+    ChangeLabel,
     /// Adds or removes the constraint that requires the node label `zone`.
-    Constraint,
+    ToggleConstraint,
     /// Sets a load of this many CPUs and enables autoscaling; 0 disables it.
     Autoscale(u64),
     Rebalance,
     /// Adds or removes the second of the web service's two routes.
-    Route,
+    ToggleRoute,
     /// Removes the second route together with a new version.
     UpdateWithoutRoute(Kind),
     /// Creates or removes another service with the host of the second route.
-    Rival,
+    ToggleRival,
     RotateSecret,
     Rollback(Target),
     /// A rollback by this many deployments.
     RollbackTo(Target, u64),
+    /// Ends the present step of the web service's trial.
     Promote,
-    PromoteAll,
+    PromoteAllSteps,
     Remove(Target),
     /// Changes the version in the compose files of the stack, and deploys them.
     Deploy(Target, Kind),
     /// Deploys the compose files unchanged.
     DeployAgain,
+    /// Deploys the stack with the other of two names for the database service.
     RenameDatabase,
     StackRollback,
     StackPromote,
-    /// Moves the database's volume. Here and below, the number selects a node.
-    MoveVolume(u128),
-    NodeDown(u128),
+    /// Moves the database's volume to a node.
+    MoveVolume(NodeNumber),
+    NodeDown(NodeNumber),
     /// Makes all nodes ready and active.
     NodesUp,
-    Drain(u128),
+    Drain(NodeNumber),
     /// Adds or removes the label `zone` of a node.
-    NodeLabel(u128),
-    Reboot(u128),
+    ToggleNodeLabel(NodeNumber),
+    Reboot(NodeNumber),
     ChangeLeader,
     /// Lets milliseconds pass. Between other commands, the leader loops do not run.
     Wait(u64),
@@ -89,11 +96,14 @@ pub(super) fn sequence(random: &mut Random) -> Vec<Command> {
         commands.push(steps(random));
     }
     commands.extend(random.one_in(12).then_some(Command::Global));
+    // This is the first deployment of the stack.
     commands.extend([Command::DeployAgain, Command::Wait(random.one_of([500, 8000, 8000, 8000]))]);
-    for _ in 0..4 + random.roll(12) {
+    let command_count = 4 + random.roll(12); // From 4 to 15.
+    for _ in 0..command_count {
         let command = random_command(random);
         commands.push(command);
-        // Chance alone would rarely interrupt a deployment, so half of the updates are interrupted.
+        // Chance alone would rarely interrupt a deployment, so half of the updates are interrupted,
+        // and some of those are rolled back.
         if let Command::Update(target, _) | Command::Deploy(target, _) = command
             && random.one_in(2)
         {
@@ -123,25 +133,15 @@ fn steps(random: &mut Random) -> Command {
 
 fn kind(random: &mut Random) -> Kind {
     use Kind::{Crashes, CrashesLate, Good, Hangs, NeverListens, OtherPort, Slow};
-    random.one_of([
-        Good,
-        Good,
-        Slow,
-        Slow,
-        OtherPort,
-        Crashes,
-        Crashes,
-        CrashesLate,
-        CrashesLate,
-        Hangs,
-        NeverListens,
-    ])
+    let working = [Good, Good, Slow, Slow, OtherPort];
+    let faulty = [Crashes, Crashes, CrashesLate, CrashesLate, Hangs, NeverListens];
+    random.pick(&[&working[..], &faulty[..]].concat()).expect("the list is not empty")
 }
 
 /// A command that brings no new version.
 fn interruption(random: &mut Random, target: Target) -> Command {
     let scale = Command::Scale(target, random.one_of([1, 2, 4]));
-    random.one_of([scale, scale, Command::RotateSecret, Command::Route, Command::DeployAgain])
+    random.one_of([scale, scale, Command::RotateSecret, Command::ToggleRoute, Command::DeployAgain])
 }
 
 fn random_command(random: &mut Random) -> Command {
@@ -155,27 +155,27 @@ fn random_command(random: &mut Random) -> Command {
         24..=27 => Command::Promote,
         28..=30 => Command::RotateSecret,
         31..=33 => Command::DeployAgain,
-        34 | 35 => Command::Route,
+        34 | 35 => Command::ToggleRoute,
         36 | 37 => Command::StackRollback,
-        38 => random.one_of([Command::Label, Command::Rival, Command::Rebalance]),
+        38 => random.one_of([Command::ChangeLabel, Command::ToggleRival, Command::Rebalance]),
         39 => settings(random),
         40 => steps(random),
         41 => Command::UpdateBack(target, random.one_of([1, 1, 2])),
         42 => Command::Force(target),
         43 => Command::Repeat(target),
-        44 => Command::Constraint,
+        44 => Command::ToggleConstraint,
         45 => Command::Autoscale(random.roll(5)),
         46 => Command::UpdateWithoutRoute(kind(random)),
         47 => Command::RollbackTo(target, random.one_of([1, 2, 3])),
-        48 => random.one_of([Command::PromoteAll, Command::StackPromote]),
+        48 => random.one_of([Command::PromoteAllSteps, Command::StackPromote]),
         49 => random.one_of([Command::RenameDatabase, Command::Remove(target)]),
         50 => Command::MoveVolume(node),
         51 => Command::NodeDown(node),
         52 => Command::NodesUp,
         53 => Command::Drain(node),
-        54 => Command::NodeLabel(node),
+        54 => Command::ToggleNodeLabel(node),
         55 => Command::Reboot(node),
-        56 => Command::Rival,
+        56 => Command::ToggleRival,
         _ => Command::ChangeLeader,
     }
 }

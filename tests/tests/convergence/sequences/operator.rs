@@ -14,35 +14,42 @@ use types::node::{Availability, NodeState};
 use types::route::Route;
 use types::secret::{ReferenceTarget, SecretReference};
 use types::service::ServiceMode;
-use types::service::labels::{AUTOSCALE, ROUTE, UPDATE_MAX_ERROR_RATE, UPDATE_STEPS};
+use types::service::labels::{
+    AUTOSCALE, ROUTE, UPDATE_LISTEN_TIMEOUT, UPDATE_MAX_ERROR_RATE, UPDATE_STEPS,
+};
 use types::update::{FailureAction, UpdateConfig, UpdateOrder};
 use types::{NetworkSpec, NodeId, NodeSpec, SecretId, SecretSpec, Service, ServiceSpec, StackSpec};
 
-use super::Violation;
+use super::Verdict;
 use super::cluster::{Manager, report_volumes};
 use super::command::{Command, Kind, Target};
 use super::rules::{Rules, SECOND_HOST, STACK};
 
 const SECRET: &str = "pw";
-/// Shortest wait in milliseconds after which the deployment histories are checked.
-const HISTORY_WAIT_MIN: u64 = 8000;
 const VOLUME: &str = "data";
+const RIVAL: &str = "rival";
+/// Shortest wait after which the deployment histories are checked.
+const HISTORY_WAIT_MIN_MS: u64 = 8000;
+/// The refusal of a command whose object does not exist. The kind of error does not matter.
+const ABSENT: Error = Error::NotReady;
 
+/// Manages a stack with a routed web service and a database with a volume. Outside of the stack,
+/// the service [`RIVAL`] competes for [`SECOND_HOST`].
 pub(super) struct Operator {
     runtime: Runtime,
     manager: Arc<Manager>,
     api: ControlApi,
     rules: Rules,
     /// The services as the compose files of the stack define them.
-    files: BTreeMap<Target, ServiceSpec>,
+    compose_specs: BTreeMap<Target, ServiceSpec>,
     /// All versions of each service: the tag of its image, and the behavior of its containers.
     versions: BTreeMap<Target, Vec<(u64, Kind)>>,
     /// The last number that was used for a version, a label or the value of the secret.
     counter: u64,
 }
 
-impl Default for Operator {
-    fn default() -> Self {
+impl Operator {
+    pub(super) fn start() -> Self {
         let (manager, api) = Manager::start();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         let ingress =
@@ -55,57 +62,56 @@ impl Default for Operator {
             manager,
             api,
             rules: Rules::default(),
-            files: [(Target::Web, web()), (Target::Database, database())].into(),
+            compose_specs: [(Target::Web, web()), (Target::Database, database())].into(),
             versions: [Target::Web, Target::Database]
                 .map(|target| (target, vec![(1, Kind::Good)]))
                 .into(),
             counter: 1,
         }
     }
-}
 
-impl Operator {
-    pub(super) fn issue(&mut self, command: &Command) -> Result<(), Violation> {
+    pub(super) fn issue(&mut self, command: &Command) -> Verdict {
         let before = self.manager.publish();
         if let Command::Wait(millis) = command {
             let mut result = Ok(());
             self.manager.world().advance_with(Duration::from_millis(*millis), &mut |world| {
                 report_volumes(world);
                 if result.is_ok() {
-                    result = self.rules.watch(world);
+                    result = self.rules.check_step(world);
                 }
             });
             result?;
             // Reading histories is slow and their results are final, so only long waits do it.
-            if *millis >= HISTORY_WAIT_MIN {
+            if *millis >= HISTORY_WAIT_MIN_MS {
                 self.rules.check_histories(&self.api, &self.manager.publish())?;
             }
         } else {
             // Distinct timestamps keep the deployments of consecutive commands in order.
             self.manager.world().skip(Duration::from_millis(1));
             let is_accepted = self.execute(*command).is_ok();
-            self.rules.note(*command, is_accepted, &before, &self.manager.world())?;
+            self.rules.check_command(*command, is_accepted, &before, &self.manager.world())?;
         }
         Ok(())
     }
 
-    /// Repairs the nodes and deploys a good version, which must then run everywhere.
-    pub(super) fn heal(&mut self) -> Result<(), Violation> {
+    /// Repairs the nodes and deploys a good version, which must then run everywhere. The waits are
+    /// generous limits. The web service keeps its mode, which an update cannot change.
+    pub(super) fn heal(&mut self) -> Verdict {
         self.issue(&Command::NodesUp)?;
         self.issue(&Command::Wait(25_000))?;
         self.rules.check_secrets(&self.manager.world())?;
-        self.files
-            .insert(Target::Web, ServiceSpec { mode: self.files[&Target::Web].mode, ..web() });
+        let mode = self.compose_specs[&Target::Web].mode;
+        self.compose_specs.insert(Target::Web, ServiceSpec { mode, ..web() });
         self.set_version_in_files(Target::Web, Kind::Good);
+        let oldest_good_version = self.counter;
         self.set_version_in_files(Target::Database, Kind::Good);
-        if self.manager.publish().service_by_name("rival").is_some() {
-            self.issue(&Command::Rival)?;
+        if self.manager.publish().service_by_name(RIVAL).is_some() {
+            self.issue(&Command::ToggleRival)?;
         }
         self.issue(&Command::DeployAgain)?;
         self.issue(&Command::Wait(60_000))?;
         let history = self.api.stack_history(STACK).unwrap();
-        // The last two numbers are the good versions that were set above.
-        Rules::check_end(&history, &self.manager.world(), self.counter - 1)
+        Rules::check_end(&history, &self.manager.world(), oldest_good_version)
     }
 
     /// Executes the commands that update the spec of a service, and delegates all others.
@@ -113,8 +119,8 @@ impl Operator {
         let web = Target::Web;
         match command {
             Command::Settings(order, parallelism, action) => self.configure(|spec| {
-                spec.update_config = config(order, parallelism, action);
-                spec.rollback_config = config(order, parallelism, FailureAction::Pause);
+                spec.update_config = update_config(order, parallelism, action);
+                spec.rollback_config = update_config(order, parallelism, FailureAction::Pause);
             }),
             Command::Steps(steps) => self.configure(|spec| set_label(spec, UPDATE_STEPS, steps)),
             Command::Global => self.configure(|spec| {
@@ -127,7 +133,7 @@ impl Operator {
             }
             Command::UpdateBack(target, distance) => {
                 let earlier = self.versions[&target].iter().nth_back(distance);
-                let version = *earlier.ok_or(Error::NotReady)?;
+                let version = *earlier.ok_or(ABSENT)?;
                 self.update(target, |spec| set_version(spec, version))
             }
             Command::UpdateWithoutRoute(kind) => {
@@ -142,14 +148,15 @@ impl Operator {
             }
             Command::Repeat(target) => self.update(target, |_| {}),
             Command::Scale(target, replicas) => {
+                // Only one task may use the database's volume.
                 let replicas = if target == web { replicas } else { replicas.min(1) };
                 self.update(target, |spec| spec.mode = ServiceMode::Replicated { replicas })
             }
-            Command::Label => {
+            Command::ChangeLabel => {
                 self.counter += 1;
                 self.update(web, |spec| set_label(spec, "note", &self.counter.to_string()))
             }
-            Command::Constraint => self.update(web, |spec| {
+            Command::ToggleConstraint => self.update(web, |spec| {
                 let constraints = &mut Arc::make_mut(&mut spec.task).placement.constraints;
                 if constraints.pop().is_none() {
                     constraints.push("node.labels.zone==a".into());
@@ -157,34 +164,36 @@ impl Operator {
             }),
             Command::Autoscale(cpus) => {
                 let id = self.service(web)?.id;
-                self.manager.world().set_load(id, cpus * 1_000_000_000);
-                let settings = if cpus == 0 { "" } else { "min=2,max=4,cpu=1,cooldown=10s" };
-                self.update(web, |spec| set_label(spec, AUTOSCALE, settings))
+                let nano_cpus = cpus * 1_000_000_000;
+                self.manager.world().set_load(id, nano_cpus);
+                let label = if cpus == 0 { "" } else { "min=2,max=4,cpu=1,cooldown=10s" };
+                self.update(web, |spec| set_label(spec, AUTOSCALE, label))
             }
-            Command::Route => self.update(web, |spec| edit_routes(spec, toggle_second_route)),
+            Command::ToggleRoute => self.update(web, |spec| edit_routes(spec, toggle_second_route)),
             Command::Rollback(target) => self.update_to(target, |_| UpdateTo::Previous),
             Command::RollbackTo(target, distance) => self.update_to(target, |service| {
                 UpdateTo::Deployment(service.present_deployment().number.saturating_sub(distance))
             }),
-            other => self.execute_other(other),
+            other => self.execute_on_cluster(other),
         }
     }
 
-    fn execute_other(&mut self, command: Command) -> Result<(), Error> {
-        let web = self.files[&Target::Web].name.clone();
+    /// Executes the commands that do not edit the spec of a single service.
+    fn execute_on_cluster(&mut self, command: Command) -> Result<(), Error> {
+        let web_name = self.compose_specs[&Target::Web].name.clone();
         let node_id = NodeId::from_number;
         let dry_run = false;
-        let skips_all = matches!(command, Command::PromoteAll);
+        let skips_all_steps = matches!(command, Command::PromoteAllSteps);
         match command {
-            Command::Rebalance => self.call(self.api.rebalance(vec![web], dry_run)),
-            Command::Promote | Command::PromoteAll => {
-                self.call(self.api.promote_service(&web, skips_all))
+            Command::Rebalance => self.call(self.api.rebalance(vec![web_name], dry_run)),
+            Command::Promote | Command::PromoteAllSteps => {
+                self.call(self.api.promote_service(&web_name, skips_all_steps))
             }
             Command::Remove(target) => {
                 self.call(self.api.remove_service(&self.service(target)?.spec.name))
             }
-            Command::Rival => self.call(self.api.remove_service("rival")).or_else(|_| {
-                let mut rival = service("rival", 0);
+            Command::ToggleRival => self.call(self.api.remove_service(RIVAL)).or_else(|_| {
+                let mut rival = service(RIVAL, 0);
                 set_label(&mut rival, ROUTE, &format!("{SECOND_HOST},tls=off"));
                 self.call(self.api.create_service(rival))
             }),
@@ -195,19 +204,19 @@ impl Operator {
             }
             Command::DeployAgain => self.deploy(),
             Command::RenameDatabase => {
-                let name = &mut self.files.get_mut(&Target::Database).unwrap().name;
-                *name = if name == "s_db" { "s_pg" } else { "s_db" }.to_owned();
+                let name = &mut self.compose_specs.get_mut(&Target::Database).unwrap().name;
+                *name = String::from(if name == "s_db" { "s_pg" } else { "s_db" });
                 self.deploy()
             }
             Command::StackRollback => self.call(self.api.roll_back_stack(STACK, None, dry_run)),
-            Command::StackPromote => self.call(self.api.promote_stack(STACK, skips_all)),
+            Command::StackPromote => self.call(self.api.promote_stack(STACK, skips_all_steps)),
             Command::MoveVolume(node) => {
                 self.call(self.api.move_volume(VOLUME, None, Some(&format!("n{node}"))))
             }
             Command::Drain(node) => {
                 self.update_node(node_id(node), |spec| spec.availability = Availability::Drain)
             }
-            Command::NodeLabel(node) => self.update_node(node_id(node), |spec| {
+            Command::ToggleNodeLabel(node) => self.update_node(node_id(node), |spec| {
                 if spec.labels.remove("zone").is_none() {
                     spec.labels.insert("zone".to_owned(), "a".to_owned());
                 }
@@ -233,12 +242,11 @@ impl Operator {
         self.runtime.block_on(request).map(drop)
     }
 
-    /// The stored service. Here `Error::NotReady` stands for anything that does not exist.
     fn service(&self, target: Target) -> Result<Arc<Service>, Error> {
         let state = self.manager.publish();
         let mut services = state.services();
         let found = services.find(|service| super::rules::target_of(service) == Some(target));
-        found.cloned().ok_or(Error::NotReady)
+        found.cloned().ok_or(ABSENT)
     }
 
     fn update_to(
@@ -261,9 +269,9 @@ impl Operator {
         })
     }
 
-    /// Changes the routed service in the files, and in the swarm.
+    /// Changes the web service in the compose files and in the swarm. A global one has no steps.
     fn configure(&mut self, edit: impl Fn(&mut ServiceSpec)) -> Result<(), Error> {
-        let mut spec = self.files[&Target::Web].clone();
+        let mut spec = self.compose_specs[&Target::Web].clone();
         edit(&mut spec);
         if self.service(Target::Web).is_ok() {
             self.update(Target::Web, &edit)?;
@@ -271,7 +279,7 @@ impl Operator {
         if spec.mode.is_global() {
             spec.labels.remove(UPDATE_STEPS);
         }
-        self.files.insert(Target::Web, spec);
+        self.compose_specs.insert(Target::Web, spec);
         Ok(())
     }
 
@@ -289,17 +297,18 @@ impl Operator {
 
     fn set_version_in_files(&mut self, target: Target, kind: Kind) {
         let version = self.new_version(target, kind);
-        set_version(self.files.get_mut(&target).unwrap(), version);
+        set_version(self.compose_specs.get_mut(&target).unwrap(), version);
     }
 
     fn deploy(&self) -> Result<(), Error> {
-        let mut services: Vec<ServiceSpec> = self.files.values().rev().cloned().collect();
-        // In reverse order the database is first, and the web service depends on it.
-        services[1].depends_on = vec![Dependency {
-            service: services[0].name.clone(),
-            restart: true,
-            ..Dependency::default()
-        }];
+        let database = self.compose_specs[&Target::Database].clone();
+        let dependency =
+            Dependency { service: database.name.clone(), restart: true, ..Dependency::default() };
+        let web = ServiceSpec {
+            depends_on: vec![dependency],
+            ..self.compose_specs[&Target::Web].clone()
+        };
+        let services = vec![database, web];
         self.call(self.api.deploy_stack(DeployStack {
             spec: StackSpec { name: STACK.to_owned(), services, ..StackSpec::default() },
             prune: true,
@@ -321,7 +330,7 @@ impl Operator {
 
     fn update_node(&self, id: NodeId, edit: impl FnOnce(&mut NodeSpec)) -> Result<(), Error> {
         let state = self.manager.publish();
-        let node = state.node(id).ok_or(Error::NotReady)?;
+        let node = state.node(id).ok_or(ABSENT)?;
         let mut spec = node.spec.clone();
         edit(&mut spec);
         self.call(self.api.update_node(id, node.meta.version, spec))
@@ -334,8 +343,8 @@ fn sealed(api: &ControlApi, value: u64) -> Vec<u8> {
     api.seal_key().seal(SECRET.as_bytes(), plain).unwrap()
 }
 
-fn config(order: UpdateOrder, parallelism: u64, failure_action: FailureAction) -> UpdateConfig {
-    UpdateConfig { parallelism, failure_action, order, ..UpdateConfig::default() }
+fn update_config(order: UpdateOrder, parallelism: u64, action: FailureAction) -> UpdateConfig {
+    UpdateConfig { parallelism, failure_action: action, order, ..UpdateConfig::default() }
 }
 
 fn set_label(spec: &mut ServiceSpec, key: &str, value: &str) {
@@ -359,6 +368,7 @@ fn toggle_second_route(routes: &mut Vec<Route>) {
     }
 }
 
+/// Sets the image, and the suffixes that `swarm_tests::scenario` defines for simulated containers.
 fn set_version(spec: &mut ServiceSpec, (number, kind): (u64, Kind)) {
     let behavior = match kind {
         Kind::Good => "",
@@ -394,7 +404,8 @@ fn web() -> ServiceSpec {
     let mut spec = service("s_web", 3);
     set_label(&mut spec, ROUTE, &format!("web.example,tls=off {SECOND_HOST},tls=off"));
     set_label(&mut spec, UPDATE_MAX_ERROR_RATE, "2%");
-    set_label(&mut spec, "swarm.update-listen-timeout", "6s");
+    set_label(&mut spec, UPDATE_LISTEN_TIMEOUT, "6s");
+    // The control API finds the secret by its name, and resolves the ID and the version.
     Arc::make_mut(&mut spec.task).container.secrets = vec![SecretReference {
         secret_id: SecretId::MIN,
         secret_name: SECRET.to_owned(),
@@ -407,7 +418,7 @@ fn web() -> ServiceSpec {
 fn database() -> ServiceSpec {
     let mut spec = service("s_db", 1);
     let container = &mut Arc::make_mut(&mut spec.task).container;
-    container.env = vec!["DOES=+stop@2s".to_owned()];
+    container.env = vec!["DOES=+stop@2s".to_owned()]; // Only the first version stops slowly.
     container.mounts = vec![Mount {
         kind: MountKind::Volume,
         source: VOLUME.to_owned(),

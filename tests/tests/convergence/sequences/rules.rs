@@ -1,6 +1,6 @@
-//! The rules for a sequence. They only use its commands, what `inspect`, `ps` and `history` show,
-//! and the answers that visitors would get. Versions are the tags of images, and later ones have
-//! higher numbers. A visitor is a client of a route, and a task serves if it answers visitors. In a
+//! The rules that a random sequence of commands must keep. They use only the commands, what
+//! `inspect`, `ps` and `history` show, and the answers that visitors (clients of a route) get.
+//! Here, a version is the number in the tag of an image. A task serves if it answers visitors. In a
 //! trial, a new version (the candidate) gets a growing share of the requests, step by step.
 
 mod visitors;
@@ -14,11 +14,13 @@ use types::deployment::{DeploymentView, Outcome};
 use types::update::{FailureAction, UpdateState};
 use types::{Service, ServiceId, ServiceSpec, TaskSpec};
 
-use self::visitors::{Visitors, check_stops, check_writers};
-use super::Violation;
+use self::visitors::{VisitorView, check_stops, check_writers};
+use super::Verdict;
 use super::command::{Command, Target};
 
+/// The stack has the service `s_web`, and a database that is renamed between `s_db` and `s_pg`.
 pub(super) const STACK: &str = "s";
+/// The host of the web service's second route, which commands remove and add.
 pub(super) const SECOND_HOST: &str = "admin.example";
 
 #[derive(Default)]
@@ -26,40 +28,38 @@ pub(super) struct Rules {
     /// The state at the previous check.
     last: State,
     services: BTreeMap<ServiceId, Observations>,
-    /// The results of replaced deployments of the stack.
-    stack_results: Results,
-    /// Whether nodes have lost their label, which can fail any task.
+    /// The outcomes of replaced deployments of the stack.
+    stack_outcomes: Outcomes,
+    /// Whether a node may have lost the label that a constraint requires, which can fail any task.
     has_relabeled: bool,
 }
 
-/// The observations of one service.
 #[derive(Default)]
 struct Observations {
     /// The versions that received all requests at some time while they were the current or previous
     /// spec. A candidate only counts with a share of 100 %.
     worked: BTreeSet<u64>,
-    /// Versions that may have served, but to which no rollback has to return: faulty ones that were
-    /// rolled back, and any that a rollback has given up for a version that never worked.
+    /// The versions to which no rollback has to return, even if they have worked: those that were
+    /// rolled back because of their faults, or in favor of a version that never worked.
     rejected: BTreeSet<u64>,
     /// Whether any task served at the previous check.
     is_up: bool,
     /// The versions that were in a trial.
     tried: BTreeSet<u64>,
-    /// The versions with steps that were rolled out, after a trial or before they got the steps.
+    /// The versions of a service with steps that were seen rolling out, with no trial still open.
     passed: BTreeSet<u64>,
     /// The slots that have served since they were added, or since their node has returned.
     served: BTreeSet<visitors::SlotName>,
     /// The last good version that served all visitors. A rollback resets it to 0, for no limit.
     oldest_allowed: u64,
     /// Whether its present version has arrived with a rollback.
-    has_returned: bool,
+    is_rolled_back: bool,
     /// Whether the second route was removed during a deployment, so a rollback must not restore it.
     is_route_removed: bool,
     /// The version of a secret rotated during a deployment, or 0. No rollback may go below it.
     oldest_secret: u64,
-    /// The deployments by their number.
     deployments: BTreeMap<u64, Deployment>,
-    results: Results,
+    outcomes: Outcomes,
 }
 
 struct Deployment {
@@ -68,11 +68,7 @@ struct Deployment {
     has_tasks: bool,
 }
 
-fn ensure(
-    holds: bool,
-    rule: &'static str,
-    problem: impl FnOnce() -> String,
-) -> Result<(), Violation> {
+fn ensure(holds: bool, rule: &'static str, problem: impl FnOnce() -> String) -> Verdict {
     if holds { Ok(()) } else { Err((rule, problem())) }
 }
 
@@ -93,7 +89,8 @@ fn secret_version(spec: &TaskSpec) -> u64 {
     spec.container.secrets.first().map_or(u64::MAX, |secret| secret.version)
 }
 
-/// Whether its tasks keep running and answer. The first variable lists their simulated faults.
+/// Whether its tasks keep running and answer. Its only variable, `DOES`, lists simulated faults;
+/// with `port@1`, no route leads to the port on which it listens.
 fn is_good(spec: &TaskSpec) -> bool {
     let faults = ["crash", "fail", "hang", "port@1"];
     !faults.iter().any(|fault| spec.container.env[0].contains(fault))
@@ -122,93 +119,89 @@ fn deploys_secret(service: &Service) -> bool {
 
 impl Rules {
     /// Checks what the leader or the workers have just done.
-    pub(super) fn watch(&mut self, world: &World) -> Result<(), Violation> {
+    pub(super) fn check_step(&mut self, world: &World) -> Verdict {
         let state = world.state();
         if state.version() == self.last.version() {
             return Ok(());
         }
         check_writers(world)?;
         for service in state.services().filter(|service| target_of(service).is_some()) {
-            let seen = self.services.entry(service.id).or_default();
+            let observations = self.services.entry(service.id).or_default();
             if let Some(old) = self.last.service(service.id) {
-                check_stops(world, &self.last, service, &seen.served)?;
-                if old.spec != service.spec
+                check_stops(world, &self.last, service, &observations.served)?;
+                let has_started_rollback = old.spec != service.spec
                     && update_state(service) == Some(UpdateState::RollbackStarted)
-                    && old.spec_version != service.spec_version
-                {
-                    seen.check_rollback(old, service)?;
+                    && old.spec_version != service.spec_version;
+                if has_started_rollback {
+                    observations.check_rollback(old, service)?;
                 }
-                seen.check_status(state, old, service, self.has_relabeled)?;
+                observations.check_status(state, old, service, self.has_relabeled)?;
             }
-            seen.check_kept_changes(service)?;
-            seen.check_visitors(service, &Visitors::of(world, service))?;
+            observations.note_deployment(service);
+            observations.check_removals_stay(service)?;
+            observations.check_visitors(service, &VisitorView::of(world, service))?;
         }
         self.last = state.clone();
         Ok(())
     }
 
     /// Checks the result of a command, and notes what it permits.
-    pub(super) fn note(
+    pub(super) fn check_command(
         &mut self,
         command: Command,
         is_accepted: bool,
         before: &State,
         world: &World,
-    ) -> Result<(), Violation> {
+    ) -> Verdict {
         let state = world.state();
         let is_unchanged = state.services().eq(before.services());
         ensure(is_accepted || is_unchanged, "a refused command changes nothing", || {
             format!("{command:?}")
         })?;
-        self.has_relabeled |= matches!(command, Command::NodeLabel(_));
-        let present = before.stack_by_name(STACK).and_then(|stack| stack.deployment.as_ref());
-        let returns_to_success = present.is_some_and(|deployment| deployment.restores.is_none())
-            && (self.stack_results.values()).any(|outcome| *outcome == Outcome::Succeeded);
+        self.has_relabeled |= matches!(command, Command::ToggleNodeLabel(_));
+        // A stack rollback is only checked if it undoes no other one and can return to a success.
+        let deployment = before.stack_by_name(STACK).and_then(|stack| stack.deployment.as_ref());
+        let returns_to_success = deployment.is_some_and(|present| present.restores.is_none())
+            && self.stack_outcomes.values().any(|outcome| *outcome == Outcome::Succeeded);
         for service in state.services().filter(|service| target_of(service).is_some()) {
-            let seen = self.services.entry(service.id).or_default();
+            let observations = self.services.entry(service.id).or_default();
             if let Some(old) =
                 before.service(service.id).filter(|old| old.meta.version != service.meta.version)
             {
                 if matches!(command, Command::StackRollback) && returns_to_success {
-                    seen.check_rollback(old, service)?;
+                    observations.check_rollback(old, service)?;
                 }
-                seen.note(command, old, service)?;
+                observations.apply_command(command, old, service)?;
             }
-            seen.note_deployment(service);
+            observations.note_deployment(service);
         }
         self.last = state.clone();
         Ok(())
     }
 
-    pub(super) fn check_histories(
-        &mut self,
-        api: &ControlApi,
-        state: &State,
-    ) -> Result<(), Violation> {
+    pub(super) fn check_histories(&mut self, api: &ControlApi, state: &State) -> Verdict {
         for service in state.services() {
-            let Some(seen) = self.services.get_mut(&service.id) else { continue };
+            let Some(observations) = self.services.get_mut(&service.id) else { continue };
             let history = api.service_history(&service.spec.name).unwrap();
-            check_results_stay(&history, &mut seen.results)?;
+            check_outcomes_stay(&history, &mut observations.outcomes)?;
             for view in history.iter().filter(|view| view.outcome == Outcome::Succeeded) {
-                let Deployment { version, has_tasks } = seen.deployments[&view.number];
-                let has_served = seen.worked.contains(&version) || !has_tasks;
+                let Deployment { version, has_tasks } = observations.deployments[&view.number];
+                let has_served = observations.worked.contains(&version) || !has_tasks;
                 ensure(has_served, "a deployment only succeeds if its version has served", || {
-                    format!(
-                        "deployment {} of {}, version {version}",
-                        view.number, service.spec.name
-                    )
+                    let name = &service.spec.name;
+                    format!("deployment {} of {name}, version {version}", view.number)
                 })?;
             }
         }
+        // A removed stack has no history, and its numbers start again, so forget the reused ones.
         let history = api.stack_history(STACK).unwrap_or_default();
-        // A stack without objects begins again.
-        self.stack_results
+        self.stack_outcomes
             .retain(|(number, _), _| history.last().is_some_and(|last| *number < last.number));
-        check_results_stay(&history, &mut self.stack_results)
+        check_outcomes_stay(&history, &mut self.stack_outcomes)
     }
 
     /// Checks that a rotated secret has reached all tasks, if all of them run a good version.
-    pub(super) fn check_secrets(&self, world: &World) -> Result<(), Violation> {
+    pub(super) fn check_secrets(&self, world: &World) -> Verdict {
         let state = world.state();
         let runs = |task: &types::Task| {
             task.status.state == types::TaskState::Running && is_good(&task.spec)
@@ -218,7 +211,8 @@ impl Rules {
             return Ok(());
         }
         for task in state.tasks().filter(|task| task.is_runnable()) {
-            let oldest = self.services.get(&task.service_id).map_or(0, |seen| seen.oldest_secret);
+            let observations = self.services.get(&task.service_id);
+            let oldest = observations.map_or(0, |service| service.oldest_secret);
             ensure(secret_version(&task.spec) >= oldest, "a new secret reaches all tasks", || {
                 task.name()
             })?;
@@ -228,18 +222,16 @@ impl Rules {
 
     /// Checks that each service fully runs one version from `oldest` on, and that its status and
     /// the history of the stack report success.
-    pub(super) fn check_end(
-        history: &[DeploymentView],
-        world: &World,
-        oldest: u64,
-    ) -> Result<(), Violation> {
+    pub(super) fn check_end(history: &[DeploymentView], world: &World, oldest: u64) -> Verdict {
         const RULE: &str = "a good version can always be deployed";
         let state = world.state();
         for service in state.services() {
-            let visitors = Visitors::of(world, service);
+            let visitors = VisitorView::of(world, service);
             // A global service has a task on each of the three nodes.
-            let is_complete = visitors.sole_version.is_some_and(|version| version >= oldest)
-                && service.spec.mode.replicas().unwrap_or(3) == visitors.slots.len() as u64;
+            let has_all_tasks =
+                service.spec.mode.replicas().unwrap_or(3) == visitors.slots.len() as u64;
+            let is_complete =
+                has_all_tasks && visitors.sole_version.is_some_and(|sole| sole >= oldest);
             ensure(is_complete && !service.is_changing(), RULE, || {
                 format!("{}: {visitors:?} {:?}", service.spec.name, service.update_status)
             })?;
@@ -249,23 +241,24 @@ impl Rules {
     }
 }
 
-/// The results of deployments, by their number and time. The number alone is ambiguous: a stack
+/// The outcomes of deployments, by their number and time. The number alone is ambiguous: a stack
 /// that is removed and deployed again between two checks starts with 1.
-type Results = BTreeMap<(u64, types::Timestamp), Outcome>;
+type Outcomes = BTreeMap<(u64, types::Timestamp), Outcome>;
 
 /// Checks that the outcome of a deployment never changes once a later one exists.
-fn check_results_stay(history: &[DeploymentView], results: &mut Results) -> Result<(), Violation> {
+fn check_outcomes_stay(history: &[DeploymentView], outcomes: &mut Outcomes) -> Verdict {
     for view in history.iter().rev().skip(1) {
-        let first = *results.entry((view.number, view.created_at)).or_insert(view.outcome);
+        let first = *outcomes.entry((view.number, view.created_at)).or_insert(view.outcome);
         ensure(first == view.outcome, "results stay", || format!("{view:?} was {first:?}"))?;
     }
     Ok(())
 }
 
 impl Observations {
-    fn note(&mut self, command: Command, old: &Service, new: &Service) -> Result<(), Violation> {
+    /// Records what a command permits or forbids from now on, and checks it if it is a rollback.
+    fn apply_command(&mut self, command: Command, old: &Service, new: &Service) -> Verdict {
         let has_other_version = version(&old.spec.task) != version(&new.spec.task);
-        // A first version whose tasks have all failed when it is replaced is no target of a rollback.
+        // No rollback has to return to a first version whose tasks had all failed.
         if has_other_version
             && old.previous_spec.is_none()
             && !self.is_up
@@ -285,18 +278,19 @@ impl Observations {
                 self.is_route_removed = false;
                 self.oldest_secret = 0;
                 self.oldest_allowed = 0;
-                self.has_returned = true;
+                self.is_rolled_back = true;
             }
             Command::Deploy(..) | Command::DeployAgain | Command::RenameDatabase => {
                 self.is_route_removed = false;
                 self.oldest_allowed = self.oldest_allowed.min(version(&new.spec.task));
                 if has_other_version {
                     let deployed = version(&new.spec.task);
-                    self.has_returned =
+                    self.is_rolled_back =
                         deployed < version(&old.spec.task) || self.worked.contains(&deployed);
                 }
             }
-            Command::Route => {
+            // A route removed or a secret rotated during a deployment must outlast its rollback.
+            Command::ToggleRoute => {
                 self.is_route_removed = is_deploying(old) && !has_second_route(&new.spec)
             }
             Command::RotateSecret
@@ -306,7 +300,7 @@ impl Observations {
             {
                 self.oldest_secret = secret_version(&new.spec.task);
             }
-            _ => self.has_returned &= !has_other_version,
+            _ => self.is_rolled_back &= !has_other_version,
         }
         if old.spec.task != new.spec.task && new.spec.mode.replicas() == Some(0) {
             // Without tasks, there is no version to keep.
@@ -325,59 +319,55 @@ impl Observations {
     fn note_deployment(&mut self, service: &Service) {
         let number = service.present_deployment().number;
         let version = version(&service.spec.task);
+        // A global service has no tasks if no node is suitable.
+        let needs_tasks = service.spec.mode.replicas() != Some(0) && !service.spec.mode.is_global();
         let new = Deployment { version, has_tasks: !self.is_unproven(version) };
-        let has_tasks = &mut self.deployments.entry(number).or_insert(new).has_tasks;
-        *has_tasks &= service.spec.mode.replicas() != Some(0) && !service.spec.mode.is_global();
+        self.deployments.entry(number).or_insert(new).has_tasks &= needs_tasks;
         if service.open_trial().is_some() {
             self.tried.insert(version);
         }
     }
 
-    fn check_rollback(&mut self, old: &Service, new: &Service) -> Result<(), Violation> {
+    /// Checks the target of a rollback, and records the rollback.
+    fn check_rollback(&mut self, old: &Service, new: &Service) -> Verdict {
         let target = version(&new.spec.task);
-        let has_worked = self.worked.contains(&target);
-        let undoes_rollback = std::mem::replace(&mut self.has_returned, true);
-        let had_no_replicas = self.is_unproven(target) && !new.spec.mode.is_global();
         let present = version(&old.spec.task);
-        let has_no_choice =
-            self.worked.difference(&self.rejected).all(|version| *version == present);
-        if !is_good(&old.spec.task) || !has_worked {
+        // A rollback within the same version only undoes a placement change made during its update.
+        let stays_at_passed_version = target == present && self.passed.contains(&target);
+        let has_worked = self.worked.contains(&target) || stays_at_passed_version;
+        // In each of these four cases, the target need not have worked.
+        let undoes_rollback = self.is_rolled_back;
+        let had_no_replicas = self.is_unproven(target) && !new.spec.mode.is_global();
+        let no_other_worked = self.worked.difference(&self.rejected).all(|other| *other == present);
+        let has_succeeded = self.outcomes.values().any(|outcome| *outcome == Outcome::Succeeded);
+        let is_down_without_success = !self.is_up && !has_succeeded;
+        self.is_rolled_back = true;
+        if !is_good(&old.spec.task) || !self.worked.contains(&target) {
             self.rejected.insert(present);
         }
-        // A rollback within the same version only undoes a placement change made during its update.
-        let keeps_passed = target == present && self.passed.contains(&target);
-        let has_worked = has_worked || keeps_passed;
-        let has_stopped_early =
-            !self.is_up && !self.results.values().any(|result| *result == Outcome::Succeeded);
-        ensure(
-            has_worked || undoes_rollback || had_no_replicas || has_no_choice || has_stopped_early,
-            "a rollback returns to a version that has worked",
-            || format!("from {present} to {target}, but {:?} have worked", self.worked),
-        )?;
-        let needs_trial = !has_worked
-            && !self.worked.is_empty()
-            && self.tried.contains(&target)
-            && target != present
-            && !new.spec.update_steps().is_empty()
-            && [old, new].iter().all(|side| side.spec.mode.replicas() != Some(0));
-        ensure(
-            !needs_trial || new.trial.is_some(),
-            "a rejected version never skips its trial",
-            || format!("version {target}"),
-        )?;
+        let is_exempt =
+            undoes_rollback || had_no_replicas || no_other_worked || is_down_without_success;
+        ensure(has_worked || is_exempt, "a rollback returns to a version that has worked", || {
+            format!("from {present} to {target}, but {:?} have worked", self.worked)
+        })?;
+        let has_failed_trial = target != present && self.tried.contains(&target) && !has_worked;
+        let has_replicas = [old, new].iter().all(|service| service.spec.mode.replicas() != Some(0));
+        let can_run_trial =
+            has_replicas && !self.worked.is_empty() && !new.spec.update_steps().is_empty();
+        let skips_trial = has_failed_trial && can_run_trial && new.trial.is_none();
+        ensure(!skips_trial, "a rejected version never skips its trial", || {
+            format!("version {target}")
+        })?;
         self.oldest_allowed = 0;
         Ok(())
     }
 
-    fn check_kept_changes(&mut self, service: &Service) -> Result<(), Violation> {
+    fn check_removals_stay(&self, service: &Service) -> Verdict {
         const RULE: &str = "what was removed or replaced does not return";
-        self.note_deployment(service);
-        ensure(!self.is_route_removed || !has_second_route(&service.spec), RULE, || {
-            "the route".to_owned()
-        })?;
-        ensure(secret_version(&service.spec.task) >= self.oldest_secret, RULE, || {
-            "the secret".to_owned()
-        })
+        let has_route_returned = self.is_route_removed && has_second_route(&service.spec);
+        ensure(!has_route_returned, RULE, || "the route".to_owned())?;
+        let has_secret_returned = secret_version(&service.spec.task) < self.oldest_secret;
+        ensure(!has_secret_returned, RULE, || "the secret".to_owned())
     }
 
     fn check_status(
@@ -386,21 +376,20 @@ impl Observations {
         old: &Service,
         new: &Service,
         has_relabeled: bool,
-    ) -> Result<(), Violation> {
+    ) -> Verdict {
         const RULE: &str = "the status agrees with the tasks";
         let present = version(&new.spec.task);
         let tasks = || state.tasks_of_service(new.id);
-        match update_state(new).filter(|state| Some(*state) != update_state(old)) {
+        match update_state(new).filter(|changed| Some(*changed) != update_state(old)) {
             Some(UpdateState::Completed | UpdateState::RollbackCompleted) => {
-                let mut others =
-                    tasks().filter(|task| task.is_runnable() && version(&task.spec) != present);
-                ensure(others.next().is_none(), RULE, || {
-                    "an update has completed with old tasks".to_owned()
-                })
+                let has_old_tasks =
+                    tasks().any(|task| task.is_runnable() && version(&task.spec) != present);
+                ensure(!has_old_tasks, RULE, || "an update has completed with old tasks".to_owned())
             }
             Some(
                 UpdateState::Paused | UpdateState::RollbackPaused | UpdateState::RollbackStarted,
             ) => {
+                // Visitors may leave a version whose update has failed.
                 if self.oldest_allowed == version(&old.spec.task) {
                     self.oldest_allowed = 0;
                 }
@@ -409,10 +398,10 @@ impl Observations {
                 })
             }
             Some(UpdateState::Updating) | None => {
-                let has_passed = new
-                    .trial
-                    .zip(old.trial)
-                    .is_some_and(|(new, old)| new.passed_steps > old.passed_steps);
+                let trials = old.trial.zip(new.trial);
+                let has_passed =
+                    trials.is_some_and(|(then, now)| now.passed_steps > then.passed_steps);
+                // A step is not judged if failures are ignored, or the stable version hangs too.
                 let is_judged = old.spec.update_config.failure_action != FailureAction::Continue
                     && !Behavior::of(&old.stable_spec().task).hangs;
                 let passes_hang = has_passed && is_judged && Behavior::of(&new.spec.task).hangs;
@@ -421,12 +410,13 @@ impl Observations {
         }
     }
 
-    fn check_visitors(&mut self, service: &Service, visitors: &Visitors) -> Result<(), Violation> {
+    /// Checks the versions that visitors get, and records which versions and slots have served.
+    fn check_visitors(&mut self, service: &Service, visitors: &VisitorView) -> Verdict {
         ensure(!visitors.has_wrong_port, "a task that does not listen gets no requests", || {
             format!("{visitors:?}")
         })?;
         if visitors.lacks_candidates {
-            self.oldest_allowed = 0;
+            self.oldest_allowed = 0; // Without a running candidate, the older version may answer.
         }
         let oldest = visitors.versions.first().copied().unwrap_or(u64::MAX);
         ensure(
@@ -435,7 +425,7 @@ impl Observations {
             || format!("from {} to {oldest}", self.oldest_allowed),
         )?;
         self.served.extend(&visitors.slots);
-        self.served.retain(|slot| visitors.filled.contains(slot));
+        self.served.retain(|slot| visitors.filled_slots.contains(slot));
         if !service.spec.update_steps().is_empty()
             && service.open_trial().is_none()
             && is_deploying(service)
@@ -443,16 +433,16 @@ impl Observations {
             self.passed.insert(version(&service.spec.task));
         }
         self.is_up = !visitors.slots.is_empty();
-        let is_candidate = service.open_trial().is_some_and(|trial| trial.share < 100);
-        let deployed = (!is_candidate).then_some(&service.spec);
-        let mut sides = service.previous_spec.iter().chain(deployed);
-        if visitors.versions.len() == 1 && sides.any(|side| version(&side.task) == oldest) {
+        let is_partial_trial = service.open_trial().is_some_and(|trial| trial.share < 100);
+        let current_spec = (!is_partial_trial).then_some(&service.spec);
+        let mut specs = service.previous_spec.iter().chain(current_spec);
+        if visitors.versions.len() == 1 && specs.any(|spec| version(&spec.task) == oldest) {
             self.worked.insert(oldest);
         }
         if visitors.sole_version == Some(version(&service.spec.task))
             && is_good(&service.spec.task)
             && visitors.is_settled
-            && !is_candidate
+            && !is_partial_trial
         {
             self.oldest_allowed = oldest;
         }

@@ -1,5 +1,6 @@
-//! The answers that visitors (clients of routes) get from a service, and rules for single tasks.
-//! During a canary deployment, the old (stable) and new (candidate) side share the requests.
+//! The tasks that answer visitors (clients of routes), and the rules for stopping tasks and for
+//! writing to a volume. In a trial, the stable and the candidate side share the requests; the share
+//! is a percentage. Candidates of an abandoned trial are withdrawn, and get none.
 
 use std::collections::BTreeSet;
 
@@ -11,21 +12,22 @@ use types::trial::Side;
 use types::update::{FailureAction, UpdateConfig, UpdateOrder};
 use types::{NodeId, Service, Task, TaskState};
 
-use super::super::Violation;
+use super::super::Verdict;
 use super::{ensure, is_good, version};
 
-/// The slot number, and the node for a task of a global service, whose number is 0.
+/// A slot: `(number, None)` in a replicated service, and `(0, node)` in a global one.
 pub(super) type SlotName = (u64, Option<NodeId>);
 
+/// The tasks of a service, as visitors reach them at one moment.
 #[derive(Debug, Default)]
-pub(super) struct Visitors {
+pub(super) struct VisitorView {
     /// The versions of the tasks that accept requests.
     pub(super) versions: BTreeSet<u64>,
     /// The slots of these tasks.
     pub(super) slots: BTreeSet<SlotName>,
     /// The slots with a task that runs or shall run.
-    pub(super) filled: BTreeSet<SlotName>,
-    /// The version of the tasks that can get requests now or after their start, if it is uniform.
+    pub(super) filled_slots: BTreeSet<SlotName>,
+    /// The version of the tasks that can get requests now or after their start, if all agree.
     pub(super) sole_version: Option<u64>,
     /// Whether all tasks that can get requests are running.
     pub(super) is_settled: bool,
@@ -39,7 +41,7 @@ fn slot(task: &Task) -> SlotName {
     if task.slot == 0 { (0, task.node_id) } else { (task.slot, None) }
 }
 
-/// Whether the managers let proxies use the task, if its side has a share.
+/// Whether the managers let proxies use the task. Its side may still get no requests.
 fn serves(state: &State, task: &Task) -> bool {
     let node = task.node_id.and_then(|id| state.node(id));
     task.is_runnable()
@@ -47,7 +49,7 @@ fn serves(state: &State, task: &Task) -> bool {
         && node.is_some_and(|node| node.status.state != NodeState::Down)
 }
 
-impl Visitors {
+impl VisitorView {
     pub(super) fn of(world: &World, service: &Service) -> Self {
         let state = world.state();
         let tasks = || state.tasks_of_service(service.id).filter(|task| task.is_runnable());
@@ -59,7 +61,7 @@ impl Visitors {
             _ => true,
         };
         let mut visitors = Self {
-            filled: tasks().map(|task| slot(task)).collect(),
+            filled_slots: tasks().map(|task| slot(task)).collect(),
             lacks_candidates: service.candidate_share() == Some(100) && !has_candidates,
             is_settled: true,
             ..Self::default()
@@ -71,11 +73,11 @@ impl Visitors {
                 visitors.is_settled = false;
                 continue;
             }
-            // An older task can have other ports than the current routes.
-            let task_routes = service.other_routes(task);
+            // A task from before a change of a port still gets its requests on the old port.
+            let old_routes = service.other_routes(task);
             let routes = service.spec.routes().into_iter();
             let mut ports = routes.map(|route| {
-                task_routes.iter().find(|own| own.host == route.host).unwrap_or(&route).port
+                old_routes.iter().find(|old| old.host == route.host).unwrap_or(&route).port
             });
             if ports.any(|port| port != Behavior::of(&task.spec).port) {
                 visitors.has_wrong_port = true;
@@ -95,7 +97,7 @@ impl Visitors {
 fn slots_down_max(config: &UpdateConfig) -> usize {
     match (config.order, config.failure_action) {
         (UpdateOrder::StartFirst, _) => 0,
-        (UpdateOrder::StopFirst, FailureAction::Continue) => usize::MAX,
+        (UpdateOrder::StopFirst, FailureAction::Continue) => usize::MAX, // Failures add up.
         (UpdateOrder::StopFirst, _) => config.parallelism as usize,
     }
 }
@@ -107,7 +109,7 @@ pub(super) fn check_stops(
     previous: &State,
     service: &Service,
     served: &BTreeSet<SlotName>,
-) -> Result<(), Violation> {
+) -> Verdict {
     let state = world.state();
     let tasks = || state.tasks_of_service(service.id);
     let is_down = |name: &SlotName| !tasks().any(|task| slot(task) == *name && serves(state, task));
@@ -126,12 +128,13 @@ pub(super) fn check_stops(
     });
     let (requested, unrequested): (Vec<_>, Vec<_>) =
         just_stopped.partition(|task| is_stop_requested(task));
-    let stopped = unrequested
-        .iter()
-        .find(|task| !task.is_runnable() && is_good(&task.spec) && is_down(&slot(task)));
-    let Some(stopped) = stopped else { return Ok(()) };
+    // Only a good task that the leader has stopped counts, and only if its slot now has no other.
+    let leaves_gap =
+        |task: &Task| !task.is_runnable() && is_good(&task.spec) && is_down(&slot(task));
+    let Some(stopped) = unrequested.iter().find(|task| leaves_gap(task)) else { return Ok(()) };
     // Slots that are new, or wait for a node, are not the fault of an update.
-    let is_replacement = |task: &&std::sync::Arc<Task>| {
+    let is_replacement = |task: &Task| {
+        // The scheduler explains in the error why it has found no node.
         let has_no_node = task.status.state < TaskState::Assigned && !task.status.err.is_empty();
         let replaces = tasks()
             .any(|other| slot(other) == slot(task) && other.desired_state == TaskState::Shutdown);
@@ -140,11 +143,12 @@ pub(super) fn check_stops(
             && replaces
             && service.side(task) == service.side(stopped)
     };
-    let slots = tasks().filter(is_replacement).map(|task| slot(task));
+    let slots = tasks().filter(|task| is_replacement(task)).map(|task| slot(task));
     let mut down: BTreeSet<SlotName> =
         slots.filter(|name| served.contains(name) && is_down(name)).collect();
-    // A requested stop does not wait for the update, and may have come just after its decision.
+    // A requested stop does not wait for the update, which may just have stopped another task.
     down.retain(|name| requested.iter().all(|task| slot(task) != *name));
+    // The stops may stem from an update or a rollback with either spec: the highest limit applies.
     let specs = service.previous_spec.iter().chain([&service.spec]);
     let configs = specs.flat_map(|spec| [&spec.update_config, &spec.rollback_config]);
     let limit = configs.map(slots_down_max).max().unwrap_or_default();
@@ -153,8 +157,8 @@ pub(super) fn check_stops(
     })
 }
 
-/// Checks that at most one process uses the volume of the database.
-pub(super) fn check_writers(world: &World) -> Result<(), Violation> {
+/// Checks that at most one process uses the volume of the database, the only service with mounts.
+pub(super) fn check_writers(world: &World) -> Verdict {
     let writers = world.state().tasks().filter(|task| {
         !task.spec.container.mounts.is_empty() && world.workers().has_process(task.id)
     });

@@ -102,7 +102,10 @@ fn rare_sequences_of_longer_runs_keep_the_rules() {
     use types::update::{FailureAction, UpdateOrder::StartFirst};
 
     #[rustfmt::skip]
-    let sequences: [&[Command]; 11] = [
+    let sequences: [&[Command]; 12] = [
+        // A failing version interrupts a rollback that keeps the image.
+        &[DeployAgain, Wait(500), Deploy(Web, Slow), Command::Scale(Web, 1), DeployAgain, Command::RotateSecret, Wait(8000),
+            Update(Database, Slow), Wait(0), StackRollback, Wait(300), UpdateWithoutRoute(CrashesLate)],
         // A node loses its label at the moment when a rollback stops its first task.
         &[DeployAgain, ToggleConstraint, Wait(20000), Deploy(Web, Good), Wait(4000), Rollback(Web), ToggleNodeLabel(3)],
         // The user prefers a version that never worked, and deploys again at once.

@@ -9,11 +9,11 @@ use swarm_tests::scenario::{Behavior, World};
 use types::constraint::all_match;
 use types::node::{Availability, NodeState};
 use types::trial::Side;
-use types::update::{FailureAction, UpdateConfig, UpdateOrder};
+use types::update::{FailureAction, UpdateConfig, UpdateOrder, UpdateState};
 use types::{NodeId, Service, Task, TaskState};
 
 use super::super::Verdict;
-use super::{ensure, is_good, version};
+use super::{ensure, is_good, update_state, version};
 
 /// A slot: `(number, None)` in a replicated service, and `(0, node)` in a global one.
 pub(super) type SlotName = (u64, Option<NodeId>);
@@ -69,6 +69,9 @@ impl VisitorView {
         let mut eligible_versions = BTreeSet::new();
         for task in tasks().filter(|task| has_share(task)) {
             eligible_versions.insert(version(&task.spec));
+            // A rollback can also reject tasks that have the same image as their successors.
+            let is_rolling_back = update_state(service) == Some(UpdateState::RollbackStarted);
+            visitors.is_settled &= !is_rolling_back || task.spec == service.spec.task;
             if !serves(state, task) {
                 visitors.is_settled = false;
                 continue;

@@ -147,6 +147,7 @@ fn updated_cluster(
     } else if !has_autolock && has_key {
         lock.unlock_key.clear();
         lock.key_version += 1;
+        lock.data_key_epoch += u64::from(update.rotate_data_keys);
     } else if update.rotate_data_keys {
         lock.data_key_epoch += 1;
     }
@@ -187,6 +188,7 @@ mod tests {
             (&locked, AUTOLOCK, &unlock_rotation, ("new_key", 4, 6)),
             (&locked, AUTOLOCK, &data_rotation, ("old", 3, 6)),
             (&locked, NO_AUTOLOCK, &no_rotation, ("", 4, 5)),
+            (&locked, NO_AUTOLOCK, &data_rotation, ("", 4, 6)),
         ] {
             let spec = ClusterSpec { autolock_managers: autolock, ..before.spec.clone() };
             let update = ClusterUpdate { spec: Some((spec, before.meta.version)), ..*rotation };

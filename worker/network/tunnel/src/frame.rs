@@ -145,11 +145,14 @@ impl TcpOffsets {
     }
 }
 
-/// Flow hash for the source port of the VXLAN packet, over bytes 12 to 43 of the IP packet: the
-/// ports and (in IPv6, most of) the addresses. In IPv4, they also include the rest of TCP's header.
+/// Flow hash for the source port of the VXLAN packet. It covers the addresses at the end of the IP
+/// header and the two ports after it, so that all packets of a connection get the same hash.
 pub(crate) fn flow_hash(frame: &[u8]) -> u16 {
-    let end = frame.len().min(ETHERNET_LEN + 44);
-    let start = (ETHERNET_LEN + 12).min(end);
+    let is_ipv6 = frame.get(ETHER_TYPE) == Some(&TYPE_IPV6[..]);
+    let (addresses_at, ports_at) =
+        if is_ipv6 { (8, IPV6_HEADER_LEN) } else { (12, IPV4_HEADER_LEN) };
+    let end = frame.len().min(ETHERNET_LEN + ports_at + TCP_SEQUENCE_AT);
+    let start = (ETHERNET_LEN + addresses_at).min(end);
     fold(sum(0, &frame[start..end]))
 }
 
@@ -167,6 +170,20 @@ mod tests {
             total = (total & 0xffff) + (total >> 16);
         }
         !u16::try_from(total).unwrap()
+    }
+
+    #[test]
+    fn flow_hash_depends_on_ports_but_not_on_sequence_numbers() {
+        for (ether_type, ip_len) in [(TYPE_IPV4, IPV4_HEADER_LEN), (TYPE_IPV6, IPV6_HEADER_LEN)] {
+            let hash_with_bit_at = |tcp_offset: usize| {
+                let mut frame = [0; 100];
+                frame[ETHER_TYPE].copy_from_slice(&ether_type);
+                frame[ETHERNET_LEN + ip_len + tcp_offset] = 1;
+                flow_hash(&frame)
+            };
+            assert_eq!(hash_with_bit_at(TCP_SEQUENCE_AT), hash_with_bit_at(TCP_FLAGS_AT));
+            assert_ne!(hash_with_bit_at(TCP_SEQUENCE_AT), hash_with_bit_at(0), "the source port");
+        }
     }
 
     proptest! {

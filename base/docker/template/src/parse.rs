@@ -171,11 +171,14 @@ impl Parser {
                     return Ok(Node::If { branches, otherwise: vec![] });
                 }
                 Some(_) => {
-                    // `else if` starts another branch. Any other keyword after `else` is skipped.
-                    if matches!(self.keyword(), Some(Keyword { word: "if", .. })) {
-                        continue;
+                    match self.keyword() {
+                        Some(Keyword { word: "if", .. }) => continue,
+                        Some(Keyword { word, at }) => {
+                            let problem = format!("{{{{else {word}}}}} is not supported");
+                            return Err(TemplateError::new(at, problem));
+                        }
+                        None => self.expect_close()?,
                     }
-                    self.expect_close()?;
                     let otherwise = self.else_branch(at, "if")?;
                     return Ok(Node::If { branches, otherwise });
                 }

@@ -121,6 +121,7 @@ fn errors_have_a_reason() {
         ("{{range .Spec.Env}}x", "block is not closed"),
         ("{{end}}", "{{end}} does not belong to any block"),
         ("{{if .ID}}{{else}}{{else}}{{end}}", "a second {{else}}"),
+        ("{{if .ID}}{{else end}}{{end}}", "{{else end}} is not supported"),
         ("{{}}", "a value is missing"),
         ("{{.ID | }}", "a value is missing"),
         ("{{nope .ID}}", "unknown function \"nope\""),

@@ -36,8 +36,6 @@ const PANIC_SUBJECT: &str = "image";
 const RESPONSES_MAX: usize = 16;
 /// Size of a chunk of a saved archive in bytes.
 const CHUNK_BYTES: usize = 256 << 10;
-/// The progress of a layer is sent when its unpacked bytes are a multiple of this.
-const PROGRESS_BYTES: u64 = 4 << 20;
 
 /// Serves the image store of this node.
 pub struct ImagesService(State);
@@ -82,9 +80,7 @@ async fn pull(state: &State, request: PullRequest) -> Reply<Responses<PullRespon
     let images = state.images.clone();
     Ok(state.responder.respond(|responses| async move {
         let on_progress = Arc::new(move |step: Progress| {
-            if let Progress::Unpacking { layer, bytes } = step
-                && bytes % PROGRESS_BYTES == 0
-            {
+            if let Progress::Unpacking { layer, bytes } = step {
                 let layer = layer.to_string();
                 let response = pull_response::Response::Layer(LayerProgress { layer, bytes });
                 // If a slow client has filled the queue, this progress message is dropped.

@@ -110,6 +110,13 @@ struct Build {
     inputs: BTreeMap<String, PendingImages>,
 }
 
+impl Build {
+    /// A build whose `Control/Solve` names the frontend starts without `LLBBridge/Return`.
+    fn has_started(&self) -> bool {
+        self.returned.is_some() || self.result_sender.is_none()
+    }
+}
+
 impl Control {
     async fn answer(self: Arc<Self>, request: http::Request<Incoming>) -> http::Response<Body> {
         self.is_used.store(true, Ordering::Relaxed);
@@ -149,7 +156,7 @@ impl Control {
         let mut builds = self.builds.lock();
         if builds.len() >= BUILDS_MAX && !builds.contains_key(id) {
             // Forget the builds that have started and that no call uses any longer.
-            builds.retain(|_, build| build.borrow().returned.is_none() || build.sender_count() > 1);
+            builds.retain(|_, build| !build.borrow().has_started() || build.sender_count() > 1);
             if builds.len() >= BUILDS_MAX {
                 let problem = format!("{BUILDS_MAX} builds are in progress");
                 return Err(Status::resource_exhausted(problem));

@@ -133,7 +133,7 @@ async fn check_machine(state_dir: String, ports: Ports) -> Vec<Finding> {
         }
         findings
     };
-    tokio::task::spawn_blocking(check).await.unwrap_or_default()
+    tokio::task::spawn_blocking(check).await.expect("the checks do not panic")
 }
 
 fn with_hostname(findings: Vec<Finding>) -> Vec<NamedFinding> {

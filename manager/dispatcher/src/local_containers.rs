@@ -130,7 +130,7 @@ async fn attach(
     node: NodeId,
     container: &ConnectedContainer,
 ) -> Result<Result<Vec<NetworkAttachment>, String>, Status> {
-    let mut last_refusal = String::new();
+    let mut last_refusal = "its networks keep changing: try again".to_owned();
     for _ in 0..TRIES_MAX {
         let state = leadership.store.state();
         let actions = match plan(&state, node, container) {

@@ -26,7 +26,7 @@ impl Ssh {
             return None;
         }
         if !Path::new(SERVER).exists() {
-            println!("missing: needs {SERVER} (package openssh-server)");
+            test_machine::missing(&format!("needs {SERVER} (package openssh-server)"));
             return None;
         }
         // sshd refuses to start without its privilege separation directory.

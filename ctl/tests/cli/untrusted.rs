@@ -85,7 +85,7 @@ fn logs_on_a_terminal_have_colors_but_no_other_control_sequences() {
     };
     let shown = match on_terminal("") {
         Ok(output) => stdout_of(&output),
-        Err(error) => return println!("missing: needs the script program: {error}"),
+        Err(error) => return test_machine::missing(&format!("needs the script program: {error}")),
     };
     let expected = "| \x1b[31mred\\u001b[6n\\u001b[2Jend\x1b[0m\r\n";
     assert!(shown.contains(expected), "{shown:?}");

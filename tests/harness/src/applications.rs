@@ -148,7 +148,7 @@ pub fn download<T>(cargo_tmpdir: &Path, fetch: impl FnOnce(&Debian) -> Result<T>
             // The last line of apt-get is the summary.
             let message = format!("{error:#}");
             let reason = message.lines().last().unwrap_or_default();
-            println!("missing: cannot download Debian packages: {reason}");
+            test_machine::missing(&format!("cannot download Debian packages: {reason}"));
             None
         }
     }

@@ -150,7 +150,7 @@ async fn plaintext_connections_are_rejected() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn old_tls_versions_and_weak_ciphers_are_rejected() {
     if Command::new("openssl").arg("version").output().is_err() {
-        println!("missing: openssl is not installed");
+        test_machine::missing("openssl is not installed");
         return;
     }
     let cluster = Cluster::new().managers(1).start().await.unwrap();

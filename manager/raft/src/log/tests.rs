@@ -282,7 +282,7 @@ async fn corruption_error_names_the_record() {
             backend.commit(vec![Op::Delete(name)], Durability::Now).unwrap();
         }
     };
-    let copy_entry_3_to_4 = |backend: &mut dyn Backend| {
+    let copy_entry_3_to_4 = move |backend: &mut dyn Backend| {
         let value = record_value(backend, &entry_name(3));
         let op = Op::Put(entry_name(4), value);
         backend.commit(vec![op], Durability::Now).unwrap();

@@ -173,7 +173,7 @@ async fn problem_of_running_task_is_visible_until_it_is_solved() {
 async fn panicked_runner_is_replaced() {
     let (_manager, node, mut session) = start_in_session().await;
     // The next two requests to the machine panic.
-    *node.machine.panics.lock() = 2;
+    *node.machine.panics_left.lock() = 2;
     session.assign_all(&[task(1)]).await;
     session.wait_for_state(1, TaskState::Running).await;
     session.assign_changes(vec![update(task(2))]).await;

@@ -209,7 +209,7 @@ mod tests {
             .output();
         match run {
             Ok(output) => assert!(output.status.success(), "{output:?}"),
-            Err(error) => println!("missing: needs openssl: {error}"),
+            Err(error) => test_machine::missing(&format!("needs openssl: {error}")),
         }
     }
 }

@@ -264,7 +264,7 @@ fn debug_output_omits_keys() {
 #[test]
 fn openssl_verifies_issued_certificates() {
     let Ok(version) = Command::new("openssl").arg("version").output() else {
-        eprintln!("missing: openssl is not installed");
+        test_machine::missing("openssl is not installed");
         return;
     };
     assert!(version.status.success());

@@ -22,7 +22,7 @@ impl Files {
     /// Returns `None` if OpenSSL is not installed.
     fn new() -> Option<Self> {
         if Command::new("openssl").arg("version").output().is_err() {
-            eprintln!("missing: openssl is not installed");
+            test_machine::missing("openssl is not installed");
             return None;
         }
         Some(Self(tempfile::tempdir().expect("a directory")))

@@ -245,7 +245,7 @@ async fn rejected_client_receives_alert_while_sending() {
 #[tokio::test(flavor = "multi_thread")]
 async fn openssl_connects_only_with_tls_1_3() {
     if Command::new("openssl").arg("version").output().is_err() {
-        eprintln!("missing: openssl is not installed");
+        test_machine::missing("openssl is not installed");
         return;
     }
     let cluster = Cluster::generate();

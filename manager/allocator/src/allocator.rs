@@ -11,7 +11,6 @@ use store::{
 use types::network::{NetworkTarget, PublishMode, PublishedPort, Subnet};
 use types::{Network, NetworkId, Service, ServiceId, Task, TaskId, TaskState, Timestamp};
 
-use crate::ingress_move::IngressMove;
 use crate::{service, task};
 
 /// Allocates subnets, virtual IPs, ports and task addresses, and moves NEW tasks to PENDING.
@@ -85,6 +84,13 @@ impl Planner for Allocator {
 
 fn is_new(task: &Task) -> bool {
     task.status.state == TaskState::New
+}
+
+#[derive(PartialEq, Eq)]
+pub(crate) enum IngressMove {
+    /// No step is needed or possible until a node or the network changes.
+    Idle,
+    InProgress,
 }
 
 /// A planning pass: the committed state, and a copy of its allocations that the pass extends.

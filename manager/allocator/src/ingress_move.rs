@@ -20,14 +20,7 @@ use types::feature_level::{ADDRESS_CHANGE_LEVEL, supports};
 use types::network::{Subnet, VirtualIp};
 use types::{Network, ServiceId, Task, TaskId, address_conflict};
 
-use crate::allocator::AllocationPass;
-
-#[derive(PartialEq, Eq)]
-pub(crate) enum IngressMove {
-    /// No step is needed or possible until a node or the network changes.
-    Idle,
-    InProgress,
-}
+use crate::allocator::{AllocationPass, IngressMove};
 
 impl AllocationPass<'_> {
     pub(crate) fn move_ingress(&mut self, plan: &mut Plan) -> IngressMove {

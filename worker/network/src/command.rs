@@ -1,4 +1,4 @@
-//! Requests to the networking thread.
+//! Requests to the networking thread, and their results.
 
 use std::collections::BTreeSet;
 
@@ -6,10 +6,19 @@ use tokio::sync::oneshot;
 use types::{Network, NetworkId, TaskId};
 
 use crate::Error;
-use crate::network::AttachmentChange;
 use crate::request::NetworkRequest;
 use crate::sandbox::Sandbox;
 use crate::verify_result::VerifyResult;
+
+/// Result of changing a task's networks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AttachmentChange {
+    /// [`crate::NetworkHandle::reserve`] has not been called for the task.
+    Unknown,
+    Same,
+    /// The networks were changed, and this is the new configuration.
+    Changed(Sandbox),
+}
 
 /// The sender of the result of a command.
 pub(crate) type Reply<T> = oneshot::Sender<Result<T, Error>>;

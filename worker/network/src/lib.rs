@@ -66,6 +66,7 @@ mod state;
 mod verify_result;
 pub mod wireguard;
 
+pub use command::AttachmentChange;
 pub use counters::Counts;
 pub use driver_options::{
     BRIDGE_NAME_OPTION, INTERFACE_PREFIX_OPTION, MASQUERADE_OPTION, SOURCE_OPTION, is_bridge_name,
@@ -79,7 +80,7 @@ pub use listeners::{program_on_tcp_port, programs_on_node_ports};
 pub use local::{first_host, next_pool};
 pub use message::NAMED_BRIDGE_GROUP;
 pub use mtu::path;
-pub use network::{AttachmentChange, NetworkHandle};
+pub use network::NetworkHandle;
 pub use network_files::NodeOnlyNetworks;
 pub use observe::machine_subnets;
 pub use offload::offload_findings;

@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use types::network::NetworkAttachment;
 use types::{Network, NetworkId, TaskId};
 
-use crate::command::{Command, Reply};
+use crate::command::{AttachmentChange, Command, Reply};
 use crate::counters::{Counters, Counts};
 use crate::inputs::NetworkInputs;
 use crate::machine_subnets::MachineSubnets;
@@ -50,16 +50,6 @@ struct Shared {
     thread: Mutex<Option<std::thread::JoinHandle<()>>>,
     /// Becomes true when the thread ends. If it panics, the channel is closed instead.
     has_ended: watch::Receiver<bool>,
-}
-
-/// Result of changing a task's networks.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum AttachmentChange {
-    /// [`NetworkHandle::reserve`] has not been called for the task.
-    Unknown,
-    Same,
-    /// The networks were changed, and this is the new configuration.
-    Changed(Sandbox),
 }
 
 impl NetworkHandle {

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use types::TaskId;
 
 use super::{Reconciler, Reply, respond};
+use crate::command::AttachmentChange;
 use crate::machine::FailedChange;
 use crate::mtu::MTU_DEFAULT;
-use crate::network::AttachmentChange;
 use crate::plan::Change;
 use crate::records::Record;
 use crate::request::NetworkRequest;

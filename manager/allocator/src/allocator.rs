@@ -86,6 +86,7 @@ fn is_new(task: &Task) -> bool {
     task.status.state == TaskState::New
 }
 
+/// Whether the ingress network is moving to another subnet.
 #[derive(PartialEq, Eq)]
 pub(crate) enum IngressMove {
     /// No step is needed or possible until a node or the network changes.

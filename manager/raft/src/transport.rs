@@ -118,7 +118,7 @@ impl Peers {
     /// Returns a client for the member at `addr`, with an existing or a new connection.
     pub(crate) async fn client(&self, addr: &str, lane: Lane) -> Result<RaftClient, CallError> {
         let key = (addr.to_owned(), lane);
-        let connection = self.connection(addr, lane);
+        let connection = self.connection(&key);
         let channel = connection.channel.clone().await.map_err(|reason| {
             // Removes the failed attempt, unless another call has already replaced it.
             let mut connections = self.connections.lock();
@@ -134,18 +134,17 @@ impl Peers {
     }
 
     /// Returns the stored connection if it is still usable, and otherwise stores a new attempt.
-    fn connection(&self, addr: &str, lane: Lane) -> Connection {
-        let key = (addr.to_owned(), lane);
+    fn connection(&self, key @ (addr, _): &(String, Lane)) -> Connection {
         let generation = self.dialer.generation();
         let mut connections = self.connections.lock();
-        if let Some(stored) = connections.get(&key)
+        if let Some(stored) = connections.get(key)
             && stored.generation == generation
             && !stored.is_abandoned()
         {
             return stored.clone();
         }
         let connection = self.connect(addr, generation);
-        connections.insert(key, connection.clone());
+        connections.insert(key.clone(), connection.clone());
         connection
     }
 

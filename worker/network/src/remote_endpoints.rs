@@ -56,9 +56,9 @@ pub(crate) fn remote_endpoints(context: NodeContext<'_>, network: &Network) -> V
         let of_node = |path: &PathToNode| path.endpoint(subnet.vni, node_mac(path.index), vec![]);
         endpoints.extend(paths.values().map(of_node));
     }
-    let (serving, stopping): (Vec<_>, Vec<_>) =
-        inputs.endpoints.tasks.values().partition(|task| task.serving);
-    for task in stopping.into_iter().chain(serving) {
+    let stopping = inputs.endpoints.tasks.values().filter(|task| !task.serving);
+    let serving = inputs.endpoints.tasks.values().filter(|task| task.serving);
+    for task in stopping.chain(serving) {
         let Some(path) = paths.get(&task.node) else { continue };
         let on_network = task.attachments.iter().filter(|attached| attached.network == network.id);
         endpoints.extend(on_network.filter_map(|attached| endpoint_of(attached, network, path)));

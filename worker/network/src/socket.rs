@@ -282,8 +282,8 @@ impl Notifications {
         loop {
             match rustix::net::recv(&self.fd, &mut bytes[..], RecvFlags::empty()) {
                 Ok((length, _)) => {
-                    let is_irrelevant = neighbor_link(&bytes[..length]).is_some_and(&is_ignored);
-                    found |= !is_irrelevant;
+                    // `is_ignored` searches all links, so it is skipped once the answer is known.
+                    found = found || !neighbor_link(&bytes[..length]).is_some_and(&is_ignored);
                 }
                 // The kernel has dropped notifications, which may have been relevant.
                 Err(Errno::NOBUFS) => found = true,

@@ -125,7 +125,8 @@ fn hash_below(backend: Backend, seed: u64, size: usize) -> usize {
 
 /// Returns a hash that is equal everywhere for the same backend and seed.
 fn backend_hash(backend: Backend, seed: u64) -> u64 {
-    let mut bytes = seed.to_be_bytes().to_vec();
+    let mut bytes = Vec::with_capacity(8 + 16 + 2); // The seed, an IPv6 address and the port.
+    bytes.extend(seed.to_be_bytes());
     bytes.extend(address_bytes(backend.address));
     bytes.extend_from_slice(&backend.port.unwrap_or(0).to_be_bytes());
     // FNV maps similar addresses to similar values; the finalizer of splitmix64 separates them.

@@ -43,9 +43,12 @@ impl SwarmAttachments {
 
     /// Adds the running containers of an earlier daemon. From now on, the set is published.
     pub(crate) fn resume(&self, running: impl Iterator<Item = ConnectedContainer>) {
+        // One lock covers all of them, so that a container that is detached meanwhile stays so.
+        let mut requested = self.requested.lock();
         for container in running {
-            self.requested.lock().entry(container.id).or_insert(container);
+            requested.entry(container.id).or_insert(container);
         }
+        drop(requested);
         // This enables `publish`, which does nothing while the value is `None`.
         self.published.send_replace(Some(Arc::default()));
         self.publish();

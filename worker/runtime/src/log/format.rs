@@ -92,8 +92,9 @@ impl Encoder {
             Self::Syslog { version, facility, origin, .. } => {
                 // Syslog's priority has the severity in its three low bits.
                 let start = syslog_start(*version, facility * 8 + severity, header.timestamp_ns);
-                message.extend_from_slice(format!("{start} {origin}").as_bytes());
-                message.extend_from_slice(text);
+                for part in [start.as_bytes(), b" ", origin.as_bytes(), text] {
+                    message.extend_from_slice(part);
+                }
             }
         }
     }

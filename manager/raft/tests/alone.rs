@@ -3,7 +3,7 @@
 use std::io::{BufRead as _, Write as _};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use swarm_raft::{BoxError, DataKey, Dialer, Error, MemberState, Options, Raft, StateMachine};
@@ -29,8 +29,6 @@ impl Numbers {
 
 /// A number that the state machine cannot apply, as if a newer daemon had proposed it.
 const UNSUPPORTED: u64 = u64::MAX;
-/// The default of `Options::election_max_ms`, for which a single voter must not wait.
-const ELECTION_TIMEOUT: Duration = Duration::from_millis(400);
 
 fn encode_number(number: u64) -> Vec<u8> {
     number.to_be_bytes().to_vec()
@@ -130,12 +128,12 @@ fn restarted_member_leads_immediately_with_all_data() {
         propose(&raft, 0..200).await;
         raft.shutdown().await;
 
-        let mut with_other_id = options(&dir);
-        with_other_id.member_id = MEMBER_ID + 1;
-        let started_at = Instant::now();
-        let (raft, numbers) = start(with_other_id).await.unwrap();
-        let took = started_at.elapsed();
-        assert!(took < ELECTION_TIMEOUT, "{took:?}");
+        let mut changed = options(&dir);
+        changed.member_id = MEMBER_ID + 1;
+        // A single voter must not wait for an election timeout, so these outlast the test.
+        changed.election_min_ms = 600_000;
+        changed.election_max_ms = 700_000;
+        let (raft, numbers) = start(changed).await.unwrap();
         assert!(raft.status().borrow().is_leader);
         assert_eq!(raft.member_id(), MEMBER_ID, "the ID is read from the directory");
         assert_eq!(numbers.all(), (0..200).collect::<Vec<_>>());

@@ -175,8 +175,8 @@ mod tests {
         let since = Instant::now();
         let mut counter = RefusalCounter { since, count: 0 };
         let recorded = (0..100).filter_map(|_| counter.add(since)).count();
-        assert_eq!(recorded, REFUSALS_MAX as usize);
-        assert_eq!(counter.add(since + REFUSAL_PERIOD), Some(100 - REFUSALS_MAX), "omitted ones");
+        assert_eq!(recorded, 20);
+        assert_eq!(counter.add(since + REFUSAL_PERIOD), Some(80), "omitted ones");
         assert_eq!(counter.add(since + REFUSAL_PERIOD), Some(0));
     }
 }

@@ -34,8 +34,8 @@ mod tests {
             let description = proto::objects::NodeDescription { hostname, ..Default::default() };
             checked_description(description).unwrap().hostname
         };
-        assert_eq!(stored_hostname("a".repeat(HOSTNAME_BYTES_MAX)).len(), HOSTNAME_BYTES_MAX);
+        assert_eq!(stored_hostname("a".repeat(64)), "a".repeat(64), "the limit of Linux");
         // "ü" has two bytes.
-        assert_eq!(stored_hostname("ü".repeat(9999)), "ü".repeat(HOSTNAME_BYTES_MAX / 2));
+        assert_eq!(stored_hostname("ü".repeat(9999)), "ü".repeat(32));
     }
 }

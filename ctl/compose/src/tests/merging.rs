@@ -7,9 +7,17 @@ fn later_files_change_earlier_ones() {
     let base = "services: {a: {image: x, command: [one, two], environment: [A=1, B=1], \
         ports: ['80:80', '81-82:81-82'], dns: 10.0.0.1, tty: true, volumes: [/a:/x, /b:/y], \
         cap_add: [SYS_TIME], labels: {a: b}}}";
-    let later = "services: {a: {command: three, environment: {B: 2}, ports: ['80:8080', '82:9'], \
-        dns: [10.0.0.2], tty: false, volumes: [/c:/x:ro], cap_add: !override [CHOWN], \
-        labels: !reset null}}";
+    let later = "services:
+  a:
+    command: three
+    environment: {B: 2}
+    ports: ['80:8080', '82:9']
+    dns: [10.0.0.2]
+    tty: false
+    volumes: [/c:/x:ro]
+    cap_add: !override [CHOWN]
+    labels: !reset
+";
     let source = FakeSource::new(base).with_file("later.yaml", later);
     let project = source.load_files(Dialect::Stack, &["compose.yaml", "later.yaml"]).unwrap();
     let spec = project.stack().services.remove(0);

@@ -156,6 +156,7 @@ mod tests {
             name: format!("{name}.{}", TaskId::from_number(7)),
             time: secs * 1_000_000_000,
             cpu_nanos: cpu_millis * 1_000_000,
+            nano_cpus: 2_000_000_000, // The limit does not affect the share.
             memory_bytes: 3 << 20,
             memory_limit_bytes: 64 << 20,
             received_bytes: 1234,

@@ -11,8 +11,8 @@ use types::{Node, NodeId, TaskId, TaskState};
 use super::fixture::{Fixture, LEADER_ADDR, node, status, task};
 
 /// Desired states in the wire format, as [`changes`] returns them.
-const RUNNING: Option<u32> = Some(TaskState::Running as u32);
-const SHUTDOWN: Option<u32> = Some(TaskState::Shutdown as u32);
+const RUNNING: Option<u32> = Some(512);
+const SHUTDOWN: Option<u32> = Some(640);
 /// The task was removed from the node.
 const REMOVED: Option<u32> = None;
 

@@ -24,7 +24,11 @@ impl FrontEnd {
     fn attempt(self, node: &Node, command: &str, call: &str) -> bool {
         match self {
             Self::Swarmctl => node.try_run(command).is_ok(),
-            Self::DockerApi => http::request(node, &http::escape(call), "").unwrap().status < 300,
+            Self::DockerApi => {
+                let (method, path) = call.split_once(' ').unwrap();
+                let call = format!("{method} {}", http::escape(path));
+                http::request(node, &call, "").unwrap().status < 300
+            }
         }
     }
 

@@ -148,6 +148,9 @@ mod tests {
         for end in 0..without_padding {
             assert!(Reader(&bytes[..end]).count() <= 1, "{end}");
         }
+        for end in without_padding..bytes.len() {
+            assert_eq!(Reader(&bytes[..end]).count(), 2, "the last padding is optional: {end}");
+        }
         assert_eq!(Reader(&[0, 0, 1, 0]).count(), 0, "the length must cover the header");
     }
 }

@@ -124,7 +124,7 @@ fn dns_queries_are_redirected_unless_only_on_the_ingress_network() {
         assert_eq!(services.len(), 2, "by UDP and TCP");
         for (frontend, target) in services {
             assert_eq!(frontend.address, DNS_ADDRESS);
-            assert_eq!(frontend.port.unwrap().number, DNS_PORT);
+            assert_eq!(frontend.port.unwrap().number, 53);
             assert_eq!(target.backends[0].port, Some(NAMES_PORT));
         }
     }

@@ -154,7 +154,7 @@ mod tests {
                 JUMP_NOT_EQUAL if registers[to] != value => next_index += offset,
                 JUMP_IF_ANY_BIT if registers[to] & value != 0 => next_index += offset,
                 JUMP_NOT_EQUAL | JUMP_IF_ANY_BIT => {}
-                EXIT => return registers[usize::from(RESULT)],
+                EXIT => return registers[0],
                 other => panic!("unknown operation {other:#x}"),
             }
         }
@@ -162,8 +162,8 @@ mod tests {
 
     #[test]
     fn device_program_matches_device_list() {
-        let denied = u64::from(DENY);
-        let permitted = u64::from(PERMIT);
+        let denied = 0;
+        let permitted = 1;
         let block = 1;
         let character = 2;
         let mknod = 1;

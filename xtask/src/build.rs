@@ -45,9 +45,9 @@ const CLEAR_LINE: &str = "\r\x1b[K";
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The duration of the first build of the programs.
-const PROGRAMS_CPU_SECONDS: usize = 1100;
+const PROGRAMS_CPU_SECONDS: usize = 850;
 /// The duration of the first build of the programs and all tests.
-const TESTS_CPU_SECONDS: usize = 2200;
+const TESTS_CPU_SECONDS: usize = 1600;
 
 /// Whether a build of the tests also checks the code of the benchmarks.
 #[derive(Clone, Copy, PartialEq, Eq)]

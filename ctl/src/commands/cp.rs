@@ -4,6 +4,8 @@ mod chunks;
 mod local;
 mod location;
 mod plan;
+#[cfg(any(test, not(target_os = "linux")))]
+mod portable;
 mod transfer;
 
 use std::ffi::OsString;
@@ -24,6 +26,7 @@ use crate::error::Error;
 use crate::output;
 use crate::output::human;
 use chunks::channel;
+use local::LocalFile;
 use location::Location;
 use plan::{Destination, Existing, SourceKind};
 use transfer::{Sink, Source};
@@ -93,7 +96,7 @@ impl Cp {
         let opened_source = match &source {
             Location::Stream => Source::Stdin,
             Location::Local(path) => {
-                Source::Local { file: local::open(path, self.follow_link)?, name: target.name }
+                Source::Local { file: LocalFile::open(path, self.follow_link)?, name: target.name }
             }
             Location::Container { key, path } => Source::Container {
                 client: connection.container(key)?,
@@ -133,7 +136,7 @@ impl Cp {
         Ok(match source {
             Location::Stream => SourceKind::Archive,
             Location::Local(path) => {
-                let file = local::open(path, self.follow_link)?;
+                let file = LocalFile::open(path, self.follow_link)?;
                 SourceKind::new(file.is_directory(), &local::source_text(path)?)
             }
             Location::Container { key, path } => {
@@ -146,11 +149,16 @@ impl Cp {
                 if self.follow_link && !file.link_target.is_empty() {
                     file = client.get_file(request_for(file.link_target)).await?;
                 }
-                let is_directory = FileType::from_raw_mode(file.mode) == FileType::Directory;
+                let is_directory = file_type(file.mode) == FileType::Directory;
                 SourceKind::new(is_directory, path)
             }
         })
     }
+}
+
+/// The type in an `st_mode`, which has only 16 bits on macOS.
+fn file_type(mode: u32) -> FileType {
+    u16::try_from(mode).map_or(FileType::Unknown, |mode| FileType::from_raw_mode(mode.into()))
 }
 
 /// Replaces the container ID in a "no such file" error by the key that the user typed. The error
@@ -183,7 +191,7 @@ async fn stat_destination(
             Err(Error::Refused(status)) if status.code() == Code::InvalidArgument => break,
             Err(error) => return Err(error),
         };
-        let existing = match FileType::from_raw_mode(file.mode) {
+        let existing = match file_type(file.mode) {
             FileType::Directory => Existing::Directory,
             FileType::Symlink => {
                 resolved_path = file.link_target;

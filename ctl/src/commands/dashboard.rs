@@ -60,8 +60,11 @@ impl Dashboard {
 /// browser receives a private file that redirects to it. Dropping the result deletes that file.
 fn open_browser(url: &str) -> Option<NamedTempFile> {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
-    let desktop_opener =
-        variable("DISPLAY").or(variable("WAYLAND_DISPLAY")).map(|_| "xdg-open".into());
+    let desktop_opener = if cfg!(target_os = "macos") {
+        Some("open".into())
+    } else {
+        variable("DISPLAY").or(variable("WAYLAND_DISPLAY")).map(|_| "xdg-open".into())
+    };
     let mut browser = tokio::process::Command::new(variable("BROWSER").or(desktop_opener)?);
     let mut file = NamedTempFile::with_suffix(".html").ok()?;
     write!(file, "<!doctype html><meta http-equiv=refresh content='0; url={url}'>").ok()?;

@@ -4,13 +4,21 @@
 //! directory, which they cannot leave. [`extract`] combines the two. [`Packer`] writes files to an
 //! archive: links are never followed, and special files never opened. [`mirror`] copies a directory
 //! while programs change it.
+//!
+//! On macOS, only the reader and the tree exist, for `swarmctl`.
+
+#![cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "only Linux has its users"))]
 
 mod entry_path;
 mod error;
 mod extract;
+#[cfg(target_os = "linux")]
 mod links;
+#[cfg(target_os = "linux")]
 pub mod mirror;
+#[cfg(target_os = "linux")]
 mod node;
+#[cfg(target_os = "linux")]
 mod packer;
 mod reader;
 mod tree;
@@ -19,7 +27,9 @@ mod xattrs;
 pub use entry_path::{BadPath, components, confined};
 pub use error::Error;
 pub use extract::extract;
+#[cfg(target_os = "linux")]
 pub use node::{Descriptors, Node};
+#[cfg(target_os = "linux")]
 pub use packer::{Packed, Packer};
 pub use reader::{Entry, Kind, ModifiedAt, TarReader};
 pub use tree::{Ids, Replaced, Tree};

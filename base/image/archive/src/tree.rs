@@ -24,7 +24,7 @@ use crate::Error;
 use crate::entry_path::DEPTH_MAX;
 use crate::reader::ModifiedAt;
 pub use metadata::Ids;
-use metadata::times;
+use metadata::{times, to_mode};
 
 /// Memory limit for the paths of directories whose times are set at the end, in bytes.
 const DIRECTORY_PATHS_BYTES_MAX: usize = 128 * 1024 * 1024;
@@ -290,7 +290,7 @@ impl Tree {
             if !self.return_to(&names) {
                 continue;
             }
-            rustix::fs::fchmod(self.current(), Mode::from_raw_mode(metadata.mode))
+            rustix::fs::fchmod(self.current(), to_mode(metadata.mode))
                 .map_err(|error| self.failed("set the mode of a directory in", error))?;
             if let Some(at) = metadata.modified_at {
                 rustix::fs::futimens(self.current(), &times(at))

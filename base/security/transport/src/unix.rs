@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::connection::Connection;
 
+#[cfg(target_os = "linux")]
 mod groups;
 
 /// Delay after a failed `accept`, usually because file descriptors are exhausted.
@@ -67,8 +68,9 @@ impl UnixPeer {
         let gid = credentials.gid();
         let pid = credentials.pid().and_then(|pid| u32::try_from(pid).ok()).unwrap_or(0);
         // The supplementary groups do not have to include the primary one.
-        let mut gids = groups::of_peer(stream)?;
-        gids.push(gid);
+        let gids = [gid];
+        #[cfg(target_os = "linux")]
+        let gids = [groups::of_peer(stream)?, gids.to_vec()].concat();
         Ok(Self { uid, gid, pid, is_allowed: access.allows(uid, &gids) })
     }
 }

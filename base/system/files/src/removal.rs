@@ -10,10 +10,9 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{
-    AtFlags, CWD, Dir, FileType, IFlags, Mode, OFlags, ResolveFlags, ioctl_getflags,
-    ioctl_setflags, openat, openat2, renameat, statat, unlinkat,
-};
+use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, openat, renameat, statat, unlinkat};
+#[cfg(target_os = "linux")]
+use rustix::fs::{IFlags, ResolveFlags, ioctl_getflags, ioctl_setflags, openat2};
 use rustix::io::Errno;
 use rustix::path::Arg;
 
@@ -158,8 +157,7 @@ impl Pass<'_> {
             self.record_result(name, removed);
             return None;
         }
-        let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_XDEV;
-        match openat2(dir, name, OPEN_DIRECTORY, Mode::empty(), resolve) {
+        match open_child(dir, name) {
             Ok(child) => Some(child),
             Err(errno) => {
                 self.record_result(name, Err(errno));
@@ -201,6 +199,18 @@ impl Pass<'_> {
     }
 }
 
+#[cfg(target_os = "linux")]
+fn open_child(dir: BorrowedFd<'_>, name: &CStr) -> Result<OwnedFd, Errno> {
+    let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_XDEV;
+    openat2(dir, name, OPEN_DIRECTORY, Mode::empty(), resolve)
+}
+
+/// Other systems only run `swarmctl`, whose trees contain no mounts.
+#[cfg(not(target_os = "linux"))]
+fn open_child(dir: BorrowedFd<'_>, name: &CStr) -> Result<OwnedFd, Errno> {
+    openat(dir, name, OPEN_DIRECTORY, Mode::empty())
+}
+
 fn unlink(dir: BorrowedFd<'_>, name: &CStr, flags: AtFlags) -> Result<(), Errno> {
     with_flags_cleared(dir, name, || unlinkat(dir, name, flags))
 }
@@ -230,6 +240,7 @@ fn with_flags_cleared(
 }
 
 /// Clears "immutable" and "append-only". Errors are ignored: the retried change then fails itself.
+#[cfg(target_os = "linux")]
 fn clear_flags(file: BorrowedFd<'_>) {
     let protections = IFlags::IMMUTABLE | IFlags::APPEND;
     if let Ok(flags) = ioctl_getflags(file)
@@ -238,6 +249,9 @@ fn clear_flags(file: BorrowedFd<'_>) {
         let _ = ioctl_setflags(file, flags - protections);
     }
 }
+
+#[cfg(not(target_os = "linux"))]
+fn clear_flags(_: BorrowedFd<'_>) {}
 
 #[cfg(test)]
 mod tests;

@@ -4,10 +4,14 @@ use std::io::ErrorKind;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 
-use archive::Node as FileHandle;
+#[cfg(target_os = "linux")]
+use archive::{Descriptors, Ids, Node, Packer};
+#[cfg(target_os = "linux")]
 use rustix::fs::{CWD, Mode, OFlags, openat};
 
 use super::plan::{Destination, Existing};
+#[cfg(not(target_os = "linux"))]
+pub(super) use super::portable::LocalFile;
 use crate::error::Error;
 
 /// Maximum length of a chain of symbolic links, as in the kernel.
@@ -27,16 +31,34 @@ pub(super) fn source_text(path: &Path) -> Result<String, Error> {
     })
 }
 
-/// Opens the source of a copy. A symbolic link is opened itself, unless `follow_link` is set.
-pub(super) fn open(path: &Path, follow_link: bool) -> Result<FileHandle, Error> {
-    let file = if follow_link {
-        openat(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
-            .map_err(Into::into)
-            .and_then(FileHandle::new)
-    } else {
-        FileHandle::at(CWD, path)
-    };
-    file.map_err(|source| Error::File { path: path.to_owned(), source })
+/// The source of a copy.
+#[cfg(target_os = "linux")]
+pub(super) struct LocalFile(Node);
+
+#[cfg(target_os = "linux")]
+impl LocalFile {
+    /// A symbolic link is opened itself, unless `follow_link` is set.
+    pub(super) fn open(path: &Path, follow_link: bool) -> Result<Self, Error> {
+        let node = if follow_link {
+            openat(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
+                .map_err(Into::into)
+                .and_then(Node::new)
+        } else {
+            Node::at(CWD, path)
+        };
+        node.map(Self).map_err(|source| Error::File { path: path.to_owned(), source })
+    }
+
+    pub(super) fn is_directory(&self) -> bool {
+        self.0.is_directory()
+    }
+
+    /// Writes a tar archive in which the file or directory has this name.
+    pub(super) fn pack(&self, name: &str, out: impl std::io::Write) -> std::io::Result<()> {
+        let mut packer = Packer::new(out, Descriptors::open()?, Ids::default());
+        packer.tree(name.as_bytes(), &self.0)?;
+        packer.finish().map(drop)
+    }
 }
 
 /// Finds out what exists at the destination of a copy.

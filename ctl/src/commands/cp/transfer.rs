@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use archive::{Descriptors, Ids, Node, Packer, Replaced, TarReader, Tree};
+use archive::{Ids, Replaced, TarReader, Tree};
 use proto::containers::containers_client::ContainersClient;
 use proto::containers::write_files_request::Part;
 use proto::containers::{ReadFilesRequest, WriteFilesOptions, WriteFilesRequest};
@@ -14,6 +14,7 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::chunks::{ChunkReceiver, ChunkSender};
+use super::local::LocalFile;
 use crate::error::Error;
 use crate::output::{self, Stream};
 
@@ -24,7 +25,7 @@ const ARCHIVE: &str = "the copy";
 /// The source of a copy. `name` is the name that the file or directory receives in the archive.
 pub(super) enum Source {
     Stdin,
-    Local { file: Node, name: String },
+    Local { file: LocalFile, name: String },
     Container { client: ContainersClient, path: String, follow_link: bool, name: String },
 }
 
@@ -69,17 +70,10 @@ impl Source {
                     }
                 }
             }
-            Self::Local { file, name } => {
-                let pack = move || -> std::io::Result<()> {
-                    let mut packer = Packer::new(sender, Descriptors::open()?, Ids::default());
-                    packer.tree(name.as_bytes(), &file)?;
-                    packer.finish().map(drop)
-                };
-                match blocking(pack).await? {
-                    Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
-                    packed => packed.map_err(|error| Error::Failed(error.to_string())),
-                }
-            }
+            Self::Local { file, name } => match blocking(move || file.pack(&name, sender)).await? {
+                Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
+                packed => packed.map_err(|error| Error::Failed(error.to_string())),
+            },
             Self::Container { client, path, follow_link, name } => {
                 let request = ReadFilesRequest { path, follow_link, name };
                 let mut responses = client.read_files(request).await?;

@@ -5,9 +5,12 @@
 use std::fs::File;
 use std::os::fd::{AsFd, BorrowedFd};
 
+#[cfg(target_os = "linux")]
+use rustix::fs::mknodat;
 use rustix::fs::{AtFlags, Dev, FileType, Mode, OFlags, XattrFlags, makedev};
 use rustix::io::Errno;
 
+use super::metadata::to_mode;
 use super::{Missing, NO_FOLLOW, Replaced, Tree, is_whiteout};
 use crate::Error;
 use crate::entry_path::confined;
@@ -85,10 +88,11 @@ impl Tree {
 
     /// Creates an empty file. Call [`Tree::finish_file`] after writing it.
     pub fn file(&mut self, name: &[u8]) -> Result<File, Error> {
-        let mut flags =
+        let flags =
             OFlags::CREATE | OFlags::EXCL | OFlags::RDWR | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         // An exact tree is read back to verify it, and a new access time would write the inode.
-        flags.set(OFlags::NOATIME, self.is_exact);
+        #[cfg(target_os = "linux")]
+        let flags = if self.is_exact { flags | OFlags::NOATIME } else { flags };
         self.create(name, "create a file in", |dir| {
             rustix::fs::openat(dir, name, flags, Mode::RUSR | Mode::WUSR)
         })
@@ -126,7 +130,7 @@ impl Tree {
         entry: &Entry,
     ) -> Result<(), Error> {
         let made = self.create(name, "create a device in", |dir| {
-            rustix::fs::mknodat(dir, name, kind, Mode::from_raw_mode(entry.mode), device)
+            mknodat(dir, name, kind, to_mode(entry.mode), device)
         });
         match made {
             Err(error) if error.os_error() == Some(Errno::PERM.raw_os_error()) => {
@@ -181,7 +185,7 @@ impl Tree {
     /// Hides `name` in lower layers, but keeps an entry of this layer.
     pub fn whiteout(&mut self, name: &[u8]) -> Result<(), Error> {
         let kind = FileType::CharacterDevice;
-        match rustix::fs::mknodat(self.current(), name, kind, Mode::empty(), NO_DEVICE) {
+        match mknodat(self.current(), name, kind, Mode::empty(), NO_DEVICE) {
             // This layer already has the name. A directory must become opaque, or overlayfs would
             // merge it with lower ones. Any other entry hides them by itself.
             Err(Errno::EXIST) => match self.open_directory(name) {
@@ -290,4 +294,10 @@ impl Tree {
         rustix::fs::fsetxattr(fd, crate::opaque_attribute(), b"y", XattrFlags::empty())
             .map_err(|error| self.failed("hide lower layers in", error))
     }
+}
+
+/// Older versions of macOS lack this call, so devices and named pipes cannot be extracted there.
+#[cfg(not(target_os = "linux"))]
+fn mknodat(_: BorrowedFd<'_>, _: &[u8], _: FileType, _: Mode, _: Dev) -> Result<(), Errno> {
+    Err(Errno::NOTSUP)
 }

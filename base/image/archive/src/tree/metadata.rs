@@ -8,7 +8,7 @@ use rustix::fs::{AtFlags, Gid, Mode, Timespec, Timestamps, Uid, XattrFlags};
 use rustix::io::Errno;
 
 use super::{NO_FOLLOW, Replaced, Tree};
-use crate::reader::{Entry, Kind, ModifiedAt};
+use crate::reader::{Entry, Kind, ModifiedAt, PERMISSION_BITS};
 use crate::{Error, xattrs};
 
 /// Number of user and group IDs, without the one that means "do not change".
@@ -58,7 +58,7 @@ impl Tree {
         };
         rustix::fs::fstat(file)
             .and_then(change_owner)
-            .and_then(|()| rustix::fs::fchmod(file, Mode::from_raw_mode(entry.mode)))
+            .and_then(|()| rustix::fs::fchmod(file, to_mode(entry.mode)))
             .map_err(|error| self.failed("set the owner of a file in", error))?;
         for (name, value) in &entry.xattrs {
             let set = rustix::fs::fsetxattr(file, &name[..], value, XattrFlags::empty());
@@ -109,7 +109,7 @@ impl Tree {
         let is_link = matches!(entry.kind, Kind::Symlink { .. });
         let is_private_tree = matches!(self.replaced, Replaced::Moved(_));
         if !is_link && is_private_tree {
-            rustix::fs::chmodat(dir, name, Mode::from_raw_mode(entry.mode), AtFlags::empty())
+            rustix::fs::chmodat(dir, name, to_mode(entry.mode), AtFlags::empty())
                 .map_err(|error| self.failed("set the mode of a file in", error))?;
         }
         for (attribute, value) in &entry.xattrs {
@@ -177,6 +177,11 @@ impl Tree {
             }
         }
     }
+}
+
+/// Converts the permissions of an entry. The type of a mode has only 16 bits on macOS.
+pub(super) fn to_mode(permissions: u32) -> Mode {
+    Mode::from_raw_mode(u16::try_from(permissions & PERMISSION_BITS).unwrap_or_default().into())
 }
 
 pub(super) fn times(at: ModifiedAt) -> Timestamps {

@@ -20,13 +20,13 @@ pub const USER_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Sends small messages immediately and detects dead peers.
 pub(super) fn tune(stream: &TcpStream) -> io::Result<()> {
-    let user_timeout_ms = u32::try_from(USER_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
     stream.set_nodelay(true)?;
     sockopt::set_socket_keepalive(stream, true)?;
     sockopt::set_tcp_keepidle(stream, KEEPALIVE_IDLE)?;
     sockopt::set_tcp_keepintvl(stream, KEEPALIVE_INTERVAL)?;
     sockopt::set_tcp_keepcnt(stream, KEEPALIVE_PROBES)?;
-    sockopt::set_tcp_user_timeout(stream, user_timeout_ms)?;
+    #[cfg(target_os = "linux")]
+    sockopt::set_tcp_user_timeout(stream, USER_TIMEOUT.as_millis().try_into().unwrap_or(u32::MAX))?;
     Ok(())
 }
 

@@ -32,6 +32,7 @@ Environment variables:
   SWARM_TOKEN_FILE  File with the join token. Remove it after the installation
   SWARM_ARGS        Arguments for `swarmctl init` or `join`, such as "--advertise-addr eth1"
   SWARM_DOCKER      1 adds the command `docker`, a link to swarmctl, if this machine has none
+  SWARM_DOCTOR      0 skips the check of this machine after the installation
   SWARM_WAIT        Seconds to retry joining until the manager responds [default: 60]
 
 Examples:
@@ -475,7 +476,7 @@ install() {
     else
         say "$version is already installed and running"
     fi
-    check_machine
+    [ "${SWARM_DOCTOR:-}" = 0 ] || check_machine
     enter_swarm
 }
 
@@ -507,7 +508,7 @@ uninstall() {
         rm -f "$docker_socket"
     fi
     # First the content, because the directory can be a link or a mount point.
-    rm -rf /var/lib/swarmd/* /run/swarm /var/log/swarmd.log*
+    rm -rf /var/lib/swarmd/* /var/lib/swarmd-upgrade /run/swarm /var/log/swarmd.log*
     rm -rf /var/lib/swarmd 2> /dev/null || say "/var/lib/swarmd is empty, but still mounted"
     # It can contain other files.
     [ "$state_dir" = /var/lib/swarmd ] ||

@@ -11,8 +11,8 @@ use clap::{Parser, Subcommand};
 use crate::commands::{
     backup, build, builder, client, compose, config, container, context, dashboard, debug,
     docker_check, doctor, events, image, info, inspect, job, manifest, network, node, plugin,
-    port_forward, registry, route, search, secret, service, stack, swarm, system, token, version,
-    volume,
+    port_forward, registry, route, search, secret, service, stack, swarm, system, token, upgrade,
+    version, volume,
 };
 use crate::connection::connect::Host;
 use crate::connection::context::{ContextStore, DEFAULT as DEFAULT_CONTEXT};
@@ -61,11 +61,12 @@ pub(crate) struct Program<C: Subcommand> {
 // shortcuts, such as `swarmctl run` for `swarmctl container run`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    Init(swarm::init::Init),
+    Init(Box<swarm::init::Init>),
     Join(swarm::join::Join),
     Leave(swarm::leave::Leave),
     JoinToken(swarm::join_token::JoinToken),
     Update(swarm::update::Update),
+    Upgrade(upgrade::Upgrade),
     Unlock(swarm::unlock::Unlock),
     Backup(backup::Backup),
     Restore(backup::restore::Restore),
@@ -217,17 +218,18 @@ impl Cli {
         let host = &selected_host.with_stale(self.stale);
         // The large futures are boxed, so that they do not enlarge the future of each command.
         match self.command {
-            Command::Init(command) => command.run(host).await,
+            Command::Init(command) => Box::pin(command.run(host)).await,
             Command::Join(command) => command.run(host).await,
             Command::Leave(command) => command.run(host).await,
             Command::JoinToken(command) => command.run(host).await,
             Command::Update(command) => command.run(host).await,
+            Command::Upgrade(command) => Box::pin(command.run(host)).await,
             Command::Unlock(command) => command.run(host).await,
             Command::Backup(command) => command.run(host).await,
             Command::Restore(command) => command.run(host).await,
             Command::UnlockKey(command) => command.run(host).await,
             Command::Swarm { command } => command.run(host).await,
-            Command::Node { command } => command.run(host).await,
+            Command::Node { command } => Box::pin(command.run(host)).await,
             Command::Service { command } => Box::pin(command.run(host)).await,
             Command::Stack { command } => Box::pin(command.run(host)).await,
             Command::Compose(command) => Box::pin(command.run(host)).await,

@@ -42,6 +42,7 @@ pub(crate) mod swarm;
 pub(crate) mod system;
 pub(crate) mod token;
 pub(crate) mod top;
+pub(crate) mod upgrade;
 pub(crate) mod version;
 pub(crate) mod volume;
 pub(crate) mod wait;

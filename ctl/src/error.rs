@@ -101,8 +101,30 @@ impl Error {
         }
     }
 
+    /// Whether the connection to the daemon has ended, so that the next request needs a new one.
+    pub(crate) fn is_lost_connection(&self) -> bool {
+        // Only a status that the transport has created on this side has a source.
+        matches!(self, Self::Refused(status)
+            if texts::is_lost_connection(status) || std::error::Error::source(status).is_some())
+    }
+
+    pub(crate) fn has_code(&self, code: tonic::Code) -> bool {
+        matches!(self, Self::Refused(status) if status.code() == code)
+    }
+
+    /// The same error as one about a machine or node.
+    pub(crate) fn about(self, subject: &str) -> Self {
+        match self {
+            Self::Several(errors) => {
+                Self::Several(errors.into_iter().map(|error| error.about(subject)).collect())
+            }
+            Self::Interrupted(_) => self,
+            _ => Self::Failed(format!("{subject}: {self}")),
+        }
+    }
+
     pub(crate) fn is_missing(&self) -> bool {
-        matches!(self, Self::Refused(status) if status.code() == tonic::Code::NotFound)
+        self.has_code(tonic::Code::NotFound)
     }
 
     /// True if the daemon is not a manager, and the request concerns the cluster.

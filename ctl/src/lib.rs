@@ -11,6 +11,7 @@ mod commands;
 mod connection;
 mod error;
 mod flags;
+mod fleet;
 mod home;
 mod output;
 // Compares a command line with that of the last release. The tests of other programs share it.

@@ -42,8 +42,15 @@ async fn announce(context: &LoopContext) {
         let due = schedule.take_due(&state, lacks_session, Instant::now());
         let queue_length = due.len();
         context.monitor.record_run(leader.system.now(), state.version(), queue_length);
+        // Behind NAT, only the mesh reaches a node. But a node has no tunnel to a manager that it
+        // does not know yet, so its own address is tried too.
+        let in_mesh = due.iter().filter(|_| state.is_mesh());
+        let mut targets: Vec<_> = in_mesh
+            .filter_map(|(node, _)| Some((*node, state.peer_address(state.node(*node)?)?)))
+            .collect();
+        targets.extend(due);
         let contact_node = |(node, addr)| contact(&*leader.node_dialer, node, addr, &state);
-        futures::stream::iter(due).for_each_concurrent(CALLS_MAX, contact_node).await;
+        futures::stream::iter(targets).for_each_concurrent(CALLS_MAX, contact_node).await;
     }
 }
 

@@ -75,6 +75,7 @@ impl Manager {
         let proposer: Arc<dyn Propose> = Arc::new(RaftProposer::new(raft.clone(), system.clone()));
         let membership = LocalMembership::new(parts.node_id, raft.clone());
         let dispatcher = Dispatcher::new(dispatcher::Options {
+            own_node: parts.node_id,
             store: store.clone(),
             // The dispatcher's decisions must not be committed after a change of the leader.
             proposer: Arc::new(RaftProposer::leading(raft.clone(), system.clone())),

@@ -56,6 +56,21 @@ pub const SESSION_RETRY_MAX: std::time::Duration = std::time::Duration::from_sec
 /// Maximum number of input bytes that a client may have in flight to a program in a container.
 pub const EXEC_INPUT_BYTES_MAX: usize = 1 << 20;
 
+/// The valid times after which an upgrade that is not confirmed is undone, in seconds.
+pub const CONFIRM_SECONDS: std::ops::RangeInclusive<u32> = 20..=3600;
+
+/// The free space that an installation needs, for the new and the previous version and the upload.
+pub const UPGRADE_FREE_BYTES_MIN: u64 = 512 << 20;
+
+impl maintenance::GetStatusResponse {
+    /// Whether an upgrade of the node has begun and not ended.
+    #[must_use]
+    pub fn is_upgrading(&self) -> bool {
+        use maintenance::Phase::{Installing, Returning, Waiting};
+        matches!(self.phase(), Installing | Waiting | Returning)
+    }
+}
+
 /// The amount by which a line counts against the limit for unacknowledged logs, at both ends of a
 /// stream: the bytes of its text and of its labels (`details`), plus a fixed overhead.
 #[must_use]
@@ -126,6 +141,8 @@ pub use packages::swarm::images::v1 as images;
 pub use packages::swarm::local::v1 as local;
 /// Logs of containers.
 pub use packages::swarm::logs::v1 as logs;
+/// Upgrades and reboots of machines.
+pub use packages::swarm::maintenance::v1 as maintenance;
 /// Requests of managers to nodes without a session.
 pub use packages::swarm::node::v1 as node;
 /// Objects of the cluster.

@@ -68,10 +68,20 @@ fn join(addresses: &[IpAddr]) -> String {
     texts.join(", ")
 }
 
-/// Name prefixes of the bridges of container engines and virtual machines; `sw-` is that of this
-/// daemon. Other machines cannot reach the addresses of these bridges.
-const CONTAINER_BRIDGES: [&str; 9] =
-    ["docker", "podman", "cni", "nerdctl", "virbr", "lxcbr", "lxdbr", "incusbr", "sw-"];
+/// Name prefixes of the bridges of container engines and virtual machines; the last two are those of
+/// this daemon. Other machines cannot reach the addresses of these bridges.
+const CONTAINER_BRIDGES: [&str; 10] = [
+    "docker",
+    "podman",
+    "cni",
+    "nerdctl",
+    "virbr",
+    "lxcbr",
+    "lxdbr",
+    "incusbr",
+    "sw-",
+    "swarm-mesh",
+];
 
 /// An interface and one of its addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -59,7 +59,11 @@ impl Addresses {
             let stored = old.advertise_addr.parse::<SocketAddr>();
             stored.or_else(|_| address::choose_advertise(DEFAULT, listen, &data_path, &machine))?
         };
-        Ok(only_manager_settings(listen, advertise, data_path, &machine))
+        let public_addr = old.public_addr.filter(|public| *public == advertise.ip());
+        Ok(Settings {
+            public_addr,
+            ..only_manager_settings(listen, advertise, data_path, &machine)
+        })
     }
 }
 
@@ -99,6 +103,7 @@ pub(crate) fn settings(
         advertise_interface: interface_of(advertise.ip()),
         data_path_interface: data_path.first().copied().map(interface_of).unwrap_or_default(),
         data_path,
+        public_addr: None,
         machine: MachineIdentity::read(),
         recovered_at: 0,
         is_incomplete: false,

@@ -53,7 +53,11 @@ pub(crate) struct Issued {
     pub(crate) managers: Vec<String>,
 }
 
-/// Joins the cluster of `token` through the manager at `addr`.
+/// Decides from the first response of a manager whether this machine can join its cluster.
+pub(crate) type JoinCheck<'a> =
+    &'a (dyn Fn(&GetRootCertificateResponse) -> Result<(), Error> + Sync);
+
+/// Joins the cluster of `token` through the manager at `addr`. Also returns its first response.
 ///
 /// # Errors
 /// If no manager responds, the token belongs to another cluster, or the manager rejects it.
@@ -61,9 +65,10 @@ pub(crate) async fn join(
     addr: &str,
     token: &JoinToken,
     availability: Availability,
-) -> Result<Issued, Error> {
+    check: JoinCheck<'_>,
+) -> Result<(Issued, GetRootCertificateResponse), Error> {
     // Boxed, because the TLS handshakes make the future large.
-    let attempt = || Box::pin(join_once(addr, token, availability));
+    let attempt = || Box::pin(join_once(addr, token, availability, check));
     with_retries(|| with_timeout(addr, JOIN_TIMEOUT, attempt())).await
 }
 
@@ -101,12 +106,15 @@ async fn join_once(
     addr: &str,
     token: &JoinToken,
     availability: Availability,
-) -> Result<Issued, Error> {
-    let bundle = fetch_unverified_roots(addr).await?.bundle_pem;
+    check: JoinCheck<'_>,
+) -> Result<(Issued, GetRootCertificateResponse), Error> {
+    let introduction = fetch_unverified_roots(addr).await?;
+    let bundle = introduction.bundle_pem.clone();
     // This comparison is the only proof that the root CA is authentic.
     if !token.matches_bundle(bundle.as_bytes()) {
         return Err(Error::RootMismatch { addr: addr.to_owned() });
     }
+    check(&introduction)?;
     let roots = RootBundle::from_pem(bundle)?;
     let pinned = pinned_channel(addr, &roots).await.map_err(unreachable_at(addr))?;
     let key = PrivateKey::generate()?;
@@ -117,10 +125,8 @@ async fn join_once(
     };
     let issued =
         CaClient::new(pinned).issue_node_certificate(request).await.map_err(refused(addr))?;
-    Ok(Issued {
-        identity: Identity::new(key, &issued.chain_pem, roots)?,
-        managers: issued.managers,
-    })
+    let identity = Identity::new(key, &issued.chain_pem, roots)?;
+    Ok((Issued { identity, managers: issued.managers }, introduction))
 }
 
 async fn fetch_unverified_roots(addr: &str) -> Result<GetRootCertificateResponse, Error> {
@@ -186,11 +192,11 @@ pub(crate) async fn renew(tls: &Tls, managers: &[String]) -> Result<Issued, Rene
     })
 }
 
-async fn with_timeout(
+async fn with_timeout<T>(
     addr: &str,
     limit: Duration,
-    attempt: impl Future<Output = Result<Issued, Error>>,
-) -> Result<Issued, Error> {
+    attempt: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
     let result = tokio::time::timeout(limit, attempt).await;
     result.unwrap_or_else(|_| Err(Error::Timeout { addr: addr.to_owned(), after: limit }))
 }
@@ -270,7 +276,7 @@ mod tests {
         let root = transport::identity::RootCa::generate(Timestamp::now()).unwrap();
         let token = JoinToken::generate(root.bundle()).unwrap();
         let started_at = Instant::now();
-        let joined = join(&addr, &token, Availability::Active).await;
+        let joined = join(&addr, &token, Availability::Active, &|_| Ok(())).await;
         assert!(matches!(joined, Err(Error::Unreachable { .. })));
         assert!(started_at.elapsed() < 2 * UNREACHABLE_TIME_MAX);
     }

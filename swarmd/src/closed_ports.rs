@@ -1,6 +1,7 @@
 //! Warns a new node if its firewall blocks the other nodes.
 
 use proto::objects;
+use types::cluster::ClusterNetworkSpec;
 use types::host_check::Finding;
 use types::network::{ENCRYPTED_PORT, GOSSIP_PORT, IMAGE_PORT};
 
@@ -9,12 +10,21 @@ const NODES: &str = "NODES";
 
 /// Returns a warning if the firewall blocks ports that other nodes must reach. `manager_addr` is
 /// the address of this node if it is a manager.
-pub(crate) async fn warnings(manager_addr: Option<&str>, vxlan_port: u16) -> Vec<objects::Finding> {
+pub(crate) async fn warnings(
+    manager_addr: Option<&str>,
+    network: &ClusterNetworkSpec,
+) -> Vec<objects::Finding> {
     let manager_port = manager_addr.and_then(|addr| addr.rsplit(':').next()?.parse().ok());
-    let tcp = manager_port.into_iter().chain([IMAGE_PORT]);
-    let udp = [GOSSIP_PORT, vxlan_port, ENCRYPTED_PORT];
-    let mut ports: Vec<String> = tcp.map(|port| format!("{port}/tcp")).collect();
-    ports.extend(udp.map(|port| format!("{port}/udp")));
+    let mut ports: Vec<String> =
+        manager_port.iter().map(|port: &u16| format!("{port}/tcp")).collect();
+    if network.mesh {
+        // All other traffic passes WireGuard, to whose port only managers must admit packets.
+        ports.extend(manager_port.map(|_| format!("{ENCRYPTED_PORT}/udp")));
+    } else {
+        let udp = [GOSSIP_PORT, network.data_path_port, ENCRYPTED_PORT];
+        ports.push(format!("{IMAGE_PORT}/tcp"));
+        ports.extend(udp.map(|port| format!("{port}/udp")));
+    }
     let check = move || worker::closed_ports(&ports, worker::Callers::Nodes);
     match tokio::task::spawn_blocking(check).await {
         Ok(Some((firewall, closed))) if !closed.is_empty() => {

@@ -1,5 +1,5 @@
-//! Routes requests for containers, builds, images, volumes, plugins and networks to the node that
-//! has them, without changing their messages.
+//! Routes requests for containers, builds, images, volumes, plugins, networks and upgrades to the
+//! node that they concern, without changing their messages.
 //!
 //! Users call the [`ContainerRouter`]. If a header selects another node, it sends the request to
 //! the [`PermittedContainers`] there. Each request has its own connection between the two nodes, so
@@ -34,6 +34,7 @@ use proto::daemon::plugins_server::SERVICE_NAME as PLUGINS;
 use proto::daemon::volumes_server::SERVICE_NAME as VOLUMES;
 use proto::local::local_containers_server::SERVICE_NAME as LOCAL_CONTAINERS;
 use proto::local::local_networks_server::SERVICE_NAME as LOCAL_NETWORKS;
+use proto::maintenance::maintenance_server::SERVICE_NAME as MAINTENANCE;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::server::NamedService;
@@ -54,8 +55,8 @@ pub(crate) trait Respond: Clone + Send + Sync + 'static {
 }
 
 /// The gRPC services whose requests can go to another node.
-const SERVICES: [&str; 7] =
-    [CONTAINERS, BUILDS, IMAGES, VOLUMES, LOCAL_CONTAINERS, LOCAL_NETWORKS, PLUGINS];
+const SERVICES: [&str; 8] =
+    [CONTAINERS, BUILDS, IMAGES, VOLUMES, LOCAL_CONTAINERS, LOCAL_NETWORKS, PLUGINS, MAINTENANCE];
 
 /// Adds all [`SERVICES`] to `routes`. Each index needs its own line, or it is not served.
 pub(crate) fn add_services<R: Respond>(routes: Routes, handler: &R) -> Routes {
@@ -67,6 +68,7 @@ pub(crate) fn add_services<R: Respond>(routes: Routes, handler: &R) -> Routes {
         .add_service(Server::<R, 4>(handler.clone()))
         .add_service(Server::<R, 5>(handler.clone()))
         .add_service(Server::<R, 6>(handler.clone()))
+        .add_service(Server::<R, 7>(handler.clone()))
 }
 
 /// One of the [`SERVICES`]. Each needs a type of its own, because tonic routes by a constant name.

@@ -13,11 +13,12 @@ use worker::events::Journal;
 use worker::{Files, Images, NodeEvents, PluginOptions, VolumeStore};
 
 use crate::advertise::bind_listener;
-use crate::containers::ContainerRouter;
+use crate::containers::{ContainerRouter, NodeServices};
 use crate::control_proxy::ControlProxy;
 use crate::docker_api::Listener;
 use crate::environment::Environment;
 use crate::events::EventSource;
+use crate::maintenance::MaintenanceService;
 use crate::membership::{Init, Initialized, Join, Membership};
 use crate::options::EngineParts;
 use crate::peers::Peers;
@@ -48,7 +49,6 @@ impl Daemon {
         let events_for_leader = NodeEvents::restore(state_dir.agent(), Timestamp::now());
         let journal = events_for_leader.journal();
         let wireguard = options.engine.wireguard();
-        let runs_containers = wireguard.is_some();
         let peers = Peers::default();
         let dialer = Arc::new(peers.clone());
         let images =
@@ -68,7 +68,9 @@ impl Daemon {
         let status = watch::Sender::new(LocalNodeStatus::default());
         let control = ControlProxy::new(status.subscribe());
         let events = EventSource::start(&control, events_for_leader, &tasks);
-        let containers = ContainerRouter::new(&machine, &control, &peers, &events, &tasks);
+        let maintenance = MaintenanceService::new(&options.socket);
+        let own_node = NodeServices::new(&machine, maintenance, &events.journal);
+        let containers = ContainerRouter::new(own_node, &control, &peers, &events, &tasks);
         let environment = Arc::new(Environment {
             state_dir,
             files: node_files,
@@ -84,7 +86,7 @@ impl Daemon {
             secret_drivers: Arc::new(options.secret_drivers),
             peers,
             image_service: images.service_for_nodes(),
-            image_registry: runs_containers.then(|| images.registry().clone()),
+            image_registry: wireguard.is_some().then(|| images.registry().clone()),
             wireguard,
             monitor: Arc::default(),
             manager_access: watch::Sender::default(),
@@ -101,17 +103,16 @@ impl Daemon {
         }
         let membership = Arc::new(Membership::new(environment));
         let stop = CancellationToken::new();
-        {
-            // While the node starts, users can read its status, but joins and leaves must wait.
-            let mut node = membership.node.lock().await;
-            membership.set_pending_if_member();
-            let gid = options.socket_gid;
-            local_socket::serve(&membership, &options.socket, gid, &stop)?;
-            docker_api::serve(&membership, options.docker_socket, docker_listener, gid, &stop)?;
-            // `Box::pin`, here and in the methods below, keeps large futures out of the caller's.
-            Box::pin(membership.resume_into(&mut node)).await;
-            membership.has_resumed.send_replace(true);
-        }
+        // While the node starts, users can read its status, but joins and leaves must wait.
+        let mut node = membership.node.lock().await;
+        membership.set_pending_if_member();
+        let gid = options.socket_gid;
+        local_socket::serve(&membership, &options.socket, gid, &stop)?;
+        docker_api::serve(&membership, options.docker_socket, docker_listener, gid, &stop)?;
+        // `Box::pin`, here and in the methods below, keeps large futures out of the caller's.
+        Box::pin(membership.resume_into(&mut node)).await;
+        membership.has_resumed.send_replace(true);
+        drop(node);
         Ok(Self { membership, stop })
     }
 
@@ -132,7 +133,7 @@ impl Daemon {
     #[boxed::future]
     pub async fn join(&self, request: Join) -> Result<NodeId, Error> {
         let never_canceled = CancellationToken::new();
-        Box::pin(self.membership.join(request, &never_canceled)).await
+        Ok(Box::pin(self.membership.join(request, &never_canceled)).await?.node_id)
     }
 
     /// Leaves the swarm. A manager requires `force`.

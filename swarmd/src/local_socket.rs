@@ -27,6 +27,7 @@ use transport::Tls;
 use transport::authorize::Policy;
 use transport::tls::CertificateStatus;
 use transport::unix::Access;
+use types::cluster::ClusterNetworkSpec;
 use types::node::Availability;
 use types::{ClusterSpec, NodeRole};
 
@@ -171,12 +172,12 @@ impl DaemonRpcs for DaemonService {
                 .map_err(|error| Status::invalid_argument(error.to_string()))?
                 .unwrap_or_default(),
         };
-        let vxlan_port = init.spec.network.data_path_port;
+        let network = init.spec.network.clone();
         let membership = self.membership.clone();
         let initialized =
             self.membership.run_to_end(async move { membership.init(init).await }).await?;
         Ok(Response::new(InitResponse {
-            warnings: closed_ports::warnings(Some(&initialized.advertise_addr), vxlan_port).await,
+            warnings: closed_ports::warnings(Some(&initialized.advertise_addr), &network).await,
             node_id: initialized.node_id.to_string(),
             advertise_addr: initialized.advertise_addr,
             worker_token: initialized.worker_token,
@@ -197,7 +198,7 @@ impl DaemonRpcs for DaemonService {
         let membership = self.membership.clone();
         let canceled = CancellationToken::new();
         let _cancel_on_disconnect = canceled.clone().drop_guard();
-        let node_id = self
+        let joined = self
             .membership
             .run_to_end(async move { membership.join(join, &canceled).await })
             .await?;
@@ -208,11 +209,13 @@ impl DaemonRpcs for DaemonService {
             member.filter(|_| role == NodeRole::Manager).map(|member| member.advertise_addr);
         // The node does not know the swarm's port of VXLAN yet, so it checks the default port.
         // `swarmctl doctor` tests the actual one.
-        let vxlan_port = types::network::DATA_PATH_PORT_DEFAULT;
+        let network = ClusterNetworkSpec { mesh: joined.is_mesh, ..ClusterNetworkSpec::default() };
+        let mut warnings = closed_ports::warnings(manager_addr.as_deref(), &network).await;
+        warnings.extend(joined.warning.as_ref().map(Into::into));
         Ok(Response::new(JoinResponse {
-            node_id: node_id.to_string(),
+            node_id: joined.node_id.to_string(),
             role: objects::NodeRole::from(role).into(),
-            warnings: closed_ports::warnings(manager_addr.as_deref(), vxlan_port).await,
+            warnings,
         }))
     }
 

@@ -7,15 +7,17 @@ use manager::InitialState;
 use tokio::sync::{Mutex, MutexGuard, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use transport::identity::{FilesError, JoinToken, KeyFileError, UnlockKey};
+use types::host_check::Finding;
 use types::node::Availability;
 use types::{ClusterSpec, NodeId, NodeRole, System};
 use worker::Files;
 
-use crate::advertise::{self, Addresses, advertise_towards, bind_listener, manager_port, resolve};
+use crate::advertise::{self, Addresses, bind_listener, manager_port, resolve};
 use crate::certificate::{self, Issued, JOIN_TIMEOUT};
 use crate::environment::Environment;
 use crate::local_status::LocalNodeState;
 use crate::machine_identity::MachineIdentity;
+use crate::nat::JoinAddresses;
 use crate::node::{NodeHandle, Start};
 use crate::running_manager::Bootstrap;
 use crate::state_dir::Settings;
@@ -60,6 +62,13 @@ pub struct Join {
     /// As for [`Init`].
     pub data_path_addr: String,
     pub availability: Availability,
+}
+
+/// Result of joining a swarm.
+pub(crate) struct Joined {
+    pub(crate) node_id: NodeId,
+    pub(crate) is_mesh: bool,
+    pub(crate) warning: Option<Finding>,
 }
 
 /// This machine's node, if it is in a swarm.
@@ -160,6 +169,7 @@ impl Membership {
         };
         // The certificate is readable while the key is locked, so the networks need not wait.
         if let Some(subject) = self.environment.files.subject()? {
+            self.environment.engine.networks.set_public_address(settings.public_addr);
             self.environment.engine.use_with_saved_networks(
                 subject.node_id,
                 advertise::data_path(&settings),
@@ -194,6 +204,9 @@ impl Membership {
         let cert_expiry_min = self.environment.cert_expiry_min;
         manager::control_api::validate::cluster_spec(&request.spec, cert_expiry_min)?;
         address_pools::check(&request.spec.network.pools)?;
+        if request.spec.network.mesh {
+            self.check_supports_mesh()?;
+        }
         let addresses = Addresses {
             listen: request.listen_addr,
             advertise: request.advertise_addr,
@@ -221,12 +234,20 @@ impl Membership {
         Ok(Initialized { node_id, advertise_addr: advertise, worker_token, unlock_key })
     }
 
+    fn check_supports_mesh(&self) -> Result<(), Error> {
+        if self.environment.wireguard != Some(worker::Wireguard::Kernel) {
+            return Ok(());
+        }
+        let problem = "it needs WireGuard in user space: start swarmd without --kernel-wireguard";
+        Err(Error::Field { field: "mesh", problem: problem.to_owned() })
+    }
+
     /// Joins a swarm, unless `canceled` before a manager has accepted this node.
     pub(crate) async fn join(
         &self,
         request: Join,
         canceled: &CancellationToken,
-    ) -> Result<NodeId, Error> {
+    ) -> Result<Joined, Error> {
         let mut current = self.lock_without_swarm().await?;
         let token: JoinToken = request.token.parse()?;
         let manager_addr = resolve(&request.remote_addr).await?;
@@ -239,23 +260,31 @@ impl Membership {
             Ok(listener) => listener.local_addr().unwrap_or(requested),
             Err(_) => requested,
         };
-        let advertise = advertise_towards(
+        let addresses = JoinAddresses::choose(
             &request.advertise_addr,
+            data_path_addrs,
             bound,
             manager_addr,
-            &data_path_addrs,
             &machine,
         )?;
+        let check = |response: &proto::ca::GetRootCertificateResponse| {
+            if response.is_mesh {
+                self.check_supports_mesh()?;
+            }
+            addresses.check(response)
+        };
         let remote = manager_addr.to_string();
-        let joining = certificate::join(&remote, &token, request.availability);
+        let joining = certificate::join(&remote, &token, request.availability, &check);
         let issued = canceled.run_until_cancelled(joining).await.ok_or(Error::Stopping)?;
-        let Issued { identity, mut managers } = issued?;
+        let (Issued { identity, mut managers }, response) = issued?;
         if !managers.contains(&remote) {
             managers.push(remote);
         }
         let node_id = identity.node_id();
         let role = identity.role();
-        let mut settings = advertise::settings(bound, advertise, data_path_addrs, &machine);
+        let mut settings =
+            advertise::settings(bound, addresses.advertise, addresses.data_path.clone(), &machine);
+        settings.public_addr = addresses.public(&response);
         settings.managers.clone_from(&managers);
         let manager = match role {
             NodeRole::Worker => None,
@@ -265,7 +294,11 @@ impl Membership {
         tracing::info!(node = %node_id, %role, "joined a swarm");
         *current = Some(node);
         self.wait_until_ready().await?;
-        Ok(node_id)
+        Ok(Joined {
+            node_id,
+            is_mesh: response.is_mesh,
+            warning: addresses.warning(&response, &machine),
+        })
     }
 
     /// Waits until the node is no longer `Pending`, so that the next command can use it.

@@ -15,7 +15,8 @@ use prost::Message;
 use proto::rpc::Rpc;
 use proto::rpcs::{
     builds, ca, containers, control, daemon, dispatcher, events, image_transfer, images,
-    local_containers, local_networks, log_broker, node, plugins, raft, volume_transfer, volumes,
+    local_containers, local_networks, log_broker, maintenance, node, plugins, raft,
+    volume_transfer, volumes,
 };
 use transport::authorize::Caller;
 use types::EventKind::{self, Builder, Container, Daemon, Image, Network, Volume};
@@ -233,6 +234,14 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         named(plugins::DISABLE, ANY_NODE, Daemon, |request| request.name),
         named(plugins::SET, ANY_NODE, Daemon, |request| request.name),
         named(plugins::REMOVE, ANY_NODE, Daemon, |request| request.name),
+        // For the same reason, operators may replace the programs of a node.
+        unrecorded(maintenance::GET_STATUS, ANY_NODE),
+        unrecorded(maintenance::CLAIM, ANY_NODE),
+        named_pair(maintenance::INSTALL, ANY_NODE, Daemon, |request| {
+            (request.version, request.sha256)
+        }),
+        named(maintenance::CONFIRM, ANY_NODE, Daemon, |request| request.version),
+        recorded(maintenance::REBOOT, ANY_NODE, Daemon),
     ]
 });
 

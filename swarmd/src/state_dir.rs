@@ -74,6 +74,9 @@ pub struct Settings {
     /// `advertise_addr`.
     #[serde(default)]
     pub data_path: Vec<IpAddr>,
+    /// The address of a one-to-one NAT, which other nodes use instead of `data_path`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub public_addr: Option<IpAddr>,
     /// Interface of the advertise address; empty if it is not an address of this machine.
     #[serde(default)]
     pub advertise_interface: String,
@@ -401,6 +404,7 @@ mod tests {
             advertise_addr: "10.0.0.1:2377".to_owned(),
             managers: vec!["10.0.0.2:2377".to_owned()],
             data_path: vec!["10.1.0.1".parse().unwrap()],
+            public_addr: Some("192.0.2.1".parse().unwrap()),
             advertise_interface: "eth0".to_owned(),
             data_path_interface: "eth1".to_owned(),
             machine: MachineIdentity::read(),

@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::Result;
 
 use crate::build::{self, cargo, root, run, succeeds_quietly};
-use crate::{arm, packages, tidy};
+use crate::{arm, macos, packages, tidy};
 
 /// The version of cargo-deny that `deny.toml` is written for.
 const DENY_VERSION: &str = "0.19.0";
@@ -25,7 +25,19 @@ pub(crate) fn check() -> Result<()> {
     let mut clippy = build::cargo_with_progress("clippy");
     clippy.args(["--workspace", "--all-targets", "--", "-D", "warnings"]);
     build::executables(&mut clippy)?;
-    check_arm()
+    check_arm()?;
+    check_macos()
+}
+
+fn check_macos() -> Result<()> {
+    let Some(toolchain) = macos::Toolchain::find()? else {
+        eprintln!(
+            "skipped: checking for macOS needs a compiler, which `cargo xtask test --all` installs"
+        );
+        return Ok(());
+    };
+    eprintln!("Checking swarmctl for macOS");
+    build::executables(&mut toolchain.cargo("check")).map(drop)
 }
 
 /// Type-checks for ARM, where `c_char` is unsigned and some system calls do not exist.

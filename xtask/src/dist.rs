@@ -48,8 +48,9 @@ struct Release {
     compression: u8,
     /// Whether to omit the Debian and RPM packages and the debug information.
     is_archive_only: bool,
-    /// Whether it is a published release, whose programs report their version without the commit.
-    is_official: bool,
+    /// The URL and the public key of a published release. `swarmctl` contains them, and the programs
+    /// report their version without the commit.
+    site: Option<(String, String)>,
     /// Content of `install.sh`.
     installer: String,
 }
@@ -62,7 +63,7 @@ impl Release {
             time: release_time()?,
             compression: 6,
             is_archive_only: false,
-            is_official: false,
+            site: None,
             installer: std::fs::read_to_string(build::root().join("deploy/install.sh"))?,
         })
     }
@@ -141,17 +142,25 @@ impl Release {
     }
 }
 
-/// Runs `dist [ARCHITECTURE] [--archive]`.
+/// Runs `dist [ARCHITECTURE] [--archive] [--output=DIRECTORY]`.
 pub(crate) fn run(options: &[&str]) -> Result<()> {
     let mut release = Release::new(std::env::consts::ARCH)?;
+    let mut directory = target_directory()?.join(OUTPUT_DIR);
+    if std::env::var_os(BIN_DIR_VAR).is_some() {
+        // These are usually the large programs of the tests.
+        release.compression = 1;
+    }
     for &option in options {
         match option {
+            _ if option.starts_with("--output=") => directory = option["--output=".len()..].into(),
             "--archive" => release.is_archive_only = true,
             _ if ARCHITECTURES.contains(&option) => option.clone_into(&mut release.architecture),
-            _ => bail!("unknown option {option:?}: valid are x86_64, aarch64 and --archive"),
+            _ => bail!(
+                "unknown option {option:?}: valid are x86_64, aarch64, --archive and --output=DIRECTORY"
+            ),
         }
     }
-    let files = create(&release, &target_directory()?.join(OUTPUT_DIR))?;
+    let files = create(&release, &std::path::absolute(directory)?)?;
     print_sizes(&files)
 }
 
@@ -256,9 +265,8 @@ fn compile(release: &Release) -> Result<PathBuf> {
         let linker = format!("target.{target}.linker={:?}", release.tool("gcc"));
         cargo.args(["--config", &linker]);
     }
-    if release.is_official {
-        // With this, the programs report their version without the commit.
-        cargo.env("SWARM_RELEASE", "1");
+    if let Some((url, key)) = &release.site {
+        name_site(&mut cargo, url, key);
     }
     if !release.is_archive_only {
         // Neither setting affects optimization. `pack` splits off the debug information later.
@@ -267,6 +275,12 @@ fn compile(release: &Release) -> Result<PathBuf> {
     }
     cargo.args(["--bins", "--release"]).args(package_options());
     build::programs_directory(&build::executables(&mut cargo)?)
+}
+
+/// Compiles the URL and the public key of a site into `swarmctl`, and makes the programs report
+/// their version without the commit.
+fn name_site(cargo: &mut Command, url: &str, key: &str) {
+    cargo.env("SWARM_RELEASE", "1").env("SWARM_RELEASE_URL", url).env("SWARM_RELEASE_KEY", key);
 }
 
 /// The `-p` options with which cargo selects all programs of the archive.
@@ -296,14 +310,7 @@ fn pack(programs: &Path, output_dir: &Path, release: &Release) -> Result<Vec<Pat
 
     let archive_dir = output_dir.join(&name);
     tree::write(&archive_dir.join("root"), &stripped, &Layout::LOCAL, release)?;
-    // The packages are for distributions with systemd, so only the archive supports OpenRC.
-    for (from, to, mode) in [
-        ("deploy/openrc/swarmd", "root/etc/init.d/swarmd", 0o755),
-        ("deploy/openrc/swarmd.logrotate", "root/etc/logrotate.d/swarmd", 0o644),
-    ] {
-        tree::copy(from, &archive_dir.join(to), mode)?;
-    }
-    tree::create(&archive_dir.join("install.sh"), release.installer.as_bytes(), 0o755)?;
+    tree::add_installer(&archive_dir, release)?;
     add_demo(programs, &archive_dir, release)?;
 
     let mut files = vec![compress(&archive_dir, release)?];
@@ -320,6 +327,10 @@ fn pack(programs: &Path, output_dir: &Path, release: &Release) -> Result<Vec<Pat
     for file in &files {
         write_checksum(file)?;
     }
+    // `swarmctl upgrade` compares this with the versions of the nodes.
+    let reported = output(release.command(&stripped.join("swarmd")).arg("--version"))?;
+    let version_line = reported.strip_prefix("swarmd ").context("swarmd prints its name")?;
+    std::fs::write(output_dir.join(format!("VERSION-{architecture}")), version_line)?;
     for directory in [&temporary, &archive_dir, &debug] {
         std::fs::remove_dir_all(directory)?;
     }
@@ -348,7 +359,8 @@ fn remove_previous(output_dir: &Path, release: &Release) -> Result<()> {
     for entry in std::fs::read_dir(output_dir)? {
         let path = entry?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        if !architectures.iter().any(|architecture| name.contains(architecture)) {
+        let is_ours = name.starts_with(NAME) || name.starts_with("VERSION-");
+        if !is_ours || !architectures.iter().any(|architecture| name.contains(architecture)) {
             continue;
         }
         let removed = if path.is_dir() {

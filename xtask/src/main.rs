@@ -15,6 +15,7 @@ mod demo;
 mod dist;
 mod features;
 mod fuzz;
+mod macos;
 mod packages;
 mod record;
 mod recording;
@@ -62,6 +63,7 @@ Usage: cargo xtask COMMAND
                     aarch64        Build for 64-bit ARM, with rustup's target if it is installed, or
                                    else with Debian's compiler, which is unpacked in target
                     --archive      Only the archive, without packages and debug information
+                    --output=DIR   Write to this directory, and replace its files of that architecture
   release         Write target/release-site, which a web server or release page can offer: the files
                   of `dist` for x86-64 and ARM, signed checksums and the installer
                     --url URL      Address at which the files will be available (required)

@@ -34,6 +34,7 @@ const PEBBLE: Tool = tool("pebble", "pebble", "issues the certificates of routes
 const CHROMIUM: Tool = tool("chromedriver", "chromium-driver", "opens pages in a browser");
 const NFT: Tool = tool("nft", "nftables", "lists and changes firewall rules in tests");
 const IPTABLES: Tool = tool("iptables", "iptables", "is the firewall of nodes in tests");
+const SSHD: Tool = tool("sshd", "openssh-server", "connects swarmctl to another machine");
 const MKFS: Tool = tool("mkfs.ext4", "e2fsprogs", "creates disks that tests fill");
 const MMDEBSTRAP: Tool =
     tool("mmdebstrap", "mmdebstrap", "creates the Debian systems on which tests install swarm");
@@ -63,6 +64,9 @@ pub(crate) const BENCH: &[Tool] = &[
     CURL,
     CHROMIUM,
     OPENSSL,
+    NFT,
+    OBJCOPY,
+    SSHD,
     tool("wrk", "wrk", "loads proxies with HTTP/1.1"),
     tool("h2load", "nghttp2-client", "loads proxies with HTTP/2"),
 ];
@@ -93,7 +97,7 @@ pub(crate) const TEST: &[Tool] = &[
     tool("tshark", "tshark", "decodes captured packets"),
     tool("skopeo", "skopeo", "exchanges images with the swarm"),
     tool("shellcheck", "shellcheck", "checks shell scripts"),
-    tool("sshd", "openssh-server", "connects swarmctl to another machine"),
+    SSHD,
     CURL,
     tool("script", "bsdutils", "runs commands in a terminal"),
     MKFS,
@@ -104,6 +108,9 @@ pub(crate) const SLOW_TEST: &[Tool] = &[
     MMDEBSTRAP,
     OBJCOPY,
     RPM,
+    tool("sudo", "sudo", "lets a user other than root add machines"),
+    tool("wireguard-go", "wireguard-go", "is the VPN between nodes in a test"),
+    tool("wg", "wireguard-tools", "configures that VPN"),
     tool("vagrant", "vagrant-libvirt", "validates the Vagrantfile"),
     tool("cloud-init", "cloud-init", "validates user data"),
 ];

@@ -84,6 +84,11 @@ fn build_all(size: Size) -> Result<Tests> {
         check::install_deny();
     }
     check::rules()?;
+    if size == Size::Long
+        && let Some(toolchain) = crate::macos::Toolchain::install()?
+    {
+        crate::macos::link(&mut toolchain.cargo("build"))?;
+    }
     let benchmarks = if size == Size::Long { Benchmarks::Checked } else { Benchmarks::Omitted };
     let executables = build::checked_tests(benchmarks)?;
     Ok(Tests { bin_dir: Some(build::programs_directory(&executables)?), executables })

@@ -169,11 +169,20 @@ pub struct ClusterNetworkSpec {
     pub data_path_port: u16,
     /// Whether all overlay networks are encrypted, regardless of their own setting.
     pub encrypt_all: bool,
+    /// Whether nodes reach each other through WireGuard, so that workers need no open port. It
+    /// requires `encrypt_all`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub mesh: bool,
 }
 
 impl Default for ClusterNetworkSpec {
     fn default() -> Self {
-        Self { pools: vec![], data_path_port: DATA_PATH_PORT_DEFAULT, encrypt_all: false }
+        Self {
+            pools: vec![],
+            data_path_port: DATA_PATH_PORT_DEFAULT,
+            encrypt_all: false,
+            mesh: false,
+        }
     }
 }
 

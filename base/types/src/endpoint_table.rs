@@ -100,6 +100,10 @@ pub struct Peer {
     pub wireguard_keys: Vec<[u8; 32]>,
     /// False if the managers consider the node down.
     pub alive: bool,
+    /// In a mesh, the address at which the leader sees it, which can be that of its router.
+    pub seen_address: Option<IpAddr>,
+    /// In a mesh, whether it is a manager, and so forwards the packets of other nodes.
+    pub is_relay: bool,
 }
 
 /// Cluster-wide data-path settings, and the index of the node itself.
@@ -113,4 +117,14 @@ pub struct NetworkSettings {
     pub gossip_keys: Vec<SecretBytes>,
     /// Present if this node is selected to run an HTTP proxy, which starts with the first route.
     pub proxy: Option<ProxySettings>,
+    /// See [`crate::cluster::ClusterNetworkSpec::mesh`].
+    pub is_mesh: bool,
+}
+
+impl EndpointTable {
+    /// Whether the nodes of the swarm reach each other through a mesh.
+    #[must_use]
+    pub fn is_mesh(&self) -> bool {
+        self.settings.as_ref().is_some_and(|settings| settings.is_mesh)
+    }
 }

@@ -35,7 +35,14 @@ use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 /// | 7 | routes, their certificates, and the trials and autoscaling that count requests |
 /// | 8 | own AppArmor profiles, bandwidth limits, verification of local images |
 /// | 9 | services that exchange routes in one transaction, networks with a configuration of each node |
-pub const FEATURE_LEVEL: u32 = 9;
+/// | 10 | the mesh between nodes, upgrades and reboots by a client |
+pub const FEATURE_LEVEL: u32 = 10;
+
+/// The feature level that managers and nodes need in a swarm with a mesh.
+pub const MESH_LEVEL: u32 = 10;
+
+/// The feature level of nodes that install releases and reboot when a client requests it.
+pub const MAINTENANCE_LEVEL: u32 = 10;
 
 /// The feature level of managers that check routes only at the end of a transaction, so that two
 /// services can exchange theirs.
@@ -147,6 +154,7 @@ pub fn cluster_level(spec: &ClusterSpec) -> u32 {
         (REPLACE_AFTER_LEVEL, has_custom_replace_after),
         (ROUTE_LEVEL, spec.routes.is_some()),
         (LOCAL_TRUST_LEVEL, spec.verifies_local_images()),
+        (MESH_LEVEL, spec.network.mesh),
     ])
 }
 

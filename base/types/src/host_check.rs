@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{NodeId, Timestamp};
 
+/// The subject of the warning that a node has joined from behind NAT.
+pub const NAT_CHECK: &str = "nat";
+
 /// A problem with its solution.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -80,6 +83,10 @@ pub struct HostCheck {
     pub clock_offset_ms: i64,
     /// The firewall that is active on the machine.
     pub firewall: Option<Firewall>,
+    /// In a mesh, the nodes that this one does not reach.
+    pub unreached: Vec<NodeId>,
+    /// In a mesh, the nodes that this one only reaches through a manager.
+    pub relayed: Vec<NodeId>,
 }
 
 /// The program that manages the firewall of a machine.

@@ -239,6 +239,16 @@ pub fn node_mac(index: u32) -> Mac {
     [0x02, 0x4e, a, b, c, d]
 }
 
+/// The first address of 240.0.0.0/4, which is also the mask of that network.
+pub const TUNNEL_NETWORK: u32 = 0xf000_0000;
+
+/// Address of the node with this `Node::network_index` inside of WireGuard. It is in 240.0.0.0/4,
+/// which is reserved and never routed, so it conflicts with no network.
+#[must_use]
+pub fn tunnel_address(index: u32) -> Ipv4Addr {
+    Ipv4Addr::from(TUNNEL_NETWORK | index)
+}
+
 /// The unspecified address of the same family.
 #[must_use]
 pub fn unspecified(address: IpAddr) -> IpAddr {

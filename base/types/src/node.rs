@@ -56,6 +56,19 @@ impl Node {
         self.description.as_ref().map_or(&[], |description| &description.missing_volumes)
     }
 
+    /// The address that a manager advertises to other nodes; `None` for a worker.
+    #[must_use]
+    pub fn advertised_ip(&self) -> Option<IpAddr> {
+        let addr = &self.manager_status.as_ref()?.addr;
+        Some(addr.parse::<std::net::SocketAddr>().ok()?.ip())
+    }
+
+    /// The version of its daemon; empty if none was reported yet.
+    #[must_use]
+    pub fn engine_version(&self) -> &str {
+        self.description.as_ref().map_or("", |description| &description.engine_version)
+    }
+
     /// The hostname, or the node ID if no hostname was reported yet.
     pub fn hostname(&self) -> String {
         self.description
@@ -296,6 +309,21 @@ pub struct NodeStatus {
     /// replacements of its tasks start. Its state is `Unknown` until it returns or is down.
     #[serde(skip)]
     pub is_unreachable: bool,
+}
+
+impl NodeStatus {
+    /// Whether the node is connected to the leader, but receives no packets from it in return, as
+    /// behind NAT or a firewall. That is the only reason for a ready node to have a message.
+    #[must_use]
+    pub fn is_isolated(&self) -> bool {
+        self.state == NodeState::Ready && !self.message.is_empty()
+    }
+
+    /// The state for lists of nodes, such as `ready` or `ready (isolated)`.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        if self.is_isolated() { "ready (isolated)".to_owned() } else { self.state.to_string() }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -16,7 +16,7 @@ const GROUPS: [(&str, &str); 6] = [
     ),
     (
         "Swarm Commands",
-        "backup client join-token leave restore swarm token unlock unlock-key update",
+        "backup client join-token leave restore swarm token unlock unlock-key update upgrade",
     ),
     (
         "Container Commands",

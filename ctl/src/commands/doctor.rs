@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster;
 mod images;
+mod mesh;
 pub(crate) mod node;
 pub(crate) mod routes;
 mod services;
@@ -19,6 +20,7 @@ use types::host_check::Finding;
 
 use crate::connection::connect::{Connection, Host};
 use crate::connection::daemon_address::DaemonAddress;
+use crate::connection::ssh::shell_quote;
 use crate::error::Error;
 use crate::output;
 use crate::output::format::{Column, Format, Row, print_rows, row, shown};
@@ -98,21 +100,21 @@ fn is_denied(socket: &Path) -> bool {
     connected.is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
 }
 
-/// Quotes an argument for the shell of another machine.
-fn shell_quote(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
-
 fn hostname() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
 /// Checks this machine, which has no daemon.
 async fn check_without_daemon(error: &Error) -> Vec<NamedFinding> {
-    let remedy =
-        "start it with `systemctl start swarmd`, and see its log with `journalctl -u swarmd`";
+    let remedy = if cfg!(target_os = "linux") {
+        "start it with `systemctl start swarmd`, and see its log with `journalctl -u swarmd`"
+    } else {
+        "it only runs on Linux: run `swarmctl init ssh://HOST`, or `swarmctl context use NAME`"
+    };
     let mut findings = vec![Finding::error("daemon", error.to_string(), remedy)];
-    findings.extend(check_machine(STATE_DIR_DEFAULT.to_owned(), Ports::MustBeFree).await);
+    if cfg!(target_os = "linux") {
+        findings.extend(check_machine(STATE_DIR_DEFAULT.to_owned(), Ports::MustBeFree).await);
+    }
     with_hostname(findings)
 }
 

@@ -23,7 +23,7 @@ use crate::error::Error;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     Ca(ca::Ca),
-    Init(init::Init),
+    Init(Box<init::Init>),
     Join(join::Join),
     Leave(leave::Leave),
     JoinToken(join_token::JoinToken),
@@ -36,7 +36,7 @@ impl Command {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         match self {
             Self::Ca(command) => command.run(host).await,
-            Self::Init(command) => command.run(host).await,
+            Self::Init(command) => Box::pin(command.run(host)).await,
             Self::Join(command) => command.run(host).await,
             Self::Leave(command) => command.run(host).await,
             Self::JoinToken(command) => command.run(host).await,

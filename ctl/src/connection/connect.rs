@@ -17,6 +17,7 @@ use proto::daemon::volumes_client::VolumesClient;
 use proto::events::events_client::EventsClient;
 use proto::local::local_containers_client::LocalContainersClient;
 use proto::local::local_networks_client::LocalNetworksClient;
+use proto::maintenance::maintenance_client::MaintenanceClient;
 use proto::rpc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
@@ -25,10 +26,12 @@ use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
+use types::NodeId;
 use types::feature_level::MACHINE_REQUESTS_LEVEL;
 
 use crate::connection::context::{self, Document};
 use crate::connection::daemon_address::{DaemonAddress, HOST_DEFAULT};
+use crate::connection::ssh::SshStream;
 use crate::connection::stale::ControlChannel;
 use crate::error::Error;
 
@@ -220,11 +223,22 @@ impl Connection {
                 connect_with(stream, move || UnixStream::connect(path.clone())).await
             }
             DaemonAddress::Ssh(ssh_host) => {
-                // An SSH connection is not opened again after an interruption.
-                let refuse = || std::future::ready(Err(ErrorKind::ConnectionAborted.into()));
-                connect_with(ssh_host.connect().await?, refuse).await
+                return Self::over_ssh(ssh_host.connect().await?, host).await;
             }
         };
+        Self::on_channel(connected, host)
+    }
+
+    /// Uses a stream to the daemon of `host`. It is not opened again after an interruption.
+    pub(crate) async fn over_ssh(stream: SshStream, host: &str) -> Result<Self, Error> {
+        let refuse = || std::future::ready(Err(ErrorKind::ConnectionAborted.into()));
+        Self::on_channel(connect_with(stream, refuse).await, host)
+    }
+
+    fn on_channel(
+        connected: Result<Channel, tonic::transport::Error>,
+        host: &str,
+    ) -> Result<Self, Error> {
         let channel = connected.map_err(|error| {
             Error::Connect(format!("the daemon at {host} closed the connection: {error}"))
         })?;
@@ -305,6 +319,11 @@ impl Connection {
     pub(crate) fn plugins(&self) -> Result<PluginsClient, Error> {
         let client = PluginsClient::new(self.channel_to(self.machine_target()?));
         Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
+    }
+
+    /// Client for upgrades and reboots of a node.
+    pub(crate) fn maintenance(&self, node: NodeId) -> Result<MaintenanceClient, Error> {
+        Ok(MaintenanceClient::new(self.channel_to(Target::new(proto::NODE_KEY, node.as_str())?)))
     }
 
     pub(crate) fn local_networks(&self) -> Result<LocalNetworksClient, Error> {

@@ -80,6 +80,17 @@ impl FromStr for SshHost {
     }
 }
 
+impl SshHost {
+    /// The text that `from_str` reads.
+    pub(crate) fn url(&self) -> String {
+        let user = self.user.as_ref().map(|user| format!("{user}@")).unwrap_or_default();
+        let host =
+            if self.host.contains(':') { format!("[{}]", self.host) } else { self.host.clone() };
+        let port = self.port.map(|port| format!(":{port}")).unwrap_or_default();
+        format!("ssh://{user}{host}{port}{}", self.socket.as_deref().unwrap_or_default())
+    }
+}
+
 /// Whether `ssh` cannot read `word` as an option, nor the remote shell as a command.
 fn is_safe_word(word: &str, extra_chars: &str) -> bool {
     let is_allowed = |character: char| {
@@ -129,6 +140,7 @@ mod tests {
                 socket: socket.map(str::to_owned),
             };
             assert_eq!(text.parse::<SshHost>().unwrap(), expected, "{text}");
+            assert_eq!(expected.url(), text.trim_end_matches('/'));
         }
     }
 

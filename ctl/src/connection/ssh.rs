@@ -7,7 +7,7 @@ use std::process::Stdio;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
-use tokio::process::{ChildStdin, ChildStdout, Command};
+use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 use crate::connection::context;
 use crate::connection::daemon_address::SshHost;
@@ -26,24 +26,34 @@ const COMMAND_NOT_FOUND: i32 = 127;
 pub(crate) type SshStream = tokio::io::Join<ChildStdout, ChildStdin>;
 
 impl SshHost {
-    /// The `ssh` command that runs `swarmctl` with these arguments on the other machine.
-    fn command(&self, arguments: &[&str]) -> Command {
-        let mut ssh = Command::new("ssh");
+    /// The `ssh` command for this machine with further options, up to the remote command.
+    fn ssh(&self, options: &[&str]) -> std::process::Command {
+        let mut ssh = std::process::Command::new("ssh");
         // `-T` prevents a remote terminal, which would alter the binary data.
-        ssh.args(["-T", "-o", "ConnectTimeout=30"]);
+        ssh.args(["-T", "-o", "ConnectTimeout=30"]).args(options);
         if let Some(user) = &self.user {
             ssh.args(["-l", user]);
         }
         if let Some(port) = self.port {
             ssh.args(["-p", &port.to_string()]);
         }
-        ssh.args(["--", &self.host, "swarmctl"]);
+        ssh.args(["--", &self.host]);
+        ssh
+    }
+
+    /// The remote command `swarmctl`, with the flag that selects the daemon of that machine.
+    pub(crate) fn swarmctl(&self) -> String {
         match &self.socket {
-            Some(socket) => ssh.args(["-H", &format!("unix://{socket}")]),
+            Some(socket) => format!("swarmctl -H unix://{socket}"),
             // The current context of the remote user must not redirect the command.
-            None => ssh.args(["--context", context::DEFAULT]),
-        };
-        ssh.args(arguments);
+            None => format!("swarmctl --context {}", context::DEFAULT),
+        }
+    }
+
+    /// The `ssh` command that runs `swarmctl` with these arguments on the other machine.
+    fn command(&self, arguments: &[&str]) -> Command {
+        let mut ssh = Command::from(self.ssh(&[]));
+        ssh.args(self.swarmctl().split(' ')).args(arguments);
         ssh
     }
 
@@ -61,12 +71,13 @@ impl SshHost {
 
     /// Connects to the daemon. `ssh` can prompt for a password, and prints its own errors.
     pub(crate) async fn connect(&self) -> Result<SshStream, Error> {
-        let mut ssh = self
-            .command(&["system", "dial-stdio"])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .map_err(cannot_run_ssh)?;
+        let mut command = self.command(&["system", "dial-stdio"]);
+        let ssh = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        self.await_daemon(ssh.map_err(cannot_run_ssh)?).await
+    }
+
+    /// Waits until the `dial-stdio` that `ssh` runs is connected to the daemon.
+    pub(crate) async fn await_daemon(&self, mut ssh: Child) -> Result<SshStream, Error> {
         let (Some(stdin), Some(mut stdout)) = (ssh.stdin.take(), ssh.stdout.take()) else {
             return Err(Error::Connect("ssh has no standard output".to_owned()));
         };
@@ -98,6 +109,56 @@ impl SshHost {
             ),
         })
     }
+}
+
+/// One SSH connection for many commands. The user logs in once, and firewalls that limit the rate of
+/// logins see only one. It is opened again after an interruption, and closed on drop.
+pub(crate) struct SharedSsh {
+    pub(crate) host: SshHost,
+    /// Contains the control socket of `ssh`.
+    dir: tempfile::TempDir,
+}
+
+impl SharedSsh {
+    pub(crate) fn new(host: SshHost) -> Result<Self, Error> {
+        // The path of a socket has about 100 bytes at most, for which `TMPDIR` can be too long.
+        let dir = tempfile::Builder::new().prefix("swarmctl-").tempdir_in("/tmp");
+        Ok(Self { host, dir: dir.map_err(|source| Error::File { path: "/tmp".into(), source })? })
+    }
+
+    fn ssh(&self, options: &[&str]) -> std::process::Command {
+        let control_path = format!("ControlPath={}/ssh", self.dir.path().display());
+        let settings =
+            [&control_path, "ControlMaster=auto", "ControlPersist=120", "ServerAliveInterval=5"];
+        let shared = settings.into_iter().flat_map(|setting| ["-o", setting]);
+        self.host.ssh(&shared.chain(options.iter().copied()).collect::<Vec<_>>())
+    }
+
+    /// Starts a command in the remote user's shell, with pipes for its three standard streams.
+    pub(crate) fn spawn(&self, command: &str) -> Result<Child, Error> {
+        let mut ssh = Command::from(self.ssh(&[]));
+        ssh.arg(command).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        ssh.spawn().map_err(cannot_run_ssh)
+    }
+
+    /// The name or address to which `ssh` connects, after the aliases of the user's configuration.
+    pub(crate) async fn real_host(&self) -> Option<String> {
+        let output = Command::from(self.ssh(&["-G"])).output().await.ok()?;
+        let settings = String::from_utf8(output.stdout).ok()?;
+        settings.lines().find_map(|line| line.strip_prefix("hostname ")).map(str::to_owned)
+    }
+}
+
+impl Drop for SharedSsh {
+    fn drop(&mut self) {
+        // If this fails, the connection ends by itself two minutes after its last command.
+        drop(self.ssh(&["-O", "exit"]).stdin(Stdio::null()).output());
+    }
+}
+
+/// Quotes an argument for the shell of another machine.
+pub(crate) fn shell_quote(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 fn cannot_run_ssh(error: impl std::fmt::Display) -> Error {

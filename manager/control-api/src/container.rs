@@ -92,7 +92,7 @@ impl ControlApi {
             )));
         }
         let unknown = || Error::Precondition(format!("the address of node {hostname} is unknown"));
-        let addr = node.status.addr.ok_or_else(unknown)?;
+        let addr = state.peer_address(node).ok_or_else(unknown)?;
         Ok(Some(ContainerNode { id, hostname, addr }))
     }
 

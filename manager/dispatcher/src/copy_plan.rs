@@ -59,7 +59,8 @@ impl CopyPlan {
             let is_overdue = |node: &Node| overdue.contains(&(node.id, digest.to_owned()));
             let keepers = candidates.keepers(digest, &holders, is_overdue);
             for node in keepers.into_values() {
-                let copy = ImageCopy { name: pinned.clone(), sources: sources_for(&holders, node) };
+                let copy =
+                    ImageCopy { name: pinned.clone(), sources: sources_for(state, &holders, node) };
                 let copies = plan.copies.entry(node.id).or_default();
                 copies.push(copy);
                 if copies.len() == NODE_COPIES_MAX {
@@ -90,7 +91,7 @@ impl CopyPlan {
             let Some(target) = state.node(moving.to) else { continue };
             for name in state.images_of_move(moving) {
                 let holders = Holders::of(&name, state.nodes().map(|node| &**node));
-                let sources = sources_for(&holders, target);
+                let sources = sources_for(state, &holders, target);
                 let copies = self.copies.entry(moving.to).or_default();
                 copies.retain(|copy| copy.name.digest() != name.digest());
                 copies.insert(0, ImageCopy { name, sources });
@@ -222,7 +223,7 @@ fn is_drained(node: &Node) -> bool {
 }
 
 /// The nodes from which `node` can get the image or, if it has the image, more signatures of it.
-fn sources_for(holders: &Holders<'_>, node: &Node) -> Vec<(NodeId, IpAddr)> {
+fn sources_for(state: &State, holders: &Holders<'_>, node: &Node) -> Vec<(NodeId, IpAddr)> {
     if !is_available(node) || !supports(node, IMAGE_COPIES_LEVEL) {
         return vec![];
     }
@@ -239,7 +240,8 @@ fn sources_for(holders: &Holders<'_>, node: &Node) -> Vec<(NodeId, IpAddr)> {
     others.sort_by_cached_key(|(other, image)| {
         (Reverse(image.signatures), hash((other.id, node.id)))
     });
-    let sources = others.iter().filter_map(|(other, _)| Some((other.id, other.status.addr?)));
+    let sources =
+        others.iter().filter_map(|(other, _)| Some((other.id, state.peer_address(other)?)));
     sources.take(SOURCES_MAX).collect()
 }
 

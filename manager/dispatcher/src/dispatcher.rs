@@ -16,6 +16,7 @@ use types::route::RequestReport;
 
 use crate::Options;
 use crate::image_copies::CopyPlanner;
+use crate::isolation::{self, IsolationCheck};
 use crate::leadership::Leadership;
 use crate::orphans::OrphanPlanner;
 use crate::writer::Writer;
@@ -156,6 +157,9 @@ async fn lead(leadership: &Leadership, mut watch: store::Watch, monitor: &LoopMo
     let mut orphans = OrphanPlanner::default();
     let mut orphan_timer = tokio::time::interval(ORPHANS_PERIOD);
     orphan_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut isolation = IsolationCheck::default();
+    let mut isolation_timer = tokio::time::interval(isolation::CHECK_PERIOD);
+    isolation_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut version = leadership.store.state().version();
     leadership.resync(&leadership.store.state());
     let mut next_evaluation = Instant::now();
@@ -208,6 +212,10 @@ async fn lead(leadership: &Leadership, mut watch: store::Watch, monitor: &LoopMo
             }
             _ = orphan_timer.tick() => {
                 orphans.plan(&leadership.store.state(), leadership.system.now())
+            },
+            _ = isolation_timer.tick() => {
+                let state = leadership.store.state();
+                isolation.plan(&state, |node| leadership.reaches(&state, node))
             },
         };
         if !actions.is_empty() {

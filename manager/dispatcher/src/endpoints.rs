@@ -2,7 +2,9 @@
 //!
 //! A node uses the networks of its tasks, and the ingress network as soon as a service publishes a
 //! port there. It receives these networks, the tasks and services on them, and the nodes of those
-//! tasks. For gossip, managers also receive all other nodes, and all nodes receive the managers.
+//! tasks. For gossip, managers also receive all other nodes, and all nodes receive the managers. In
+//! a mesh, all nodes receive each other.
+//!
 //! Each record is a function of the state; a commit only marks which to derive again (dirty).
 //! [`SharedRecords`] caches the derived records for all sessions.
 //!
@@ -94,7 +96,7 @@ impl SentEndpoints {
         if dirty.settings {
             // A change of the node's role also marks the settings, and gives the node other peers.
             dirty.nodes.extend(self.nodes.keys());
-            if derive::is_manager(state, node) {
+            if derive::is_manager(state, node) || state.is_mesh() {
                 dirty.nodes.extend(state.nodes().map(|other| other.id));
             } else {
                 dirty.nodes.extend(state.managers().map(|other| other.id));

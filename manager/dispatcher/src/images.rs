@@ -141,7 +141,7 @@ impl Leadership {
         digest: &str,
         reader: NodeId,
     ) -> Option<String> {
-        let addr = state.node(holder)?.status.addr?;
+        let addr = state.peer_address(state.node(holder)?)?;
         let mailbox = self.liveness().session(holder).cloned()?;
         mailbox.mark(|dirty| {
             dirty.image_readers.insert((reader, digest.to_owned()));

@@ -53,6 +53,7 @@ pub(crate) struct Leadership {
     pub(crate) absences: Arc<Absences>,
     /// A callback that returns whether the machine of a node answers gossip.
     answers_gossip: Answers,
+    own_node: NodeId,
     pub(crate) sessions: TaskTracker,
     /// Notified when a node may expire earlier, or the reports of dead peers have changed.
     pub(crate) expiry_changed: Notify,
@@ -82,6 +83,7 @@ impl Leadership {
             loads: Loads::default(),
             absences: Arc::new(Absences::new(options.store.clone(), options.answers.clone())),
             answers_gossip: options.answers.clone(),
+            own_node: options.own_node,
             sessions: TaskTracker::new(),
             expiry_changed: Notify::new(),
             ended: CancellationToken::new(),
@@ -273,6 +275,21 @@ impl Leadership {
             liveness.unreachable(*node, limits);
         }
         detection.again_at
+    }
+
+    /// Whether a connected node answers the gossip of this manager. `None` for the manager itself,
+    /// and for a node without a session. It is also `None` if either runs no datapath process,
+    /// which shows in its lack of WireGuard keys.
+    pub(crate) fn reaches(&self, state: &State, node: &Node) -> Option<bool> {
+        let has_gossip = |node: &Node| {
+            let description = node.description.as_ref();
+            description.is_some_and(|description| !description.network.wireguard_keys.is_empty())
+        };
+        let can_judge = node.id != self.own_node
+            && has_gossip(node)
+            && state.node(self.own_node).is_some_and(|own| has_gossip(own))
+            && self.liveness().session(node.id).is_some();
+        can_judge.then(|| (self.answers_gossip)(node.id) == Some(true))
     }
 
     fn mark_endpoints(&self, record: &DirtyRecord) {

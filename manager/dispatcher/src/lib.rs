@@ -29,6 +29,7 @@ mod image_copies;
 mod image_sources;
 mod image_use;
 mod images;
+mod isolation;
 mod leadership;
 mod liveness;
 mod loads;

@@ -18,6 +18,8 @@ pub type Answers = Arc<dyn Fn(NodeId) -> Option<bool> + Send + Sync>;
 /// Options of a dispatcher.
 #[derive(Clone)]
 pub struct Options {
+    /// The node of this manager.
+    pub own_node: NodeId,
     pub store: Store,
     /// Proposes changes; only used on the leader.
     pub proposer: Arc<dyn Propose>,

@@ -15,6 +15,7 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
+use types::feature_level::MESH_LEVEL;
 use types::id::ParseIdError;
 use types::node::{NodeDescription, NodeState, NodeStatus};
 use types::{ContainerRequest, Node, NodeId};
@@ -179,6 +180,10 @@ async fn mark_ready(
 ) -> Result<(), Status> {
     let state = leadership.store.state();
     let stored = state.node(node).ok_or_else(|| not_registered(node))?;
+    if state.is_mesh() && description.feature_level < MESH_LEVEL {
+        let problem = "this swarm uses a mesh, which needs a newer version: upgrade this node";
+        return Err(Status::failed_precondition(problem));
+    }
     let dropped = wireguard_keys::keep_own_keys(&mut description, node, &state);
     if dropped > 0 {
         tracing::warn!(%node, foreign_keys = dropped, "dropped WireGuard keys of other nodes");
@@ -198,7 +203,7 @@ async fn mark_ready(
         actions = scheduler::reject_without_volumes(&state, &returned, leadership.system.now());
     }
     let addr = observed_address(stored, source_addr).map(|observed| {
-        let manager_ips = state.managers().filter_map(|manager| advertised_ip(manager));
+        let manager_ips = state.managers().filter_map(|manager| manager.advertised_ip());
         let prefers_reported = is_translated(observed, own_addresses, stored, manager_ips);
         match description.network.data_path.first() {
             Some(reported) if prefers_reported => *reported,
@@ -216,11 +221,6 @@ async fn mark_ready(
     // Even without actions, this lets a quorum confirm that the state is current. A leader that was
     // replaced without noticing would otherwise send old assignments.
     leadership.writer.commit(actions).await.map_err(write_failure_status)
-}
-
-fn advertised_ip(node: &Node) -> Option<IpAddr> {
-    let addr = &node.manager_status.as_ref()?.addr;
-    Some(addr.parse::<std::net::SocketAddr>().ok()?.ip())
 }
 
 /// Whether the source address belongs to a load balancer or NAT in front of a manager, so that the
@@ -245,6 +245,6 @@ fn is_translated(
 fn observed_address(node: &Node, source_addr: Option<IpAddr>) -> Option<IpAddr> {
     match source_addr {
         Some(ip) if !ip.is_loopback() => Some(ip),
-        Some(_) | None => advertised_ip(node).or(source_addr).or(node.status.addr),
+        Some(_) | None => node.advertised_ip().or(source_addr).or(node.status.addr),
     }
 }

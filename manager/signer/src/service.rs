@@ -243,7 +243,7 @@ impl Signer {
 impl Ca for Signer {
     async fn get_root_certificate(
         &self,
-        _: Request<GetRootCertificateRequest>,
+        request: Request<GetRootCertificateRequest>,
     ) -> Result<Response<GetRootCertificateResponse>, Status> {
         let state = self.store.state();
         let cluster = state.cluster().ok_or(IssueError::NoCluster).map_err(to_status)?;
@@ -251,6 +251,10 @@ impl Ca for Signer {
             bundle_pem: cluster.root_ca.cert_pem.clone(),
             lineage: cluster.root_ca.lineage.clone(),
             recovered_at: cluster.access.recovered_at.0,
+            caller_addr: authorize::origin(&request)
+                .map(|origin| source_address(origin).to_canonical().to_string())
+                .unwrap_or_default(),
+            is_mesh: state.is_mesh(),
         }))
     }
 

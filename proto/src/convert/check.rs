@@ -29,7 +29,7 @@ messages! {
         node = node_id, manager = manager_addr
     }
     default HostCheck = objects::HostCheck {
-        findings, blocked, time, firewall;
+        findings, blocked, time, firewall, unreached, relayed;
         clock_offset_ms = clock_offset
     }
     required BlockedPath = objects::BlockedPath {

@@ -26,7 +26,9 @@ messages! {
     }
     default TrustedKey = objects::TrustedKey { scope, public_key }
     default Signature = objects::Signature { message, value }
-    default ClusterNetworkSpec = objects::ClusterNetworkSpec { pools, data_path_port, encrypt_all }
+    default ClusterNetworkSpec = objects::ClusterNetworkSpec {
+        pools, data_path_port, encrypt_all, mesh,
+    }
     required SubnetPool = objects::SubnetPool { base, size }
     default ExternalCa = objects::ExternalCa { protocol, url, options, ca_cert_pem }
     required RootCaState = objects::RootCaState {

@@ -20,9 +20,12 @@ messages! {
         name, mode, affinity, ports, virtual_ips, aliases, candidate_share, routing;
         service = service_id
     }
-    required Peer = dispatcher::Peer { index, data_path, wireguard_keys, alive; node = node_id }
+    required Peer = dispatcher::Peer {
+        index, data_path, wireguard_keys, alive, seen_address, is_relay;
+        node = node_id
+    }
     required NetworkSettings = dispatcher::NetworkSettings {
-        index, data_path_port, gossip_keys, proxy,
+        index, data_path_port, gossip_keys, proxy, is_mesh,
     }
     omitted Routing = dispatcher::Routing { routes, shadow_share, matches, counted_since }
 }

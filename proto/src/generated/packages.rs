@@ -50,6 +50,11 @@ pub mod swarm {
             include!("swarm.logs.v1.rs");
         }
     }
+    pub mod maintenance {
+        pub mod v1 {
+            include!("swarm.maintenance.v1.rs");
+        }
+    }
     pub mod node {
         pub mod v1 {
             include!("swarm.node.v1.rs");

@@ -190,6 +190,14 @@ pub mod image_transfer {
     pub const GET_IMAGE: Rpc<swarm::images::v1::GetImageRequest> = Rpc::new("/swarm.images.v1.ImageTransfer/GetImage");
     pub const GET_LAYER: Rpc<swarm::images::v1::GetLayerRequest> = Rpc::new("/swarm.images.v1.ImageTransfer/GetLayer");
 }
+pub mod maintenance {
+    use crate::{packages::*, rpc::Rpc};
+    pub const GET_STATUS: Rpc<swarm::maintenance::v1::GetStatusRequest> = Rpc::new("/swarm.maintenance.v1.Maintenance/GetStatus");
+    pub const CLAIM: Rpc<swarm::maintenance::v1::ClaimRequest> = Rpc::new("/swarm.maintenance.v1.Maintenance/Claim");
+    pub const INSTALL: Rpc<swarm::maintenance::v1::InstallRequest> = Rpc::new("/swarm.maintenance.v1.Maintenance/Install");
+    pub const CONFIRM: Rpc<swarm::maintenance::v1::ConfirmRequest> = Rpc::new("/swarm.maintenance.v1.Maintenance/Confirm");
+    pub const REBOOT: Rpc<swarm::maintenance::v1::RebootRequest> = Rpc::new("/swarm.maintenance.v1.Maintenance/Reboot");
+}
 pub mod node {
     use crate::{packages::*, rpc::Rpc};
     pub const ANNOUNCE_MANAGERS: Rpc<swarm::node::v1::AnnounceManagersRequest> = Rpc::new("/swarm.node.v1.Node/AnnounceManagers");

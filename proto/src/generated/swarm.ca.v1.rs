@@ -13,6 +13,11 @@ pub struct GetRootCertificateResponse {
     /// is obsolete.
     #[prost(uint64, tag = "160")]
     pub recovered_at: u64,
+    /// The IP address from which this request has arrived, by which a machine notices NAT.
+    #[prost(string, tag = "161")]
+    pub caller_addr: ::prost::alloc::string::String,
+    #[prost(bool, tag = "162")]
+    pub is_mesh: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReissueNodeCertificateRequest {

@@ -582,6 +582,11 @@ pub struct Peer {
     pub wireguard_keys: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
     #[prost(bool, tag = "5")]
     pub alive: bool,
+    /// Only in a mesh: the address at which the leader sees the node, and whether it is a manager.
+    #[prost(string, tag = "6")]
+    pub seen_address: ::prost::alloc::string::String,
+    #[prost(bool, tag = "7")]
+    pub is_relay: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NetworkSettings {
@@ -594,6 +599,8 @@ pub struct NetworkSettings {
     /// Present if the node runs a proxy while routes exist.
     #[prost(message, optional, tag = "4")]
     pub proxy: ::core::option::Option<super::super::objects::v1::ProxySettings>,
+    #[prost(bool, tag = "5")]
+    pub is_mesh: bool,
 }
 /// Data about the node itself and its managers. Sent at the start and after each change.
 #[derive(Clone, PartialEq, ::prost::Message)]

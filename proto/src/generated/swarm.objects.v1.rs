@@ -1059,6 +1059,8 @@ pub struct ClusterNetworkSpec {
     pub data_path_port: u32,
     #[prost(bool, tag = "3")]
     pub encrypt_all: bool,
+    #[prost(bool, tag = "4")]
+    pub mesh: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SubnetPool {
@@ -1462,6 +1464,11 @@ pub struct HostCheck {
     /// The active firewall: `ufw`, `firewalld` or `iptables`. Empty if none is known.
     #[prost(string, tag = "5")]
     pub firewall: ::prost::alloc::string::String,
+    /// In a mesh, the IDs of the nodes that this one does not reach, or only through a manager.
+    #[prost(string, repeated, tag = "6")]
+    pub unreached: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "7")]
+    pub relayed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Finding {

@@ -90,6 +90,8 @@ fn node_check_roundtrips() {
             time: Timestamp(7),
             clock_offset_ms: -8,
             firewall: Some(Firewall::Ufw),
+            unreached: vec![NodeId::from_number(3)],
+            relayed: vec![NodeId::from_number(4)],
         },
     };
     let message = control::NodeCheck::from(&node_check);

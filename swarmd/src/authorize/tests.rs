@@ -54,7 +54,7 @@ fn workers_and_users_cannot_call_each_others_rpcs() {
 }
 
 fn is_forwarded(path: &str) -> bool {
-    let packages = ["/swarm.containers.", "/swarm.builds.", "/swarm.local."];
+    let packages = ["/swarm.containers.", "/swarm.builds.", "/swarm.local.", "/swarm.maintenance."];
     let daemon_service =
         path.strip_prefix("/swarm.daemon.v1.").and_then(|rest| rest.split_once('/'));
     let control_method = path.strip_prefix("/swarm.control.v1.Control/");

@@ -14,6 +14,7 @@ use proto::daemon::plugins_server::PluginsServer;
 use proto::daemon::volumes_server::VolumesServer;
 use proto::local::local_containers_server::LocalContainersServer;
 use proto::local::local_networks_server::LocalNetworksServer;
+use proto::maintenance::maintenance_server::MaintenanceServer;
 use proto::{CONTAINER_KEY, EXEC_KEY, NODE_KEY};
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
@@ -30,6 +31,7 @@ use super::first_message::{arguments, peek};
 use super::response::ResponseBody;
 use super::session::{DockerExec, Session};
 use crate::audit::hostname;
+use crate::maintenance::MaintenanceService;
 
 /// Maximum size of a message of a build. The first one has the Dockerfile.
 const BUILD_MESSAGE_BYTES_MAX: usize = 9 << 20;
@@ -43,7 +45,11 @@ pub(crate) struct NodeServices {
 }
 
 impl NodeServices {
-    pub(super) fn new(machine: &MachineApi, journal: &Journal) -> Self {
+    pub(crate) fn new(
+        machine: &MachineApi,
+        maintenance: MaintenanceService,
+        journal: &Journal,
+    ) -> Self {
         let builds = BuildsServer::new(BuildsService::new(machine.clone()));
         let containers = machine.containers.clone();
         let services =
@@ -51,6 +57,7 @@ impl NodeServices {
                 .add_service(builds.max_decoding_message_size(BUILD_MESSAGE_BYTES_MAX))
                 .add_service(ImagesServer::new(ImagesService::new(machine.images.clone())))
                 .add_service(VolumesServer::new(VolumesService(machine.volumes.clone())))
+                .add_service(MaintenanceServer::new(maintenance))
                 .add_service(PluginsServer::new(PluginsService(machine.plugins.clone())))
                 .add_service(LocalContainersServer::new(LocalContainersService(containers.clone())))
                 .add_service(LocalNetworksServer::new(NetworksService(machine.networks.clone())));

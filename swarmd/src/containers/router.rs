@@ -16,7 +16,6 @@ use tonic::body::Body;
 use tower::ServiceExt as _;
 use transport::authorize::{Caller, CallerIdentity, Origin};
 use types::{ContainerRequest, TaskId};
-use worker_api::MachineApi;
 
 use super::first_message::subject;
 use super::response::ResponseBody;
@@ -63,14 +62,14 @@ impl ContainerRouter {
     /// Creates a router. It only reaches other nodes while this node is a manager. Open responses
     /// end when `tasks` stops.
     pub(crate) fn new(
-        machine: &MachineApi,
+        own_node: NodeServices,
         control: &ControlProxy,
         peers: &Peers,
         events: &EventSource,
         tasks: &TaskGroup,
     ) -> Self {
         Self {
-            own_node: NodeServices::new(machine, &events.journal),
+            own_node,
             audit: events.audit.clone(),
             control: control.clone(),
             peers: peers.clone(),

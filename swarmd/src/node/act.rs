@@ -60,6 +60,7 @@ impl NodeActor {
         let environment = &self.environment;
         let permissions = ContainerPermissions::default();
         let dialer = AgentDialer::new(self.tls.clone(), &self.settings, self.rejected.clone());
+        environment.engine.networks.set_public_address(self.settings.public_addr);
         let worker = Worker::start(worker::Parts {
             node_id: identity.node_id(),
             data_path: advertise::data_path(&self.settings),

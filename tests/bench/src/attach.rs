@@ -135,6 +135,8 @@ fn network_view() -> Result<NetworkInputs> {
         data_path: vec!["10.77.0.2".parse()?],
         wireguard_keys: Vec::new(),
         alive: true,
+        seen_address: None,
+        is_relay: false,
     };
     let own_id = NodeId::from_number(1);
     let table = EndpointTable {
@@ -142,6 +144,7 @@ fn network_view() -> Result<NetworkInputs> {
             index: 1,
             data_path_port: 4789, // The standard port of VXLAN.
             proxy: None,
+            is_mesh: false,
             gossip_keys: Vec::new(),
         }),
         networks: BTreeMap::from([(network_id(), Arc::new(network))]),

@@ -147,6 +147,7 @@ async fn start(
         store,
         proposer: proposer.clone(),
         leader_addr: Arc::new(|| None),
+        own_node: types::NodeId::from_number(0),
         answers: Arc::new(|_| None),
         secret_drivers: Arc::default(),
         events: event_log::EventLog::default(),

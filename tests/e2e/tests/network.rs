@@ -10,6 +10,7 @@ mod encryption;
 mod load_balancer;
 mod local;
 mod mesh;
+mod nat;
 mod overlay;
 mod partition;
 mod releases;

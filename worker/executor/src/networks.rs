@@ -39,6 +39,10 @@ pub trait NodeNetworks: Send + Sync + 'static {
     /// listens whenever it is a manager. Called before all other methods and on changes.
     fn set_node_addresses(&self, node: NodeId, data_path: Vec<IpAddr>, manager_port: u16);
 
+    /// Sets the address of a one-to-one NAT, at which other nodes reach the data path of this one.
+    /// It takes effect with the next [`Self::set_node_addresses`].
+    fn set_public_address(&self, address: Option<IpAddr>);
+
     /// Sets the public WireGuard keys of this node that the managers have stored. Other nodes use a
     /// new key only once the managers have it.
     fn set_known_keys(&self, keys: Vec<[u8; 32]>);

@@ -258,6 +258,8 @@ impl NodeNetworks for NoNetworks {
 
     fn set_node_addresses(&self, _: NodeId, _data_path: Vec<IpAddr>, _manager_port: u16) {}
 
+    fn set_public_address(&self, _: Option<IpAddr>) {}
+
     fn set_known_keys(&self, _wireguard_keys: Vec<[u8; 32]>) {}
 
     fn set_endpoints(&self, endpoints: Arc<EndpointTable>) {

@@ -13,7 +13,7 @@ use types::network::{Mac, Network, NetworkDriver, node_mac};
 
 use crate::inputs::NetworkInputs;
 use crate::local::LocalSubnets;
-use crate::mtu::Underlay;
+use crate::mtu::{MTU_MIN, Underlay};
 use crate::remote_endpoints::{RemoteEndpoint, remote_endpoints};
 use crate::sandbox::{InterfaceKind, Sandbox, requested_mtu};
 use crate::senders::port_policy;
@@ -84,7 +84,9 @@ impl<'a> NodeContext<'a> {
     pub(crate) fn mtu(&self, network: Option<NetworkId>, requested: Option<u32>) -> u32 {
         match network.and_then(|id| self.inputs.network(id)) {
             Some(network) if network.spec.driver == NetworkDriver::Overlay => {
-                self.underlay.overlay_mtu(network.spec.encrypted, requested)
+                let mtu = self.underlay.overlay_mtu(network.spec.encrypted, requested);
+                // The paths of a mesh change, and all nodes need the same MTU on all of them.
+                if self.inputs.endpoints.is_mesh() { mtu.min(MTU_MIN) } else { mtu }
             }
             Some(_) | None => requested.unwrap_or(u32::MAX).min(self.underlay.mtu),
         }

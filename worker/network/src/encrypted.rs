@@ -66,11 +66,18 @@ pub(crate) fn desired_tunnels(context: NodeContext<'_>) -> DesiredTunnels {
         }));
     }
     networks.sort_by_key(|network| network.vni);
+    let peers = &context.inputs.endpoints.peers;
+    // A node without peers needs no process for its mesh.
+    let is_mesh = context.inputs.endpoints.is_mesh() && context.index() != 0 && !peers.is_empty();
+    if is_mesh {
+        peer_indices.extend(peers.values().map(|peer| peer.index).filter(|index| *index != 0));
+    }
     DesiredTunnels {
         index: context.index(),
         keys: Vec::new(),
         peers: peer_nodes(context.inputs, &peer_indices),
         networks,
+        is_mesh,
     }
 }
 
@@ -111,18 +118,21 @@ fn neighbor_entries(context: NodeContext<'_>, network: &Network) -> Vec<Neighbor
     neighbors.into_values().collect()
 }
 
-/// The other nodes with these indices, if they share an address family with this node.
+/// The other nodes with these indices, if they share an address family or a mesh with this node.
 fn peer_nodes(inputs: &NetworkInputs, indices: &BTreeSet<u32>) -> Vec<PeerNode> {
     let peers = inputs.endpoints.peers.values();
     peers
         .filter(|peer| peer.node != inputs.node && indices.contains(&peer.index))
         .filter_map(|peer| {
-            let (_own_address, address) = path(&inputs.data_path, &peer.data_path)?;
+            let own_and_remote = path(&inputs.data_path, &peer.data_path);
+            let address = own_and_remote.map(|(_, remote)| remote).or(peer.seen_address)?;
             Some(PeerNode {
                 index: peer.index,
                 address,
                 port: tunnel::PORT,
                 keys: peer.wireguard_keys.iter().map(|key| PublicKey(*key)).collect(),
+                seen_address: peer.seen_address,
+                is_relay: peer.is_relay,
             })
         })
         .collect()

@@ -103,6 +103,8 @@ mod tests {
                 ..task(number, number, &format!("{}/24", address(number)))
             };
             let peer = Peer {
+                is_relay: false,
+                seen_address: None,
                 node,
                 index: 1,
                 data_path: vec![],

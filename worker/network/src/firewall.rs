@@ -40,7 +40,7 @@ pub enum FirewallIntegration {
 /// Keeps the interfaces of containers admitted. It has its own thread, because the programs of
 /// firewalls are slow. The thread ends with this handle, and the rules stay, like the containers.
 pub(crate) struct Admission {
-    named_bridges: watch::Sender<BTreeSet<String>>,
+    named_interfaces: watch::Sender<BTreeSet<String>>,
     wake: SyncSender<()>,
 }
 
@@ -48,22 +48,23 @@ impl Admission {
     /// Starts in the network namespace of the calling thread. `Off` only removes earlier rules.
     pub(crate) fn start(
         integration: FirewallIntegration,
-        named_bridges: BTreeSet<String>,
+        named_interfaces: BTreeSet<String>,
     ) -> io::Result<Self> {
         let (wake, wake_ups) = sync_channel(1);
-        let (named_bridges, bridge_updates) = watch::channel(named_bridges);
+        let (named_interfaces, interface_updates) = watch::channel(named_interfaces);
         let builder = std::thread::Builder::new().name("firewall".to_owned());
         builder.spawn(move || match integration {
-            FirewallIntegration::On => keep_admitted(&wake_ups, &bridge_updates),
+            FirewallIntegration::On => keep_admitted(&wake_ups, &interface_updates),
             FirewallIntegration::Off => withdraw(),
         })?;
-        Ok(Self { named_bridges, wake })
+        Ok(Self { named_interfaces, wake })
     }
 
-    /// Sets the bridges that users have named, which the pattern of [`LINK_PREFIX`] does not match.
-    pub(crate) fn set_named_bridges(&self, bridges: BTreeSet<String>) {
-        let previous = self.named_bridges.send_replace(bridges);
-        if previous != *self.named_bridges.borrow() {
+    /// Sets the interfaces that the pattern of [`LINK_PREFIX`] does not match: the bridges that users
+    /// have named, and the device of a mesh.
+    pub(crate) fn set_named_interfaces(&self, interfaces: BTreeSet<String>) {
+        let previous = self.named_interfaces.send_replace(interfaces);
+        if previous != *self.named_interfaces.borrow() {
             self.check();
         }
     }
@@ -75,12 +76,12 @@ impl Admission {
     }
 }
 
-fn keep_admitted(wake_ups: &Receiver<()>, named_bridges: &watch::Receiver<BTreeSet<String>>) {
+fn keep_admitted(wake_ups: &Receiver<()>, named_interfaces: &watch::Receiver<BTreeSet<String>>) {
     let mut retry_delay = None;
     let mut in_firewalld = BTreeSet::new();
     loop {
         let start = Instant::now();
-        let interfaces = interface_patterns(&named_bridges.borrow());
+        let interfaces = interface_patterns(&named_interfaces.borrow());
         retry_delay = match (admit(&interfaces, &mut in_firewalld), retry_delay) {
             (Ok(()), _) => None,
             (Err(_), Some(delay)) => Some(CHECK_INTERVAL.min(delay * 2)),
@@ -103,7 +104,7 @@ fn keep_admitted(wake_ups: &Receiver<()>, named_bridges: &watch::Receiver<BTreeS
         std::thread::sleep(pause);
         // The next check covers the notifications of that pause.
         let _ = wake_ups.try_recv();
-        let is_admission_dropped = named_bridges.has_changed().is_err();
+        let is_admission_dropped = named_interfaces.has_changed().is_err();
         if is_admission_dropped {
             return;
         }
@@ -112,12 +113,12 @@ fn keep_admitted(wake_ups: &Receiver<()>, named_bridges: &watch::Receiver<BTreeS
 
 /// The interfaces of containers as firewalls name them, with `+` as the wildcard. A bridge whose
 /// name they would read as a pattern or an option is omitted.
-fn interface_patterns(named_bridges: &BTreeSet<String>) -> BTreeSet<String> {
+fn interface_patterns(named_interfaces: &BTreeSet<String>) -> BTreeSet<String> {
     let is_plain = |name: &&String| {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
         !name.starts_with('-') && name.bytes().all(is_allowed)
     };
-    let named = named_bridges.iter().filter(is_plain).cloned();
+    let named = named_interfaces.iter().filter(is_plain).cloned();
     named.chain([format!("{LINK_PREFIX}+")]).collect()
 }
 

@@ -45,6 +45,12 @@ pub(crate) fn host_policy(context: NodeContext<'_>, facts: &MachineFacts) -> Hos
         forwarding_v6: facts.forwarding_v6.clone(),
         ..HostPolicy::default()
     };
+    if inputs.endpoints.is_mesh() {
+        for peer in inputs.endpoints.peers.values() {
+            policy.nodes.insert(tunnel::tunnel_address(peer.index).into());
+            policy.nodes.extend(peer.seen_address);
+        }
+    }
     if let Some(ingress) = inputs.ingress() {
         policy.answering_bridges.insert(bridge_of(ingress).to_string());
     }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 pub(crate) const MTU_DEFAULT: u32 = 1500;
 
 /// Smallest MTU that IPv6 allows (RFC 8200, 5).
-const MTU_MIN: u32 = 1280;
+pub(crate) const MTU_MIN: u32 = 1280;
 
 /// Largest MTU of bridges and veth devices. The loopback interface has one byte more.
 const MTU_MAX: u32 = 65_535;

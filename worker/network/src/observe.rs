@@ -88,9 +88,10 @@ pub(crate) fn observe(socket: &mut Socket) -> io::Result<Observed> {
             observed.state.addresses.insert((name.clone(), address));
         }
     }
-    // The WireGuard device is ours too, but is not part of the planned state.
+    // The devices of WireGuard are ours too, but are not part of the planned state.
     let is_ours = |name: &LinkName| {
-        observed.state.links.contains_key(name) || name.as_str() == WIREGUARD_DEVICE
+        observed.state.links.contains_key(name)
+            || [WIREGUARD_DEVICE, tunnel::MESH_DEVICE].contains(&name.as_str())
     };
     let our_indices: BTreeSet<u32> =
         links.iter().filter(|link| is_ours(&link.name)).map(|link| link.index).collect();

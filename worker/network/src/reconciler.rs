@@ -341,8 +341,9 @@ impl Reconciler {
         self.links.settings = crate::host::kernel_settings();
         state.adapt_to_kernel(self.links.settings);
         self.filter.arp.hide_addresses(&state);
-        let named_bridges = state.named_bridges().collect();
-        self.firewall_admission.set_named_bridges(named_bridges);
+        let mesh_device = inputs.endpoints.is_mesh().then(|| tunnel::MESH_DEVICE.to_owned());
+        self.firewall_admission
+            .set_named_interfaces(state.named_bridges().chain(mesh_device).collect());
         if let Err(error) = self.filter.sources.set_policy(&state.policy) {
             self.schedule.pass_soon();
             let error = failure::chain(&error);

@@ -44,7 +44,13 @@ pub(crate) fn remote_endpoints(context: NodeContext<'_>, network: &Network) -> V
     let inputs = context.inputs;
     let mut paths: BTreeMap<NodeId, PathToNode> = BTreeMap::new();
     for (node, peer) in inputs.endpoints.peers.iter().filter(|(node, _)| **node != inputs.node) {
-        if let Some((local, remote)) = path(&inputs.data_path, &peer.data_path) {
+        // A mesh also connects nodes without a common address family, through a relay.
+        let address_of = |index| IpAddr::from(tunnel::tunnel_address(index));
+        let in_mesh = inputs
+            .endpoints
+            .is_mesh()
+            .then(|| (address_of(context.index()), address_of(peer.index)));
+        if let Some((local, remote)) = path(&inputs.data_path, &peer.data_path).or(in_mesh) {
             paths.insert(*node, PathToNode { local, remote, index: peer.index });
         }
     }

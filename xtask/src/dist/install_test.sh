@@ -1,5 +1,5 @@
 # Installs, upgrades and removes swarm in a minimal Debian system with OpenRC. /mnt contains the
-# archive, the packages, an earlier version of the RPM package, and the program `web`.
+# archive, the packages, a later release, an earlier version of the RPM package, and the program `web`.
 
 fail() {
     echo "FAILED: $*" >&2
@@ -15,6 +15,53 @@ state() {
 
 wait_for_daemon() {
     timeout 60 sh -c 'until swarmctl info > /dev/null; do sleep 0.1; done'
+}
+
+# `swarmctl upgrade` installs the later release and returns from it, and keeps containers and options.
+upgrade_and_roll_back() {
+    container=$(pgrep -x web)
+    version=$(swarmd --version)
+    options=$(cat /etc/default/swarmd)
+    swarmctl upgrade --release /mnt/later || fail "$(cat /var/lib/swarmd-upgrade/log)"
+    swarmctl node ls | grep +00000000
+    swarmctl upgrade --rollback || fail "$(cat /var/lib/swarmd-upgrade/log)"
+    [ "$(swarmd --version)" = "$version" ] || fail "the rollback kept the later version"
+    [ "$(pgrep -x web)" = "$container" ] || fail "the upgrade restarted a container"
+    [ "$(cat /etc/default/swarmd)" = "$options" ] || fail "the upgrade changed the options"
+}
+
+# Pretends that systemd runs, with a systemctl that only knows the daemon.
+imitate_systemd() {
+    mkdir -p /run/fake /run/systemd/system
+    echo '#!/bin/sh' > /run/fake/systemctl
+    cat >> /run/fake/systemctl << 'END'
+case $1 in
+    restart | stop) while pkill -x swarmd; do sleep 0.1; done ;;
+esac
+case $* in
+    restart*) setsid -f swarmd < /dev/null > /run/fake/log 2>&1 ;;
+    *--collect*) shift 5 && setsid -f "$@" < /dev/null > /dev/null 2>&1 ;;
+    *' enable '*) touch /run/fake/enabled ;;
+    *' disable '*) rm /run/fake/enabled ;;
+    *is-enabled*) test -e /run/fake/enabled ;;
+    *is-active*) pgrep -x swarmd ;;
+esac
+END
+    chmod 755 /run/fake/systemctl
+    for name in systemctl systemd-run deb-systemd-invoke; do
+        ln -s /run/fake/systemctl /usr/local/bin/$name
+    done
+}
+
+end_imitation() {
+    rm -r /run/fake /run/systemd /usr/local/bin/systemctl /usr/local/bin/systemd-run /usr/local/bin/deb-systemd-invoke
+}
+
+start_service() {
+    wait_for_daemon
+    swarmctl init --advertise-addr 10.9.0.1
+    tar -C /mnt -c web | swarmctl image import --change 'ENTRYPOINT ["/web"]' - web:1
+    swarmctl service create --quiet --name web web:1
 }
 
 # As on Red Hat's distributions.
@@ -123,6 +170,8 @@ export SWARM_HOST=unix:///run/swarm/other.sock
 [ "$(pgrep -x web)" = "$container" ] || fail "the upgrade restarted a container"
 grep -q disk=ssd /etc/default/swarmd || fail "the upgrade changed the options"
 
+upgrade_and_roll_back
+
 # An interrupted upgrade is completed.
 daemon=$(pgrep -x swarmd)
 touch /usr/local/lib/swarmd/incomplete
@@ -193,63 +242,75 @@ dpkg --purge swarmd
 [ -z "$(ls -A /tmp/disk)" ] || fail "the state was not removed"
 state | diff /tmp/before -
 
-# The RPM package, with a systemctl that only knows the daemon.
-mkdir -p /run/fake /run/systemd/system
-echo '#!/bin/sh' > /run/fake/systemctl
-cat >> /run/fake/systemctl << 'END'
-case $1 in
-    restart | stop) while pkill -x swarmd; do sleep 0.1; done ;;
-esac
-case $* in
-    restart*) setsid -f swarmd < /dev/null > /run/fake/log 2>&1 ;;
-    *' enable '*) touch /run/fake/enabled ;;
-    *' disable '*) rm /run/fake/enabled ;;
-    *is-enabled*) test -e /run/fake/enabled ;;
-    *is-active*) pgrep -x swarmd ;;
-esac
-END
-chmod 755 /run/fake/systemctl
-ln -s /run/fake/systemctl /usr/bin
+# After a rollback, dpkg has the right records, and still knows that the options were changed.
 unset SWARM_HOST
+imitate_systemd
+dpkg --install /mnt/swarmd_*.deb
+start_service
+echo '# changed' >> /etc/default/swarmd
+record=$(dpkg --status swarmd)
+upgrade_and_roll_back
+[ "$(dpkg --status swarmd)" = "$record" ] || fail "$(dpkg --status swarmd)"
+[ "$(dpkg --verify swarmd)" = '??5?????? c /etc/default/swarmd' ] || fail "$(dpkg --verify swarmd)"
+echo swarmd hold | dpkg --set-selections
+if swarmctl upgrade --release /mnt/later; then
+    fail "a package on hold was upgraded"
+fi
+echo swarmd install | dpkg --set-selections
+dpkg --purge swarmd
+end_imitation
+state | diff /tmp/before -
+
+# The RPM package.
+imitate_systemd
 # rpm does not know that this system has /bin/sh.
-rpm="rpm --dbpath /tmp/rpm --nodeps"
+for name in rpm rpmdb; do
+    # shellcheck disable=SC2016 # expanded by the program
+    printf '%s\n' '#!/bin/sh' 'case $1 in --install | --upgrade) set -- --nodeps "$@" ;; esac' \
+        "exec /usr/bin/$name --dbpath /tmp/rpm \"\$@\"" > /usr/local/bin/$name
+    chmod 755 /usr/local/bin/$name
+done
 mkdir -p /usr/local/lib/swarmd
 touch /usr/local/lib/swarmd/files
-if $rpm --install /mnt/earlier/swarmd-*.rpm; then
+if rpm --install /mnt/earlier/swarmd-*.rpm; then
     fail "the package was installed next to the files of the script"
 fi
 rm /usr/local/lib/swarmd/files
-$rpm --install /mnt/earlier/swarmd-*.rpm
+rpm --install /mnt/earlier/swarmd-*.rpm
 [ -e /run/fake/enabled ] || fail "the service is not enabled"
 [ -e /etc/needrestart/conf.d/swarmd.conf ] || fail "needrestart is not configured"
-wait_for_daemon
-swarmctl init --advertise-addr 10.9.0.1
-tar -C /mnt -c web | swarmctl image import --change 'ENTRYPOINT ["/web"]' - web:1
-swarmctl service create --quiet --name web web:1
+start_service
 container=$(pgrep -x web)
 daemon=$(pgrep -x swarmd)
 echo '# changed' >> /etc/default/swarmd
-$rpm --upgrade /mnt/swarmd-*.rpm
+rpm --upgrade /mnt/swarmd-*.rpm
 wait_for_daemon
 [ "$(pgrep -x swarmd)" != "$daemon" ] || fail "the upgrade did not restart the daemon"
 [ "$(pgrep -x web)" = "$container" ] || fail "the upgrade restarted a container"
 [ -e /run/fake/enabled ] || fail "the upgrade disabled the service"
 grep -qx '# changed' /etc/default/swarmd || fail "the upgrade changed the options"
+record=$(rpm --query swarmd)
+upgrade_and_roll_back
+[ "$(rpm --query swarmd)" = "$record" ] || fail "$(rpm --query swarmd)"
+if rpm --verify --nodeps swarmd | grep -v /etc/; then
+    fail "the files differ from the records of rpm"
+fi
 
 # A failed removal leaves the package installed, so the daemon starts again.
 mount --bind /bin/false /usr/lib/swarmd/cleanup
-if $rpm --erase swarmd; then
+if rpm --erase swarmd; then
     fail "the removal did not fail"
 fi
 umount /usr/lib/swarmd/cleanup
 wait_for_daemon
 
 # Like `dpkg --remove`, the removal keeps the state and changed options.
-$rpm --erase swarmd
+rpm --erase swarmd
 if pgrep 'swarm|web'; then
     fail "processes were left"
 fi
 [ ! -e /run/fake/enabled ] || fail "the service is still enabled"
 [ -e /var/lib/swarmd/swarm.json ] || fail "the state was removed"
-rm -r /etc/default/swarmd.rpmsave /var/lib/swarmd /run/swarm /run/fake /run/systemd /usr/bin/systemctl
+rm -r /etc/default/swarmd.rpmsave /var/lib/swarmd* /run/swarm /usr/local/bin/rpm*
+end_imitation
 state | diff /tmp/before -

@@ -1,8 +1,8 @@
 //! `release`: writes a *site*, a directory that any web server can serve. It has the files of
 //! `cargo xtask dist`, their signed checksums, and the installer.
 //!
-//! The directory is flat, because release pages have no subdirectories. The signature is ECDSA or
-//! RSA, which every version of `openssl` verifies. Debian and Ubuntu install that with curl.
+//! The directory is flat, because release pages have no subdirectories. The signature is ECDSA with
+//! the curve P-256, which `swarmctl` and every version of `openssl` verify.
 
 use std::collections::BTreeSet;
 use std::fs::DirBuilder;
@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 use super::{ARCHITECTURES, Release, output, remove_dir_if_exists, tree};
 use crate::build::{self, BIN_DIR_VAR};
-use crate::{arm, packages};
+use crate::{arm, macos, packages};
 
 /// The directory with the results, in `target`. The name `release` is taken by cargo's profile.
 const SITE_DIR: &str = "release-site";
@@ -52,7 +52,7 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
                 super::create(&release, staging)?;
             }
         }
-        Ok(())
+        site.add_macos_client(staging)
     })?;
     super::print_sizes(&sorted_files(&directory)?)?;
     println!("Upload these files to {url}. Then this command installs or upgrades swarm:");
@@ -151,10 +151,16 @@ impl Site {
         let openssl = |arguments: &[&str]| {
             let result = output(Command::new("openssl").args(arguments).arg(key));
             let key = key.display();
-            result.with_context(|| format!("{key} is not a private ECDSA or RSA key in PEM format"))
+            result.with_context(|| format!("{key} is not a private key in PEM format"))
         };
         // Signs an empty input as a test: `output` gives the program no standard input.
         openssl(&["dgst", "-sha256", "-hex", "-sign"])?;
+        let description = openssl(&["pkey", "-text_pub", "-noout", "-in"])?;
+        ensure!(
+            description.contains("prime256v1"),
+            "{} is not an ECDSA key for the curve P-256, the only kind that swarmctl verifies",
+            key.display()
+        );
         Ok(Self {
             url: url.to_owned(),
             private_key: key.to_owned(),
@@ -166,7 +172,7 @@ impl Site {
     /// gets this installer too, so that its installed copy can upgrade the machine from the site.
     fn release(&self, architecture: &str) -> Result<Release> {
         let mut release = Release::new(architecture)?;
-        release.is_official = true;
+        release.site = Some((self.url.clone(), self.public_key.clone()));
         for (name, value) in [("URL", &self.url), ("KEY", &self.public_key)] {
             let empty = format!("\nRELEASE_{name}=''\n");
             ensure!(release.installer.contains(&empty), "install.sh lacks {empty:?}");
@@ -174,6 +180,17 @@ impl Site {
             release.installer = release.installer.replace(&empty, &filled);
         }
         Ok(release)
+    }
+
+    fn add_macos_client(&self, directory: &Path) -> Result<()> {
+        if std::env::var_os(BIN_DIR_VAR).is_some() {
+            eprintln!("skipped: swarmctl for macOS needs a run without {BIN_DIR_VAR}");
+        } else if let Some(toolchain) = macos::Toolchain::install()? {
+            let mut cargo = toolchain.cargo("build");
+            super::name_site(cargo.arg("--release"), &self.url, &self.public_key);
+            std::fs::copy(macos::link(&mut cargo)?, directory.join(macos::FILE_NAME))?;
+        }
+        Ok(())
     }
 
     /// Replaces `directory` with a release of the files that `pack` creates. After a failure, the

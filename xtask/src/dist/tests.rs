@@ -127,7 +127,17 @@ fn shell_scripts_pass_shellcheck() {
         return;
     }
     let mut grep = Command::new("git");
-    grep.args(["grep", "--untracked", "-lE", "^#!/bin/sh", "--", "deploy", "xtask/*.sh"]);
+    grep.args([
+        "grep",
+        "--untracked",
+        "-lE",
+        "^#!/bin/sh",
+        "--",
+        "deploy",
+        "xtask/*.sh",
+        "ctl/src/fleet",
+        "tests/harness/src/fleet",
+    ]);
     let files = output(grep.current_dir(build::root())).unwrap();
     assert!(files.contains("deploy/install.sh"));
     let mut check = Command::new("shellcheck");

@@ -43,16 +43,44 @@ impl Layout {
 }
 
 /// Writes below `root` all files that a machine needs to run the daemon.
+///
+/// One of them is the *skeleton*: the archive of the release without its programs. With it, every
+/// installation can create that archive again, for another machine or for a rollback.
 pub(super) fn write(
     root: &Path,
     programs: &Path,
     layout: &Layout,
     release: &Release,
 ) -> Result<()> {
-    let Layout { prefix, system_dir, .. } = layout;
+    let prefix = root.join(layout.prefix);
     for name in PROGRAMS {
-        copy(programs.join(name), &root.join(prefix).join("bin").join(name), PROGRAM_MODE)?;
+        copy(programs.join(name), &prefix.join("bin").join(name), PROGRAM_MODE)?;
     }
+    write_other_files(root, programs, layout, release)?;
+    let skeleton = prefix.join("lib/swarmd/skeleton");
+    write_other_files(&skeleton.join("root"), programs, &Layout::LOCAL, release)?;
+    add_installer(&skeleton, release)?;
+    super::compress(&skeleton, release)?;
+    Ok(std::fs::remove_dir_all(skeleton)?)
+}
+
+/// Adds the files that only the archive has. The packages are for distributions with systemd, so
+/// that includes the support for OpenRC.
+pub(super) fn add_installer(archive_dir: &Path, release: &Release) -> Result<()> {
+    let etc = archive_dir.join("root/etc");
+    copy("deploy/openrc/swarmd", &etc.join("init.d/swarmd"), PROGRAM_MODE)?;
+    copy("deploy/openrc/swarmd.logrotate", &etc.join("logrotate.d/swarmd"), FILE_MODE)?;
+    create(&archive_dir.join("install.sh"), release.installer.as_bytes(), PROGRAM_MODE)
+}
+
+/// Writes the files besides the programs, some of which come from their help.
+fn write_other_files(
+    root: &Path,
+    programs: &Path,
+    layout: &Layout,
+    release: &Release,
+) -> Result<()> {
+    let Layout { prefix, system_dir, .. } = layout;
     let share = root.join(prefix).join("share");
     let date = release.format_time("+%Y-%m-%d")?;
     for (program, man_section) in [("swarmd", 8), ("swarmctl", 1)] {
@@ -79,6 +107,7 @@ fn copy_deployment_files(root: &Path, layout: &Layout) -> Result<()> {
     let deploy = |from: &str, to: &str, mode| copy(format!("deploy/{from}"), &root.join(to), mode);
     let file = |from: &str, to: &str| deploy(from, to, FILE_MODE);
     deploy("cleanup.sh", &format!("{prefix}/lib/swarmd/cleanup"), PROGRAM_MODE)?;
+    deploy("upgrade.sh", &format!("{prefix}/lib/swarmd/upgrade"), PROGRAM_MODE)?;
     let unit = "swarmd-containers.service";
     file(&format!("systemd/{unit}"), &format!("{system_dir}/systemd/system/{unit}"))?;
     file("apparmor/swarmd-container", "etc/apparmor.d/swarmd-container")?;

@@ -39,9 +39,15 @@ impl PublicKey {
 
     /// Whether the signature is valid for this key. The content of its message is not checked.
     pub(crate) fn has_signed(&self, signature: &Signature) -> bool {
-        let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, &self.point);
         let value = BASE64_STANDARD.decode(&signature.value);
-        value.is_ok_and(|value| key.verify(signature.message.as_bytes(), &value).is_ok())
+        value.is_ok_and(|value| self.verifies(signature.message.as_bytes(), &value))
+    }
+
+    /// Whether `signature` is one of this key for `message`, as `openssl dgst -sha256` writes it.
+    #[must_use]
+    pub fn verifies(&self, message: &[u8], signature: &[u8]) -> bool {
+        let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, &self.point);
+        key.verify(message, signature).is_ok()
     }
 
     /// Identifies the key in a Sigstore bundle: the SHA-256 digest of its DER form, in Base64.

@@ -123,16 +123,31 @@ pub(super) fn nodes(view: &View<'_>) -> Option<Markup> {
     let nodes = view.swarm.nodes_by_name().into_iter().filter(|NodeView { node, .. }| {
         view.shows(&[&node.hostname(), &node.id.to_string(), &address_of(node)], &node.spec.labels)
     });
-    table(&["Name", "State", "Role", "Tasks", "Address", "Version", "Labels"], nodes, |entry| {
-        html! { tr #(entry.node.id) {
-            td { (node_link(Some(entry))) }
-            td { (states::node(entry)) }
-            td { (states::role(entry)) }
-            td { (tasks_per_node.get(&Some(entry.node.id)).unwrap_or(&0)) }
-            td { (address_of(&entry.node)) }
-            td { @if let Some(machine) = &entry.node.description { (machine.engine_version) } }
-            td.wide { (labels(&entry.node.spec.labels)) }
-        } }
+    let leader = view.swarm.nodes_by_name().into_iter().find(|entry| entry.is_leader);
+    let is_current = |version: &str| {
+        leader.is_none_or(|leader| ["", leader.node.engine_version()].contains(&version))
+    };
+    let node_table = table(
+        &["Name", "State", "Role", "Tasks", "Address", "Version", "Labels"],
+        nodes,
+        |entry| {
+            html! { tr #(entry.node.id) {
+                td { (node_link(Some(entry))) }
+                td { (states::node(entry)) }
+                td { (states::role(entry)) }
+                td { (tasks_per_node.get(&Some(entry.node.id)).unwrap_or(&0)) }
+                td { (address_of(&entry.node)) }
+                td {
+                    @let version = entry.node.engine_version();
+                    @if is_current(version) { (version) } @else { (badge(Tone::Warning, version)) }
+                }
+                td.wide { (labels(&entry.node.spec.labels)) }
+            } }
+        },
+    )?;
+    Some(html! {
+        (node_table)
+        p.note { "Add a machine with " code { "swarmctl node add ssh://USER@HOST" } }
     })
 }
 

@@ -44,12 +44,13 @@ pub(super) fn node(view: &NodeView) -> Markup {
     let state = view.node.status.state;
     let availability = view.node.spec.availability;
     let tone = match state {
+        NodeState::Ready if view.node.status.is_isolated() => Tone::Bad,
         NodeState::Ready => Tone::Good,
         NodeState::Down => Tone::Bad,
         NodeState::Unknown | NodeState::Disconnected => Tone::Warning,
     };
     html! {
-        (badge(tone, &state.to_string()))
+        (badge(tone, &view.node.status.summary()))
         @if availability != Availability::Active {
             " " (badge(Tone::Quiet, &availability.to_string()))
         }

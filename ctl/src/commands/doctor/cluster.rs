@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proto::control::{ListNodesRequest, VerifyNetworksRequest};
 use proto::convert::NodeView;
-use types::host_check::{BlockedPath, Finding};
+use types::host_check::{BlockedPath, Finding, HostCheck};
 use types::network_check::NodeCheck;
 use types::node::NodeState;
 use types::route::RouteList;
@@ -44,6 +44,10 @@ pub(crate) async fn of_store(
             let finding =
                 Finding::error("node", problem.trim_end_matches(": "), remedy(Some(state)));
             found.push((node.hostname(), finding));
+        } else if node.status.is_isolated() {
+            let problem = format!("the node is isolated: {}", node.status.message);
+            let remedy = "run `swarmctl doctor`, which finds the blocked ports";
+            found.push((node.hostname(), Finding::error("node", problem, remedy)));
         }
     }
     found.extend(findings(&[], nodes));
@@ -62,6 +66,27 @@ pub(crate) async fn of_machines(connection: &Connection) -> Result<Vec<NamedFind
     let route_findings =
         super::routes::findings(&route::list_with_dns(connection).await?, Timestamp::now());
     found.extend(route_findings.into_iter().filter(|(_, finding)| finding.check == "dns"));
+    Ok(found)
+}
+
+/// The problems of some nodes, and of their connections to all others.
+pub(crate) async fn of_nodes(
+    connection: &Connection,
+    ids: &[NodeId],
+) -> Result<Vec<NamedFinding>, Error> {
+    let (mut checks, nodes) = run_checks(connection).await?;
+    // Of the other nodes, only the paths to and from the selected ones remain.
+    checks.retain(|check| ids.contains(&check.node) || check.problem.is_empty());
+    for check in checks.iter_mut().filter(|check| !ids.contains(&check.node)) {
+        let HostCheck { mut blocked, mut unreached, firewall, .. } =
+            std::mem::take(&mut check.host);
+        blocked.retain(|path| ids.contains(&path.from) || ids.contains(&path.to));
+        unreached.retain(|node| ids.contains(node));
+        check.host = HostCheck { blocked, unreached, firewall, ..HostCheck::default() };
+    }
+    let store_findings = findings(&[], &nodes);
+    let mut found = findings(&checks, &nodes);
+    found.retain(|finding| !store_findings.contains(finding));
     Ok(found)
 }
 
@@ -105,7 +130,8 @@ fn findings(checks: &[NodeCheck], nodes: &[NodeView]) -> Vec<NamedFinding> {
             add(&check.hostname, finding);
         }
     }
-    for (node, finding) in blocked_paths(checks, nodes) {
+    let paths = [blocked_paths(checks, nodes), super::mesh::findings(checks, nodes)];
+    for (node, finding) in paths.into_iter().flatten().chain(mixed_versions(nodes)) {
         add(&node, finding);
     }
     let mut hostname_counts = BTreeMap::new();
@@ -125,6 +151,19 @@ fn findings(checks: &[NodeCheck], nodes: &[NodeView]) -> Vec<NamedFinding> {
         add(&hostname, Finding::warning("hostname", problem, remedy));
     }
     findings
+}
+
+/// A warning for each node whose version differs from that of the leader.
+fn mixed_versions(nodes: &[NodeView]) -> Vec<NamedFinding> {
+    let Some(leader) = nodes.iter().find(|view| view.is_leader) else { return vec![] };
+    let expected = leader.node.engine_version();
+    let differs = |node: &&Node| !["", expected].contains(&node.engine_version());
+    let warning = |node: &Node| {
+        let problem = format!("it has version {}, the leader {expected}", node.engine_version());
+        let remedy = "run `swarmctl upgrade`, so that all nodes have the same version";
+        (node.hostname(), Finding::warning("version", problem, remedy))
+    };
+    nodes.iter().map(|view| &view.node).filter(differs).map(warning).collect()
 }
 
 /// The remedy for a node that did not respond to the check, by its state.
@@ -215,7 +254,6 @@ fn address(nodes: &[NodeView], id: NodeId) -> String {
 
 #[cfg(test)]
 mod tests {
-    use types::host_check::HostCheck;
     use types::network_check::NetworkCheck;
     use types::node::NodeDescription;
 

@@ -60,16 +60,14 @@ fn node_rows(mut views: Vec<NodeView>, self_id: &str) -> Vec<Row> {
     let rows = views.iter().map(|view| {
         let node = &view.node;
         let is_self = node.id.as_str() == self_id;
-        let version =
-            node.description.as_ref().map_or("", |description| &description.engine_version);
         let marked_id = format!("{} {}", node.id, if is_self { "*" } else { " " });
         let cells = [
             marked_id.into(),
             node.hostname().into(),
-            capital(&node.status.state.to_string()).into(),
+            capital(&node.status.summary()).into(),
             capital(&node.spec.availability.to_string()).into(),
             manager_status(view).into(),
-            version.into(),
+            node.engine_version().into(),
             node.id.to_string().into(),
             Value::from(is_self),
         ];

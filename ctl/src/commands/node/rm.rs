@@ -4,6 +4,7 @@ use clap::Args;
 use proto::control::RemoveNodeRequest;
 use types::cluster::{LostVolume, abandon_command};
 
+use super::uninstall::{self, Confirmation};
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::output;
@@ -12,18 +13,32 @@ use crate::output;
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl node rm n4
-  swarmctl node rm --force n4      Remove a node that is not down, or give up its volumes")]
+  swarmctl node rm --force n4      Remove a node that is not down, or give up its volumes
+  swarmctl node rm ssh://pi@home   Drain its node, and delete swarm and all volumes there")]
 pub(crate) struct Rm {
-    /// Node ID, hostname or unique ID prefix
+    /// Node ID, hostname or unique ID prefix, or a machine as ssh://[USER@]HOST[:PORT]
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<String>,
     /// Remove nodes that are not down, and let their tasks start on empty volumes
     #[arg(short, long)]
     force: bool,
+    /// Do not prompt before the volumes of a machine are deleted
+    #[arg(short, long)]
+    yes: bool,
 }
 
 impl Rm {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        if self.nodes.iter().any(|key| key.starts_with("ssh://")) {
+            if self.force {
+                return Err(Error::Usage(
+                    "--force cannot be used with ssh://: name the node instead".to_owned(),
+                ));
+            }
+            let machines = self.nodes.iter().map(|text| text.parse()).collect::<Result<_, _>>()?;
+            let confirmation = if self.yes { Confirmation::Given } else { Confirmation::Needed };
+            return Box::pin(uninstall::run(host, machines, confirmation)).await;
+        }
         let control = host.connect().await?.control();
         // `each` prints the key of every removed node, and collects the errors of the others.
         output::each(self.nodes, async |key| {

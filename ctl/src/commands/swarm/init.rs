@@ -1,19 +1,25 @@
 //! `swarmctl init`
 
+mod remote;
+
 use std::time::Duration;
 
 use clap::Args;
 use ipnet::{IpNet, Ipv4Net};
-use proto::daemon::{ForceNewClusterRequest, InitRequest, LeaveRequest};
+use proto::daemon::{
+    ForceNewClusterRequest, GetStatusRequest, InitRequest, InitResponse, LeaveRequest,
+};
 use types::ClusterSpec;
 use types::cluster::{ExternalCa, SubnetPool};
 use types::duration;
+use types::feature_level::MESH_LEVEL;
 
 use super::{AvailabilityFlag, force_new_cluster, join_instructions, unlock_instructions};
-use crate::connection::connect::Host;
+use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::flags::edit::set;
 use crate::flags::parse::network::subnet;
+use crate::fleet::release::ReleaseFlags;
 use crate::output;
 
 const LISTEN_ADDR_DEFAULT: &str = "0.0.0.0:2377";
@@ -22,11 +28,17 @@ const LISTEN_ADDR_DEFAULT: &str = "0.0.0.0:2377";
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl init
+  swarmctl init ssh://root@203.0.113.1           Install swarm there, and create a context for it
   swarmctl init --advertise-addr 10.0.0.1
   swarmctl init --advertise-addr 10.0.0.1 --availability drain
   swarmctl init --advertise-addr 10.0.0.1 --data-path-addr eth1
   swarmctl init --force-new-cluster              Continue after the other managers were lost")]
 pub(crate) struct Init {
+    /// Machine to install swarm on, as ssh://[USER@]HOST[:PORT] [default: use the running daemon]
+    #[arg(value_name = "MACHINE", conflicts_with = "force_new_cluster")]
+    machine: Option<String>,
+    #[command(flatten)]
+    release: ReleaseFlags,
     /// Advertised address [default: the only address of this host]
     #[arg(long, value_name = "IP|INTERFACE[:PORT]")]
     advertise_addr: Option<String>,
@@ -69,9 +81,19 @@ pub(crate) struct Init {
     /// UDP port for data path traffic [default: 4789]
     #[arg(long, value_name = "PORT")]
     data_path_port: Option<u16>,
-    /// Encrypt traffic between nodes on all overlay networks
+    /// Encrypt traffic between nodes on all overlay networks; the default for a MACHINE
     #[arg(long)]
     encrypt_all: bool,
+    /// Connect all nodes through WireGuard, so that workers need no open port; implies --encrypt-all,
+    /// and is the default for a MACHINE with a public address
+    #[arg(long)]
+    mesh: bool,
+    /// Do not use a mesh, although the address of the MACHINE is public
+    #[arg(long, requires = "machine", conflicts_with = "mesh")]
+    no_mesh: bool,
+    /// Do not encrypt all networks of a MACHINE, for example because a VPN does that
+    #[arg(long, requires = "machine", conflicts_with_all = ["mesh", "encrypt_all"])]
+    no_encrypt_all: bool,
     /// Task history limit per slot, including the running task; negative keeps all [default: 5]
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     task_history_limit: Option<i64>,
@@ -88,7 +110,7 @@ pub(crate) struct Init {
 
 /// The flags that configure a new swarm. A swarm that `--force-new-cluster` recovers keeps its
 /// settings, so they conflict with that flag.
-const NEW_SWARM_FLAGS: [&str; 12] = [
+const NEW_SWARM_FLAGS: [&str; 13] = [
     "autolock",
     "cert_expiry",
     "external_ca",
@@ -100,6 +122,7 @@ const NEW_SWARM_FLAGS: [&str; 12] = [
     "default_addr_pool_mask_length",
     "data_path_port",
     "encrypt_all",
+    "mesh",
     "task_history_limit",
 ];
 
@@ -113,8 +136,27 @@ fn external_ca_with_root(text: &str) -> Result<ExternalCa, String> {
     Ok(external)
 }
 
+/// An older daemon would ignore the setting, and create a swarm without a mesh.
+async fn check_supports_mesh(connection: &Connection) -> Result<(), Error> {
+    if connection.daemon()?.get_status(GetStatusRequest {}).await?.feature_level < MESH_LEVEL {
+        return Err(Error::Failed(
+            "the daemon has an earlier version without --mesh: upgrade it".to_owned(),
+        ));
+    }
+    Ok(())
+}
+
 impl Init {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        if let Some(machine) = &self.machine {
+            let ssh_host = machine.parse()?;
+            return Box::pin(remote::run(self, ssh_host)).await;
+        }
+        if self.release.is_set() {
+            return Err(Error::Usage(
+                "--release needs a machine, such as ssh://root@HOST".to_owned(),
+            ));
+        }
         if self.force_new_cluster {
             let is_confirmed = self.yes;
             let request = ForceNewClusterRequest {
@@ -133,25 +175,10 @@ impl Init {
             return force_new_cluster::run(host, request, is_confirmed).await;
         }
         let connection = host.connect().await?;
-        let request = self.request();
-        let spec = ClusterSpec::try_from(request.spec.clone().unwrap_or_default())?;
-        let mut response = connection.daemon()?.init(request).await?;
-        if let Some(external) = spec.external_cas.first() {
-            match super::ca::rotate_to_external(&connection, external).await {
-                // A join token contains the digest of the root CA, so it has changed too.
-                Ok(cluster) => response.worker_token = cluster.worker_token,
-                Err(error) => {
-                    // Leaving undoes the init. No other node has joined: no token was printed.
-                    let leave = LeaveRequest { force: true };
-                    connection.daemon()?.leave(leave).await?;
-                    return Err(error);
-                }
-            }
+        if self.mesh {
+            check_supports_mesh(&connection).await?;
         }
-        super::print_warnings(&response.warnings);
-        if let Some(warning) = super::update::replace_after_warning(&spec) {
-            output::note(warning);
-        }
+        let response = self.initialize(&connection).await?;
         output::text(format!(
             "Swarm initialized: current node ({}) is now a manager.\n",
             response.node_id
@@ -169,6 +196,30 @@ impl Init {
             output::text(format!("\n{}", unlock_instructions(&response.unlock_key)))?;
         }
         Ok(())
+    }
+
+    /// Creates the swarm, and prints the warnings about it.
+    async fn initialize(self, connection: &Connection) -> Result<InitResponse, Error> {
+        let request = self.request();
+        let spec = ClusterSpec::try_from(request.spec.clone().unwrap_or_default())?;
+        let mut response = connection.daemon()?.init(request).await?;
+        if let Some(external) = spec.external_cas.first() {
+            match super::ca::rotate_to_external(connection, external).await {
+                // A join token contains the digest of the root CA, so it has changed too.
+                Ok(cluster) => response.worker_token = cluster.worker_token,
+                Err(error) => {
+                    // Leaving undoes the init. No other node has joined: no token was printed.
+                    let leave = LeaveRequest { force: true };
+                    connection.daemon()?.leave(leave).await?;
+                    return Err(error);
+                }
+            }
+        }
+        super::print_warnings(&response.warnings);
+        if let Some(warning) = super::update::replace_after_warning(&spec) {
+            output::note(warning);
+        }
+        Ok(response)
     }
 
     fn request(self) -> InitRequest {
@@ -196,7 +247,8 @@ impl Init {
         }
         // Port 0 selects the default.
         set(&mut spec.network.data_path_port, self.data_path_port.filter(|port| *port != 0));
-        spec.network.encrypt_all = self.encrypt_all;
+        spec.network.mesh = self.mesh;
+        spec.network.encrypt_all = self.encrypt_all || self.mesh;
         InitRequest {
             listen_addr: self.listen_addr,
             advertise_addr: self.advertise_addr.unwrap_or_default(),

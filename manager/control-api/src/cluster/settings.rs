@@ -2,6 +2,7 @@
 //! Raft logs. With autolock, the unlock key encrypts the data keys, and is needed after a restart.
 
 use types::certificate::AcmeAccount;
+use types::cluster::ClusterNetworkSpec;
 use types::feature_level::cluster_level;
 use types::{Cluster, ClusterSpec, Version};
 use zeroize::Zeroizing;
@@ -117,7 +118,9 @@ fn updated_cluster(
         if cluster.meta.version != *version {
             return Err(Error::Stale { object: "the swarm".to_owned() });
         }
-        if cluster.spec.network != spec.network {
+        // Older clients do not know the mesh, and send their copy of the settings without it.
+        let mesh = spec.network.mesh || cluster.spec.network.mesh;
+        if cluster.spec.network != (ClusterNetworkSpec { mesh, ..spec.network.clone() }) {
             return Err(Error::Precondition(
                 "network settings cannot be changed after the swarm is initialized".to_owned(),
             ));
@@ -127,6 +130,7 @@ fn updated_cluster(
             replace_after: spec.replace_after.or(cluster.spec.replace_after),
             verify_local_images: spec.verify_local_images.or(cluster.spec.verify_local_images),
             routes: spec.routes.clone().or(cluster.spec.routes),
+            network: cluster.spec.network,
             ..spec.clone()
         };
         cluster.feature_level = cluster.feature_level.max(cluster_level(spec));

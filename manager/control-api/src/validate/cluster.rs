@@ -23,6 +23,9 @@ const TRUSTED_KEYS_MAX: usize = 100;
 pub fn cluster_spec(spec: &ClusterSpec, cert_expiry_min: Duration) -> Checked {
     labels("Labels", &spec.labels)?;
     cluster_network(&spec.network)?;
+    if spec.network.mesh && !spec.network.encrypt_all {
+        return Err(Invalid::new("Network.Mesh", "a mesh requires EncryptAll"));
+    }
     spec.routes.iter().try_for_each(crate::route::check::check_settings)?;
     if spec.node_cert_expiry < cert_expiry_min {
         // `Debug` would print the usual minimum as 3600s.

@@ -2,6 +2,7 @@
 //! `own_networks` are the networks of that node; `None` means that it must not have the record.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use proto::objects;
@@ -70,6 +71,7 @@ pub(super) fn settings(state: &State, id: NodeId) -> NetworkSettings {
             .map_or(DATA_PATH_PORT_DEFAULT, |cluster| cluster.spec.network.data_path_port),
         proxy: with_proxy.map(|cluster| cluster.proxy_settings()),
         gossip_keys: cluster.map_or_else(Vec::new, |cluster| cluster.gossip_keys.clone()),
+        is_mesh: state.is_mesh(),
     }
 }
 
@@ -208,14 +210,15 @@ pub(super) fn addressed_networks(state: &State, id: NodeId) -> impl Iterator<Ite
 pub(super) struct PeerRule<'a> {
     owner: NodeId,
     own_networks: &'a BTreeSet<NetworkId>,
-    /// Managers, and nodes on the ingress network, have all other nodes as peers.
+    /// Managers, and nodes in a mesh or on the ingress network, have all other nodes as peers.
     knows_all_nodes: bool,
 }
 
 impl<'a> PeerRule<'a> {
     pub(super) fn new(state: &State, owner: NodeId, own_networks: &'a BTreeSet<NetworkId>) -> Self {
-        let knows_all_nodes =
-            is_manager(state, owner) || own_networks.iter().any(|id| is_ingress(state, *id));
+        let knows_all_nodes = state.is_mesh()
+            || is_manager(state, owner)
+            || own_networks.iter().any(|id| is_ingress(state, *id));
         Self { owner, own_networks, knows_all_nodes }
     }
 
@@ -255,5 +258,12 @@ pub(super) fn peer(state: &State, id: NodeId) -> Option<Peer> {
         data_path: reported.data_path,
         wireguard_keys: reported.wireguard_keys,
         alive: node.status.state != NodeState::Down,
+        seen_address: mesh_address(state, node),
+        is_relay: state.is_mesh() && node.manager_status.is_some(),
     })
+}
+
+/// In a mesh, the address from outside of any NAT. For a manager, that is the advertised one.
+pub(super) fn mesh_address(state: &State, node: &Node) -> Option<IpAddr> {
+    node.advertised_ip().or(node.status.addr).filter(|_| state.is_mesh())
 }

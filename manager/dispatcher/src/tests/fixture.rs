@@ -49,6 +49,7 @@ impl Fixture {
         let gossip_answers: Arc<Mutex<BTreeMap<NodeId, bool>>> = Arc::default();
         let shared_answers = gossip_answers.clone();
         let dispatcher = Dispatcher::new(Options {
+            own_node: NodeId::from_number(u128::from(u32::MAX)),
             answers: Arc::new(move |node| shared_answers.lock().get(&node).copied()),
             store: store.clone(),
             proposer: proposer.clone(),

@@ -14,6 +14,7 @@ use types::{Cluster, Meta, Network, NetworkId, NetworkSpec, NodeId, TaskState};
 
 use super::fixture::{Agent, Fixture, task};
 use crate::failure_detector::PEERS_MAX;
+use crate::isolation::IsolationCheck;
 
 const GRACE: Duration = Duration::from_secs(10);
 
@@ -262,4 +263,21 @@ async fn false_reports_of_one_worker_are_ignored() {
         assert_eq!(false_reporter.end().await.unwrap_err().code(), Code::InvalidArgument);
         false_reporter = fixture.register(1).await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn node_is_isolated_after_four_silent_checks_until_it_answers() {
+    let fixture = Fixture::new(&[(1, NodeState::Ready)]).await;
+    let mut check = IsolationCheck::default();
+    let mut statuses = vec![];
+    // `None` is a check in which the node cannot be judged. It restarts the count.
+    let silent = Some(false);
+    for answer in [silent, None, silent, silent, silent, silent, Some(true)] {
+        let actions = check.plan(&fixture.store.state(), |_| answer);
+        if !actions.is_empty() {
+            fixture.propose(actions).await;
+        }
+        statuses.push(fixture.node_status(1).is_isolated());
+    }
+    assert_eq!(statuses, [false, false, false, false, false, true, false]);
 }

@@ -1,4 +1,5 @@
-//! Tests that build the last release, or download programs.
+//! Tests that pack a release, build the last one, or download programs.
 
 mod external_ca;
+mod fleet;
 mod upgrade;

@@ -25,11 +25,19 @@ fn peer(number: u128) -> Peer {
         data_path: vec!["192.0.2.7".parse().unwrap()],
         wireguard_keys: vec![],
         alive: true,
+        seen_address: None,
+        is_relay: false,
     }
 }
 
 fn settings(keys: Vec<SecretBytes>) -> NetworkSettings {
-    NetworkSettings { index: 3, data_path_port: 4789, proxy: None, gossip_keys: keys }
+    NetworkSettings {
+        index: 3,
+        data_path_port: 4789,
+        proxy: None,
+        is_mesh: false,
+        gossip_keys: keys,
+    }
 }
 
 fn settings_with_key() -> Change {

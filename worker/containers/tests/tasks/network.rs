@@ -53,6 +53,7 @@ fn send_networks(machine: &Machine) {
         index: 1,
         data_path_port: DATA_PATH_PORT_DEFAULT,
         proxy: None,
+        is_mesh: false,
         gossip_keys: vec![],
     };
     let endpoints = EndpointTable {

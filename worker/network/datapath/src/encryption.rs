@@ -23,14 +23,14 @@ struct Running {
 }
 
 impl Encryption {
-    /// Applies the configuration. The tunnel starts with the first network and stops with the last.
+    /// Applies the configuration. The tunnel only runs while a network or a mesh needs it.
     ///
     /// # Errors
     /// If the port is in use, or if a device cannot be created. The failure of one device does not
     /// affect the other networks.
     pub fn set(&self, desired: DesiredTunnels) -> Result<()> {
         let mut running = self.running.borrow_mut();
-        if desired.networks.is_empty() {
+        if !desired.is_needed() {
             *running = None;
             self.adopted.borrow_mut().clear();
             return Ok(());
@@ -68,7 +68,14 @@ impl Encryption {
     /// Stops the tunnel and returns its configuration and devices, so that another process can
     /// adopt them with their queued frames. WireGuard's sessions cannot move, and start again.
     pub fn take(&self) -> Option<(DesiredTunnels, Vec<(String, OwnedFd)>)> {
-        let Running { tunnel, desired } = self.running.take()?;
+        let Running { tunnel, mut desired } = self.running.take()?;
+        // A peer behind NAT only receives the first handshake at the port that its router has chosen.
+        for peer in &mut desired.peers {
+            if let Some(endpoint) = tunnel.learned_endpoint(peer.index) {
+                peer.seen_address = Some(endpoint.ip());
+                peer.port = endpoint.port();
+            }
+        }
         // If the devices cannot be extracted, the successor creates new ones and loses the frames.
         Some((desired, tunnel.into_devices().unwrap_or_default()))
     }
@@ -94,6 +101,7 @@ impl Encryption {
             unknown: count(&counters.unknown),
             spoofed: count(&counters.spoofed),
             failed: count(&counters.failed),
+            indirect: tunnel.indirect_peers(),
         })
     }
 }

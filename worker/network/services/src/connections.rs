@@ -9,6 +9,8 @@
 //! no probe from B        this node reports the path from B to that port as blocked
 //! only short probes      this node reports that path with the size of the missing packets
 //! ```
+//!
+//! In a mesh, one connection through the tunnel to each node replaces the probes.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -16,6 +18,7 @@ use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
 use background::blocking;
+use datapath_client::Datapath;
 use futures::future;
 use rustix::net::{
     AddressFamily, RecvFlags, SocketFlags, SocketType, ipproto, recv, socket_with, sockopt,
@@ -47,6 +50,8 @@ const ANY_SIZE: u32 = 0;
 pub(crate) struct PortCheck {
     node: NodeId,
     peers: Vec<PeerPath>,
+    /// In a mesh, the other nodes with their indices. Only the ports of managers are checked outside.
+    mesh_peers: Option<Vec<(NodeId, u32)>>,
     vxlan_port: u16,
     /// The ports on which this node serves HTTP routes, such as `80/tcp`.
     route_ports: Vec<String>,
@@ -78,6 +83,35 @@ impl PeerPath {
     }
 }
 
+async fn accepts_connection(target: SocketAddr) -> bool {
+    let connecting = tokio::net::TcpStream::connect(target);
+    matches!(tokio::time::timeout(CONNECT_TIMEOUT, connecting).await, Ok(Ok(_)))
+}
+
+/// Returns the nodes that the mesh does not reach, and those that it reaches through a relay.
+async fn check_mesh(
+    peers: &[(NodeId, u32)],
+    datapath: Option<&Datapath>,
+) -> (Vec<NodeId>, Vec<NodeId>) {
+    let target = |index| SocketAddr::new(tunnel::tunnel_address(index).into(), IMAGE_PORT);
+    let attempts = peers.iter().map(|(_, index)| accepts_connection(target(*index)));
+    let connected = future::join_all(attempts).await;
+    let read_status = async { datapath?.status().await.ok()??.tunnel };
+    // Without a status, the check only lacks the relayed nodes.
+    let status = tokio::time::timeout(CONNECT_TIMEOUT, read_status).await.ok().flatten();
+    let indirect = status.map(|status| status.indirect).unwrap_or_default();
+    let mut unreached = vec![];
+    let mut relayed = vec![];
+    for (&(node, index), is_connected) in peers.iter().zip(connected) {
+        if !is_connected {
+            unreached.push(node);
+        } else if indirect.contains(&index) {
+            relayed.push(node);
+        }
+    }
+    (unreached, relayed)
+}
+
 fn mtu(own: IpAddr, address: IpAddr) -> Option<u32> {
     let socket = UdpSocket::bind((own, 0)).ok()?;
     socket.connect((address, GOSSIP_PORT)).ok()?;
@@ -102,17 +136,34 @@ impl PortCheck {
         endpoints: Option<&EndpointTable>,
     ) -> Self {
         let others = order.nodes.iter().filter(|other| other.node != node);
+        let mut peers: Vec<_> =
+            others.clone().filter_map(|other| PeerPath::new(other, data_path)).collect();
+        let mesh_peers = endpoints.filter(|table| table.is_mesh()).map(|table| {
+            let index_of = |node| table.peers.get(&node).map_or(0, |peer| peer.index);
+            others.map(|other| (other.node, index_of(other.node))).collect()
+        });
+        if mesh_peers.is_some() {
+            for peer in &mut peers {
+                peer.tcp_targets.retain(|target| target.port() != IMAGE_PORT);
+            }
+        }
         Self {
             node,
-            peers: others.filter_map(|other| PeerPath::new(other, data_path)).collect(),
+            peers,
+            mesh_peers,
             vxlan_port: order.data_path_port,
             route_ports: endpoints.map(crate::routes::served_ports).unwrap_or_default(),
         }
     }
 
-    pub(crate) async fn check(self) -> HostCheck {
+    pub(crate) async fn check(self, datapath: Option<&Datapath>) -> HostCheck {
         let for_thread = self.clone();
         let machine_check = blocking(move || for_thread.check_machine());
+        if let Some(peers) = &self.mesh_peers {
+            let (check, blocked, (unreached, relayed)) =
+                tokio::join!(machine_check, self.blocked_tcp_paths(), check_mesh(peers, datapath));
+            return HostCheck { blocked, unreached, relayed, ..check };
+        }
         let (mut check, probed) = tokio::join!(machine_check, self.blocked_paths());
         match probed {
             Ok(blocked) => check.blocked = blocked,
@@ -191,11 +242,9 @@ impl PortCheck {
 
     async fn blocked_tcp_paths(&self) -> Vec<BlockedPath> {
         let if_blocked = |to: NodeId, target: SocketAddr| async move {
-            let connecting = tokio::net::TcpStream::connect(target);
-            let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
             let port = format!("{}/tcp", target.port());
             let path = BlockedPath { from: self.node, to, port, packet_bytes: ANY_SIZE };
-            if matches!(connected, Ok(Ok(_))) { None } else { Some(path) }
+            if accepts_connection(target).await { None } else { Some(path) }
         };
         let mut attempts = Vec::new();
         for peer in &self.peers {

@@ -11,7 +11,7 @@ use executor::DeadPeers;
 use tokio::sync::watch;
 use types::NodeId;
 use types::endpoint_table::EndpointTable;
-use types::network::GOSSIP_PORT;
+use types::network::{GOSSIP_PORT, unspecified};
 use zeroize::Zeroizing;
 
 /// Delay before a rejected configuration is resent: the port may be in use, or the address missing.
@@ -81,10 +81,12 @@ impl Gossip {
 /// traffic between nodes. Without keys, as after a restart, gossip continues unchanged.
 ///
 /// Uses one socket with one address family: IPv4 if the node has it, as for all other traffic
-/// between nodes. Peers without an address of that family are omitted.
+/// between nodes. Peers without an address of that family are omitted. Behind a one-to-one NAT,
+/// they reach this node at its `public_address`. In a mesh, all use their addresses in the tunnel.
 pub(crate) fn desired(
     node: Option<NodeId>,
     data_path: &[IpAddr],
+    public_address: Option<IpAddr>,
     endpoints: &EndpointTable,
 ) -> DesiredGossip {
     let Some(settings) = &endpoints.settings else { return DesiredGossip::Off };
@@ -94,24 +96,34 @@ pub(crate) fn desired(
     if settings.gossip_keys.is_empty() {
         return DesiredGossip::Unchanged;
     }
-    let address_in_own_family = |addresses: &[IpAddr]| {
-        addresses.iter().copied().find(|address| address.is_ipv4() == own.is_ipv4())
+    let in_tunnel = |index| (index != 0).then(|| IpAddr::from(tunnel::tunnel_address(index)));
+    let address_of = |peer: &types::endpoint_table::Peer| {
+        if settings.is_mesh {
+            return in_tunnel(peer.index);
+        }
+        peer.data_path.iter().copied().find(|address| address.is_ipv4() == own.is_ipv4())
+    };
+    let (listen, advertise) = if settings.is_mesh {
+        let Some(address) = in_tunnel(settings.index) else { return DesiredGossip::Unchanged };
+        // The address only exists once the tunnel runs, so the socket cannot be bound to it.
+        (unspecified(address), address)
+    } else {
+        (own, public_address.unwrap_or(own))
     };
     let peers: Vec<Peer> = endpoints
         .peers
         .values()
         .filter(|peer| peer.node != node)
         .filter_map(|peer| {
-            let address = SocketAddr::new(address_in_own_family(&peer.data_path)?, GOSSIP_PORT);
+            let address = SocketAddr::new(address_of(peer)?, GOSSIP_PORT);
             Some(Peer { node: peer.node, address })
         })
         .collect();
     let to_gossip_key = |key: &types::SecretBytes| GossipKey(Zeroizing::new(key.bytes().to_vec()));
-    let listen = SocketAddr::new(own, GOSSIP_PORT);
     DesiredGossip::On(GossipView {
         node,
-        listen,
-        advertise: listen,
+        listen: SocketAddr::new(listen, GOSSIP_PORT),
+        advertise: SocketAddr::new(advertise, GOSSIP_PORT),
         peers,
         keys: settings.gossip_keys.iter().map(to_gossip_key).collect(),
     })
@@ -215,6 +227,8 @@ mod tests {
                 data_path: addresses.split(' ').map(|text| text.parse().unwrap()).collect(),
                 wireguard_keys: vec![],
                 alive: true,
+                seen_address: None,
+                is_relay: false,
             };
             (node, Arc::new(record))
         };
@@ -223,6 +237,7 @@ mod tests {
                 index: 1,
                 data_path_port: 4789,
                 proxy: None,
+                is_mesh: false,
                 gossip_keys: keys,
             }),
             peers: peers.iter().map(peer).collect(),
@@ -237,7 +252,7 @@ mod tests {
         let keys = vec![SecretBytes::new(vec![7; 32]), SecretBytes::new(vec![8; 32])];
         let peers = [(1, "192.0.2.1"), (2, "2001:db8::2 192.0.2.2"), (3, "2001:db8::3")];
         let table = endpoints(keys.clone(), &peers);
-        let DesiredGossip::On(view) = desired(node, &dual_stack, &table) else {
+        let DesiredGossip::On(view) = desired(node, &dual_stack, None, &table) else {
             panic!("gossip must be on, because the table has keys");
         };
         assert_eq!(view.listen, "192.0.2.1:7946".parse().unwrap());
@@ -246,7 +261,7 @@ mod tests {
         let first_key: &[u8] = &view.keys[0].0;
         assert_eq!((first_key, view.keys.len()), (keys[0].bytes(), 2));
         let only_ipv6 = &dual_stack[..1];
-        let DesiredGossip::On(view) = desired(node, only_ipv6, &table) else {
+        let DesiredGossip::On(view) = desired(node, only_ipv6, None, &table) else {
             panic!("gossip must be on, because the table has keys");
         };
         assert_eq!(view.peers.len(), 2, "the peers 2 and 3 have IPv6");
@@ -257,9 +272,12 @@ mod tests {
         let node = Some(NodeId::from_number(1));
         let data_path = ["192.0.2.1".parse().unwrap()];
         let peers = [(2, "192.0.2.2")];
-        assert_eq!(desired(node, &data_path, &endpoints(vec![], &peers)), DesiredGossip::Unchanged);
+        assert_eq!(
+            desired(node, &data_path, None, &endpoints(vec![], &peers)),
+            DesiredGossip::Unchanged
+        );
         let table = endpoints(vec![SecretBytes::new(vec![7; 32])], &peers);
-        assert_eq!(desired(node, &[], &table), DesiredGossip::Unchanged);
-        assert_eq!(desired(node, &data_path, &EndpointTable::default()), DesiredGossip::Off);
+        assert_eq!(desired(node, &[], None, &table), DesiredGossip::Unchanged);
+        assert_eq!(desired(node, &data_path, None, &EndpointTable::default()), DesiredGossip::Off);
     }
 }

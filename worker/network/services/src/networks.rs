@@ -80,6 +80,7 @@ pub struct Options {
 
 /// Services of the datapath process and of the proxy.
 struct DatapathServices {
+    datapath: Datapath,
     discovery: Discovery,
     gossip: Gossip,
     encryption: Encryption,
@@ -92,6 +93,8 @@ struct ReceivedState {
     node: Option<NodeId>,
     /// The addresses of this node for traffic between nodes.
     data_path: Vec<IpAddr>,
+    /// Behind a one-to-one NAT, the address that other nodes use instead of `data_path`.
+    public_address: Option<IpAddr>,
     manager_port: u16, // 0 until it is known.
     /// `None` until the endpoint table was received, even if it is empty.
     endpoints: Option<Arc<EndpointTable>>,
@@ -151,6 +154,7 @@ impl Networks {
             };
             let gossip = Gossip::start(datapath.clone(), tasks, on_dead_nodes);
             DatapathServices {
+                datapath: datapath.clone(),
                 discovery: Discovery::start(datapath.clone(), local, tasks),
                 routes: Routes::start(proxy, gossip.dead_peers(), tasks),
                 gossip,
@@ -188,7 +192,12 @@ impl Networks {
     fn apply(&self, received: &ReceivedState) {
         received.send_inputs(&self.handle);
         if let (Some(services), Some(endpoints)) = (&self.services, &received.endpoints) {
-            services.gossip.set(gossip::desired(received.node, &received.data_path, endpoints));
+            services.gossip.set(gossip::desired(
+                received.node,
+                &received.data_path,
+                received.public_address,
+                endpoints,
+            ));
         }
     }
 
@@ -349,7 +358,9 @@ impl NodeNetworks for Networks {
             self.routes().map(|routes| routes.problem.borrow().clone()).unwrap_or_default();
         NodeNetwork {
             proxy_problem: received.described_proxy_problem.clone(),
-            data_path: received.data_path.clone(),
+            data_path: received
+                .public_address
+                .map_or_else(|| received.data_path.clone(), |public| vec![public]),
             wireguard_keys: encryption.map_or_else(Vec::new, Encryption::describe),
             machine_subnets,
             public_addresses: self.handle.public_addresses(),
@@ -383,6 +394,10 @@ impl NodeNetworks for Networks {
         received.node = Some(node);
         received.data_path = data_path;
         self.apply(&received);
+    }
+
+    fn set_public_address(&self, address: Option<IpAddr>) {
+        self.received.lock().public_address = address;
     }
 
     fn set_known_keys(&self, wireguard_keys: Vec<[u8; 32]>) {
@@ -492,7 +507,7 @@ impl NodeNetworks for Networks {
             received.node.map(|node| PortCheck::new(node, &received.data_path, &order, endpoints))
         };
         let Some(port_check) = port_check else { return HostCheck::default() };
-        port_check.check().await
+        port_check.check(self.services.as_ref().map(|services| &services.datapath)).await
     }
 }
 

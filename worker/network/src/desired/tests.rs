@@ -33,6 +33,8 @@ fn node_inputs(spec: NetworkSpec, tasks: &[TaskEndpoint]) -> NetworkInputs {
             data_path: data_path.iter().map(|text| text.parse().unwrap()).collect(),
             wireguard_keys: vec![],
             alive: true,
+            seen_address: None,
+            is_relay: false,
         };
         (node, Arc::new(peer))
     };
@@ -41,6 +43,7 @@ fn node_inputs(spec: NetworkSpec, tasks: &[TaskEndpoint]) -> NetworkInputs {
             index: 1,
             data_path_port: VXLAN_PORT,
             proxy: None,
+            is_mesh: false,
             gossip_keys: vec![],
         }),
         networks: BTreeMap::from([(id, Arc::new(network))]),

@@ -84,7 +84,8 @@ pub(super) fn is_open(zones: &[String], protocol: &str, port: u16) -> bool {
         };
         // The zone of the containers accepts everything, but not from other machines.
         let members = values("interfaces:").chain(values("sources:"));
-        let has_only_containers = members.eq([OUR_INTERFACES]);
+        let has_only_containers =
+            members.filter(|name| *name != tunnel::MESH_DEVICE).eq([OUR_INTERFACES]);
         values("target:").any(|target| target == "ACCEPT" && !has_only_containers)
             || values("ports:").any(has_port)
             || values("services:").any(has_service)

@@ -3,12 +3,14 @@
 //! Our rules accept forwarded packets of containers. They are in the chain FORWARD, directly before
 //! the rule or policy that drops all remaining packets. So they only replace the default:
 //! `ufw route deny`, the chain DOCKER-USER and the isolation of Docker's containers still apply.
+//! In a mesh, one more rule in the chain INPUT accepts the packets that have passed WireGuard.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
 use nft::foreign::Firewalls;
+use tunnel::MESH_DEVICE;
 use types::host_check::Firewall;
 
 use super::{Callers, contains_port};
@@ -75,31 +77,39 @@ pub(super) fn admit(program: &str, interfaces: &BTreeSet<String>) -> io::Result<
 
 /// The commands that put our rules in their place.
 fn plan(rules: &str, interfaces: &BTreeSet<String>) -> Vec<String> {
-    let forward: Vec<&str> = rules_of(rules, "FORWARD").collect();
+    let (mesh, of_containers): (Vec<_>, Vec<_>) =
+        interfaces.iter().partition(|name| *name == MESH_DEVICE);
+    let forward_rules: Vec<String> = of_containers
+        .iter()
+        .flat_map(|name| ["-i", "-o"].map(|direction| format!("{direction} {name} {OUR_SUFFIX}")))
+        .collect();
+    let input_rules: Vec<_> = mesh.iter().map(|name| format!("-i {name} {OUR_SUFFIX}")).collect();
+    [plan_chain(rules, "FORWARD", &forward_rules), plan_chain(rules, "INPUT", &input_rules)]
+        .concat()
+}
+
+fn plan_chain(rules: &str, chain: &str, our_rules: &[String]) -> Vec<String> {
+    let current: Vec<&str> = rules_of(rules, chain).collect();
     let (existing, mut foreign): (Vec<&str>, Vec<&str>) =
-        forward.iter().partition(|rule| rule.ends_with(OUR_SUFFIX));
+        current.iter().partition(|rule| rule.ends_with(OUR_SUFFIX));
     // An open firewall needs no rules of ours. Existing ones stay, as it may only be reloading.
-    if existing.is_empty() && !is_closed(rules, "FORWARD") {
+    if existing.is_empty() && !is_closed(rules, chain) {
         return vec![];
     }
     let first_drop = foreign.iter().position(|rule| {
         // ufw logs all packets that get this far as blocked, so our rules must come earlier.
-        drops_all(rules, rule, CHAIN_DEPTH_MAX) || rule.ends_with("-after-logging-forward")
+        drops_all(rules, rule, CHAIN_DEPTH_MAX) || rule.contains("-after-logging-")
     });
     let position = first_drop.unwrap_or(foreign.len());
-    let our_rules: Vec<String> = interfaces
-        .iter()
-        .flat_map(|name| ["-i", "-o"].map(|direction| format!("{direction} {name} {OUR_SUFFIX}")))
-        .collect();
     let later = foreign.split_off(position);
     let ours = our_rules.iter().map(String::as_str);
     let desired: Vec<&str> = foreign.into_iter().chain(ours).chain(later).collect();
-    if desired == forward {
+    if desired == current {
         return vec![];
     }
-    let deletions = existing.iter().map(|rule| format!("-D FORWARD {rule}"));
+    let deletions = existing.iter().map(|rule| format!("-D {chain} {rule}"));
     let numbered = our_rules.iter().zip(position + 1..); // iptables counts from 1.
-    let insertions = numbered.map(|(rule, number)| format!("-I FORWARD {number} {rule}"));
+    let insertions = numbered.map(|(rule, number)| format!("-I {chain} {number} {rule}"));
     deletions.chain(insertions).collect()
 }
 
@@ -138,7 +148,7 @@ pub(super) fn closing_firewall(rules: &str) -> Option<Firewall> {
 /// Whether a rule opens a port by its number. Other nodes may be trusted as a whole, so for them a
 /// rule that accepts all ports of a source or an interface counts too.
 pub(super) fn is_open(rules: &str, protocol: &str, port: u16, callers: Callers) -> bool {
-    rules.lines().any(|line| {
+    rules.lines().filter(|line| !line.ends_with(OUR_SUFFIX)).any(|line| {
         let words: Vec<&str> = line.split(' ').collect();
         let value_of = |option| words.windows(2).find(|pair| pair[0] == option).map(|pair| pair[1]);
         // The loose comparisons cover ufw's `ufw-user-input` and `ufw-user-limit-accept`.
@@ -186,6 +196,16 @@ mod tests {
             });
             assert_eq!(short.collect::<Vec<_>>().join(", "), expected, "{rules}");
         }
+    }
+
+    #[test]
+    fn mesh_is_admitted_to_the_node_but_opens_no_port() {
+        let closed = "-P INPUT DROP\n-A INPUT -j ufw-before-input\n";
+        let rule = format!("-i {MESH_DEVICE} {OUR_SUFFIX}");
+        assert_eq!(plan(closed, &[MESH_DEVICE.to_owned()].into()), [format!("-I INPUT 2 {rule}")]);
+        let admitted = format!("{closed}-A INPUT {rule}\n");
+        assert!(!is_open(&admitted, "udp", 51_820, Callers::Nodes));
+        assert_eq!(plan(&admitted, &BTreeSet::new()), [format!("-D INPUT {rule}")]);
     }
 
     #[test]

@@ -123,7 +123,8 @@ impl Links {
         self.device_mtu = smallest_mtu(mtus.iter().copied());
         let peers = inputs.endpoints.peers.values();
         let paths: Vec<_> = peers
-            .filter(|peer| peer.node != inputs.node)
+            // In a mesh, the addresses of peers can be those of another private network.
+            .filter(|peer| peer.node != inputs.node && !inputs.endpoints.is_mesh())
             .filter_map(|peer| path(&inputs.data_path, &peer.data_path))
             .collect();
         if paths != self.paths {

@@ -15,6 +15,8 @@ fn node(index: u32, keys: &[PrivateKey]) -> PeerNode {
         index,
         address: Ipv4Addr::from(Ipv4Addr::new(192, 0, 2, 0).to_bits() + index).into(),
         port: tunnel::PORT,
+        seen_address: None,
+        is_relay: false,
         keys: keys.iter().map(PrivateKey::public).collect(),
     }
 }
@@ -25,6 +27,7 @@ fn tunnels(own_keys: &[PrivateKey], peers: Vec<PeerNode>) -> DesiredTunnels {
         index: 1,
         keys: own_keys.to_vec(),
         peers,
+        is_mesh: false,
         networks: vec![EncryptedNetwork {
             vni: 4097,
             device: String::new(),

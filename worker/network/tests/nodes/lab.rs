@@ -351,6 +351,8 @@ impl Lab {
             data_path: node.data_path.clone(),
             wireguard_keys: vec![node.key.public().0],
             alive: true,
+            seen_address: None,
+            is_relay: false,
         };
         let networks = self.networks.iter();
         let services = self.services.iter().cloned();
@@ -359,6 +361,7 @@ impl Lab {
                 index: node.index,
                 data_path_port: DATA_PATH_PORT_DEFAULT,
                 proxy: None,
+                is_mesh: false,
                 gossip_keys: vec![],
             }),
             networks: networks.map(|network| (network.id, Arc::clone(network))).collect(),

@@ -1,8 +1,9 @@
-//! TAP device with segmentation and checksum offload.
+//! TAP devices with segmentation and checksum offload, and the TUN device of a mesh.
 #![allow(unsafe_code, reason = "TAP devices are made by ioctl, which no safe wrapper offers")]
 
 use std::fs::{File, OpenOptions};
 use std::io;
+use std::net::{Ipv4Addr, UdpSocket};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
@@ -13,6 +14,7 @@ use rustix::io::Errno;
 use crate::segment::VNET_HEADER_LEN;
 
 // Flags of `linux/if_tun.h`.
+const IFF_TUN: u16 = 0x0001;
 const IFF_TAP: u16 = 0x0002;
 const IFF_NO_PI: u16 = 0x1000; // No "packet information" before each frame.
 const IFF_VNET_HDR: u16 = 0x4000; // A `virtio_net_hdr` before each frame.
@@ -30,28 +32,21 @@ const TUNSETIFF: libc::c_ulong = 0x4004_54ca;
 const TUNSETOFFLOAD: libc::c_ulong = 0x4004_54d0;
 const TUNSETVNETHDRSZ: libc::c_ulong = 0x4004_54d8;
 
-/// A TAP device. The kernel deletes it when its last descriptor is closed.
+/// The mask of the node addresses of a mesh. The ingress network uses 241.0.0.0/8.
+const MESH_NETMASK: Ipv4Addr = Ipv4Addr::new(255, 0, 0, 0);
+
+/// A `struct ifreq`: the name of an interface, followed by a value.
+type InterfaceRequest = [u8; size_of::<libc::ifreq>()];
+
+/// A TAP or TUN device. The kernel deletes it when its last descriptor is closed.
 #[derive(Debug)]
 pub(crate) struct Device(File);
 
 impl Device {
-    /// Creates the device in the network namespace of the calling thread.
+    /// Creates a TAP device in the network namespace of the calling thread.
     pub(crate) fn create(name: &str) -> io::Result<Self> {
-        if name.is_empty() || name.len() >= libc::IFNAMSIZ || name.contains(['/', '\0']) {
-            return Err(io::Error::new(
-                io::ErrorKind::InvalidInput,
-                format!("{name:?} is not a device name of 1 to 15 bytes"),
-            ));
-        }
-        // A `struct ifreq`: the name, followed by the flags.
-        let mut request = [0u8; size_of::<libc::ifreq>()];
-        request[..name.len()].copy_from_slice(name.as_bytes());
-        let flags = (IFF_TAP | IFF_NO_PI | IFF_VNET_HDR).to_ne_bytes();
-        request[libc::IFNAMSIZ..][..flags.len()].copy_from_slice(&flags);
-        let file = open_control(Path::new(CONTROL_PATH))?;
+        let Self(file) = Self::open(name, IFF_TAP | IFF_NO_PI | IFF_VNET_HDR)?;
         let fd = file.as_raw_fd();
-        // SAFETY: the request has the size of a `struct ifreq`, and outlives the call.
-        check_ioctl(unsafe { libc::ioctl(fd, TUNSETIFF as _, request.as_mut_ptr()) })?;
         let header_len = libc::c_int::try_from(VNET_HEADER_LEN).expect("the header has ten bytes");
         // SAFETY: the argument is a pointer to an int that outlives the call.
         check_ioctl(unsafe { libc::ioctl(fd, TUNSETVNETHDRSZ as _, &raw const header_len) })?;
@@ -64,6 +59,43 @@ impl Device {
         Ok(Self(file))
     }
 
+    /// Creates a TUN device, whose packets begin with their IP header.
+    pub(crate) fn create_tun(name: &str) -> io::Result<Self> {
+        Self::open(name, IFF_TUN | IFF_NO_PI)
+    }
+
+    fn open(name: &str, flags: u16) -> io::Result<Self> {
+        let mut request = interface_request(name, &flags.to_ne_bytes())?;
+        let file = open_control(Path::new(CONTROL_PATH))?;
+        // SAFETY: the request has the size of a `struct ifreq`, and outlives the call.
+        check_ioctl(unsafe {
+            libc::ioctl(file.as_raw_fd(), TUNSETIFF as _, request.as_mut_ptr())
+        })?;
+        Ok(Self(file))
+    }
+
+    /// Gives a TUN device its address in a mesh, with the route to the other nodes, and activates
+    /// it. The kernel ignores settings that the device already has.
+    pub(crate) fn bring_up(name: &str, address: Ipv4Addr, mtu: u16) -> io::Result<()> {
+        // A `struct sockaddr_in`: the family, the port 0, and the address.
+        let socket_address = |address: Ipv4Addr| {
+            [&(libc::AF_INET as u16).to_ne_bytes()[..], &[0, 0], &address.octets()].concat()
+        };
+        let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
+        for (command, value) in [
+            (libc::SIOCSIFMTU, libc::c_int::from(mtu).to_ne_bytes().to_vec()),
+            (libc::SIOCSIFADDR, socket_address(address)),
+            (libc::SIOCSIFNETMASK, socket_address(MESH_NETMASK)),
+            (libc::SIOCSIFFLAGS, ((libc::IFF_UP | libc::IFF_NOARP) as u16).to_ne_bytes().to_vec()),
+        ] {
+            let mut request = interface_request(name, &value)?;
+            let fd = socket.as_raw_fd();
+            // SAFETY: the request has the size of a `struct ifreq`, and outlives the call.
+            check_ioctl(unsafe { libc::ioctl(fd, command as _, request.as_mut_ptr()) })?;
+        }
+        Ok(())
+    }
+
     /// Adopts a device that another process created.
     pub(crate) fn adopt(fd: OwnedFd) -> Self {
         Self(fd.into())
@@ -74,12 +106,12 @@ impl Device {
         Ok(self.0.try_clone()?.into())
     }
 
-    /// Reads a frame with its `virtio_net_hdr`; `WouldBlock` if there is none.
+    /// Reads a packet, or a frame with its `virtio_net_hdr`; `WouldBlock` if there is none.
     pub(crate) fn read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         Ok(rustix::io::read(&self.0, buffer)?)
     }
 
-    /// Writes a frame that starts with its `virtio_net_hdr`.
+    /// Writes a packet, or a frame that starts with its `virtio_net_hdr`.
     pub(crate) fn write(&self, bytes: &[u8]) -> io::Result<()> {
         rustix::io::write(&self.0, bytes)?;
         Ok(())
@@ -90,6 +122,17 @@ impl AsFd for Device {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
     }
+}
+
+fn interface_request(name: &str, value: &[u8]) -> io::Result<InterfaceRequest> {
+    if name.is_empty() || name.len() >= libc::IFNAMSIZ || name.contains(['/', '\0']) {
+        let problem = format!("{name:?} is not a device name of 1 to 15 bytes");
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, problem));
+    }
+    let mut request = [0; size_of::<libc::ifreq>()];
+    request[..name.len()].copy_from_slice(name.as_bytes());
+    request[libc::IFNAMSIZ..][..value.len()].copy_from_slice(value);
+    Ok(request)
 }
 
 /// Opens the control device. Its file is normally created at boot by udev or kmod; without them it

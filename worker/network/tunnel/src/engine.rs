@@ -8,17 +8,19 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use boringtun::noise::TunnResult;
 use parking_lot::Mutex;
 use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
 
+use crate::mesh::Probe;
+use crate::path::Due;
 use crate::peers::{Link, Peer};
 use crate::socket::Socket;
-use crate::table::{AdoptedDevices, Segment, Table};
-use crate::{DesiredTunnels, Error};
+use crate::table::{AdoptedDevices, Table};
+use crate::{DesiredTunnels, Error, MESH_DEVICE};
 
 mod receive;
 mod transmit;
@@ -28,6 +30,10 @@ const READ_BYTES: usize = 70_000;
 
 /// Longest WireGuard handshake message in bytes.
 const HANDSHAKE_BYTES: usize = 148;
+
+// The first byte of a WireGuard message is its type.
+const HANDSHAKE_INITIATION: u8 = 1;
+const COOKIE_REPLY: u8 = 3;
 
 /// Interval for handshakes and keepalives (boringtun requires 100 to 250 ms).
 const TIMER_PERIOD: Duration = Duration::from_millis(250);
@@ -162,9 +168,12 @@ impl Tunnel {
     /// many open files; the devices are deleted then.
     pub fn into_devices(self) -> io::Result<Vec<(String, OwnedFd)>> {
         let table = self.shared.table.load_full();
-        let duplicate =
-            |segment: &Arc<Segment>| Ok((segment.device_name.clone(), segment.device.share()?));
-        let devices: io::Result<Vec<_>> = table.segments.values().map(duplicate).collect();
+        let segments = table.segments.values();
+        let taps = segments.map(|segment| (segment.device_name.as_str(), &segment.device));
+        let devices: io::Result<Vec<_>> = taps
+            .chain(table.mesh_device.iter().map(|device| (MESH_DEVICE, device)))
+            .map(|(name, device)| Ok((name.to_owned(), device.share()?)))
+            .collect();
         // The threads have stopped reading when this returns.
         drop(self);
         devices
@@ -182,6 +191,18 @@ impl Tunnel {
             table.peers.iter().map(|(index, peer)| (*index, has_session(peer))).collect();
         peers.sort_unstable();
         peers
+    }
+
+    /// In a mesh, the indices of the peers whose direct path does not work.
+    pub fn indirect_peers(&self) -> Vec<u32> {
+        let table = self.shared.table.load();
+        let peers = table.peers.iter().filter(|_| table.is_mesh);
+        peers.filter(|(_, peer)| !peer.path.lock().is_working()).map(|(index, _)| *index).collect()
+    }
+
+    /// In a mesh, the source of the last packet of a peer.
+    pub fn learned_endpoint(&self, peer: u32) -> Option<SocketAddr> {
+        self.shared.table.load().peers.get(&peer)?.path.lock().learned()
     }
 
     /// Whether the link to a peer for the first, preferred key of both nodes is established.
@@ -225,12 +246,38 @@ impl Shared {
         }
     }
 
+    /// Sends one WireGuard message. The start of a handshake goes to all addresses of the peer.
+    fn send_message(&self, link: &Link, message: &[u8]) {
+        let count = if message[0] == HANDSHAKE_INITIATION { usize::MAX } else { 1 };
+        for endpoint in link.path.lock().endpoints().take(count) {
+            self.send(message, message.len(), endpoint);
+        }
+    }
+
+    /// Encrypts a single packet into `buffer`, and sends it.
+    fn seal_and_send(&self, link: &Link, packet: &[u8], buffer: &mut [u8]) {
+        let result = link.lock().encapsulate(packet, buffer);
+        if let TunnResult::WriteToNetwork(sealed) = result {
+            self.send_message(link, sealed);
+            increment(&self.counters.sealed);
+        }
+    }
+
+    fn send_probe(&self, table: &Table, link: &Link, probe: Probe) {
+        // Without a session, the probe would wait in a queue and displace other packets.
+        if link.is_established() {
+            let packet = probe.packet(table.own_index, link.peer_index);
+            self.seal_and_send(link, &packet, &mut [0; HANDSHAKE_BYTES]);
+        }
+    }
+
+    /// Starts a handshake, and gives up an earlier one that has no response yet.
     fn start_handshake(&self, link: &Link) {
         let mut out = [0; HANDSHAKE_BYTES];
-        let force_resend = false;
+        let force_resend = true;
         let result = link.lock().format_handshake_initiation(&mut out, force_resend);
         if let TunnResult::WriteToNetwork(packet) = result {
-            self.send(packet, packet.len(), **link.endpoint.load());
+            self.send_message(link, packet);
         }
     }
 }
@@ -269,11 +316,27 @@ fn run_timers(shared: &Shared) {
         }
         for peer in table.peers.values() {
             for (position, link) in peer.links.iter().enumerate() {
-                // The node with the lower index renews the first link; other links may expire.
-                let must_renew = position == 0 && table.own_index < link.peer_index;
-                run_link_timers(shared, link, must_renew);
+                // The node with the lower index renews the first link; other links may expire. In a
+                // mesh both do, because only one of them may be able to reach the other.
+                let is_in_charge = table.is_mesh || table.own_index < link.peer_index;
+                run_link_timers(shared, link, position == 0 && is_in_charge);
+            }
+            if table.is_mesh {
+                check_path(shared, &table, peer);
             }
         }
+    }
+}
+
+/// Sends the probes and handshakes that the direct path to a peer of a mesh needs.
+fn check_path(shared: &Shared, table: &Table, peer: &Peer) {
+    let Some(link) = peer.sending_link() else { return };
+    let due = peer.path.lock().tick(Instant::now());
+    if due == Due::HandshakeAndProbe {
+        shared.start_handshake(link);
+    }
+    if due != Due::Nothing {
+        shared.send_probe(table, link, Probe::Request);
     }
 }
 
@@ -291,6 +354,6 @@ fn run_link_timers(shared: &Shared, link: &Link, must_renew: bool) {
     };
     drop(sessions);
     if let TunnResult::WriteToNetwork(packet) = result {
-        shared.send(packet, packet.len(), **link.endpoint.load());
+        shared.send_message(link, packet);
     }
 }

@@ -11,6 +11,9 @@
 //! no flooding; ARP and ND requests are answered locally. Received frames are dropped unless the
 //! sending node owns their source MAC address.
 //!
+//! In a mesh, the tunnel also carries the traffic between the nodes themselves, and finds its way
+//! through NAT. The modules `mesh` and `path` describe that.
+//!
 //! The thread `tunnel-out` reads the devices, `tunnel-in` the sockets, and `tunnel-timers` drives
 //! handshakes. They end with the [`Tunnel`].
 
@@ -18,18 +21,21 @@ mod coalesce;
 mod device;
 mod engine;
 mod frame;
+mod mesh;
 mod neighbor;
+mod path;
 mod peers;
 mod segment;
 mod socket;
 mod table;
 mod vxlan;
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 pub use engine::{Counters, Tunnel};
 pub use peers::{PrivateKey, PublicKey};
-use types::network::Mac;
+pub use types::network::tunnel_address;
+use types::network::{Mac, TUNNEL_NETWORK};
 
 /// UDP port of WireGuard between nodes.
 pub const PORT: u16 = types::network::ENCRYPTED_PORT;
@@ -40,8 +46,9 @@ pub const WIREGUARD_OVERHEAD_BYTES: usize = 32;
 /// UDP port of VXLAN inside a tunnel. Always IANA's, independent of the cluster's data path port.
 pub const VXLAN_PORT: u16 = 4789;
 
-/// The first address of 240.0.0.0/4, which is also the mask of that network.
-const TUNNEL_NETWORK: u32 = 0xf000_0000;
+/// The TUN device with the node's address in a mesh. Its name lacks the prefix `sw-`, by which the
+/// packet filter recognizes the interfaces of containers.
+pub const MESH_DEVICE: &str = "swarm-mesh";
 
 /// Complete desired state of the encrypted networks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,6 +59,16 @@ pub struct DesiredTunnels {
     pub keys: Vec<PrivateKey>,
     pub peers: Vec<PeerNode>,
     pub networks: Vec<EncryptedNetwork>,
+    /// Whether the node has a [`MESH_DEVICE`], follows the addresses of its peers, and uses relays.
+    pub is_mesh: bool,
+}
+
+impl DesiredTunnels {
+    /// Whether anything passes the tunnel, so that it must run.
+    #[must_use]
+    pub fn is_needed(&self) -> bool {
+        self.is_mesh || !self.networks.is_empty()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,6 +80,10 @@ pub struct PeerNode {
     pub port: u16,
     /// Its public keys, the preferred one first.
     pub keys: Vec<PublicKey>,
+    /// In a mesh, another address at which it may receive packets: that of its router.
+    pub seen_address: Option<IpAddr>,
+    /// In a mesh, whether it is trusted to forward the packets of other nodes.
+    pub is_relay: bool,
 }
 
 /// One subnet of an encrypted network, which is a VXLAN segment of its own.
@@ -102,13 +123,6 @@ pub enum Error {
     /// A thread or its eventfd could not be created.
     #[error("failed to start the threads of encrypted networks")]
     Start(#[source] std::io::Error),
-}
-
-/// Address of the node with this index inside the tunnels. It is in 240.0.0.0/4, which is reserved
-/// and never routed, so it conflicts with no network.
-#[must_use]
-pub fn tunnel_address(index: u32) -> Ipv4Addr {
-    Ipv4Addr::from(TUNNEL_NETWORK | index)
 }
 
 /// Whether an address is in the range of [`tunnel_address`].

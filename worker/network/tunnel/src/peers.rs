@@ -13,15 +13,15 @@
 //! ```
 
 use std::fmt;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
-use arc_swap::ArcSwap;
 use boringtun::noise::Tunn;
 use boringtun::noise::rate_limiter::RateLimiter;
 use boringtun::x25519;
 use parking_lot::{Mutex, MutexGuard};
 use zeroize::Zeroizing;
+
+use crate::path::Path;
 
 /// Above this rate, the sender of a handshake must first prove its address by returning a cookie.
 const HANDSHAKES_PER_SECOND: u64 = 1000;
@@ -111,8 +111,8 @@ pub(crate) struct Link {
     pub(crate) own_key: PublicKey,
     pub(crate) peer_key: PublicKey,
     pub(crate) peer_index: u32,
-    /// The peer's UDP address, which can change.
-    pub(crate) endpoint: ArcSwap<SocketAddr>,
+    /// Shared by all links to the peer.
+    pub(crate) path: Arc<Mutex<Path>>,
     sessions: Mutex<Tunn>,
 }
 
@@ -122,7 +122,7 @@ impl Link {
         own_key: &OwnKey,
         peer_key: PublicKey,
         peer_index: u32,
-        endpoint: SocketAddr,
+        path: Arc<Mutex<Path>>,
     ) -> Self {
         let preshared_key = None;
         let persistent_keepalive = None;
@@ -139,7 +139,7 @@ impl Link {
             own_key: own_key.public,
             peer_key,
             peer_index,
-            endpoint: ArcSwap::from_pointee(endpoint),
+            path,
             sessions: Mutex::new(sessions),
         }
     }
@@ -156,6 +156,7 @@ impl Link {
 /// A peer with all links to it, the preferred one first.
 pub(crate) struct Peer {
     pub(crate) links: Vec<Arc<Link>>,
+    pub(crate) path: Arc<Mutex<Path>>,
 }
 
 impl Peer {

@@ -7,11 +7,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use types::network::Mac;
 
 use crate::device::Device;
+use crate::path::Path;
 use crate::peers::{Link, OwnKey, Peer, PrivateKey, PublicKey};
-use crate::{DesiredTunnels, EncryptedNetwork, Error, PeerNode};
+use crate::{DesiredTunnels, EncryptedNetwork, Error, MESH_DEVICE, PeerNode, mesh, tunnel_address};
 
 /// WireGuard's receiver index has 24 bits for the slot, and 8 for the session of the link.
 const SLOTS_MAX: u32 = 1 << 24;
@@ -29,6 +31,11 @@ pub(crate) struct Table {
     by_keys: HashMap<(PublicKey, PublicKey), Arc<Link>>,
     /// By VXLAN network identifier.
     pub(crate) segments: HashMap<u32, Arc<Segment>>,
+    pub(crate) is_mesh: bool,
+    /// `None` without a mesh, or if the device could not be created.
+    pub(crate) mesh_device: Option<Arc<Device>>,
+    /// The indices of the peers that forward packets, in ascending order.
+    pub(crate) relays: Vec<u32>,
     next_slot: u32,
 }
 
@@ -69,10 +76,25 @@ impl Table {
             Self { own_index: desired.index, next_slot: self.next_slot, ..Self::default() };
         next.keys = desired.keys.iter().map(|key| self.reuse_or_create_key(key)).collect();
         for peer in &desired.peers {
-            let links = next.add_links_to(peer, self);
-            next.peers.insert(peer.index, Peer { links });
+            let known = self.peers.get(&peer.index);
+            let path = known.map(|known| known.path.clone()).unwrap_or_default();
+            let seen = peer.seen_address.filter(|seen| *seen != peer.address);
+            let addresses = seen.into_iter().chain([peer.address]);
+            let endpoints = addresses.map(|address| SocketAddr::new(address, peer.port));
+            path.lock().configure(endpoints.collect(), peer.is_relay);
+            let links = next.add_links_to(peer, &path, self);
+            next.peers.insert(peer.index, Peer { links, path });
+            next.relays.extend(peer.is_relay.then_some(peer.index));
         }
+        next.relays.sort_unstable();
+        next.is_mesh = desired.is_mesh;
         let mut errors = vec![];
+        if desired.is_mesh {
+            match self.build_mesh_device(desired.index, devices) {
+                Ok(device) => next.mesh_device = Some(device),
+                Err(source) => errors.push(Error::Device { name: MESH_DEVICE.to_owned(), source }),
+            }
+        }
         for network in &desired.networks {
             match self.build_segment(network, devices) {
                 Ok(segment) => _ = next.segments.insert(network.vni, Arc::new(segment)),
@@ -86,6 +108,36 @@ impl Table {
         self.by_keys.get(&(own, peer))
     }
 
+    /// The link that carries a packet for the peer with this index: its own or, in a mesh while the
+    /// direct path is broken, that of the first relay that answers.
+    pub(crate) fn next_hop(&self, index: u32) -> Option<&Arc<Link>> {
+        let peer = self.peers.get(&index)?;
+        if !self.is_mesh {
+            return peer.sending_link();
+        }
+        let relays = self.relays.iter().filter_map(|index| self.peers.get(index));
+        let working = std::iter::once(peer).chain(relays).find(|hop| {
+            let mut path = hop.path.lock();
+            path.note_traffic();
+            path.is_working()
+        });
+        working.unwrap_or(peer).sending_link()
+    }
+
+    fn build_mesh_device(
+        &self,
+        index: u32,
+        devices: &mut AdoptedDevices,
+    ) -> std::io::Result<Arc<Device>> {
+        let device = match (&self.mesh_device, devices.remove(MESH_DEVICE)) {
+            (Some(device), _) => device.clone(),
+            (None, Some(fd)) => Arc::new(Device::adopt(fd)),
+            (None, None) => Arc::new(Device::create_tun(MESH_DEVICE)?),
+        };
+        Device::bring_up(MESH_DEVICE, tunnel_address(index), mesh::MTU)?;
+        Ok(device)
+    }
+
     fn reuse_or_create_key(&self, key: &PrivateKey) -> Arc<OwnKey> {
         let public = key.public();
         let known = self.keys.iter().find(|own| own.public == public);
@@ -93,21 +145,22 @@ impl Table {
     }
 
     /// Adds and returns the links to a peer for all pairs of keys, in the order of both key lists.
-    fn add_links_to(&mut self, peer: &PeerNode, previous: &Self) -> Vec<Arc<Link>> {
-        let endpoint = SocketAddr::new(peer.address, peer.port);
+    fn add_links_to(
+        &mut self,
+        peer: &PeerNode,
+        path: &Arc<Mutex<Path>>,
+        previous: &Self,
+    ) -> Vec<Arc<Link>> {
         let mut links = vec![];
         for peer_key in &peer.keys {
             for own_key in self.keys.clone() {
                 let known = previous.link_between(own_key.public, *peer_key);
                 // A key can reappear with another index, when its node has joined again.
                 let link = match known.filter(|link| link.peer_index == peer.index) {
-                    Some(link) => {
-                        link.endpoint.store(Arc::new(endpoint)); // Shared with `previous`.
-                        link.clone()
-                    }
+                    Some(link) => link.clone(),
                     None => {
                         let slot = self.free_slot(previous);
-                        Arc::new(Link::new(slot, &own_key, *peer_key, peer.index, endpoint))
+                        Arc::new(Link::new(slot, &own_key, *peer_key, peer.index, path.clone()))
                     }
                 };
                 self.links.insert(link.slot, link.clone());

@@ -47,8 +47,6 @@ pub(crate) fn write(packet: &mut [u8], from: Ipv4Addr, to: Ipv4Addr, vni: u32, f
 /// Content of a decrypted packet.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct VxlanPacket {
-    pub(crate) from: Ipv4Addr,
-    pub(crate) to: Ipv4Addr,
     pub(crate) vni: u32,
     pub(crate) frame_start: usize,
 }
@@ -70,10 +68,7 @@ pub(crate) fn read(packet: &[u8]) -> Option<VxlanPacket> {
     if udp[2..4] != VXLAN_PORT.to_be_bytes() || vxlan[0] & FLAG_VNI == 0 {
         return None;
     }
-    let address = |at: usize| Ipv4Addr::new(ip[at], ip[at + 1], ip[at + 2], ip[at + 3]);
     Some(VxlanPacket {
-        from: address(12),
-        to: address(16),
         vni: u32::from_be_bytes([0, vxlan[4], vxlan[5], vxlan[6]]),
         frame_start: ip.len() + UDP_LEN + VXLAN_LEN,
     })
@@ -93,7 +88,8 @@ mod tests {
         let flow = 7;
         let vni = 4097;
         write(&mut packet, from, to, vni, flow);
-        assert_eq!(read(&packet), Some(VxlanPacket { from, to, vni, frame_start: HEADER_LEN }));
+        assert_eq!(read(&packet), Some(VxlanPacket { vni, frame_start: HEADER_LEN }));
+        assert_eq!(crate::mesh::nodes(&packet), Some((1, 2)));
         assert_eq!(checksum_of(sum(0, &packet[..IPV4_HEADER_LEN])), 0, "the checksum is valid");
     }
 

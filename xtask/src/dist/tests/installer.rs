@@ -61,6 +61,11 @@ fn release_is_signed_and_lists_licenses() {
     assert!(!dependencies.contains("swarm") && !dependencies.contains("(*)"), "{dependencies}");
     // A public key cannot sign.
     assert!(Site::new("https://example.org", &files.join("release.pub")).is_err());
+    let mut create = Command::new("openssl");
+    create.args(["genpkey", "-algorithm", "EC", "-pkeyopt", "ec_paramgen_curve:P-384", "-out"]);
+    output(create.arg(&key)).unwrap();
+    let refusal = Site::new("https://example.org", &key).err().unwrap().to_string();
+    assert!(refusal.contains("P-256"), "{refusal}");
 }
 
 /// An interrupted `curl | sh` gives the shell a truncated script. Braces around the script make it

@@ -56,6 +56,8 @@ fn installation_upgrade_and_removal() {
     tree::write(&earlier, &programs, &Layout::RPM, &release).unwrap();
     rpm::pack(&earlier, &files.join("earlier"), "1.2.2", &release).unwrap();
     std::fs::copy(programs.join("web"), files.join("web")).unwrap();
+    let later = later_programs(&programs, &directory.join("later"));
+    pack(&later, &files.join("later"), &Release { version: "1.2.4", ..release }).unwrap();
     let sources = build::root().join("xtask/src/dist");
     let script = files.join("install_test.sh");
     std::fs::copy(sources.join("install_test.sh"), &script).unwrap();
@@ -63,6 +65,23 @@ fn installation_upgrade_and_removal() {
     let mut unshare = Command::new("unshare");
     unshare.args(["--mount", "--pid", "--fork", "--kill-child", "--net", "--uts", "--ipc", "sh"]);
     output_of_success(unshare.arg(sources.join("machine.sh")).args([root, script]));
+}
+
+/// Copies the programs to `directory`, with zeros in place of the commit in their version.
+fn later_programs(programs: &Path, directory: &Path) -> PathBuf {
+    for name in PROGRAMS.iter().chain(&DEMO_PROGRAMS) {
+        tree::copy(programs.join(name), &directory.join(name), tree::PROGRAM_MODE).unwrap();
+    }
+    let mut sed = Command::new("sed");
+    let version = env!("CARGO_PKG_VERSION");
+    sed.args([
+        "-i",
+        &format!("s/{version}+[0-9a-f]\\{{8\\}}/{version}+00000000/g"),
+        "swarmd",
+        "swarmctl",
+    ]);
+    build::run(sed.env("LC_ALL", "C").current_dir(directory)).unwrap();
+    directory.to_owned()
 }
 
 #[test]
@@ -142,7 +161,10 @@ fn build_script_creates_an_archive_whose_demo_runs() {
     assert!(log.contains(" minutes\n"), "{log}");
     let name = format!("swarmd-{}-{}", env!("CARGO_PKG_VERSION"), release().architecture);
     // `ls` at the end of `BUILD_IN_ROOT` finds only the results, and no temporary files.
-    let files = format!(".:\n{name}.tar.gz\n{name}.tar.gz.sha256\n\n../var/tmp:\n");
+    let files = format!(
+        ".:\nVERSION-{}\n{name}.tar.gz\n{name}.tar.gz.sha256\n\n../var/tmp:\n",
+        release().architecture
+    );
     assert!(log.ends_with(&files), "{log}");
 
     let mut demo = Command::new(directory.join(name).join("demo"));

@@ -69,10 +69,9 @@ fn pending_request(subject: Subject, kind: RequestKind) -> PendingRequest {
 
 impl Desired {
     pub(crate) fn needs_process(&self) -> bool {
-        let has_networks = |tunnel: &Arc<tunnel::DesiredTunnels>| !tunnel.networks.is_empty();
         !self.sandboxes.is_empty()
             || self.gossip.is_some()
-            || self.tunnel.as_ref().is_some_and(has_networks)
+            || self.tunnel.as_ref().is_some_and(|tunnel| tunnel.is_needed())
     }
 
     pub(crate) fn set_sandbox(

@@ -269,6 +269,8 @@ pub struct Tunnel {
     /// The encrypted networks. Each is one VXLAN segment.
     #[prost(message, repeated, tag = "4")]
     pub networks: Vec<TunnelNetwork>,
+    #[prost(bool, tag = "5")]
+    pub is_mesh: bool,
 }
 
 impl std::fmt::Debug for Tunnel {
@@ -295,6 +297,11 @@ pub struct TunnelPeer {
     /// Its public keys of 32 bytes, the preferred one first.
     #[prost(bytes = "vec", repeated, tag = "4")]
     pub keys: Vec<Vec<u8>>,
+    /// In a mesh, the address of its router; otherwise empty.
+    #[prost(bytes = "vec", tag = "5")]
+    pub seen_address: Vec<u8>,
+    #[prost(bool, tag = "6")]
+    pub is_relay: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -352,6 +359,9 @@ pub struct TunnelStatus {
     /// Packets that could not be parsed, decrypted or sent.
     #[prost(uint64, tag = "8")]
     pub failed: u64,
+    /// In a mesh, the indices of the nodes whose direct path does not work.
+    #[prost(uint32, repeated, tag = "9")]
+    pub indirect: Vec<u32>,
 }
 
 /// The IDs of the sandboxes and networks to keep.

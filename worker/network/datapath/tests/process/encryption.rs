@@ -75,8 +75,11 @@ fn desired(node: u8, keys: &[PrivateKey; 2]) -> DesiredTunnels {
             index: other.into(),
             address: Subnet::NODES.address(other).into(),
             port: tunnel::PORT,
+            seen_address: None,
+            is_relay: false,
             keys: vec![key(other).public()],
         }],
+        is_mesh: false,
         networks: vec![EncryptedNetwork {
             vni: VNI,
             device: DEVICE.to_owned(),

@@ -5,23 +5,28 @@ use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use boringtun::noise::{Packet, Tunn, TunnResult};
 use types::network::node_mac;
 
-use super::{Counters, HANDSHAKE_BYTES, READ_BYTES, READS_PER_TURN, Shared, increment, wait};
+use super::{
+    COOKIE_REPLY, Counters, HANDSHAKE_BYTES, READ_BYTES, READS_PER_TURN, Shared, increment, wait,
+};
 use crate::coalesce::Coalescer;
 use crate::frame::macs;
+use crate::mesh::{self, Probe};
 use crate::peers::Link;
 use crate::socket::Socket;
 use crate::table::{Segment, Table};
-use crate::{tunnel_address, vxlan};
+use crate::{WIREGUARD_OVERHEAD_BYTES, vxlan};
 
 /// Receives packets until the tunnel ends.
 pub(super) fn run(shared: &Shared) {
     let mut receiver = Receiver {
         shared,
         plaintext: vec![0; READ_BYTES],
+        forwarded: Vec::new(),
         coalescer: Coalescer::new(),
         pending_segment: None,
     };
@@ -49,6 +54,8 @@ pub(super) fn run(shared: &Shared) {
 struct Receiver<'a> {
     shared: &'a Shared,
     plaintext: Vec<u8>,
+    /// A packet for another node, which this one has encrypted again as its relay.
+    forwarded: Vec<u8>,
     coalescer: Coalescer,
     /// The segment whose frame waits in `coalescer`.
     pending_segment: Option<Arc<Segment>>,
@@ -64,9 +71,12 @@ impl Receiver<'_> {
         let mut input = datagram;
         loop {
             let result = link.lock().decapsulate(Some(from.ip()), input, &mut plaintext);
+            if table.is_mesh && is_authentic(input, &result) {
+                link.path.lock().note_received(from);
+            }
             match result {
                 TunnResult::WriteToNetwork(packet) => {
-                    self.shared.send(packet, packet.len(), **link.endpoint.load());
+                    self.shared.send_message(&link, packet);
                     // With empty input, boringtun returns the packets queued during a handshake.
                     input = &[];
                     continue;
@@ -120,23 +130,60 @@ impl Receiver<'_> {
         None
     }
 
-    /// Writes the frame of a decrypted packet to its device, if the peer owns its source addresses.
+    /// Delivers, forwards or drops a decrypted packet, as the module [`mesh`] describes.
     fn deliver(&mut self, table: &Table, link: &Link, packet: &[u8]) {
         let counters = &self.shared.counters;
-        let is_from_peer = |header: &vxlan::VxlanPacket| {
-            header.from == tunnel_address(link.peer_index)
-                && header.to == tunnel_address(table.own_index)
-        };
-        let Some(header) = vxlan::read(packet).filter(is_from_peer) else {
-            return increment(&counters.spoofed);
-        };
+        let Some((from, to)) = mesh::nodes(packet) else { return increment(&counters.spoofed) };
+        let is_direct = from == link.peer_index;
+        if to != table.own_index {
+            let destination = table.peers.get(&to).filter(|_| table.is_mesh && is_direct);
+            return match destination.and_then(|peer| peer.sending_link()) {
+                Some(next_link) => self.forward(next_link, packet),
+                None => increment(&counters.spoofed),
+            };
+        }
+        if !is_direct {
+            let sender = table.peers.get(&from).filter(|_| table.relays.contains(&link.peer_index));
+            let Some(sender) = sender else { return increment(&counters.spoofed) };
+            sender.path.lock().note_relayed(Instant::now());
+        }
+        if let Some(header) = vxlan::read(packet) {
+            return self.deliver_frame(table, from, &header, packet);
+        }
+        match (&table.mesh_device, Probe::parse(packet).filter(|_| is_direct)) {
+            (_, Some(Probe::Request)) => self.shared.send_probe(table, link, Probe::Answer),
+            (_, Some(Probe::Answer)) => link.path.lock().note_answer(Instant::now()),
+            (Some(device), None) if mesh::is_admitted(packet) => match device.write(packet) {
+                Ok(()) => increment(&counters.opened),
+                Err(_) => increment(&counters.failed),
+            },
+            (_, None) => increment(&counters.spoofed),
+        }
+    }
+
+    fn forward(&mut self, link: &Link, packet: &[u8]) {
+        link.path.lock().note_traffic();
+        // Without a session, boringtun writes a handshake instead of the packet.
+        self.forwarded.resize((packet.len() + WIREGUARD_OVERHEAD_BYTES).max(HANDSHAKE_BYTES), 0);
+        self.shared.seal_and_send(link, packet, &mut self.forwarded);
+    }
+
+    /// Writes the frame in a VXLAN packet to its device, if the node `sender` owns its source.
+    fn deliver_frame(
+        &mut self,
+        table: &Table,
+        sender: u32,
+        header: &vxlan::VxlanPacket,
+        packet: &[u8],
+    ) {
+        let counters = &self.shared.counters;
         let Some(segment) = table.segments.get(&header.vni) else {
             return increment(&counters.unknown);
         };
         let frame = &packet[header.frame_start..];
         let Some((destination, source)) = macs(frame) else { return increment(&counters.failed) };
         // The source must be a container on the peer, or the peer's bridge of the ingress network.
-        if segment.peer_of(source) != Some(link.peer_index) && source != node_mac(link.peer_index) {
+        if segment.peer_of(source) != Some(sender) && source != node_mac(sender) {
             return increment(&counters.spoofed);
         }
         // The lowest bit marks broadcast and multicast frames, which never cross the tunnel.
@@ -155,6 +202,19 @@ impl Receiver<'_> {
             self.coalescer.flush(|bytes| write_to_device(&segment, bytes, &self.shared.counters));
         }
     }
+}
+
+/// Whether a datagram is proven to come from the peer, and is not a replay. Anyone who has seen a
+/// handshake can send a cookie or cause one, so neither counts.
+fn is_authentic(datagram: &[u8], result: &TunnResult<'_>) -> bool {
+    let is_accepted = match result {
+        TunnResult::Err(_) => false,
+        TunnResult::WriteToNetwork(reply) => reply[0] != COOKIE_REPLY,
+        TunnResult::Done | TunnResult::WriteToTunnelV4(..) | TunnResult::WriteToTunnelV6(..) => {
+            true
+        }
+    };
+    is_accepted && datagram.first().is_some_and(|kind| *kind != COOKIE_REPLY)
 }
 
 fn write_to_device(segment: &Segment, bytes: &[u8], counters: &Counters) {

@@ -1,5 +1,5 @@
 //! Encrypts the frames of the devices and sends them to other nodes. A [`Segment`] is an encrypted
-//! network with its TAP device (not a TCP segment), and a [`Link`] has the sessions for two keys.
+//! network with its TAP device (not a TCP segment), and a *link* has the sessions for two keys.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -9,11 +9,11 @@ use boringtun::noise::TunnResult;
 use types::network::{Mac, node_mac};
 
 use super::{HANDSHAKE_BYTES, READ_BYTES, READS_PER_TURN, Shared, increment, wait};
+use crate::device::Device;
 use crate::frame::{flow_hash, macs};
-use crate::peers::Link;
 use crate::segment::{VNET_HEADER_LEN, VnetHeader, for_each_packet};
 use crate::table::{Segment, Table};
-use crate::{WIREGUARD_OVERHEAD_BYTES, neighbor, tunnel_address, vxlan};
+use crate::{WIREGUARD_OVERHEAD_BYTES, mesh, neighbor, tunnel_address, vxlan};
 
 /// Encrypted bytes collected before they are sent.
 const BATCH_BYTES: usize = 128 * 1024;
@@ -25,10 +25,13 @@ pub(super) fn run(shared: &Shared) {
     while !shared.is_stopping.load(Ordering::Acquire) {
         let table = shared.table.load_full();
         let segments: Vec<_> = table.segments.values().cloned().collect();
-        let fds: Vec<&dyn AsFd> =
-            segments.iter().map(|segment| &*segment.device as &dyn AsFd).collect();
+        let devices = segments.iter().map(|segment| &segment.device).chain(&table.mesh_device);
+        let fds: Vec<&dyn AsFd> = devices.map(|device| &**device as &dyn AsFd).collect();
         let no_timeout = None;
         let readiness = wait(&shared.wake_transmit, &fds, no_timeout);
+        if let Some(device) = table.mesh_device.as_ref().filter(|_| readiness[segments.len()]) {
+            transmitter.read_mesh_device(&table, device, &mut buffer);
+        }
         for (segment, _) in segments.iter().zip(readiness).filter(|(_, is_ready)| *is_ready) {
             for _ in 0..READS_PER_TURN {
                 match segment.device.read(&mut buffer) {
@@ -72,6 +75,19 @@ impl<'a> Transmitter<'a> {
         }
     }
 
+    /// Sends the packets of the node itself to other nodes.
+    fn read_mesh_device(&mut self, table: &Table, device: &Device, buffer: &mut [u8]) {
+        for _ in 0..READS_PER_TURN {
+            let Ok(len) = device.read(buffer) else { return };
+            let packet = &buffer[..len];
+            let own_packet = mesh::nodes(packet).filter(|(from, _)| *from == table.own_index);
+            match own_packet.and_then(|(_, to)| table.next_hop(to)) {
+                Some(link) => self.shared.seal_and_send(link, packet, self.batch.free_space()),
+                None => increment(&self.shared.counters.unknown),
+            }
+        }
+    }
+
     fn handle_frame(&mut self, table: &Table, segment: &Segment, bytes: &mut [u8]) {
         let counters = &self.shared.counters;
         let Some((header, frame)) = bytes.split_first_chunk_mut::<VNET_HEADER_LEN>() else {
@@ -85,9 +101,8 @@ impl<'a> Transmitter<'a> {
         }
         let index =
             segment.peer_of(destination).or_else(|| peer_with_bridge_mac(table, destination));
-        let link = index.and_then(|index| table.peers.get(&index)?.sending_link());
-        match link {
-            Some(link) => self.send(table, segment.vni, link, header, frame),
+        match index {
+            Some(index) => self.send(table, segment.vni, index, header, frame),
             None => increment(&counters.unknown),
         }
     }
@@ -107,13 +122,14 @@ impl<'a> Transmitter<'a> {
     }
 
     /// Splits a frame into packets, wraps each in VXLAN, and encrypts and sends them.
-    fn send(&mut self, table: &Table, vni: u32, link: &Link, header: VnetHeader, frame: &mut [u8]) {
+    fn send(&mut self, table: &Table, vni: u32, peer: u32, header: VnetHeader, frame: &mut [u8]) {
         let Self { shared, packet_buffer, plaintext, batch } = self;
-        let endpoint = **link.endpoint.load();
+        let Some(link) = table.next_hop(peer) else { return increment(&shared.counters.unknown) };
+        let Some(endpoint) = link.path.lock().endpoints().next() else { return };
         let vxlan_source_port = flow_hash(frame);
         let send = |bytes: &[u8], packet_size: usize| shared.send(bytes, packet_size, endpoint);
         let from = tunnel_address(table.own_index);
-        let to = tunnel_address(link.peer_index);
+        let to = tunnel_address(peer);
         let mut sessions = link.lock();
         let result = for_each_packet(header, frame, packet_buffer, |packet| {
             plaintext.clear();

@@ -124,8 +124,11 @@ impl Machine {
                 index: other.index,
                 address: underlay_address(other.index, family),
                 port: tunnel::PORT,
+                seen_address: None,
+                is_relay: false,
                 keys: other.keys.iter().map(PrivateKey::public).collect(),
             }],
+            is_mesh: false,
             networks: vec![EncryptedNetwork {
                 vni: VNI,
                 device: DEVICE.to_owned(),

@@ -18,8 +18,8 @@ convert_messages! {
     TaskRecord = Task { names, addresses, node, is_serving }
     GossipView = Gossip { node, listen, advertise, peers, keys }
     crate::Peer = Peer { node, address; liveness }
-    tunnel::DesiredTunnels = Tunnel { index, keys, peers, networks }
-    tunnel::PeerNode = TunnelPeer { index, address, port, keys }
+    tunnel::DesiredTunnels = Tunnel { index, keys, peers, networks, is_mesh }
+    tunnel::PeerNode = TunnelPeer { index, address, port, keys, seen_address, is_relay }
     tunnel::EncryptedNetwork = TunnelNetwork { vni, device, mtu, neighbors }
     tunnel::NeighborEntry = NeighborEntry { mac, addresses, peer }
 }
@@ -152,8 +152,11 @@ mod tests {
                 index: 4,
                 address: "fd00::4".parse().unwrap(),
                 port: tunnel::PORT,
+                seen_address: Some("192.0.2.4".parse().unwrap()),
+                is_relay: true,
                 keys: vec![tunnel::PrivateKey::generate().public()],
             }],
+            is_mesh: true,
             networks: vec![tunnel::EncryptedNetwork {
                 vni: 4097,
                 device: "sw-t4097".to_owned(),

@@ -83,6 +83,9 @@ convert_fields! {
     Option<NodeId> = String:
         |node| node.as_ref().map(Field::encode).unwrap_or_default(),
         |wire| if wire.is_empty() { Ok(None) } else { parse(&wire).map(Some) };
+    Option<IpAddr> = Vec<u8>:
+        |address| address.as_ref().map(Field::encode).unwrap_or_default(),
+        |wire| if wire.is_empty() { Ok(None) } else { IpAddr::decode(wire).map(Some) };
     NodeId = String: |id| id.to_string(), |wire| parse(&wire);
     NetworkId = String: |id| id.to_string(), |wire| parse(&wire);
     SandboxId = String: |id| id.to_string(), |wire| parse(&wire);

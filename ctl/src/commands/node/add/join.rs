@@ -1,0 +1,179 @@
+//! Lets a machine with a running daemon join the swarm, with a token that only it can use.
+
+use std::time::Duration;
+
+use clap::Args;
+use proto::control::{CreateJoinTokenRequest, RemoveJoinTokenRequest, RemoveNodeRequest};
+use proto::daemon::get_status_response::State;
+use proto::daemon::{JoinRequest, JoinResponse, LeaveRequest};
+use tokio::sync::Mutex;
+use tonic::Code;
+use types::host_check::NAT_CHECK;
+use types::node::NodeState;
+use types::{NodeId, NodeRole};
+
+use crate::commands::node::update_spec;
+use crate::commands::swarm::{AvailabilityFlag, RoleFlag};
+use crate::connection::connect::Connection;
+use crate::error::Error;
+use crate::fleet::machine::Machine;
+use crate::fleet::progress::Line;
+use crate::fleet::swarm::{Swarm, retry};
+
+const TOKEN_NANOS: u64 = Duration::from_secs(600).as_nanos() as u64;
+/// The part of a hostname that fits into the name of a token.
+const HOSTNAME_CHARS_MAX: usize = 50;
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Args, Debug)]
+pub(super) struct JoinFlags {
+    /// Role of the new nodes
+    #[arg(long, value_enum, ignore_case = true, default_value = "worker")]
+    role: RoleFlag,
+    /// Availability of the new nodes
+    #[arg(long, value_enum, ignore_case = true, default_value = "active")]
+    availability: AvailabilityFlag,
+    /// Advertised address or interface [default: the address that the manager sees]
+    #[arg(long, value_name = "IP|INTERFACE[:PORT]")]
+    advertise_addr: Option<String>,
+    /// Address or interface for container traffic [default: the advertised address]
+    #[arg(long, value_name = "IP|INTERFACE")]
+    data_path_addr: Option<String>,
+}
+
+pub(super) struct Joiner<'a> {
+    swarm: &'a Swarm,
+    flags: &'a JoinFlags,
+    /// Managers join one by one, because each changes the quorum.
+    manager_turn: Mutex<()>,
+}
+
+impl<'a> Joiner<'a> {
+    pub(super) fn new(swarm: &'a Swarm, flags: &'a JoinFlags) -> Self {
+        Self { swarm, flags, manager_turn: Mutex::default() }
+    }
+
+    /// Joins unless the machine has done so before, and waits until its node is ready.
+    pub(super) async fn join(&self, machine: &Machine, line: Line<'_>) -> Result<NodeId, Error> {
+        let is_manager = self.flags.role == RoleFlag::Manager;
+        let _turn = if is_manager { Some(self.manager_turn.lock().await) } else { None };
+        let (daemon, status) = machine.daemon().await?;
+        let token_name = token_name(&machine.facts.hostname);
+        // An interrupted command can have left the token.
+        self.remove_token(&token_name).await?;
+        let mut node_id = status.node_id.clone();
+        if status.state() == State::Inactive {
+            line.show("joining");
+            let joined = self.join_with_token(machine, &daemon, &token_name).await;
+            self.remove_token(&token_name).await?;
+            node_id = self.undo_if_behind_nat(&daemon, joined?).await?;
+        }
+        let node = retry(READY_TIMEOUT, async || {
+            let node = self
+                .swarm
+                .call(async |connection| update_spec::read(connection, &node_id).await)
+                .await?;
+            let has_its_role =
+                node.manager_status.is_some() == (node.spec.role == NodeRole::Manager);
+            if node.status.state != NodeState::Ready || !has_its_role {
+                return Err(Error::Failed(
+                    "its node is not ready: run `swarmctl doctor` there".to_owned(),
+                ));
+            }
+            Ok(node)
+        })
+        .await?;
+        line.show(format_args!(
+            "{} {} is ready with {}",
+            node.spec.role,
+            node.hostname(),
+            node.engine_version()
+        ));
+        Ok(node.id)
+    }
+
+    async fn join_with_token(
+        &self,
+        machine: &Machine,
+        daemon: &Connection,
+        token_name: &str,
+    ) -> Result<JoinResponse, Error> {
+        let role = NodeRole::from(self.flags.role);
+        let creation = CreateJoinTokenRequest {
+            name: token_name.to_owned(),
+            role: proto::objects::NodeRole::from(role).into(),
+            expires_in: Some(TOKEN_NANOS),
+            uses_max: Some(1),
+            node: String::new(),
+        };
+        let created = self
+            .swarm
+            .call(async |connection| Ok(connection.control().create_join_token(creation).await?))
+            .await?;
+        let request = JoinRequest {
+            remote_addr: self.swarm.managers.first().cloned().unwrap_or_default(),
+            token: created.token.unwrap_or_default().token,
+            advertise_addr: self.flags.advertise_addr.clone().unwrap_or_default(),
+            data_path_addr: self.flags.data_path_addr.clone().unwrap_or_default(),
+            availability: self.flags.availability.to_wire(),
+            ..JoinRequest::default()
+        };
+        // Behind a one-to-one NAT, the address that SSH has reached is the right one. In a mesh,
+        // workers need none. The daemon refuses it if the manager sees another address.
+        let needs_address = role == NodeRole::Manager || !self.swarm.spec.network.mesh;
+        let has_addresses =
+            self.flags.advertise_addr.is_some() || self.flags.data_path_addr.is_some();
+        if needs_address
+            && !has_addresses
+            && let Some(public) = machine.translated_address().await
+        {
+            let translated = JoinRequest { advertise_addr: public.to_string(), ..request.clone() };
+            match daemon.daemon()?.join(translated).await {
+                Err(status) if status.code() == Code::InvalidArgument => {}
+                joined => return Ok(joined?),
+            }
+        }
+        Ok(daemon.daemon()?.join(request).await?)
+    }
+
+    /// Returns the ID of the new node. A worker that others cannot reach leaves again.
+    async fn undo_if_behind_nat(
+        &self,
+        daemon: &Connection,
+        response: JoinResponse,
+    ) -> Result<String, Error> {
+        // The other warnings concern ports, which are checked with real packets later.
+        let Some(nat) = response.warnings.iter().find(|warning| warning.check == NAT_CHECK) else {
+            return Ok(response.node_id);
+        };
+        // The Raft group cannot add a manager without reaching it, so its NAT passes connections.
+        if self.flags.role == RoleFlag::Manager {
+            return Ok(response.node_id);
+        }
+        daemon.daemon()?.leave(LeaveRequest { force: false }).await?;
+        let removal = RemoveNodeRequest { key: response.node_id.clone(), force: true };
+        self.swarm
+            .call(async |connection| Ok(connection.control().remove_node(removal).await?))
+            .await?;
+        Err(Error::Failed(format!("{}: {}", nat.problem, nat.remedy)))
+    }
+
+    async fn remove_token(&self, name: &str) -> Result<(), Error> {
+        self.swarm
+            .persist(async |connection| {
+                let request = RemoveJoinTokenRequest { name: name.to_owned() };
+                match connection.control().remove_join_token(request).await {
+                    Err(status) if status.code() != Code::NotFound => Err(status.into()),
+                    Ok(_) | Err(_) => Ok(()),
+                }
+            })
+            .await
+    }
+}
+
+/// A valid name that differs for all hostnames, and is the same when the command is repeated.
+fn token_name(hostname: &str) -> String {
+    let readable = hostname.chars().filter(char::is_ascii_alphanumeric).take(HOSTNAME_CHARS_MAX);
+    let digest = oci::Digest::of(hostname.as_bytes()).short();
+    format!("add-{}-{digest:.6}", readable.collect::<String>())
+}

@@ -1,0 +1,171 @@
+//! `swarmctl init ssh://…`: installs swarm on a machine, initializes it, and creates a context.
+
+use std::net::{IpAddr, SocketAddr};
+
+use proto::daemon::get_status_response::State;
+use proto::objects::NodeRole;
+use types::node::is_public;
+
+use super::Init;
+use crate::commands::swarm::unlock_instructions;
+use crate::connection::context::{ContextStore, DEFAULT, Document, Endpoint};
+use crate::connection::daemon_address::SshHost;
+use crate::error::Error;
+use crate::fleet::machine::Machine;
+use crate::fleet::progress::Progress;
+use crate::output;
+
+/// The part of a hostname that becomes the name of a context.
+const NAME_CHARS_MAX: usize = 40;
+
+pub(super) async fn run(mut flags: Init, host: SshHost) -> Result<(), Error> {
+    let contexts = ContextStore::of_user()?;
+    let release = flags.release.open().await?;
+    let name = host.to_string();
+    let url = host.url();
+    let set_up = async {
+        let machine = Machine::open(host).await?;
+        let progress = Progress::new([name.clone()]);
+        match machine.membership() {
+            // An interrupted command has got this far. A manager is only upgraded with a plan.
+            Some(status)
+                if status.role() == NodeRole::Manager && status.state() == State::Active => {}
+            Some(_) => {
+                return Err(Error::Failed(
+                    "it is already in a swarm: run `swarmctl leave` there".to_owned(),
+                ));
+            }
+            None if machine.needed_version(&release).await?.is_some() => {
+                machine.install(&release, progress.line(0)).await?;
+            }
+            None => {}
+        }
+        let mut unlock_key = String::new();
+        if machine.membership().is_none() {
+            machine.admit_user().await?;
+            progress.line(0).show("initializing");
+            choose_addresses(
+                &mut flags,
+                machine.local_address(),
+                machine.translated_address().await,
+            );
+            unlock_key = flags.initialize(&machine.daemon().await?.0).await?.unlock_key;
+        } else {
+            output::note(
+                "warning: the machine is already a manager, and its swarm keeps its settings",
+            );
+        }
+        progress.line(0).show(format_args!("manager {} is ready", machine.facts.hostname));
+        Ok((machine.facts.hostname.clone(), unlock_key))
+    };
+    let (hostname, unlock_key) = Box::pin(set_up).await.map_err(|error| error.about(&name))?;
+    if !unlock_key.is_empty() {
+        output::text(unlock_instructions(&unlock_key))?;
+    }
+    let context = create_context(&contexts, &hostname, url)?;
+    contexts.use_context(&context)?;
+    output::line(format!("Commands now use the context {context}. To add machines, run:"))?;
+    Ok(output::text("\n    swarmctl node add ssh://USER@HOST")?)
+}
+
+/// Advertises the address that SSH has reached: `translated` behind a one-to-one NAT, or else the
+/// `local` one. A public address selects the mesh.
+fn choose_addresses(flags: &mut Init, local: Option<IpAddr>, translated: Option<IpAddr>) {
+    if flags.advertise_addr.is_none() {
+        flags.advertise_addr = translated.or(local).map(|address| address.to_string());
+    }
+    let text = flags.advertise_addr.as_deref().unwrap_or_default();
+    let advertised =
+        text.parse().or_else(|_| text.parse().map(|socket: SocketAddr| socket.ip())).ok();
+    if advertised.is_some() && advertised == translated && flags.data_path_addr.is_none() {
+        flags.data_path_addr = local.map(|address| address.to_string());
+    }
+    flags.encrypt_all = !flags.no_encrypt_all;
+    flags.mesh |= flags.encrypt_all && !flags.no_mesh && advertised.is_some_and(is_public);
+}
+
+/// Returns the name of the context for this URL, and creates it if there is none.
+fn create_context(contexts: &ContextStore, hostname: &str, url: String) -> Result<String, Error> {
+    let names = contexts.names()?;
+    let has_url = |name: &&String| {
+        contexts.read(name).is_ok_and(
+            |document| matches!(document.endpoint, Endpoint::Socket { host } if host == url),
+        )
+    };
+    if let Some(name) = names.iter().find(has_url) {
+        return Ok(name.clone());
+    }
+    let is_allowed = |character: &char| character.is_ascii_alphanumeric() || *character == '-';
+    let label: String = hostname.chars().take_while(is_allowed).take(NAME_CHARS_MAX).collect();
+    let base = Some(label.trim_start_matches('-'))
+        .filter(|base| !["", DEFAULT].contains(base))
+        .unwrap_or("swarm");
+    let numbered = (2..).map(|number| format!("{base}-{number}"));
+    let mut candidates = std::iter::once(base.to_owned()).chain(numbered);
+    let name = candidates.find(|name| !names.contains(name)).expect("the numbers do not end");
+    let endpoint = Endpoint::Socket { host: url };
+    contexts.create(&Document {
+        version: types::FormatVersion,
+        name: name.clone(),
+        description: String::new(),
+        endpoint,
+    })?;
+    Ok(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct CommandLine {
+        #[command(flatten)]
+        init: Init,
+    }
+
+    #[test]
+    fn public_address_selects_the_mesh() {
+        // The expected text has the advertise address, the data path address, and the network.
+        for (flags, local, translated, expected) in [
+            ("", "203.0.113.1", "", "203.0.113.1  mesh"),
+            ("", "10.0.0.1", "", "10.0.0.1  encrypted"),
+            ("", "100.64.0.1", "", "100.64.0.1  encrypted"),
+            ("", "10.0.0.1", "203.0.113.1", "203.0.113.1 10.0.0.1 mesh"),
+            ("", "", "", "  encrypted"),
+            ("--no-mesh", "203.0.113.1", "", "203.0.113.1  encrypted"),
+            ("--advertise-addr eth1 --no-encrypt-all", "203.0.113.1", "", "eth1  plain"),
+        ] {
+            let mut init =
+                CommandLine::parse_from(format!("init ssh://m1 {flags}").split_whitespace()).init;
+            choose_addresses(&mut init, local.parse().ok(), translated.parse().ok());
+            let request = init.request();
+            let network = request.spec.unwrap().network.unwrap();
+            let kind = match (network.mesh, network.encrypt_all) {
+                (true, _) => "mesh",
+                (false, true) => "encrypted",
+                (false, false) => "plain",
+            };
+            assert_eq!(
+                format!("{} {} {kind}", request.advertise_addr, request.data_path_addr),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn contexts_get_valid_and_unique_names() {
+        let home = tempfile::tempdir().unwrap();
+        let contexts = ContextStore::at(home.path().to_owned());
+        for (hostname, url, expected) in [
+            ("m1.example.com", "ssh://a", "m1"),
+            ("m1", "ssh://b", "m1-2"),
+            ("other", "ssh://a", "m1"),
+            ("../x", "ssh://c", "swarm"),
+            ("default", "ssh://d", "swarm-2"),
+        ] {
+            assert_eq!(create_context(&contexts, hostname, url.to_owned()).unwrap(), expected);
+        }
+    }
+}

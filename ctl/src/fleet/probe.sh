@@ -1,0 +1,31 @@
+#!/bin/sh
+# Prints the facts that `facts.rs` reads, and changes nothing. A login script can print other lines.
+fact() {
+    echo "swarm-fact $1 $2"
+}
+
+fact hostname "$(uname -n)"
+fact system "$(uname -s)"
+fact kernel "$(uname -r)"
+fact architecture "$(uname -m)"
+fact time "$(date +%s)"
+fact free_kib "$(df -Pk /var/lib /usr /usr/local | awk 'NR > 1 { print $4 }' | sort -n | head -n 1)"
+if [ -d /run/systemd/system ] || [ -e /run/openrc/softlevel ]; then
+    fact has_init yes
+fi
+for tool in tar gzip sha256sum flock; do
+    command -v $tool > /dev/null || fact missing_tool $tool
+done
+if [ -e /usr/local/lib/swarmd/files ]; then
+    fact installation archive
+elif [ -e /usr/bin/swarmd ] && [ -e /var/lib/dpkg/info/swarmd.list ]; then
+    if dpkg --get-selections swarmd | grep -q hold || apt-cache madison swarmd 2> /dev/null | grep -q Packages; then
+        fact installation apt
+    else
+        fact installation deb
+    fi
+elif [ -e /usr/bin/swarmd ]; then
+    fact installation rpm
+fi
+[ ! -e /usr/local/lib/swarmd/incomplete ] || fact is_incomplete yes
+[ ! -e /var/lib/swarmd/swarm.json ] || fact has_membership yes

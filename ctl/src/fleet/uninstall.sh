@@ -1,0 +1,16 @@
+#!/bin/sh
+# Removes swarm and all its data from this machine, whose node has left its swarm.
+set -eu
+if [ -e /usr/local/lib/swarmd/files ]; then
+    sh /usr/local/lib/swarmd/install.sh --uninstall --force
+elif [ -e /var/lib/dpkg/info/swarmd.list ]; then
+    dpkg --purge swarmd
+elif [ -e /usr/bin/swarmd ]; then
+    rpm --erase swarmd
+    rm -rf /var/lib/swarmd/* /run/swarm /etc/default/swarmd.rpmsave
+    rmdir /var/lib/swarmd 2> /dev/null || true
+fi
+rm -rf /var/lib/swarmd-upgrade
+if grep -q "^swarmd:" /etc/group; then
+    groupdel swarmd || delgroup swarmd || true
+fi

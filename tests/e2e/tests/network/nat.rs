@@ -1,0 +1,253 @@
+//! Nodes behind routers that translate their addresses, with and without a mesh.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::ensure;
+use harness::capture::Capture;
+use harness::image::{ImageRecipe, WEB_PORT, write_archive};
+use harness::nat::{Nat, PRIVATE_ADDRESS};
+use harness::{Lab, Namespace, Probe, Signal, http, wait_ok};
+
+const SUBNET: &str = "10.92.0.0/24";
+const SUBNET_V6: &str = "fd92::/64";
+const PORT: u16 = 8092;
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// Needs many packets of the full size.
+const BULK_BYTES: usize = 300_000;
+/// Every page of the example service contains it.
+const PLAINTEXT: &str = "version 1";
+
+/// Initializes a swarm on a node without NAT, and adds one machine behind each router. They have not
+/// joined yet. Returns the routers, and the command with which the machines join.
+fn manager_and_routers(
+    lab: &mut Lab,
+    init_flags: &[&str],
+    nats: &[Nat],
+) -> (Vec<Namespace>, String) {
+    lab.form_swarm_with(1, 0, init_flags).unwrap();
+    let mut routers = vec![];
+    for nat in nats {
+        let index = lab.add_node().unwrap();
+        routers.push(lab.add_router(index, *nat).unwrap());
+        lab.node(index).start_daemon().unwrap();
+    }
+    let token = lab.node(0).run("join-token -q worker");
+    (routers, format!("join --token {} {}", token.trim(), lab.node(0).address()))
+}
+
+/// Starts a task on each of the first `count` nodes, and waits until all reach each other.
+fn start_connected_tasks(lab: &Lab, count: usize) -> Vec<Probe> {
+    lab.load_example("1").unwrap();
+    let manager = lab.node(0);
+    manager.run(&format!(
+        "network create -d overlay --subnet {SUBNET} --ipv6 --subnet {SUBNET_V6} front"
+    ));
+    manager.run("service create -d --name web --mode global --network front web:1");
+    let tasks = Probe::of_service(lab, 0, "web", count).unwrap();
+    wait_connected(&tasks);
+    tasks
+}
+
+fn wait_connected(tasks: &[Probe]) {
+    for from in tasks {
+        for to in tasks.iter().filter(|to| to.node != from.node) {
+            let server = SocketAddr::new(to.address_in(SUBNET).unwrap(), WEB_PORT);
+            wait_ok(&format!("node {} to reach node {}", from.node, to.node), || {
+                ensure!(from.get(server, "/")?.contains(PLAINTEXT));
+                ensure!(from.get(server, &format!("/bytes/{BULK_BYTES}"))?.len() == BULK_BYTES);
+                Ok(())
+            });
+        }
+    }
+}
+
+#[test]
+fn mesh_connects_workers_behind_different_routers() {
+    if !harness::has_containers() || !harness::has_package("nft", "nftables") {
+        return;
+    }
+    let Some(mut lab) = harness::lab() else { return };
+    let capture = lab.outside(Capture::start).unwrap();
+    let (routers, join) =
+        manager_and_routers(&mut lab, &["--mesh"], &[Nat::Masquerade, Nat::RandomPorts]);
+    for worker in &lab.nodes()[1..] {
+        assert_eq!(worker.finish(&join, "").errors, "");
+    }
+    let tasks = start_connected_tasks(&lab, 3);
+    let manager = lab.node(0);
+
+    // Only the first worker has the image, so the second one gets it through the relay.
+    let archive = lab.dir().join("busybox.tar");
+    write_archive(&ImageRecipe::busybox(), &archive).unwrap();
+    lab.node(1).run(&format!("image load {}", archive.display()));
+    manager.wait_output("images --node n2", "busybox");
+    let flags = "--constraint node.hostname!=n1 --mount type=volume,source=data,target=/data";
+    manager.run(&format!(
+        "service create --name db {flags} --stop-grace-period 0s busybox:1 sleep 1000"
+    ));
+    manager.ctl(&["exec", "db.1", "sh", "-c", "echo confidential > /data/file"]).unwrap();
+    for _ in 0..2 {
+        let is_on_first = manager.tasks("db").unwrap()[0].node == "n2";
+        manager.run(&format!("volume move data --to {}", if is_on_first { "n3" } else { "n2" }));
+        manager.wait_output("exec db.1 cat /data/file", "confidential");
+    }
+
+    // The only task is at one home, and the clients are at the other and outside.
+    let flags =
+        format!("--constraint node.hostname==n3 -p {PORT}:{WEB_PORT} --route shop.test,tls=off");
+    manager.run(&format!("service create --name shop {flags} web:1"));
+    let at_home = SocketAddr::new(PRIVATE_ADDRESS, PORT);
+    wait_ok("the port at home", || routers[0].inside(|| http::get(at_home, "/", FETCH_TIMEOUT)));
+    assert_eq!(capture.holding(PLAINTEXT) + capture.holding("confidential"), 0);
+    wait_ok("the port of the manager", || lab.fetch(manager.address(), PORT, "/"));
+    harness::site::Site::http("shop.test").wait(&lab, 0..1).unwrap();
+    assert!(
+        capture.holding("HTTP/1.1 200") > 0,
+        "the capture sees the plaintext of outside clients"
+    );
+
+    let report = manager.finish("doctor", "").output;
+    assert!(report.contains("n2: warning: mesh: a manager relays its traffic with n3"), "{report}");
+    assert!(!report.contains("error: mesh") && !report.contains("error: ports"), "{report}");
+
+    // A new process on the manager knows neither the ports of the routers nor any session.
+    manager.signal(manager.pids_of("swarm-datapath").unwrap()[0], Signal::KILL).unwrap();
+    wait_connected(&tasks);
+    lab.wait_nodes_ready(3);
+}
+
+#[test]
+fn node_behind_nat_works_with_its_own_address_or_is_isolated() {
+    if !harness::has_package("nft", "nftables") {
+        return;
+    }
+    let Some(mut lab) = harness::lab() else { return };
+    let (_routers, join) = manager_and_routers(&mut lab, &[], &[Nat::OneToOne, Nat::Masquerade]);
+    let [manager, cloud, home] = lab.nodes() else { unreachable!("the lab has three nodes") };
+    cloud.refuses(
+        &format!("{join} --advertise-addr 203.0.113.9"),
+        "it is not an address of this machine",
+    );
+    assert_eq!(
+        cloud.finish(&format!("{join} --advertise-addr {}", cloud.address()), "").errors,
+        ""
+    );
+    let warning = home.finish(&format!("{join} --availability drain"), "").errors;
+    assert!(warning.contains(&format!("sees this machine at {}", home.address())), "{warning}");
+
+    let tasks = start_connected_tasks(&lab, 2);
+    cloud.stop_daemon(Signal::TERM).unwrap();
+    cloud.start_daemon().unwrap();
+    wait_connected(&tasks);
+    manager.wait_output(
+        "node ls --format {{.Hostname}}={{.Status}}",
+        "n1=Ready\nn2=Ready\nn3=Ready (isolated)\n",
+    );
+}
+
+mod slow {
+    use std::net::{IpAddr, UdpSocket};
+    use std::path::Path;
+    use std::process::Command;
+
+    use harness::server::Server;
+
+    use super::*;
+
+    /// The MTU of Tailscale.
+    const VPN_MTU: u32 = 1280;
+    const VPN_NETWORK: &str = "100.64.0";
+
+    /// Connects the nodes by the interface `vpn`, in a star of WireGuard around the first one.
+    fn start_vpn(lab: &Lab) -> Vec<Server> {
+        let dir = lab.dir();
+        let public_key = |index: usize| create_key(dir, index);
+        let keys: Vec<String> = (0..lab.nodes().len()).map(public_key).collect();
+        let center = lab.node(0);
+        center.inside(|| Ok(std::fs::write("/proc/sys/net/ipv4/ip_forward", "1")?)).unwrap();
+        let start = |index: usize| {
+            let mut peers = String::new();
+            for (other, key) in
+                keys.iter().enumerate().filter(|(other, _)| (*other == 0) != (index == 0))
+            {
+                peers += &if other == 0 {
+                    let endpoint =
+                        format!("endpoint {}:41641 persistent-keepalive 1", center.address());
+                    format!(" peer {key} allowed-ips {VPN_NETWORK}.0/24 {endpoint}")
+                } else {
+                    format!(" peer {key} allowed-ips {VPN_NETWORK}.{}", other + 1)
+                };
+            }
+            let script = format!(
+                "mount -t tmpfs tmpfs /run && wireguard-go vpn && \
+                 wg set vpn listen-port 41641 private-key vpn{index}.key {peers} && \
+                 ip address add {VPN_NETWORK}.{}/24 dev vpn && ip link set vpn mtu {VPN_MTU} up",
+                index + 1
+            );
+            let node = lab.node(index);
+            let server =
+                node.inside(|| Server::start(dir, &format!("vpn{index}"), &script)).unwrap();
+            wait_ok("the VPN", || {
+                ensure!(!node.net().ip("link show vpn up")?.is_empty(), server.output());
+                Ok(())
+            });
+            server
+        };
+        (0..keys.len()).map(start).collect()
+    }
+
+    /// Writes a private key for a node, and returns the public one.
+    fn create_key(dir: &Path, index: usize) -> String {
+        let script = format!("wg genkey | tee vpn{index}.key | wg pubkey");
+        harness::run(Command::new("sh").args(["-c", &script]).current_dir(dir))
+            .unwrap()
+            .trim()
+            .to_owned()
+    }
+
+    /// Sends a datagram of this size to the example service, and waits for its response.
+    fn exchange(from: &Probe, own: IpAddr, to: IpAddr, bytes: usize) -> anyhow::Result<()> {
+        let socket = from.within(|| Ok(UdpSocket::bind((own, 0))?))?;
+        socket.set_read_timeout(Some(FETCH_TIMEOUT))?;
+        socket.send_to(&vec![0; bytes], (to, WEB_PORT))?;
+        socket.recv(&mut [0; 1024])?;
+        Ok(())
+    }
+
+    #[test]
+    fn vpn_with_a_small_mtu_connects_workers_behind_routers() {
+        if !harness::has_package("wireguard-go", "wireguard-go")
+            || !harness::has_package("wg", "wireguard-tools")
+        {
+            return;
+        }
+        let Some(mut lab) = harness::lab() else { return };
+        for _ in 0..3 {
+            let index = lab.add_node().unwrap();
+            lab.node(index).start_daemon().unwrap();
+        }
+        let _routers = [lab.add_router(1, Nat::Masquerade), lab.add_router(2, Nat::RandomPorts)]
+            .map(Result::unwrap);
+        let _vpn = start_vpn(&lab);
+        let manager = lab.node(0);
+        manager.run("init --advertise-addr vpn");
+        let token = manager.run("join-token -q worker");
+        for worker in &lab.nodes()[1..] {
+            let join =
+                format!("join --advertise-addr vpn --token {} {VPN_NETWORK}.1", token.trim());
+            assert_eq!(worker.finish(&join, "").errors, "");
+        }
+        let tasks = start_connected_tasks(&lab, 3);
+
+        // 1232 bytes fill a packet of the overlay network with IPv6, which does not fit into the VPN.
+        for subnet in [SUBNET, SUBNET_V6] {
+            let addresses = [&tasks[1], &tasks[2]].map(|task| task.address_in(subnet).unwrap());
+            for bytes in [1232, 8000] {
+                let subject = format!("{bytes} bytes in {subnet}");
+                wait_ok(&subject, || exchange(&tasks[1], addresses[0], addresses[1], bytes));
+            }
+        }
+        lab.wait_nodes_ready(3);
+    }
+}

@@ -28,6 +28,15 @@ pub struct Schedule {
     pub steps: Vec<Step>,
 }
 
+impl Schedule {
+    /// With an even seed, the swarm has a mesh, and its last worker is behind NAT. Returns its index.
+    #[must_use]
+    pub fn node_behind_nat(&self) -> Option<usize> {
+        // The managers are not behind NAT, and one more node must be able to become a manager.
+        (self.seed.is_multiple_of(2) && self.nodes > 4).then(|| self.nodes - 1)
+    }
+}
+
 /// The application's version that a step deploys. Version 1 runs first, so step 0 deploys 2.
 pub fn version_of_step(id: usize) -> usize {
     id + 2

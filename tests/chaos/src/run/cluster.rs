@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use harness::authority::Authority;
+use harness::nat::{Nat, PRIVATE_ADDRESS};
 use harness::site::Site;
 use harness::{Lab, LabOptions, Namespace, Programs, docker, http, words};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -41,6 +42,8 @@ pub(super) struct Cluster {
     lab: RwLock<Lab>,
     /// The network namespace with the bridge that connects the nodes.
     pub(super) hub: Namespace,
+    /// The index of the worker behind NAT, if there is one, and its router.
+    home: Option<(usize, Namespace)>,
     pub(super) dir: PathBuf,
     pub(super) addresses: Vec<IpAddr>,
     /// The reason why this host cannot give each node its own disk, or `None` if they have disks.
@@ -110,9 +113,7 @@ impl Cluster {
         let hub_name = lab.namespaces().pop().context("a lab has a hub")?; // It is listed last.
         let hub = Namespace::open(format!("/run/netns/{hub_name}"))?;
         let workers = schedule.nodes.saturating_sub(MANAGERS);
-        // With frequent snapshots, a returning manager sometimes has to catch up from one.
-        let init_flags = ["--snapshot-interval", "200"];
-        hub.inside(|| lab.form_swarm_with(MANAGERS, workers, &init_flags))?;
+        let home = hub.inside(|| form_swarm(&mut lab, workers, schedule.node_behind_nat()))?;
         for node in 0..MANAGERS + workers {
             super::machine::start_firewall(&lab, node)?;
         }
@@ -123,6 +124,7 @@ impl Cluster {
             authority,
             witness: Witness::start(&lab.dir().join("witness"), clock.clone())?,
             hub,
+            home,
             dir: lab.dir().to_owned(),
             addresses: lab.nodes().iter().map(harness::Node::address).collect(),
             lab: RwLock::new(lab),
@@ -152,6 +154,10 @@ impl Cluster {
 
     pub(super) fn nodes(&self) -> std::ops::Range<usize> {
         0..self.addresses.len()
+    }
+
+    pub(super) fn is_behind_nat(&self, node: usize) -> bool {
+        self.home.as_ref().is_some_and(|(index, _router)| *index == node)
     }
 
     pub(super) fn print(&self, line: &str) {
@@ -281,6 +287,33 @@ impl Cluster {
     pub(super) fn manager(&self) -> Result<usize> {
         self.list_nodes(0).map(|(manager, _)| manager)
     }
+}
+
+/// Returns the worker behind NAT, if there is one, and its router.
+fn form_swarm(
+    lab: &mut Lab,
+    workers: usize,
+    behind_nat: Option<usize>,
+) -> Result<Option<(usize, Namespace)>> {
+    // With frequent snapshots, a returning manager sometimes has to catch up from one.
+    let mut init_flags = vec!["--snapshot-interval", "200"];
+    let Some(index) = behind_nat else {
+        return lab.form_swarm_with(MANAGERS, workers, &init_flags).map(|()| None);
+    };
+    init_flags.push("--mesh");
+    lab.form_swarm_with(MANAGERS, workers - 1, &init_flags)?;
+    lab.add_node()?;
+    let router = lab.add_router(index, Nat::RandomPorts)?;
+    // The clients in the hub reach this node like all others.
+    let [clients, _ipv6] = lab.outside_addresses();
+    router.run(
+        "nft",
+        &format!("add rule router incoming ip saddr {clients} dnat to {PRIVATE_ADDRESS}"),
+    )?;
+    lab.node(index).start_daemon()?;
+    let token = lab.node(0).try_run("join-token -q worker")?;
+    lab.node(index).try_run(&format!("join --token {} {}", token.trim(), lab.node(0).address()))?;
+    Ok(Some((index, router)))
 }
 
 impl ListedNode {

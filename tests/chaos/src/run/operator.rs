@@ -219,7 +219,7 @@ impl<'a> Operator<'a> {
             let is_worker = !node.is_manager && node.raft == Membership::NotMember;
             !absent.contains(&node.index)
                 && match kind {
-                    WorkKind::Promote => is_worker,
+                    WorkKind::Promote => is_worker && !cluster.is_behind_nat(node.index),
                     WorkKind::Demote => node.is_manager && has_spare_manager,
                     WorkKind::Remove => is_worker && absent.is_empty(),
                     WorkKind::MoveVolume => node.is_active && Some(node.index) != database_node,

@@ -221,7 +221,11 @@ impl Operator<'_> {
         if !listed.is_some_and(|listed| listed.is_ready && listed.is_active) {
             cluster.retry(WORK_TIMEOUT, || self.leave_and_delete(node))?;
             let token = cluster.ctl(manager, "join-token -q worker")?;
-            let own_address = cluster.addresses[node];
+            let own_address = if cluster.is_behind_nat(node) {
+                harness::nat::PRIVATE_ADDRESS
+            } else {
+                cluster.addresses[node]
+            };
             let remote = cluster.addresses[manager];
             let token = token.trim();
             let join = format!("join --token {token} --advertise-addr {own_address} {remote}:2377");

@@ -23,6 +23,7 @@ mod docker;
 mod events;
 mod exec;
 mod failures;
+mod fleet;
 mod growth;
 mod idle;
 mod images;
@@ -110,6 +111,7 @@ const MEASUREMENTS: &[Measurement] = &[
     Measurement { name: "idle", peer: Some(peer::idle), run: idle::measure },
     Measurement { name: "fanout", peer: None, run: sessions::fanout },
     Measurement { name: "upgrade", peer: None, run: upgrade::rolling_restart },
+    Measurement { name: "fleet", peer: None, run: fleet::measure },
 ];
 
 fn main() -> Result<()> {

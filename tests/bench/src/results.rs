@@ -141,6 +141,12 @@ const TARGETS: &[Target] = &[
     target("restore.large", 5.0),
     target("upgrade.write_gap", 100.0),
     target("upgrade.failed_writes", 0.0),
+    target("fleet.three_machines", 60.0),
+    target("fleet.upgrade_per_node", 30.0),
+    target("fleet.broken_release_gone", 150.0),
+    target("fleet.failed_requests", 0.0),
+    target("fleet.relay_takeover", 2.0),
+    target("fleet.false_failures", 0.0),
 ];
 
 pub(crate) fn milliseconds(duration: Duration) -> f64 {

@@ -7,7 +7,7 @@
 //!
 //! On macOS, only the reader and the tree exist, for `swarmctl`.
 
-#![cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "only Linux has its users"))]
+#![cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports, reason = "for the packer"))]
 
 mod entry_path;
 mod error;

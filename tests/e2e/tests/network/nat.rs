@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::ensure;
+use harness::busybox::PROGRAM as BUSYBOX;
 use harness::capture::Capture;
 use harness::image::{ImageRecipe, WEB_PORT, write_archive};
 use harness::nat::{Nat, PRIVATE_ADDRESS};
@@ -84,18 +85,19 @@ fn mesh_connects_workers_behind_different_routers() {
     manager.wait_output("images --node n2", "busybox");
     let flags = "--constraint node.hostname!=n1 --mount type=volume,source=data,target=/data";
     manager.run(&format!(
-        "service create --name db {flags} --stop-grace-period 0s busybox:1 sleep 1000"
+        "service create --name db {flags} --stop-grace-period 0s busybox:1 {BUSYBOX} sleep 1000"
     ));
-    manager.ctl(&["exec", "db.1", "sh", "-c", "echo confidential > /data/file"]).unwrap();
+    manager.ctl(&["exec", "db.1", BUSYBOX, "sh", "-c", "echo confidential > /data/file"]).unwrap();
     for _ in 0..2 {
         let is_on_first = manager.tasks("db").unwrap()[0].node == "n2";
         manager.run(&format!("volume move data --to {}", if is_on_first { "n3" } else { "n2" }));
-        manager.wait_output("exec db.1 cat /data/file", "confidential");
+        manager.wait_output(&format!("exec db.1 {BUSYBOX} cat /data/file"), "confidential");
     }
 
     // The only task is at one home, and the clients are at the other and outside.
-    let flags =
-        format!("--constraint node.hostname==n3 -p {PORT}:{WEB_PORT} --route shop.test,tls=off");
+    let flags = format!(
+        "--constraint node.hostname==n3 -p {PORT}:{WEB_PORT} --route shop.test,port={WEB_PORT},tls=off"
+    );
     manager.run(&format!("service create --name shop {flags} web:1"));
     let at_home = SocketAddr::new(PRIVATE_ADDRESS, PORT);
     wait_ok("the port at home", || routers[0].inside(|| http::get(at_home, "/", FETCH_TIMEOUT)));

@@ -190,6 +190,8 @@ guard() {
                 fi
                 ;;
             returning)
+                # The output of the new daemon usually has the reason.
+                journalctl -q -u swarmd -n 8 -o cat 2> /dev/null || tail -n 8 /var/log/swarmd.log 2> /dev/null || true
                 if timeout $RETURN_SECONDS sh guard install saved; then enter returned; else enter failed; fi
                 # A new daemon needs a moment before it takes the key.
                 unlock || { sleep 3 && unlock; } || true

@@ -8,7 +8,7 @@ pub(crate) mod inspect;
 mod ls;
 mod promote;
 mod ps;
-mod reboot;
+pub(crate) mod reboot;
 mod rm;
 mod uninstall;
 mod update;

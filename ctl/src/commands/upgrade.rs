@@ -22,7 +22,7 @@ use self::plan::{Action, Step, Target};
 use super::image::upload::Upload;
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::fleet::health::{Expectation, wait_for_managers};
+use crate::fleet::health::{Expectation, begin_with_managers, wait_for_managers};
 use crate::fleet::progress::{Line, Progress};
 use crate::fleet::release::{Release, ReleaseFlags};
 use crate::fleet::swarm::{POLL_INTERVAL, Swarm, retry};
@@ -86,17 +86,8 @@ impl Upgrade {
     }
 
     async fn upgrade_all(&self, swarm: &Swarm, release: Option<&Release>) -> Result<(), Error> {
-        wait_for_managers(swarm, None).await?;
+        begin_with_managers(swarm).await?;
         let steps = plan::create(swarm, &self.nodes, release).await?;
-        // All files are verified before the first node changes.
-        for step in &steps {
-            if let (Action::Install(target), Some(release)) = (&step.action, release) {
-                release
-                    .package(&target.variant)
-                    .await
-                    .map_err(|error| error.about(&step.name()))?;
-            }
-        }
         let progress = Progress::new(steps.iter().map(Step::name));
         let mut skipped = vec![];
         for (position, step) in steps.iter().enumerate() {
@@ -190,28 +181,36 @@ impl NodeUpgrade<'_> {
         let node = self.step.view.node.id;
         let version = &self.target.version;
         let deadline = Instant::now() + self.time_limit();
-        let mut problem = "the installation has failed".to_owned();
+        // The last reason against a confirmation, and the last failure to reach the node.
+        let mut problem = "its installation has failed, or its daemon does not start".to_owned();
+        let mut silence = None;
         self.line.show("installing");
         while Instant::now() < deadline {
             // The node does not respond while its daemon restarts.
-            match self.swarm.status(node).await {
-                Err(error) => problem = error.to_string(),
-                Ok(status) => match status.phase() {
+            let response = self.swarm.status(node).await;
+            silence = response.as_ref().err().map(ToString::to_string);
+            if let Ok(status) = response {
+                match status.phase() {
                     Phase::Done if status.version == *version => return Ok(()),
                     Phase::Done | Phase::Returned | Phase::Failed => {
                         return Err(self.failure(&status, &problem));
                     }
                     Phase::Installing | Phase::Returning => {}
+                    // The state of the swarm would only show the restart at the end of the wait.
+                    Phase::Waiting if status.version != *version => {
+                        problem = format!("the release has installed version {}", status.version);
+                    }
                     Phase::Waiting => {
                         self.line.show("checking its health");
                         if let Err(error) = self.confirm_if_healthy(&mut expectation).await {
                             problem = error.to_string();
                         }
                     }
-                },
+                }
             }
             sleep(POLL_INTERVAL).await;
         }
+        let problem = silence.unwrap_or(problem);
         Err(Error::Failed(format!("{problem}: see /var/lib/swarmd-upgrade/log on that machine")))
     }
 

@@ -49,6 +49,16 @@ pub(crate) async fn wait_for_managers(swarm: &Swarm, excused: Option<NodeId>) ->
     retry(OUTAGE_MAX, async || check_managers(&swarm.call(list_nodes).await?, excused)).await
 }
 
+/// Like [`wait_for_managers`] before a command shows any progress, so it says why it waits.
+pub(crate) async fn begin_with_managers(swarm: &Swarm) -> Result<(), Error> {
+    if let Err(problem) = check_managers(&swarm.nodes().await?, None) {
+        crate::output::note(format_args!(
+            "waiting, because {problem}: repair it, or run `swarmctl node demote`"
+        ));
+    }
+    wait_for_managers(swarm, None).await
+}
+
 /// The state that a node must reach after the restart of its daemon.
 pub(crate) struct Expectation {
     node: NodeId,

@@ -74,6 +74,20 @@ impl Finished {
     }
 }
 
+/// Parses the URLs of machines. A URL that is repeated counts once.
+pub(crate) fn parse_hosts(urls: &[String]) -> Result<Vec<SshHost>, Error> {
+    let mut seen = std::collections::BTreeSet::new();
+    urls.iter().filter(|url| seen.insert(*url)).map(|url| parse_host(url)).collect()
+}
+
+/// Unlike the address of a daemon, that of a machine has no path of a socket.
+pub(crate) fn parse_host(url: &str) -> Result<SshHost, Error> {
+    let host = url.parse::<SshHost>().ok().filter(|host| host.socket.is_none());
+    host.ok_or_else(|| {
+        Error::Usage(format!("invalid machine {url:?}: use ssh://[USER@]HOST[:PORT]"))
+    })
+}
+
 impl Machine {
     /// Logs in, and reads the facts. Changes nothing. It can prompt, so machines take turns.
     pub(crate) async fn open(host: SshHost) -> Result<Self, Error> {

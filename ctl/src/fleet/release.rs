@@ -114,7 +114,7 @@ impl ReleaseFlags {
     pub(crate) async fn open(&self) -> Result<Release, Error> {
         let source = match (&self.release, OWN_URL) {
             (Some(url), _) if url.contains("://") => self.open_site(url).await?,
-            (Some(directory), _) => Source::Directory(directory.into()),
+            (Some(directory), _) => self.open_directory(directory)?,
             (None, Some(url)) => match self.open_site(url).await {
                 Err(Error::Connect(problem)) => {
                     output::note(format!("warning: using the files of this swarmctl: {problem}"));
@@ -126,6 +126,19 @@ impl ReleaseFlags {
         };
         let cache = tempfile::tempdir().map_err(at(&std::env::temp_dir()))?;
         Ok(Release { source, is_explicit: self.is_set(), packages: Mutex::default(), cache })
+    }
+
+    fn open_directory(&self, directory: &str) -> Result<Source, Error> {
+        let problem = if self.release_key.is_some() {
+            "a directory has no signature, so --release-key needs a URL"
+        } else if !Path::new(directory).is_dir() {
+            "use an https URL, or the directory that has the archives"
+        } else if !file_names(directory.as_ref())?.iter().any(|name| name.starts_with("VERSION-")) {
+            "it has no release: `cargo xtask dist` writes one to target/dist"
+        } else {
+            return Ok(Source::Directory(directory.into()));
+        };
+        Err(Error::Usage(format!("invalid release {directory:?}: {problem}")))
     }
 
     async fn open_site(&self, url: &str) -> Result<Source, Error> {
@@ -184,10 +197,15 @@ impl Release {
             }
             Source::Directory(dir) => {
                 select(&file_names(dir)?, variant)?;
-                read_text(&dir.join(name))?.trim().to_owned()
+                read_text(&dir.join(&name))?.trim().to_owned()
             }
             Source::Own(_) => this_process::version().to_owned(),
         };
+        if version.is_empty() || !version.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(Error::Failed(format!(
+                "the file {name} of the release must have one word, such as 0.3.0"
+            )));
+        }
         if !self.is_explicit && release_number(&version) < release_number(installed) {
             return Err(Error::Failed(format!(
                 "it has version {installed}, which is newer than {version}: use a newer swarmctl"

@@ -65,7 +65,14 @@ impl Swarm {
             Some(DaemonAddress::Ssh(remote)) => Some(SharedSsh::new(remote)?),
             Some(DaemonAddress::Socket(_)) | None => None,
         };
-        let connection = connect(host, ssh.as_ref()).await?;
+        let connection = match connect(host, ssh.as_ref()).await {
+            Err(Error::Connect(problem)) if ssh.is_none() => {
+                return Err(Error::Connect(format!(
+                    "{problem}; from another computer, begin with `swarmctl init ssh://USER@HOST` or `swarmctl context use`"
+                )));
+            }
+            connected => connected?,
+        };
         let cluster = connection
             .control()
             .get_cluster(GetClusterRequest {})

@@ -142,6 +142,11 @@ fn findings(checks: &[NodeCheck], nodes: &[NodeView]) -> Vec<NamedFinding> {
             let problem = "the other managers do not reach this manager";
             add(&hostname, Finding::error("managers", problem, remedy));
         }
+        if node.spec.labels.contains_key(crate::commands::node::reboot::LABEL) {
+            let remedy =
+                format!("if that command has ended, repeat `swarmctl node reboot {hostname}`");
+            add(&hostname, Finding::warning("reboot", "it is drained for a reboot", remedy));
+        }
         *hostname_counts.entry(hostname).or_insert(0) += 1;
     }
     for (hostname, count) in hostname_counts.into_iter().filter(|(_, count)| *count > 1) {

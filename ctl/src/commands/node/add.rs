@@ -21,7 +21,7 @@ use crate::connection::connect::Host;
 use crate::connection::daemon_address::SshHost;
 use crate::error::Error;
 use crate::fleet::health::{Expectation, sort_for_upgrade, wait_for_managers};
-use crate::fleet::machine::Machine;
+use crate::fleet::machine::{Machine, parse_hosts};
 use crate::fleet::progress::{Line, Progress};
 use crate::fleet::release::{Release, ReleaseFlags};
 use crate::fleet::swarm::{Swarm, retry};
@@ -64,7 +64,7 @@ struct Candidate {
 
 impl Add {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let hosts = self.machines.iter().map(|text| text.parse()).collect::<Result<_, _>>()?;
+        let hosts = parse_hosts(&self.machines)?;
         let release = self.release.open().await?;
         let swarm = Swarm::open(host).await?;
         let candidates = check_all(hosts, &swarm, &release).await?;
@@ -120,7 +120,7 @@ async fn check_all(
             let hostname = &candidate.machine.facts.hostname;
             match hostnames.insert(hostname.clone(), name.clone()) {
                 Some(other) => Err(Error::Failed(format!(
-                    "{other} has the same hostname {hostname:?}: {RENAME}"
+                    "{other} has the same hostname {hostname:?}: if it is another machine, {RENAME}"
                 ))),
                 None => Ok(candidate),
             }

@@ -22,12 +22,12 @@ use super::update_spec;
 use crate::connection::connect::{Connection, Host};
 use crate::connection::daemon_address::DaemonAddress;
 use crate::error::Error;
-use crate::fleet::health::{sort_for_upgrade, tasks_on, wait_for_managers};
+use crate::fleet::health::{begin_with_managers, sort_for_upgrade, tasks_on, wait_for_managers};
 use crate::fleet::progress::{Line, Progress};
 use crate::fleet::swarm::{Swarm, retry};
 use crate::output;
 
-const LABEL: &str = "swarm.reboot";
+pub(crate) const LABEL: &str = "swarm.reboot";
 
 /// Drain and reboot nodes, one at a time
 #[derive(Args, Debug)]
@@ -68,7 +68,7 @@ impl Reboot {
     }
 
     async fn reboot_all(&self, swarm: &Swarm, own_node: Option<NodeId>) -> Result<(), Error> {
-        wait_for_managers(swarm, None).await?;
+        begin_with_managers(swarm).await?;
         let (mut selected, skipped) = self.select(swarm).await?;
         sort_for_upgrade(&mut selected, |view| view);
         selected.sort_by_key(|view| {

@@ -35,7 +35,12 @@ impl Rm {
                     "--force cannot be used with ssh://: name the node instead".to_owned(),
                 ));
             }
-            let machines = self.nodes.iter().map(|text| text.parse()).collect::<Result<_, _>>()?;
+            if let Some(name) = self.nodes.iter().find(|key| !key.starts_with("ssh://")) {
+                return Err(Error::Usage(format!(
+                    "{name:?} is no ssh:// URL: remove nodes and machines in separate commands"
+                )));
+            }
+            let machines = crate::fleet::machine::parse_hosts(&self.nodes)?;
             let confirmation = if self.yes { Confirmation::Given } else { Confirmation::Needed };
             return Box::pin(uninstall::run(host, machines, confirmation)).await;
         }

@@ -146,6 +146,7 @@ async fn remove_node(swarm: &Swarm, machine: &Machine, node: &Node) -> Result<()
             Ok(())
         })
         .await?;
+        output::note(format_args!("{}: moving the tasks of its node {key}", machine.name()));
         drain::wait(&connection, key).await?;
         // A task can have created a volume since the first check.
         check_not_needed(&connection, node).await?;

@@ -149,7 +149,7 @@ async fn check_supports_mesh(connection: &Connection) -> Result<(), Error> {
 impl Init {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         if let Some(machine) = &self.machine {
-            let ssh_host = machine.parse()?;
+            let ssh_host = crate::fleet::machine::parse_host(machine)?;
             return Box::pin(remote::run(self, ssh_host)).await;
         }
         if self.release.is_set() {

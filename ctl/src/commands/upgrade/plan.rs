@@ -108,7 +108,13 @@ async fn decide(
         Installation::Archive | Installation::Deb | Installation::Rpm => {
             match lack_of_space(status.free_bytes) {
                 Some(problem) if !is_started => Err(Error::Failed(problem)),
-                Some(_) | None => Ok(Action::Install(Target { version, variant, is_started })),
+                Some(_) | None => {
+                    // All files are verified before the first node changes.
+                    if let Some(release) = release {
+                        release.package(&variant).await?;
+                    }
+                    Ok(Action::Install(Target { version, variant, is_started }))
+                }
             }
         }
     }

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use clap::Args;
 use proto::control::{CreateJoinTokenRequest, RemoveJoinTokenRequest, RemoveNodeRequest};
+use proto::convert::NodeView;
 use proto::daemon::get_status_response::State;
-use proto::daemon::{JoinRequest, JoinResponse, LeaveRequest};
+use proto::daemon::{GetStatusRequest, JoinRequest, JoinResponse, LeaveRequest};
 use tokio::sync::Mutex;
 use tonic::Code;
 use types::host_check::NAT_CHECK;
 use types::node::NodeState;
-use types::{NodeId, NodeRole};
+use types::{Node, NodeId, NodeRole, NodeSpec};
 
 use crate::commands::node::update_spec;
 use crate::commands::swarm::{AvailabilityFlag, RoleFlag};
@@ -18,7 +19,7 @@ use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::fleet::machine::Machine;
 use crate::fleet::progress::Line;
-use crate::fleet::swarm::{Swarm, retry};
+use crate::fleet::swarm::{Swarm, list_nodes, retry};
 
 const TOKEN_NANOS: u64 = Duration::from_secs(600).as_nanos() as u64;
 /// The part of a hostname that fits into the name of a token.
@@ -62,34 +63,65 @@ impl<'a> Joiner<'a> {
         // An interrupted command can have left the token.
         self.remove_token(&token_name).await?;
         let mut node_id = status.node_id.clone();
-        if status.state() == State::Inactive {
+        let is_new = status.state() == State::Inactive;
+        if is_new {
             line.show("joining");
             let joined = self.join_with_token(machine, &daemon, &token_name).await;
             self.remove_token(&token_name).await?;
-            node_id = self.undo_if_behind_nat(&daemon, joined?).await?;
+            node_id = match joined {
+                Ok(response) => self.undo_if_behind_nat(&daemon, response).await?,
+                // After its time limit, the daemon keeps trying as a node of the swarm.
+                Err(error) => {
+                    let status = daemon.daemon()?.get_status(GetStatusRequest {}).await?;
+                    Some(status.node_id).filter(|id| !id.is_empty()).ok_or(error)?
+                }
+            };
         }
-        let node = retry(READY_TIMEOUT, async || {
-            let node = self
-                .swarm
-                .call(async |connection| update_spec::read(connection, &node_id).await)
-                .await?;
-            let has_its_role =
-                node.manager_status.is_some() == (node.spec.role == NodeRole::Manager);
-            if node.status.state != NodeState::Ready || !has_its_role {
-                return Err(Error::Failed(
-                    "its node is not ready: run `swarmctl doctor` there".to_owned(),
-                ));
+        let node = match retry(READY_TIMEOUT, async || self.ready_node(&node_id).await).await {
+            // An unreachable manager would keep all upgrades and reboots from starting.
+            Err(error) if is_new && is_manager => {
+                self.undo(&daemon, &node_id).await?;
+                return Err(Error::Failed(format!("{error}; it was removed from the swarm again")));
             }
-            Ok(node)
-        })
-        .await?;
+            ready => ready?,
+        };
+        let Node { spec, .. } = &node;
         line.show(format_args!(
             "{} {} is ready with {}",
-            node.spec.role,
+            spec.role,
             node.hostname(),
             node.engine_version()
         ));
+        let has_other_availability = self.flags.availability != AvailabilityFlag::Active
+            && spec.availability != self.flags.availability.into();
+        if has_other_availability || (is_manager && spec.role != NodeRole::Manager) {
+            return Err(Error::Failed(
+                "it already was a node, and keeps its role and availability: use `swarmctl node update`".to_owned(),
+            ));
+        }
         Ok(node.id)
+    }
+
+    async fn ready_node(&self, id: &str) -> Result<Node, Error> {
+        let nodes = self.swarm.call(list_nodes).await?;
+        let view = nodes.into_iter().find(|view| view.node.id.as_str() == id);
+        let problem = match view {
+            Some(view)
+                if view.node.spec.role == NodeRole::Manager
+                    && !view.is_leader
+                    && !view.is_reachable =>
+            {
+                "the other managers do not reach it: a manager needs an address with an open port 2377/tcp"
+            }
+            Some(NodeView { node, .. })
+                if node.status.state == NodeState::Ready
+                    && node.manager_status.is_some() == (node.spec.role == NodeRole::Manager) =>
+            {
+                return Ok(node);
+            }
+            Some(_) | None => "its node is not ready: run `swarmctl doctor` there",
+        };
+        Err(Error::Failed(problem.to_owned()))
     }
 
     async fn join_with_token(
@@ -150,12 +182,29 @@ impl<'a> Joiner<'a> {
         if self.flags.role == RoleFlag::Manager {
             return Ok(response.node_id);
         }
-        daemon.daemon()?.leave(LeaveRequest { force: false }).await?;
-        let removal = RemoveNodeRequest { key: response.node_id.clone(), force: true };
-        self.swarm
-            .call(async |connection| Ok(connection.control().remove_node(removal).await?))
-            .await?;
+        self.undo(daemon, &response.node_id).await?;
         Err(Error::Failed(format!("{}: {}", nat.problem, nat.remedy)))
+    }
+
+    /// Takes a node that has just joined out of the swarm again. Its programs stay.
+    async fn undo(&self, daemon: &Connection, id: &str) -> Result<(), Error> {
+        let demote = |spec: &mut NodeSpec| {
+            spec.role = NodeRole::Worker;
+            Ok(())
+        };
+        self.swarm
+            .persist(async |connection| update_spec::change(connection, id, demote).await)
+            .await?;
+        daemon.daemon()?.leave(LeaveRequest { force: true }).await?;
+        // The managers refuse the removal until the demotion is complete.
+        retry(READY_TIMEOUT, async || {
+            let removal = RemoveNodeRequest { key: id.to_owned(), force: true };
+            self.swarm
+                .call(async |connection| Ok(connection.control().remove_node(removal).await?))
+                .await
+        })
+        .await
+        .map(drop)
     }
 
     async fn remove_token(&self, name: &str) -> Result<(), Error> {

@@ -140,7 +140,7 @@ fn release_that_is_not_confirmed_is_gone_again() {
     form_swarm(&fleet, "");
     let load = fleet.start_load().unwrap();
     let broken = with_release("upgrade", &fleet.other_release("crashing", CRASH).unwrap());
-    assert_fails(&fleet.finish(&broken), &["n2: version", "it has returned to", "returning"]);
+    assert_fails(&fleet.finish(&broken), &["n2: version", "does not start", "it has returned to"]);
     assert!(fleet.shell(0, PHASE).is_err(), "no second node receives it");
 
     // Without its client, a working release is undone too. A second client is refused until then.
@@ -238,6 +238,11 @@ fn problems_of_all_machines_are_reported_before_any_change() {
 
     let _router = fleet.lab.add_router(6, Nat::Masquerade).unwrap();
     assert_fails(&fleet.finish(&with_release("node add ssh://root@n7", &release)), &["behind NAT"]);
+    let as_manager = with_release("node add --role manager ssh://root@n7", &release);
+    assert_fails(&fleet.finish(&as_manager), &["do not reach it", "removed from the swarm again"]);
+    let again = with_release("node add --role manager ssh://root@n1 ssh://root@n1", &release);
+    assert_eq!(fleet.finish(&again).code, 0);
+    assert_eq!(fleet.finish("node add ssh://root@n7/path").code, 2);
     assert_eq!(fleet.swarmctl("node ls --format {{.Hostname}}").unwrap(), "n1\nn3\n");
 }
 

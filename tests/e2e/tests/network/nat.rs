@@ -1,14 +1,15 @@
 //! Nodes behind routers that translate their addresses, with and without a mesh.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::ensure;
 use harness::busybox::PROGRAM as BUSYBOX;
 use harness::capture::Capture;
-use harness::image::{ImageRecipe, WEB_PORT, write_archive};
+use harness::image::{ImageRecipe, WEB_PORT};
 use harness::nat::{Nat, PRIVATE_ADDRESS};
-use harness::{Lab, Namespace, Probe, Signal, http, wait_ok};
+use harness::site::Site;
+use harness::{Lab, Namespace, Node, Probe, Signal, http, wait_ok, wait_until};
 
 const SUBNET: &str = "10.92.0.0/24";
 const SUBNET_V6: &str = "fd92::/64";
@@ -18,6 +19,8 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 const BULK_BYTES: usize = 300_000;
 /// Every page of the example service contains it.
 const PLAINTEXT: &str = "version 1";
+/// The content of files in images and volumes.
+const SECRET: &str = "confidential";
 
 /// Initializes a swarm on a node without NAT, and adds one machine behind each router. They have not
 /// joined yet. Returns the routers, and the command with which the machines join.
@@ -63,6 +66,69 @@ fn wait_connected(tasks: &[Probe]) {
     }
 }
 
+/// Builds an image on each node, and runs it on all. Then opens a shell in each of these tasks.
+fn exchange_images(lab: &Lab) {
+    lab.load_image(&ImageRecipe::busybox()).unwrap();
+    let manager = lab.node(0);
+    for node in lab.nodes() {
+        let name = node.name();
+        let context = node.dir().join("context");
+        std::fs::create_dir(&context).unwrap();
+        std::fs::write(context.join("file"), format!("{SECRET} of {name}")).unwrap();
+        std::fs::write(context.join("Dockerfile"), "FROM busybox:1\nCOPY file /\n").unwrap();
+        node.run(&format!("build -q -t from-{name} {}", context.display()));
+        manager.run(&format!(
+            "service create -d --name from-{name} --replicas 3 --replicas-max-per-node 1 \
+             from-{name} {BUSYBOX} sleep 1000"
+        ));
+    }
+    for name in lab.nodes().iter().map(Node::name) {
+        for slot in 1..=3 {
+            let read = format!("exec from-{name}.{slot} {BUSYBOX} cat /file");
+            manager.wait_output(&read, &format!("{SECRET} of {name}"));
+        }
+    }
+}
+
+/// Moves a volume between each pair of nodes, in both directions.
+fn move_volume_around(manager: &Node) {
+    let flags = "--mount type=volume,source=data,target=/data --stop-grace-period 0s";
+    manager.run(&format!("service create --name db {flags} busybox:1 {BUSYBOX} sleep 1000"));
+    let write = format!("echo {SECRET} > /data/file");
+    manager.ctl(&["exec", "db.1", BUSYBOX, "sh", "-c", &write]).unwrap();
+    let mut number: usize = manager.tasks("db").unwrap()[0].node[1..].parse().unwrap();
+    for distance in [1, 1, 1, 2, 2, 2] {
+        number = (number - 1 + distance) % 3 + 1;
+        manager.run(&format!("volume move data --to n{number}"));
+        manager.wait_output(&format!("exec db.1 {BUSYBOX} cat /data/file"), SECRET);
+    }
+}
+
+/// Gives each node the only task of a service, and requests its port and its route at every node.
+/// `entries` has the network of a client and the address of the node that it uses.
+fn request_everywhere(lab: &Lab, entries: &[(&Namespace, IpAddr)]) {
+    let manager = lab.node(0);
+    manager.run("update --route-constraint node.platform.os==linux");
+    for (name, port) in lab.nodes().iter().map(Node::name).zip(PORT..) {
+        manager.run(&format!(
+            "service create --name at-{name} --constraint node.hostname=={name} \
+             -p {port}:{WEB_PORT} --route {name}.test,port={WEB_PORT},tls=off web:1"
+        ));
+        let site = Site::http(&format!("{name}.test"));
+        for &(client, entry) in entries {
+            wait_ok(&format!("the task of {name} at {entry}"), || {
+                client.inside(|| {
+                    let page = http::get(SocketAddr::new(entry, port), "/", FETCH_TIMEOUT)?;
+                    ensure!(
+                        page.contains(PLAINTEXT) && site.get(entry, "/", &[])?.contains(PLAINTEXT)
+                    );
+                    Ok(())
+                })
+            });
+        }
+    }
+}
+
 #[test]
 fn mesh_connects_workers_behind_different_routers() {
     if !harness::has_containers() || !harness::has_package("nft", "nftables") {
@@ -77,37 +143,14 @@ fn mesh_connects_workers_behind_different_routers() {
     }
     let tasks = start_connected_tasks(&lab, 3);
     let manager = lab.node(0);
+    exchange_images(&lab);
+    move_volume_around(manager);
+    let [first_home, second_home] = [0, 1].map(|index| (&routers[index], PRIVATE_ADDRESS));
+    request_everywhere(&lab, &[(manager.net(), manager.address()), first_home, second_home]);
 
-    // Only the first worker has the image, so the second one gets it through the relay.
-    let archive = lab.dir().join("busybox.tar");
-    write_archive(&ImageRecipe::busybox(), &archive).unwrap();
-    lab.node(1).run(&format!("image load {}", archive.display()));
-    manager.wait_output("images --node n2", "busybox");
-    let flags = "--constraint node.hostname!=n1 --mount type=volume,source=data,target=/data";
-    manager.run(&format!(
-        "service create --name db {flags} --stop-grace-period 0s busybox:1 {BUSYBOX} sleep 1000"
-    ));
-    manager.ctl(&["exec", "db.1", BUSYBOX, "sh", "-c", "echo confidential > /data/file"]).unwrap();
-    for _ in 0..2 {
-        let is_on_first = manager.tasks("db").unwrap()[0].node == "n2";
-        manager.run(&format!("volume move data --to {}", if is_on_first { "n3" } else { "n2" }));
-        manager.wait_output(&format!("exec db.1 {BUSYBOX} cat /data/file"), "confidential");
-    }
-
-    // The only task is at one home, and the clients are at the other and outside.
-    let flags = format!(
-        "--constraint node.hostname==n3 -p {PORT}:{WEB_PORT} --route shop.test,port={WEB_PORT},tls=off"
-    );
-    manager.run(&format!("service create --name shop {flags} web:1"));
-    let at_home = SocketAddr::new(PRIVATE_ADDRESS, PORT);
-    wait_ok("the port at home", || routers[0].inside(|| http::get(at_home, "/", FETCH_TIMEOUT)));
-    assert_eq!(capture.holding(PLAINTEXT) + capture.holding("confidential"), 0);
+    assert_eq!(capture.holding(PLAINTEXT) + capture.holding(SECRET), 0);
     wait_ok("the port of the manager", || lab.fetch(manager.address(), PORT, "/"));
-    harness::site::Site::http("shop.test").wait(&lab, 0..1).unwrap();
-    assert!(
-        capture.holding("HTTP/1.1 200") > 0,
-        "the capture sees the plaintext of outside clients"
-    );
+    wait_until("the plaintext of an outside client", || Ok(capture.holding(PLAINTEXT) > 0));
 
     let report = manager.finish("doctor", "").output;
     assert!(report.contains("n2: warning: mesh: a manager relays its traffic with n3"), "{report}");
@@ -149,7 +192,7 @@ fn node_behind_nat_works_with_its_own_address_or_is_isolated() {
 }
 
 mod slow {
-    use std::net::{IpAddr, UdpSocket};
+    use std::net::UdpSocket;
     use std::path::Path;
     use std::process::Command;
 

@@ -199,12 +199,12 @@ fn create(release: &Release, directory: &Path) -> Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Builds the archive for ARM like `dist aarch64 --archive`, and returns its path. Its checksum is
-/// next to it.
-pub(crate) fn arm_archive() -> Result<PathBuf> {
-    let release = Release { is_archive_only: true, ..Release::new("aarch64")? };
+/// Builds an archive like `dist ARCHITECTURE --archive`, and returns its path. Its checksum and the
+/// archives of other architectures are next to it.
+pub(crate) fn archive_for_vm(architecture: &str) -> Result<PathBuf> {
+    let release = Release { is_archive_only: true, ..Release::new(architecture)? };
     release.install_tools();
-    let directory = target_directory()?.join("vm/arm-archive");
+    let directory = target_directory()?.join("vm/archives");
     let files = pack(&compile(&release)?, &directory, &release)?;
     files.into_iter().next().context("there is an archive")
 }

@@ -21,6 +21,9 @@ const HOST_PREFIX: &str = "host";
 /// The host that needs the archive for Arm.
 const ARM_HOST: &str = "host_arm";
 
+/// The test in which a client installs, upgrades and removes machines.
+const FLEET: &str = "fleet";
+
 const PROGRAM: &str = "swarm-vm";
 
 /// Names an existing archive for Arm, so that it need not be built.
@@ -30,6 +33,9 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
     packages::require_root("vm")?;
     packages::install(packages::VM);
     let files = TestFiles::pack(&build::vm_tests()?)?;
+    if let [FLEET, others @ ..] = options {
+        return files.run_fleet(others);
+    }
     if options.iter().any(|option| option.starts_with(HOST_PREFIX)) {
         return files.run_on_hosts(options);
     }
@@ -53,6 +59,10 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
         println!("\nHosts");
         if let Err(error) = files.run_on_hosts(&[]) {
             failed.push(format!("the hosts: {error:#}"));
+        }
+        println!("\nFleet");
+        if let Err(error) = files.run_fleet(&[]) {
+            failed.push(format!("the fleet: {error:#}"));
         }
     }
     ensure!(failed.is_empty(), "tests failed on {}", failed.join(", "));
@@ -104,10 +114,21 @@ impl TestFiles {
         // Options select hosts by a part of their name, so `host` includes the Arm host.
         let needs_arm = options.is_empty() || options.iter().any(|name| ARM_HOST.contains(name));
         if needs_arm && std::env::var_os(ARM_ARCHIVE_VAR).is_none() {
-            command.env(ARM_ARCHIVE_VAR, dist::arm_archive()?);
+            command.env(ARM_ARCHIVE_VAR, dist::archive_for_vm("aarch64")?);
         }
         let work_dir = self.site.parent().context("the release has a directory")?;
         build::run(command.arg("hosts").args([work_dir, &self.site]).args(options))
+    }
+
+    /// Uses release builds, because emulated machines receive, unpack and copy them several times.
+    fn run_fleet(&self, options: &[&str]) -> Result<()> {
+        dist::archive_for_vm("x86_64")?;
+        let archive = dist::archive_for_vm("aarch64")?;
+        let release = archive.parent().context("an archive has a directory")?;
+        let work_dir = self.site.parent().context("the release has a directory")?;
+        let mut command = Command::new(self.programs.join(PROGRAM));
+        command.env(build::BIN_DIR_VAR, &self.programs);
+        build::run(command.arg(FLEET).args([work_dir, release]).args(options))
     }
 
     pub(crate) fn command(&self) -> Command {

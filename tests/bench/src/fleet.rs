@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use harness::fleet::{CRASH, Fleet};
 use harness::image::WEB_PORT;
-use harness::{Lab, LabOptions, Namespace, Probe, Programs, eventually, http};
+use harness::{Lab, LabOptions, Probe, Programs, eventually, http};
 
 use crate::results::{Results, measure_seconds};
 use crate::{SwarmSize, swarm};
@@ -27,11 +27,7 @@ pub(crate) fn measure(programs: &Programs, results: &mut Results) -> Result<()> 
 /// Limits all that the client sends, in Mbit/s.
 fn limit_client(lab: &Lab, rate: u32) -> Result<()> {
     let queue = format!("qdisc replace dev br0 root tbf rate {rate}mbit burst 128kb latency 50ms");
-    hub(lab)?.run("tc", &queue).map(drop)
-}
-
-fn hub(lab: &Lab) -> Result<Namespace> {
-    Namespace::open(format!("/run/netns/{}", lab.namespaces().pop().unwrap_or_default()))
+    lab.hub().run("tc", &queue).map(drop)
 }
 
 fn install_and_upgrade(programs: &Programs, results: &mut Results) -> Result<()> {
@@ -83,7 +79,7 @@ fn relay_takeover(programs: &Programs, results: &mut Results) -> Result<()> {
     wait_connected()?;
     let cut = "add table bridge cut; add chain bridge cut forward { type filter hook forward priority 0; }; \
                add rule bridge cut forward iifname { v2, v3 } oifname { v2, v3 } ether type != arp drop";
-    hub(&lab)?.run("nft", cut)?;
+    lab.hub().run("nft", cut)?;
     results.add("fleet.relay_takeover", "s", vec![measure_seconds(wait_connected)?]);
     Ok(())
 }

@@ -9,6 +9,7 @@ mod cluster;
 mod convergence;
 mod end;
 mod faults;
+mod installation;
 mod lost_disk;
 mod machine;
 mod operator;
@@ -103,11 +104,16 @@ fn run_steps(cluster: &Cluster, schedule: &Schedule, injector: &mut Injector<'_>
         let operators = threads.map(|thread| thread.join().expect("an operator does not panic"));
         result.map(|()| operators)
     })?;
-    let unused_step_id = schedule.steps.last().map_or(0, |last| last.id + 1);
-    for mut operator in operators {
-        cluster.record_error("the operator's last work", operator.finish(unused_step_id));
-    }
-    Ok(())
+    std::thread::scope(|scope| {
+        let thread = scope.spawn(|| {
+            for mut operator in operators {
+                let finished = operator.finish(schedule.unused_step_id());
+                cluster.record_error("the operator's last work", finished);
+            }
+        });
+        // Repeated work can still need the restart of a daemon, or a reboot.
+        injector.run(&Schedule::default(), || thread.is_finished()).inspect_err(|_| cluster.abort())
+    })
 }
 
 /// Ends the clients, also after an error or a panic.

@@ -29,6 +29,12 @@ pub struct Schedule {
 }
 
 impl Schedule {
+    /// The ID of work and faults that follow from the steps, but are not among them.
+    #[must_use]
+    pub fn unused_step_id(&self) -> usize {
+        self.steps.last().map_or(0, |last| last.id + 1)
+    }
+
     /// With an even seed, the swarm has a mesh, and its last worker is behind NAT. Returns its index.
     #[must_use]
     pub fn node_behind_nat(&self) -> Option<usize> {
@@ -142,6 +148,10 @@ pub enum WorkKind {
     RotateCa,
     /// Drains a node, moves its volumes, and activates it again.
     Drain,
+    /// Runs `swarmctl upgrade` for one node. The restart of its daemon is recorded as a fault.
+    UpgradeNode,
+    /// Runs `swarmctl node reboot`. The reboot itself is a loss of power.
+    RebootNode,
     MoveVolume,
     Promote,
     Demote,

@@ -52,10 +52,9 @@ impl Browser {
                 .args(words("-A -d sql:. -t C,, -n root -i"))
                 .arg(root_ca))?;
         }
-        let hub = lab.namespaces().pop().context("the last namespace of a lab is its hub")?;
         let driver_command = format!("HOME=$PWD TMPDIR=$PWD chromedriver --port={DRIVER_PORT}");
         let mut browser = Self {
-            hub: Namespace::open(format!("/run/netns/{hub}"))?,
+            hub: Namespace::open(lab.hub().path())?,
             session_path: String::new(),
             _driver: lab.outside(|| Server::start(&home, "driver", &driver_command))?,
         };

@@ -38,29 +38,20 @@ impl Fleet {
                 .arg(dir.join(key)))?;
         }
         let path = dir.display();
-        let mut config = format!(
-            "IdentityFile {path}/user\nUserKnownHostsFile {path}/known_hosts\nStrictHostKeyChecking accept-new\n\
-             LogLevel ERROR\n"
-        );
+        let mut config = format!("IdentityFile {path}/user\n");
         let server_config = format!(
             "HostKey {path}/host\nAuthorizedKeysFile {path}/user.pub\nStrictModes no\nPidFile none\n\
              SetEnv PATH=/usr/local/sbin:/usr/local/bin:/usr/bin:/bin\n"
         );
         fs::write(dir.join("sshd_config"), server_config)?;
         fs::write(dir.join("systemctl"), include_str!("fleet/systemctl.sh"))?;
-        // This wrapper comes first in `PATH`, so that `ssh` ignores the configuration of the user.
-        fs::write(
-            dir.join("ssh"),
-            format!("#!/bin/sh\nexec /usr/bin/ssh -F {path}/config \"$@\"\n"),
-        )?;
-        fs::set_permissions(dir.join("ssh"), fs::Permissions::from_mode(0o755))?;
         for _ in 0..count {
             let index = fleet.lab.add_node()?;
             let node = fleet.lab.node(index);
             config += &format!("Host {}\nHostName {}\n", node.name(), node.address());
             fleet.boot(index)?;
         }
-        fs::write(dir.join("config"), config)?;
+        configure_ssh(&dir, &config)?;
         Ok(fleet)
     }
 
@@ -101,9 +92,8 @@ impl Fleet {
 
     /// A program on the client.
     pub fn command(&self, program: &Path) -> Command {
-        let hub = self.lab.namespaces().pop().unwrap_or_default();
         let mut command = Command::new("nsenter");
-        command.arg(format!("--net=/run/netns/{hub}")).arg(program).env_clear();
+        command.arg(format!("--net={}", self.lab.hub().path())).arg(program).env_clear();
         command
             .env("HOME", self.dir())
             .env("PATH", format!("{}:/usr/bin:/bin", self.dir().display()));
@@ -181,14 +171,32 @@ impl Fleet {
         Ok(release)
     }
 
-    /// A copy of [`Self::release`] whose version ends with `+` and the eight characters of `name`.
-    /// The shell script `change` can alter its programs, in whose directory it runs.
+    /// A copy of [`Self::release`], see [`copy_release`].
     pub fn other_release(&self, name: &str, change: &str) -> Result<PathBuf> {
-        let dir = self.lab.dir().join(name);
-        fs::create_dir(&dir)?;
-        let mut shell = Command::new("sh");
-        shell.args(["-c", include_str!("fleet/other_release.sh"), "other"]).arg(self.release()?);
-        run(shell.args([name, change]).current_dir(&dir))?;
-        Ok(dir)
+        copy_release(&self.release()?, self.lab.dir(), name, change)
     }
+}
+
+/// Writes a program `ssh` to `home` that uses these settings instead of those of the user. A client
+/// needs that directory at the start of its `PATH`.
+pub fn configure_ssh(home: &Path, settings: &str) -> Result<()> {
+    let dir = home.display();
+    let defaults = format!(
+        "UserKnownHostsFile {dir}/known_hosts\nStrictHostKeyChecking accept-new\nLogLevel ERROR\n"
+    );
+    fs::write(home.join("config"), defaults + settings)?;
+    let wrapper = home.join("ssh");
+    fs::write(&wrapper, format!("#!/bin/sh\nexec /usr/bin/ssh -F {dir}/config \"$@\"\n"))?;
+    Ok(fs::set_permissions(wrapper, fs::Permissions::from_mode(0o755))?)
+}
+
+/// Copies the archives of a release to `parent/name`. Their version ends with `+` and the eight
+/// characters of `name`. The shell script `change` runs in the directory of their programs.
+pub fn copy_release(release: &Path, parent: &Path, name: &str, change: &str) -> Result<PathBuf> {
+    let dir = parent.join(name);
+    fs::create_dir(&dir)?;
+    let mut shell = Command::new("sh");
+    shell.args(["-c", include_str!("fleet/other_release.sh"), "other"]).arg(release);
+    run(shell.args([name, change]).current_dir(&dir))?;
+    Ok(dir)
 }

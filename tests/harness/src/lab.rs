@@ -223,7 +223,12 @@ impl Lab {
         self.nodes.iter().filter_map(Node::pid).collect()
     }
 
-    /// Names of all network namespaces. The last one is the hub.
+    /// The network namespace with the bridge `br0`, which connects the nodes.
+    pub fn hub(&self) -> &Namespace {
+        self.network.hub()
+    }
+
+    /// Names of all network namespaces.
     pub fn namespaces(&self) -> Vec<String> {
         let nodes = self.nodes.iter().map(Node::namespace);
         let hubs = self.hubs.iter().map(NamedNamespace::name);
@@ -282,8 +287,8 @@ impl Lab {
             .collect()
     }
 
-    /// Creates a swarm in a lab without nodes. The first node runs `swarmctl init`, the next
-    /// `managers - 1` join as managers, the others as workers.
+    /// Creates a swarm in a lab without daemons, and adds the nodes that it lacks. The first runs
+    /// `swarmctl init`, the next `managers - 1` join as managers, the others as workers.
     pub fn form_swarm(&mut self, managers: usize, workers: usize) -> Result<()> {
         self.form_swarm_with(managers, workers, &[])
     }
@@ -295,8 +300,10 @@ impl Lab {
         workers: usize,
         options: &[&str],
     ) -> Result<()> {
-        for _ in 0..managers + workers {
-            let index = self.add_node()?;
+        for index in 0..managers + workers {
+            if index == self.nodes.len() {
+                self.add_node()?;
+            }
             self.nodes[index].start_daemon()?;
         }
         let advertise = self.nodes[0].address().to_string();

@@ -3,12 +3,14 @@
 //!
 //! `cargo xtask vm` starts this program. To add a test, write a function that receives a healthy
 //! [`Cluster`] and list it below. Tests of the installation receive [`FreshInput`] and create their
-//! own machines. [`hosts`] runs one cluster on each kind of server.
+//! own machines. [`hosts`] runs one cluster on each kind of server, and [`fleet`] manages
+//! machines from a client.
 
 mod cluster;
 mod containers;
 mod encryption;
 mod failures;
+mod fleet;
 mod hosts;
 mod installer;
 mod runtime;
@@ -132,7 +134,7 @@ impl Options {
                 _ => {
                     let names: Vec<&str> = all_tests().collect();
                     bail!(
-                        "unknown test {word:?}: valid are --keep, --basic, --release=NAME, {}, {}",
+                        "unknown test {word:?}: valid are --keep, --basic, --release=NAME, fleet, {}, {}",
                         names.join(", "),
                         hosts::names()
                     );
@@ -157,6 +159,9 @@ fn main() -> Result<()> {
     let mut words = std::env::args().skip(1).peekable();
     if words.next_if_eq("hosts").is_some() {
         return hosts::run(words);
+    }
+    if words.next_if_eq("fleet").is_some() {
+        return fleet::run(words);
     }
     let options = Options::parse(words)?;
     let dir = options.package.parent().context("a package has a directory")?;

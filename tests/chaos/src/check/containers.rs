@@ -90,7 +90,9 @@ fn is_stopped_by_work(history: &History, container: &Container, at: Time, work: 
             role == Role::Web
         }
         WorkKind::Withdraw | WorkKind::TryHanging => role == Role::Candidate,
-        WorkKind::Drain | WorkKind::Remove => is_own_node && role != Role::Local,
+        WorkKind::Drain | WorkKind::Remove | WorkKind::RebootNode => {
+            is_own_node && role != Role::Local
+        }
         WorkKind::MoveVolume => role == Role::Database,
         WorkKind::StopLocal => is_own_node && role == Role::Local,
         WorkKind::RotateCa
@@ -99,6 +101,7 @@ fn is_stopped_by_work(history: &History, container: &Container, at: Time, work: 
         | WorkKind::Join
         | WorkKind::Prune
         | WorkKind::Backup
+        | WorkKind::UpgradeNode
         | WorkKind::StartLocal => false,
     };
     can_stop_it

@@ -18,6 +18,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use serde_json::Value;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
+use super::installation;
 use super::witness::{Clock, Witness, node_index};
 use crate::history::{History, node_name};
 use crate::schedule::Schedule;
@@ -110,8 +111,7 @@ impl Cluster {
             options.host.state_disk_mib = None;
         }
         let mut lab = Lab::new(options)?;
-        let hub_name = lab.namespaces().pop().context("a lab has a hub")?; // It is listed last.
-        let hub = Namespace::open(format!("/run/netns/{hub_name}"))?;
+        let hub = Namespace::open(lab.hub().path())?;
         let workers = schedule.nodes.saturating_sub(MANAGERS);
         let home = hub.inside(|| form_swarm(&mut lab, workers, schedule.node_behind_nat()))?;
         for node in 0..MANAGERS + workers {
@@ -297,12 +297,14 @@ fn form_swarm(
 ) -> Result<Option<(usize, Namespace)>> {
     // With frequent snapshots, a returning manager sometimes has to catch up from one.
     let mut init_flags = vec!["--snapshot-interval", "200"];
+    for _ in 0..MANAGERS + workers {
+        installation::add_node(lab)?;
+    }
     let Some(index) = behind_nat else {
         return lab.form_swarm_with(MANAGERS, workers, &init_flags).map(|()| None);
     };
     init_flags.push("--mesh");
     lab.form_swarm_with(MANAGERS, workers - 1, &init_flags)?;
-    lab.add_node()?;
     let router = lab.add_router(index, Nat::RandomPorts)?;
     // The clients in the hub reach this node like all others.
     let [clients, _ipv6] = lab.outside_addresses();

@@ -12,7 +12,7 @@ use harness::{Random, Signal};
 
 use super::cluster::Cluster;
 use super::lost_disk::LostDisk;
-use super::machine;
+use super::{installation, machine};
 use crate::history::{Fault, Role, Span, Time};
 use crate::schedule::{Action, FaultKind, Schedule, Target};
 
@@ -20,6 +20,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Time after which a changing partition cuts off other nodes.
 const CHANGE_PERIOD: Duration = Duration::from_secs(2);
 const CRASH_RESTART_DELAY: Duration = Duration::from_secs(2);
+/// The time for which a requested restart or reboot keeps a daemon from starting.
+const REQUESTED_OUTAGE: Duration = Duration::from_secs(1);
 const CRASH_LOG_LINES: usize = 3;
 
 pub(super) struct Injector<'a> {
@@ -74,6 +76,7 @@ impl<'a> Injector<'a> {
                     self.start(step.id, kind, target, lasts, random);
                 }
             }
+            self.serve_requests();
             self.advance()?;
             let are_faults_over =
                 steps.peek().is_none() && self.active.is_empty() && self.lost_disk.is_none();
@@ -81,6 +84,16 @@ impl<'a> Injector<'a> {
                 return Ok(());
             }
             std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// Restarts the daemons and machines that an upgrade or a reboot has asked for.
+    fn serve_requests(&mut self) {
+        let cluster = self.cluster;
+        for node in cluster.nodes() {
+            let Some(kind) = installation::take_request(cluster.lab().node(node)) else { continue };
+            let step = cluster.history().schedule.unused_step_id();
+            self.start(step, kind, Target::Node(node), REQUESTED_OUTAGE, Random::new(0));
         }
     }
 
@@ -139,7 +152,7 @@ impl<'a> Injector<'a> {
             Kind::KillDaemon => self.signal_daemons(active, Signal::KILL),
             Kind::StopDaemon => self.signal_daemons(active, Signal::TERM),
             Kind::Upgrade => {
-                machine::install_next_release(cluster, &nodes, active.fault.step)?;
+                installation::replace_programs(cluster, &nodes, active.fault.step)?;
                 self.signal_daemons(active, Signal::TERM);
             }
             Kind::PauseDaemon => self.signal_daemons(active, Signal::STOP),

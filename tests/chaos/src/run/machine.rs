@@ -1,4 +1,4 @@
-//! The machine of a node: its power, disk, firewall and installed programs.
+//! The machine of a node: its power, disk and firewall.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::MetadataExt;
@@ -153,27 +153,9 @@ pub(super) fn start_firewall(lab: &harness::Lab, node: usize) -> Result<()> {
 pub(super) fn restore_power(cluster: &Cluster, node: usize) -> Result<()> {
     wait_for_disk(cluster, node)?;
     cluster.lab_mut().node_mut(node).power_on()?;
+    super::installation::boot(&cluster.lab(), node)?;
     start_firewall(&cluster.lab(), node)?;
     cluster.hub.ip(&format!("link set {} up", hub_port(node))).map(drop)
-}
-
-/// Gives nodes programs that differ from all earlier ones, for the next start of their daemons.
-pub(super) fn install_next_release(cluster: &Cluster, nodes: &[usize], step: usize) -> Result<()> {
-    let mut programs = cluster.lab().programs().clone();
-    let dir = cluster.dir.join(format!("release-{step}"));
-    std::fs::create_dir_all(&dir)?;
-    for name in ["swarmd", "swarm-datapath", "swarm-proxy"] {
-        // A child copies the file: if this process had it open for writing while another thread
-        // forks, executing it would fail with ETXTBSY. The appended path makes each copy unique.
-        let mut copy = Command::new("sh");
-        copy.args(["-c", r#"cp "$0" "$1" && echo "$1" >>"$1""#]);
-        harness::run(copy.arg(programs.swarmd.with_file_name(name)).arg(dir.join(name)))?;
-    }
-    programs.swarmd = dir.join("swarmd");
-    for node in nodes {
-        cluster.lab_mut().node_mut(*node).install(programs.clone());
-    }
-    Ok(())
 }
 
 /// Allocates all free blocks of a node's disk in ever smaller pieces, and records it as full.

@@ -223,7 +223,8 @@ impl<'a> Operator<'a> {
                     WorkKind::Demote => node.is_manager && has_spare_manager,
                     WorkKind::Remove => is_worker && absent.is_empty(),
                     WorkKind::MoveVolume => node.is_active && Some(node.index) != database_node,
-                    WorkKind::Deploy | WorkKind::Prune => node.is_ready,
+                    WorkKind::RebootNode => node.is_ready && Some(node.index) != database_node,
+                    WorkKind::Deploy | WorkKind::Prune | WorkKind::UpgradeNode => node.is_ready,
                     _ => true,
                 }
         };

@@ -54,6 +54,9 @@ const WORK: [&[WorkKind]; 20] = [
     &[WorkKind::StopLocal, WorkKind::StartLocal],
 ];
 
+/// Work that restarts a node, and so has its own times.
+const MAINTENANCE: [WorkKind; 2] = [WorkKind::UpgradeNode, WorkKind::RebootNode];
+
 impl Schedule {
     /// The schedule of a seed. `faults` is a list of names with commas; by default, all are used.
     ///
@@ -63,6 +66,7 @@ impl Schedule {
         let mut generator = Generator { random: Random::new(seed), nodes, steps: Vec::new() };
         generator.add_work(minutes);
         generator.add_faults(minutes, &parse_faults(faults)?);
+        generator.add_maintenance(minutes);
         let mut steps = generator.steps;
         steps.sort_by_key(|step| step.at);
         for (id, step) in steps.iter_mut().enumerate() {
@@ -144,6 +148,16 @@ impl Generator {
             self.push_work(at, kinds[draws[index] % kinds.len()]);
             draws[index] += 1;
             at += self.random_seconds(5, 16);
+        }
+    }
+
+    /// Adds an upgrade and a reboot to each cycle of [`Self::add_faults`], in a random order. One
+    /// begins with its second group of faults, and the other in its quiet minute.
+    fn add_maintenance(&mut self, minutes: u64) {
+        let mut deck = Vec::new();
+        for minute in (0..minutes).filter(|minute| minute % 3 != 0) {
+            let kind = MAINTENANCE[self.draw(&mut deck, MAINTENANCE.len())];
+            self.push_work(Duration::from_secs(minute * 60), kind);
         }
     }
 
@@ -243,7 +257,7 @@ mod tests {
             for (name, kind) in FAULTS {
                 assert!(injected.contains(&kind), "seed {seed} lacks {name}");
             }
-            for expected in WORK.concat() {
+            for expected in WORK.concat().into_iter().chain(MAINTENANCE) {
                 let is_scheduled = schedule.steps.iter().any(
                     |step| matches!(step.action, Action::Work { kind, .. } if kind == expected),
                 );

@@ -10,7 +10,6 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use harness::{Lab, run, short_or_long, wait_ok};
@@ -53,10 +52,8 @@ impl Stored {
         let dir = lab.dir().join("stored");
         std::fs::create_dir(&dir)?;
         stored::unpack(archive, &[], &dir)?;
-        // Requests come from the hub, the lab's last namespace, which needs an address here.
-        let hub = lab.namespaces().pop().context("the lab has a hub")?;
-        let ip = ["-n", &hub, "address", "add", "10.97.0.254/24", "dev", "br0"];
-        run(Command::new("ip").args(ip))?;
+        // Requests come from the hub, which needs an address here.
+        lab.hub().ip("address add 10.97.0.254/24 dev br0")?;
         Ok(Self { lab, dir })
     }
 

@@ -35,13 +35,22 @@ ln -s mawk usr/bin/awk
 echo "nameserver $2" > etc/resolv.conf
 echo '127.0.0.1 localhost' > etc/hosts
 
+# `ssh pi@ADDRESS` and its sudo work without a password. Only this host reaches the machine.
+printf '%s\n' 'sshd:*:100:65534::/run/sshd:/usr/sbin/nologin' 'pi::1000:100::/:/bin/sh' >> etc/passwd
+ssh-keygen -q -t ed25519 -N '' -f etc/ssh/ssh_host_ed25519_key
+echo 'PermitEmptyPasswords yes' > etc/ssh/sshd_config
+echo 'pi ALL=(ALL) NOPASSWD: ALL' > etc/sudoers.d/pi
+printf '%s required pam_permit.so\n' auth account session > etc/pam.d/sudo
+rm etc/pam.d/other
+
 units=etc/systemd/system
 mkdir -p $units/multi-user.target.wants $units/sysinit.target.wants
+ln -s /usr/lib/systemd/system/ssh.service $units/multi-user.target.wants
 ln -s /usr/lib/systemd/system/systemd-networkd.service $units/multi-user.target.wants
 ln -s /usr/lib/systemd/system/systemd-network-generator.service $units/sysinit.target.wants
 # The machine has no terminal, and no hardware that needs a database.
 for unit in systemd-firstboot systemd-hwdb-update systemd-journal-catalog-update serial-getty@ getty@ \
-    getty-static; do
+    getty-static sshd-keygen; do
     ln -s /dev/null "$units/$unit.service"
 done
 # udev only initializes the devices of the machine, whose drivers are loaded by name.

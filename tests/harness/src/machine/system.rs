@@ -57,7 +57,7 @@ const KERNEL_PACKAGE: &str = "linux-image-cloud-amd64";
 /// Packages of the Arm machine. They are only unpacked, because emulating their scripts takes
 /// minutes.
 const ARM_PACKAGES: &str = "mawk,systemd-sysv,udev,kmod,iproute2,procps,qemu-guest-agent,\
-                            busybox-static,curl,linux-image-arm64-16k";
+                            busybox-static,curl,openssh-server,sudo,linux-image-arm64-16k";
 
 /// Does the work of the installation scripts of [`ARM_PACKAGES`], which do not run. Its arguments
 /// are the emulator's directory and the address of the DNS server.

@@ -8,11 +8,13 @@ use serde_json::{Value, json};
 use super::{Operator, Order};
 use crate::history::node_name;
 use crate::run::application::{self, Defect, Deployment, VOLUME, WAIT_FLAG, WORK_TIMEOUT};
-use crate::run::clients;
 use crate::run::cluster::{ListedNode, Membership, items};
+use crate::run::{clients, installation};
 use crate::schedule::{WEB_REPLICAS_MAX, WEB_REPLICAS_MIN, WorkKind};
 
 const CONFLICT_RETRY_TIME: Duration = Duration::from_secs(5);
+/// An upgrade or a reboot has several steps, each of which waits for the end of an outage.
+const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl Operator<'_> {
     pub(super) fn execute(&mut self, kind: WorkKind, order: Order) -> Result<()> {
@@ -51,6 +53,8 @@ impl Operator<'_> {
                 let activated = cluster.retry(WORK_TIMEOUT, || self.activate(node));
                 drained.and(activated)
             }
+            WorkKind::UpgradeNode => self.upgrade(order),
+            WorkKind::RebootNode => self.reboot(node),
             WorkKind::MoveVolume => {
                 self.run_ctl(manager, &format!("volume move {VOLUME} --to {}", node_name(node)))
             }
@@ -151,6 +155,25 @@ impl Operator<'_> {
     fn drain(&self, order: Order) -> Result<()> {
         let flags = format!("--availability drain --move-volumes --wait {WAIT_FLAG}");
         self.run_ctl(order.manager, &format!("node update {flags} {}", node_name(order.node)))
+    }
+
+    fn upgrade(&self, order: Order) -> Result<()> {
+        let release = installation::release(self.cluster, order.step)?;
+        let name = node_name(order.node);
+        let upgrade = format!("upgrade --release {} --return-after 40s {name}", release.display());
+        self.cluster.ctl_within(MAINTENANCE_TIMEOUT, order.manager, &upgrade).map(drop)
+    }
+
+    fn reboot(&self, node: usize) -> Result<()> {
+        let cluster = self.cluster;
+        // On the node itself, the command would not wait for its return.
+        let (manager, _nodes) = cluster.list_nodes(node + 1)?;
+        let reboot = format!("node reboot {}", node_name(node));
+        let rebooted = cluster.ctl_within(MAINTENANCE_TIMEOUT, manager, &reboot);
+        if rebooted.is_err() {
+            cluster.retry(WORK_TIMEOUT, || self.activate(node))?;
+        }
+        rebooted.map(drop)
     }
 
     pub(super) fn activate(&self, node: usize) -> Result<()> {

@@ -1,5 +1,6 @@
 //! A client turns three fresh machines into a swarm through SSH, upgrades and reboots them, and
 //! removes two of them again. One has an Arm processor, and two are reached by a user with sudo.
+//! Afterwards, a removed machine is the server of the NFS example.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,7 +20,7 @@ use crate::{Results, exit_on_signal};
 
 const DEBIAN: Server = Server::Debian {
     release: "bookworm",
-    packages: "",
+    packages: "nfs-kernel-server",
     setup: "useradd --create-home --password '' ubuntu
         echo 'ubuntu ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/ubuntu",
 };
@@ -30,6 +31,9 @@ const USERS: [&str; 3] = ["root", "ubuntu", "pi"];
 
 /// The commit in the version of the second release.
 const LATER: &str = "later000";
+
+const NFS_EXAMPLE: &str = include_str!("../../../deploy/examples/nfs/compose.yaml");
+const NFS_EXAMPLE_PORT: u16 = 8084;
 
 /// Lists all that an installation could leave behind. systemd and sudo keep their own records.
 const TRACES: &str = "
@@ -70,6 +74,7 @@ pub(crate) fn run(mut args: impl Iterator<Item = String>) -> Result<()> {
     results.record("machines_are_added_upgraded_rebooted_and_removed", || {
         fleet.test(&release, &image).map_err(|error| anyhow!("{error:#}\n{}", fleet.diagnosis()))
     });
+    results.record("nfs_example_keeps_its_files_on_the_server", || fleet.test_nfs(&image));
     if args.any(|word| word == "--keep") {
         results.print_failures();
         cluster::wait_for_user(&fleet.machines)?;
@@ -121,6 +126,21 @@ impl Fleet {
             ensure!(left.is_empty(), "the removal has left {left:#?}");
         }
         Ok(())
+    }
+
+    fn test_nfs(&self, image: &str) -> Result<()> {
+        let [manager, server] = [&self.machines[0], &self.machines[1]];
+        server.run("mkdir /srv/files && exportfs -o rw,sync,no_root_squash '*:/srv/files'")?;
+        manager.run(&format!(
+            "set -e
+            cat > compose.yaml << 'END'\n{NFS_EXAMPLE}END
+            NFS_SERVER={} BUSYBOX_IMAGE={image} swarmctl stack deploy --wait nfs
+            swarmctl exec nfs_web.1 busybox sh -c 'echo kept > /files/note'
+            swarmctl service update --force --quiet nfs_web",
+            server.address()
+        ))?;
+        ensure!(server.run("cat /srv/files/note")? == "kept\n", "the server lacks the file");
+        eventually("the new task", || Ok(manager.fetch(NFS_EXAMPLE_PORT, "/note")? == "kept\n"))
     }
 
     /// Runs a command on the client. The user sees its progress.

@@ -69,7 +69,7 @@ pub(crate) enum Command {
     Upgrade(upgrade::Upgrade),
     Unlock(swarm::unlock::Unlock),
     Backup(backup::Backup),
-    Restore(backup::restore::Restore),
+    Restore(Box<backup::restore::Restore>),
     UnlockKey(swarm::unlock_key::UnlockKey),
     /// Manage the swarm
     Swarm {
@@ -226,7 +226,7 @@ impl Cli {
             Command::Upgrade(command) => Box::pin(command.run(host)).await,
             Command::Unlock(command) => command.run(host).await,
             Command::Backup(command) => command.run(host).await,
-            Command::Restore(command) => command.run(host).await,
+            Command::Restore(command) => Box::pin(command.run(host)).await,
             Command::UnlockKey(command) => command.run(host).await,
             Command::Swarm { command } => command.run(host).await,
             Command::Node { command } => Box::pin(command.run(host)).await,
@@ -368,6 +368,7 @@ mod tests {
                     Some("Update") => &["update_"],
                     Some("Rollback") => &["rollback_"],
                     Some("Releases and scaling") => &["update_", "autoscale_", "rebalance_"],
+                    Some("Backups") => &["backup_"],
                     Some("Schedule") => &["schedule_"],
                     Some(heading) => panic!("add the flags of heading {heading} to this test"),
                 };

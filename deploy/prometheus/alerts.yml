@@ -160,3 +160,10 @@ groups:
         annotations:
           summary: The certificate of {{ $labels.host }} is missing or expires soon
           action: Run `swarmctl route ls` for the reason.
+
+      - alert: SwarmBackupLate
+        expr: max by (name) (swarm_backup_late) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: The backup of {{ $labels.name }} is late
+          action: Run `swarmctl backup ls` for the reason.

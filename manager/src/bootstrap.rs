@@ -89,6 +89,7 @@ impl InitialState {
             lost_volumes: vec![],
             lost_images: vec![],
             volume_moves: vec![],
+            backups: None,
             acme_account: None,
             access: types::access::Access::default(),
         };

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use identity::{Identity, PrivateKey, RootBundle, Subject, csr_key_digest};
 use store::{Action, State, Transaction, codec};
+use types::backup::Repository;
 use types::node::{ManagerStatus, NodeCertificate, NodeStatus, NodeVolume};
 use types::{ClusterId, Node, NodeId, NodeRole, System, Version};
 
@@ -47,6 +48,8 @@ pub struct RestoredState {
     removed_members: Vec<u64>,
     /// Creates or updates the node of this machine.
     node_action: Action,
+    /// Directs the scheduled backups to the place from which the state has come.
+    backup_action: Option<Action>,
     node_id: NodeId,
     system: System,
 }
@@ -92,6 +95,7 @@ impl RestoredState {
                 Some(_) => Action::Update(node.into()),
                 None => Action::Create(node.into()),
             },
+            backup_action: None,
             state,
             encoded,
             system,
@@ -105,10 +109,22 @@ impl RestoredState {
         Ok(restored)
     }
 
+    /// Lets the scheduled backups continue at `source`, so that a swarm that is restored from a copy
+    /// of its repositories never writes to the original ones.
+    pub fn continue_backups_at(&mut self, source: Repository) -> Result<(), RestoreError> {
+        let cluster = self
+            .state
+            .with_backups_at(source)
+            .map_err(|error| RestoreError::State(error.to_string()))?;
+        self.backup_action = cluster.map(|cluster| Action::Update(cluster.into()));
+        Ok(())
+    }
+
     /// The first transaction of the restored cluster.
     fn transaction(&self, member: ManagerStatus) -> Transaction {
         let recover = Action::Recover { node: self.node_id, member };
-        Transaction { now: self.system.now(), actions: vec![self.node_action.clone(), recover] }
+        let actions = self.backup_action.iter().cloned().chain([self.node_action.clone(), recover]);
+        Transaction { now: self.system.now(), actions: actions.collect() }
     }
 
     /// Creates the Raft group on disk, reachable at `addr`. Returns its initial snapshot.

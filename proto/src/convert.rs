@@ -2,6 +2,7 @@
 //! name the field.
 
 mod access;
+mod backup;
 mod change_plan;
 mod check;
 mod cluster;

@@ -121,6 +121,8 @@ mod packages {
     include!("generated/packages.rs");
 }
 
+/// Scheduled backups.
+pub use packages::swarm::backups::v1 as backups;
 /// Image builds of a single node.
 pub use packages::swarm::builds::v1 as builds;
 /// Certificates of nodes.

@@ -34,6 +34,16 @@ pub(crate) async fn export(
     state: &State,
     own_id: NodeId,
 ) -> Result<(BackupImages, Archive), Status> {
+    let (summary, included) = select(images, state, own_id).await?;
+    Ok((summary, archive(images, included)))
+}
+
+/// Like [`export`], but returns the names of the images instead of their archive.
+pub(crate) async fn select(
+    images: &Images,
+    state: &State,
+    own_id: NodeId,
+) -> Result<(BackupImages, Vec<Reference>), Status> {
     let mut seen_digests = BTreeSet::new();
     let needed: Vec<&Reference> = state
         .images_without_registry()
@@ -62,7 +72,7 @@ pub(crate) async fn export(
         }
     }
     let count = u32::try_from(included.len()).unwrap_or(u32::MAX);
-    Ok((BackupImages { count, missing }, archive(images, included)))
+    Ok((BackupImages { count, missing }, included))
 }
 
 /// Whether only earlier specs of services use the image, and no node has it, not even one that is

@@ -43,16 +43,14 @@ impl Daemon {
     pub async fn start(options: Options) -> Result<Self, Error> {
         let (monitoring_listener, docker_listener) = listeners(&options).await?;
         let state_dir = StateDir::open(&options.state_dir, &options.run_dir)?;
-        let node_files = NodeFiles::open(state_dir.certificates())?;
+        let files = NodeFiles::open(state_dir.certificates())?;
         let tasks = Arc::new(TaskGroup::default());
         // Objects report to the journal, whose events go to the leader and to users who watch.
         let events_for_leader = NodeEvents::restore(state_dir.agent(), Timestamp::now());
         let journal = events_for_leader.journal();
         let wireguard = options.engine.wireguard();
         let peers = Peers::default();
-        let dialer = Arc::new(peers.clone());
-        let images =
-            Images::open(&state_dir.images(), options.registries, dialer, &tasks, journal.clone())?;
+        let images = open_images(&state_dir, options.registries, &peers, &tasks, &journal)?;
         let volumes = open_volumes(&state_dir, &journal)?;
         let engine = options.engine.open(EngineParts {
             state_dir: &state_dir,
@@ -73,7 +71,7 @@ impl Daemon {
         let containers = ContainerRouter::new(own_node, &control, &peers, &events, &tasks);
         let environment = Arc::new(Environment {
             state_dir,
-            files: node_files,
+            files,
             engine,
             volumes,
             machine,
@@ -85,6 +83,7 @@ impl Daemon {
             cert_expiry_min: options.cert_expiry_min,
             secret_drivers: Arc::new(options.secret_drivers),
             peers,
+            swarm_backup: tokio::sync::Mutex::default(),
             image_service: images.service_for_nodes(),
             image_registry: wireguard.is_some().then(|| images.registry().clone()),
             wireguard,
@@ -191,6 +190,17 @@ async fn listeners(options: &Options) -> Result<(Option<TcpListener>, Option<Lis
         None => None,
     };
     Ok((monitoring, docker))
+}
+
+fn open_images(
+    state_dir: &StateDir,
+    registries: worker::registry::Options,
+    peers: &Peers,
+    tasks: &TaskGroup,
+    journal: &Journal,
+) -> Result<Images, Error> {
+    let dialer = Arc::new(peers.clone());
+    Ok(Images::open(&state_dir.images(), registries, dialer, tasks, journal.clone())?)
 }
 
 fn open_volumes(state_dir: &StateDir, journal: &Journal) -> Result<VolumeStore, Error> {

@@ -48,6 +48,8 @@ pub(crate) struct Environment {
     /// The implementation that encrypts networks. `None` in the same tests.
     pub(crate) wireguard: Option<worker::Wireguard>,
     pub(crate) peers: Peers,
+    /// Locked while this daemon saves or fetches the swarm, which share one directory.
+    pub(crate) swarm_backup: tokio::sync::Mutex<()>,
     pub(crate) image_service: ImageTransferService,
     /// Status of the manager, while this node is one.
     pub(crate) monitor: Arc<ArcSwapOption<ManagerMonitor>>,

@@ -22,6 +22,7 @@ mod advertise;
 mod audit;
 pub mod authorize;
 mod backup_images;
+mod backups;
 mod certificate;
 mod closed_ports;
 pub mod config_file;
@@ -59,6 +60,7 @@ mod rpcs;
 mod running_manager;
 pub mod service_manager;
 pub mod socket_group;
+mod state_backup;
 pub mod state_dir;
 mod watchdog;
 

@@ -88,6 +88,7 @@ pub(crate) fn serve(
         .add_routes(add_services(Routes::default(), &environment.containers))
         .add_service(DaemonServer::new(DaemonService { membership: membership.clone() }))
         .add_service(environment.events.clone().into_service())
+        .add_service(crate::backups::service(environment))
         .add_service(environment.control.clone());
     let incoming = transport::unix::incoming(listener, Access::of_this_process(gid), stop.clone());
     let stop = stop.clone();
@@ -308,13 +309,14 @@ impl DaemonRpcs for DaemonService {
         if encoded.len() != size {
             return Err(Status::invalid_argument("less data than announced"));
         }
+        let source = options.source.map(crate::backups::checked).transpose()?;
         let addresses = Addresses {
             listen: options.listen_addr,
             advertise: options.advertise_addr,
             data_path: options.data_path_addr,
         };
         let membership = self.membership.clone();
-        let restoring = async move { membership.restore(addresses, encoded).await };
+        let restoring = async move { membership.restore(addresses, encoded, source).await };
         Ok(Response::new(self.membership.run_to_end(restoring).await?))
     }
 

@@ -8,11 +8,11 @@ use failure::chain;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use manager::RestoredState;
-use manager::store::{State, codec};
 use proto::daemon as wire;
 use transport::Tls;
 use transport::identity::Identity;
 use transport::tls::{DialOptions, ExpectRole};
+use types::backup::Repository;
 use types::node::ManagerStatus;
 use types::{Node, NodeId, NodeRole, System, Timestamp};
 
@@ -23,6 +23,7 @@ use crate::machine_identity::MachineIdentity;
 use crate::membership::Membership;
 use crate::node::{ManagerHandle, NodeHandle, Start};
 use crate::running_manager::{self, Bootstrap};
+use crate::state_backup::{Backup, saturating_u32};
 use crate::state_dir::Settings;
 
 /// How long a recovery waits for the present manager of this node, if that is still starting.
@@ -30,16 +31,6 @@ const START_TIMEOUT: Duration = Duration::from_secs(10);
 const START_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Time limit for finding managers that still work.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The state of the cluster for a backup.
-pub(crate) struct Backup {
-    pub(crate) header: wire::BackupHeader,
-    /// `state` as a snapshot.
-    pub(crate) encoded: Vec<u8>,
-    pub(crate) state: Arc<State>,
-    /// The manager that has made it.
-    pub(crate) node_id: NodeId,
-}
 
 /// Parameters for replacing lost managers.
 #[derive(Clone, Debug, Default)]
@@ -157,28 +148,8 @@ impl Membership {
         };
         let manager = running.ok_or(Error::NoManagerToBackUp)?;
         manager.raft.read_barrier().await.map_err(|_| Error::UnconfirmedBackup)?;
-        let state = manager.store.state();
-        let cluster = state.cluster().ok_or(Error::NoManagerToBackUp)?;
         let own_id = self.status().borrow().member.as_ref().map(|own| own.node_id);
-        let node_id = own_id.ok_or(Error::NoManagerToBackUp)?;
-        let created_at = Timestamp::now().0;
-        let state_to_encode = Arc::clone(&state);
-        let encode = move || codec::encode_snapshot(&state_to_encode);
-        let encoded = tokio::task::spawn_blocking(encode).await.map_err(|_| Error::Stopping)?;
-        let header = wire::BackupHeader {
-            cluster_id: cluster.id.to_string(),
-            created_at,
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            size_bytes: encoded.len() as u64,
-            nodes: saturating_u32(state.nodes().count()),
-            services: saturating_u32(state.services().count()),
-            networks: saturating_u32(state.networks().count()),
-            secrets: saturating_u32(state.secrets().count()),
-            configs: saturating_u32(state.configs().count()),
-            // The caller adds them if the user wants a backup with images.
-            images: None,
-        };
-        Ok(Backup { header, encoded, state, node_id })
+        Backup::of(manager.store.state(), own_id.ok_or(Error::NoManagerToBackUp)?).await
     }
 
     /// Creates a cluster from the state of a backup, with this machine as its only manager.
@@ -191,6 +162,7 @@ impl Membership {
         &self,
         addresses: Addresses,
         snapshot: Vec<u8>,
+        source: Option<Repository>,
     ) -> Result<wire::RestoreResponse, Error> {
         let mut current = self.lock_without_swarm().await?;
         let (listener, settings) = addresses.bind().await?;
@@ -198,7 +170,9 @@ impl Membership {
         let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let volumes = self.environment.machine.volumes.describe().await;
         let decode = move || {
-            RestoredState::new(snapshot, &hostname, &volumes, cert_expiry_min, System::host())
+            let mut restored =
+                RestoredState::new(snapshot, &hostname, &volumes, cert_expiry_min, System::host())?;
+            source.map_or(Ok(()), |source| restored.continue_backups_at(source)).map(|()| restored)
         };
         let restored = tokio::task::spawn_blocking(decode).await.map_err(|_| Error::Stopping)??;
         let response = wire::RestoreResponse {
@@ -218,10 +192,6 @@ impl Membership {
         self.wait_until_ready().await?;
         Ok(response)
     }
-}
-
-fn saturating_u32(number: usize) -> u32 {
-    u32::try_from(number).unwrap_or(u32::MAX)
 }
 
 /// Describes what a recovery would change. Fails if a quorum responds, unless `force` is set.

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use prost::Message;
 use proto::rpc::Rpc;
 use proto::rpcs::{
-    builds, ca, containers, control, daemon, dispatcher, events, image_transfer, images,
+    backups, builds, ca, containers, control, daemon, dispatcher, events, image_transfer, images,
     local_containers, local_networks, log_broker, maintenance, node, plugins, raft,
     volume_transfer, volumes,
 };
@@ -90,6 +90,15 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         in_raft_log(control::MOVE_VOLUME, WRITE),
         unrecorded(control::GET_VOLUME_MOVE, READ),
         unrecorded(control::LIST_NEEDED_VOLUMES, READ),
+        unrecorded(control::LIST_BACKUPS, READ),
+        in_raft_log(control::RUN_BACKUP, WRITE),
+        in_raft_log(control::RESTORE_SERVICE, WRITE),
+        // The destination receives all keys of the swarm, as `daemon::BACKUP` does.
+        recorded(backups::SETUP, LOCAL, Daemon),
+        unrecorded(backups::LIST_SNAPSHOTS, READ),
+        recorded(backups::FETCH_SWARM, LOCAL, Daemon),
+        // A node can only report on its own tasks.
+        unrecorded(backups::REPORT, NODES),
         in_raft_log(control::CREATE_SERVICE, WRITE),
         unrecorded(control::LIST_SERVICES, READ),
         unrecorded(control::GET_SERVICE, READ),

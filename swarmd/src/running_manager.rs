@@ -21,6 +21,7 @@ use manager::raft::MemberState;
 use manager::signer::Signer;
 use manager::store::{Event, Object};
 use manager::{LocalMembership, Manager, Parts};
+use proto::backups::backups_server::BackupsServer;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
 use tonic::transport::Server;
@@ -70,6 +71,7 @@ pub(crate) struct Context {
     pub(crate) answers_gossip: manager::Answers,
     pub(crate) containers: ContainerRouter,
     pub(crate) events: EventSource,
+    pub(crate) backups: BackupsServer,
 }
 
 pub(crate) struct RunningManager {
@@ -112,7 +114,7 @@ impl RunningManager {
             manager,
             private_key_exposed: Arc::default(),
         };
-        running.serve(&context.tls, context.containers, context.events, listener);
+        running.serve(&context.tls, context.containers, context.events, context.backups, listener);
         running.spawn_key_rotator(context.files);
         Ok(running)
     }
@@ -179,6 +181,7 @@ impl RunningManager {
         tls: &Tls,
         containers: ContainerRouter,
         events: EventSource,
+        backups: BackupsServer,
         listener: TcpListener,
     ) {
         let tasks = self.manager.tasks();
@@ -200,6 +203,7 @@ impl RunningManager {
                 add_services(self.manager.routes(), &containers),
                 self.api().clone(),
             ))
+            .add_service(backups)
             .add_service(events.into_service());
         let admission = AcceptPolicy {
             is_bulk: false,

@@ -170,6 +170,11 @@ impl StateDir {
         self.path.join(RAFT)
     }
 
+    /// The files of the last scheduled backup of the swarm that this manager has made.
+    pub(crate) fn swarm_backup(&self) -> PathBuf {
+        self.path().join("swarm-backup")
+    }
+
     /// The worker's directory: writable layers, logs and networks of containers.
     pub fn worker(&self) -> PathBuf {
         self.path.join(WORKER)

@@ -30,7 +30,8 @@ impl SimExecutor {
         Engine {
             executor: Arc::new(self.clone()),
             networks: Arc::new(NoNetworks::default()),
-            containers: None, // No local containers, builds or plugins.
+            containers: None,
+            restic: None, // No local containers, builds or plugins.
         }
     }
 

@@ -23,6 +23,7 @@ use types::{Labels, LogDriver, NodeId};
 use volume::VolumeStore;
 use worker_api::{ContainerParts, MachineApi};
 
+use crate::restic::{self, Restic};
 use crate::{Error, Images};
 
 /// The file with the random ID that identifies this installation of the operating system.
@@ -35,6 +36,8 @@ pub struct Engine {
     pub networks: Arc<dyn NodeNetworks>,
     /// Local containers, builds and plugins. `None` without real containers, as in simulations.
     pub containers: Option<ContainerParts>,
+    /// Saves and restores backups. `None` in the same case.
+    pub restic: Option<Restic>,
 }
 
 /// Options for an [`Engine`] that runs containers.
@@ -89,6 +92,7 @@ impl Engine {
     ) -> Result<Self, Error> {
         // Plugins are opened first, so that containers wait for the plugins of their volumes.
         let plugins = open_plugins(&options, images, tasks)?;
+        let restic = Some(open_restic(&options, images));
         let network_options = network_services::Options {
             state_dir: options.state_dir.join("network"),
             run_dir: options.run_dir.clone(),
@@ -138,6 +142,7 @@ impl Engine {
             executor: Arc::new(executor.clone()),
             networks: networks.clone(),
             containers: Some(ContainerParts { executor, local, builder, plugins, networks }),
+            restic,
         })
     }
 
@@ -210,10 +215,26 @@ impl Engine {
             parts.local.leave_swarm().await;
         }
         self.configure_without_swarm();
+        if let (Some(parts), Some(restic)) = (&self.containers, &self.restic) {
+            let removed = crate::backups::remove_leftovers(restic, parts.executor.volumes()).await;
+            if let Err(error) = removed {
+                tracing::warn!(error, "failed to clean up after backups");
+            }
+        }
         // No image and no task needs to be kept.
         self.executor.keep_images(vec![]);
         self.executor.retain(&BTreeSet::new()).await
     }
+}
+
+fn open_restic(options: &EngineOptions, images: &Images) -> Restic {
+    let options = restic::Options {
+        shim: options.shim.clone(),
+        state_dir: options.state_dir.join("restic"),
+        run_dir: options.run_dir.join("restic"),
+        cgroup_parent: format!("{}-backups", options.cgroup_parent),
+    };
+    Restic::new(options, images)
 }
 
 fn open_plugins(

@@ -14,6 +14,7 @@
 //! switch to the new copy or to cancel, and each node settles: it applies that to its volumes. An
 //! interrupted stream fails the move. Both nodes then wait for the decision, without a time limit.
 
+mod restore;
 mod source;
 mod target;
 
@@ -33,6 +34,7 @@ use types::volume_move::{MoveOrder, MovePhase, MoveStep};
 use volume::VolumeStore;
 
 use crate::Engine;
+use crate::restic::Restic;
 
 /// Delay before the next attempt to apply the decision, while the volumes are still in use.
 const BUSY_PAUSE: Duration = Duration::from_millis(20);
@@ -49,6 +51,7 @@ pub struct VolumeMoves {
     volumes: VolumeStore,
     /// `None` if the executor does not run real containers, as in simulations.
     executor: Option<ContainerExecutor>,
+    restic: Option<Restic>,
     notices: watch::Receiver<Option<NodeNotice>>,
     peers: Arc<dyn PeerDialer>,
 }
@@ -65,6 +68,7 @@ impl VolumeMoves {
             node,
             volumes: volumes.clone(),
             executor: engine.containers.as_ref().map(|parts| parts.executor.clone()),
+            restic: engine.restic.clone(),
             notices,
             peers,
         }
@@ -104,6 +108,10 @@ impl VolumeMoves {
         Some(notice.volume_moves.clone())
     }
 
+    fn has_backups(&self) -> bool {
+        self.notices.borrow().as_ref().is_some_and(|notice| !notice.backups.is_empty())
+    }
+
     fn order(&self, id: u64) -> Option<MoveOrder> {
         self.orders()?.into_iter().find(|order| order.id == id)
     }
@@ -140,8 +148,10 @@ impl VolumeMoves {
             let volumes = self.volumes.clone();
             let is_switched = phase == MovePhase::Switched;
             let names = order.volumes.clone();
-            let has_old_copy = is_switched && order.from == self.node;
-            if has_old_copy && let Err(error) = self.note_stopped_volume_users().await {
+            let has_old_copy = is_switched && order.to != self.node;
+            // The target of a restore can have an old copy too, which it renames by itself.
+            let may_rename = has_old_copy || order.restore.is_some();
+            if may_rename && let Err(error) = self.note_stopped_volume_users().await {
                 // This is safe: the volumes then count as in use, and the attempt is repeated.
                 tracing::debug!(%error, "failed to find the containers that have ended");
             }

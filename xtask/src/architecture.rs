@@ -38,7 +38,8 @@ const ALLOWED_INTERNAL: &[(&str, &[&str])] = &[
     ("swarm-identity", &["swarm-types", "swarm-files"]),
     ("swarm-transport", &["swarm-types", "swarm-identity", "swarm-background"]),
     ("swarm-raft", &["swarm-proto", "swarm-files", "swarm-failure", "swarm-seal"]),
-    ("swarm-store", &["swarm-types", "swarm-proto"]),
+    // Several planners need the sealed settings of backups, so the store opens them.
+    ("swarm-store", &["swarm-types", "swarm-proto", "swarm-seal"]),
     ("swarm-allocator", &["swarm-types", "swarm-store"]),
     ("swarm-scheduler", &["swarm-types", "swarm-store", "swarm-template"]),
     // An automatic rollback asks the scheduler whether its tasks would find a node.
@@ -106,6 +107,8 @@ const ALLOWED_INTERNAL: &[(&str, &[&str])] = &[
     (
         "swarmd",
         &[
+            "swarm-background",
+            "swarm-seal",
             "swarm-this-process",
             "swarm-build-version",
             "swarm-types",

@@ -108,6 +108,7 @@ pub(crate) const SLOW_TEST: &[Tool] = &[
     MMDEBSTRAP,
     OBJCOPY,
     RPM,
+    tool("restic", "restic", "reads a backup without swarmctl"),
     tool("sudo", "sudo", "lets a user other than root add machines"),
     tool("wireguard-go", "wireguard-go", "is the VPN between nodes in a test"),
     tool("wg", "wireguard-tools", "configures that VPN"),

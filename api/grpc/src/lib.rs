@@ -6,6 +6,7 @@
 //! requests to the leader.
 
 mod access;
+mod backup;
 mod cluster;
 mod content;
 mod convert;
@@ -163,6 +164,9 @@ control_service! {
         abandon_volumes(AbandonVolumesRequest) -> AbandonVolumesResponse = node::abandon_volumes;
         move_volume(MoveVolumeRequest) -> MoveVolumeResponse = volume_move::start_or_cancel;
         get_volume_move(GetVolumeMoveRequest) -> GetVolumeMoveResponse = volume_move::get;
+        list_backups(ListBackupsRequest) -> ListBackupsResponse = backup::list;
+        run_backup(RunBackupRequest) -> RunBackupResponse = backup::run;
+        restore_service(RestoreServiceRequest) -> RestoreServiceResponse = backup::restore;
         list_needed_volumes(ListNeededVolumesRequest) -> ListNeededVolumesResponse = volume_move::list_needed;
 
         create_service(CreateServiceRequest) -> CreateServiceResponse = service::create;

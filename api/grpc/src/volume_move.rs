@@ -12,7 +12,7 @@ pub(crate) async fn start_or_cancel(
     let id = if request.cancel {
         api.cancel_volume_move(volume, from).await?
     } else {
-        api.move_volume(volume, node_key(from), node_key(to)).await?
+        api.move_volume(volume, unless_empty(from), unless_empty(to)).await?
     };
     Ok(wire::MoveVolumeResponse { id })
 }
@@ -40,7 +40,7 @@ pub(crate) async fn list_needed(
     Ok(wire::ListNeededVolumesResponse { volumes })
 }
 
-/// The key of a node; `None` for an empty text, with which a request names no node.
-fn node_key(text: &str) -> Option<&str> {
+/// `None` for an empty text, with which a request names no node or service.
+pub(crate) fn unless_empty(text: &str) -> Option<&str> {
     Some(text).filter(|text| !text.is_empty())
 }

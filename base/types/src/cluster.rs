@@ -9,6 +9,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::access::Access;
+use crate::backup::Backups;
 use crate::certificate::AcmeAccount;
 use crate::network::DATA_PATH_PORT_DEFAULT;
 use crate::route::RouteSettings;
@@ -49,6 +50,8 @@ pub struct Cluster {
     pub volume_moves: Vec<VolumeMove>,
     /// The account with which the leader orders the HTTPS certificates of routes.
     pub acme_account: Option<AcmeAccount>,
+    /// `None` until `swarmctl backup setup`.
+    pub backups: Option<Backups>,
 }
 
 /// A volume that a service uses and whose node was removed. Its tasks wait, so that none of them

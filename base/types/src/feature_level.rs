@@ -36,7 +36,11 @@ use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 /// | 8 | own AppArmor profiles, bandwidth limits, verification of local images |
 /// | 9 | services that exchange routes in one transaction, networks with a configuration of each node |
 /// | 10 | the mesh between nodes, upgrades and reboots by a client |
-pub const FEATURE_LEVEL: u32 = 10;
+/// | 11 | scheduled backups, restores and leases |
+pub const FEATURE_LEVEL: u32 = 11;
+
+/// The feature level that managers need to store backups, and nodes to save and restore volumes.
+pub const BACKUP_LEVEL: u32 = 11;
 
 /// The feature level that managers and nodes need in a swarm with a mesh.
 pub const MESH_LEVEL: u32 = 10;
@@ -140,6 +144,7 @@ pub fn required_level(spec: &ServiceSpec) -> u32 {
         (RELEASE_LEVEL, settings.autoscale.is_some()),
         (RELEASE_LEVEL, settings.rebalances),
         (ROUTE_LEVEL, !settings.routes.is_empty()),
+        (BACKUP_LEVEL, settings.backup.is_some()),
         (task_level(&spec.task), true),
     ])
 }

@@ -7,6 +7,7 @@ pub mod access;
 pub mod activity;
 pub mod address_conflict;
 pub mod autoscale;
+pub mod backup;
 pub mod bandwidth;
 pub mod certificate;
 pub mod change_plan;

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 pub use self::loss::{
     CONTAINER_LOST, CONTAINER_MISSING, lost_container_error, missing_container_error,
 };
+use crate::backup::Subject;
 use crate::constraint::Constraint;
 use crate::container_spec::{Mount, MountKind};
 use crate::network::{NetworkAttachment, NetworkAttachmentSpec, PublishedPort};
@@ -73,6 +74,11 @@ pub struct Task {
 }
 
 impl Task {
+    #[must_use]
+    pub fn backup_subject(&self) -> Subject {
+        Subject { service: Some(self.service_id), slot: self.slot }
+    }
+
     /// A task with the current spec of its service, without a node.
     #[must_use]
     pub fn new(id: TaskId, service: &Service, slot: u64) -> Self {

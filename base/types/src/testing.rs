@@ -29,6 +29,7 @@ pub fn cluster() -> Cluster {
         lost_volumes: vec![],
         lost_images: vec![],
         volume_moves: vec![],
+        backups: None,
         acme_account: None,
         access: Access::default(),
         content_key: SecretBytes::default(),

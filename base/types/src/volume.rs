@@ -20,6 +20,8 @@ const NETWORK_FILE_SYSTEMS: [&str; 8] =
 
 /// The name of an old copy, which a move leaves on its source node, has this and the move's ID.
 const OLD_COPY_INFIX: &str = ".moved-";
+/// The same for a copy from a backup, until it replaces the volume.
+const RESTORED_INFIX: &str = ".restored-";
 const MOVE_ID_DIGITS: usize = 16;
 /// A prime above the largest byte, for a polynomial hash.
 const HASH_FACTOR: u64 = 257;
@@ -46,18 +48,32 @@ pub fn plugin_name(driver: &str) -> Option<String> {
 /// The name under which the source node keeps its copy of a volume after the move with this ID.
 #[must_use]
 pub fn old_copy_name(volume: &str, move_id: u64) -> String {
-    let name_bytes_max = VOLUME_NAME_BYTES_MAX - OLD_COPY_INFIX.len() - MOVE_ID_DIGITS;
+    copy_name(volume, OLD_COPY_INFIX, move_id)
+}
+
+/// The name under which the target node restores a volume in the move with this ID.
+#[must_use]
+pub fn restored_name(volume: &str, move_id: u64) -> String {
+    copy_name(volume, RESTORED_INFIX, move_id)
+}
+
+fn copy_name(volume: &str, infix: &str, move_id: u64) -> String {
+    let name_bytes_max = VOLUME_NAME_BYTES_MAX - infix.len() - MOVE_ID_DIGITS;
     let start = &volume[..volume.floor_char_boundary(name_bytes_max)];
     // The part that was cut off is hashed into the ID, so that similar long names stay different.
     let hash = |sum: u64, byte: u8| sum.wrapping_mul(HASH_FACTOR).wrapping_add(byte.into());
     let suffix = volume[start.len()..].bytes().fold(move_id, hash);
-    format!("{start}{OLD_COPY_INFIX}{suffix:0MOVE_ID_DIGITS$x}")
+    format!("{start}{infix}{suffix:0MOVE_ID_DIGITS$x}")
 }
 
 /// Whether a name has the form of [`old_copy_name`].
 #[must_use]
 pub fn is_old_copy_name(name: &str) -> bool {
-    name.rsplit_once(OLD_COPY_INFIX).is_some_and(|(_, id)| {
+    has_copy_suffix(name, OLD_COPY_INFIX)
+}
+
+fn has_copy_suffix(name: &str, infix: &str) -> bool {
+    name.rsplit_once(infix).is_some_and(|(_, id)| {
         id.len() == MOVE_ID_DIGITS && id.bytes().all(|byte| byte.is_ascii_hexdigit())
     })
 }
@@ -147,7 +163,9 @@ pub fn can_name(source: &str, name: &str) -> bool {
     else {
         return source == name;
     };
-    name.strip_prefix(prefix).is_some_and(|rest| rest.ends_with(suffix)) && !is_old_copy_name(name)
+    name.strip_prefix(prefix).is_some_and(|rest| rest.ends_with(suffix))
+        && !is_old_copy_name(name)
+        && !has_copy_suffix(name, RESTORED_INFIX)
 }
 
 #[cfg(test)]

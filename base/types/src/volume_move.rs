@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use crate::backup::{Repository, Restore};
 use crate::{NodeId, TaskId, Timestamp};
 
 /// Volumes that move together, because tasks need them on the same node.
@@ -25,6 +26,8 @@ pub struct VolumeMove {
     pub error: String,
     /// Time of the last change.
     pub changed_at: Timestamp,
+    /// Set if the target takes the data from a backup. It can then be the source itself.
+    pub restore: Option<Restore>,
 }
 
 /// The phases of a move. It ends with one of the last two, and never returns to an earlier one.
@@ -73,6 +76,9 @@ pub struct MoveOrder {
     pub phase: MovePhase,
     /// Address of the source; `None` if the managers know none.
     pub addr: Option<IpAddr>,
+    pub restore: Option<Restore>,
+    /// Only set for the target of a restore.
+    pub repository: Option<Repository>,
 }
 
 /// The progress of a node in a move.
@@ -86,6 +92,9 @@ pub struct MoveReport {
     pub total_bytes: u64,
     /// The reason for the step `Failed`; empty otherwise.
     pub error: String,
+    /// In a restore, the short ID and the time of the snapshot.
+    pub snapshot: String,
+    pub snapshot_time: Timestamp,
 }
 
 /// The steps of a node in a move. The source only reports `Finished`.

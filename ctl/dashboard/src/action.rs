@@ -13,6 +13,7 @@ pub enum Verb {
     Drain,
     Activate,
     RunJob,
+    BackUp,
     CreateSecret,
     UpdateSecret,
     CreateConfig,
@@ -21,7 +22,7 @@ pub enum Verb {
 
 /// Rows of (verb, key in requests, button label, subcommand of `swarmctl`). A verb is the index of
 /// its row, so the order must be that of the enum.
-const VERBS: [(Verb, &str, &str, &str); 12] = [
+const VERBS: [(Verb, &str, &str, &str); 13] = [
     (Verb::Scale, "scale", "Scale", "service scale"),
     (Verb::Restart, "restart", "Restart", "service update --force"),
     (Verb::Promote, "promote", "Promote", "service promote"),
@@ -30,6 +31,7 @@ const VERBS: [(Verb, &str, &str, &str); 12] = [
     (Verb::Drain, "drain", "Drain", "node update --availability drain"),
     (Verb::Activate, "activate", "Activate", "node update --availability active"),
     (Verb::RunJob, "run", "Run", "job run"),
+    (Verb::BackUp, "backup", "Back up now", "backup run"),
     (Verb::CreateSecret, "secret-create", "New secret", "secret create"),
     (Verb::UpdateSecret, "secret-update", "Update", "secret update"),
     (Verb::CreateConfig, "config-create", "New config", "config create"),

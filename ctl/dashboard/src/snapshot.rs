@@ -33,6 +33,8 @@ pub struct Snapshot {
     pub routes: Vec<RouteView>,
     /// The addresses of the proxies as one text. The DNS records of routes must point to them.
     pub proxies: String,
+    /// The last scheduled backup of each slot, and of the swarm itself.
+    pub backups: Vec<types::backup::BackupView>,
     pub findings: Findings,
 }
 

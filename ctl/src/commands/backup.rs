@@ -1,8 +1,13 @@
-//! `swarmctl backup`: writes the state of the swarm to encrypted files.
+//! `swarmctl backup`: writes the state of the swarm to encrypted files. Its subcommands manage the
+//! scheduled backups.
 
 mod file;
 mod images;
+pub(crate) mod ls;
+mod repository;
 pub(crate) mod restore;
+mod run;
+mod setup;
 mod verify;
 
 use std::path::{Path, PathBuf};
@@ -26,20 +31,22 @@ const INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Delay before a failed backup is repeated, unless the next one is due earlier.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 
-/// Write a backup of the swarm to an encrypted file
+/// Manage scheduled backups, or write the state of the swarm to an encrypted file
 #[derive(Args, Debug)]
 #[command(
     args_conflicts_with_subcommands = true,
     subcommand_negates_reqs = true,
     after_help = "Examples:
+  swarmctl backup setup s3:https://s3.example.com/acme --key-file backup.key --env-file s3.env
+  swarmctl backup ls
   swarmctl backup swarm.backup                                 Prompt for a passphrase
   swarmctl backup --key-file /root/backup.key --images /backups/swarm.backup
   swarmctl backup --key-file /root/backup.key --every 24h --keep 7 /backups/swarm.backup
   swarmctl backup verify swarm.backup
 
-The backup contains all services, networks, secrets, configs, nodes, join tokens and keys, but no
-data of containers: save volumes with `volume export`. The passphrase cannot be an option, because
-other processes can read command-line arguments."
+A file contains all services, networks, secrets, configs, nodes, join tokens and keys, but no data
+of containers: `service update --backup` saves volumes. The passphrase cannot be an option, because
+other processes can read command-line arguments. For a file named ls, run or setup, write ./ls."
 )]
 pub(crate) struct Backup {
     #[command(subcommand)]
@@ -50,6 +57,9 @@ pub(crate) struct Backup {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    Setup(Box<setup::Setup>),
+    Ls(ls::Ls),
+    Run(run::Run),
     Verify(verify::Verify),
 }
 
@@ -75,6 +85,9 @@ struct Create {
 impl Backup {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         match self.command {
+            Some(Command::Setup(command)) => Box::pin(command.run(host)).await,
+            Some(Command::Ls(command)) => command.run(host).await,
+            Some(Command::Run(command)) => command.run(host).await,
             Some(Command::Verify(command)) => command.run(host).await,
             None => self.create.run(host).await,
         }

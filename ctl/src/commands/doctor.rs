@@ -1,5 +1,6 @@
 //! `swarmctl doctor`: finds problems of machines, nodes, their connections, and services.
 
+mod backups;
 pub(crate) mod cluster;
 mod images;
 mod mesh;

@@ -17,6 +17,7 @@ pub(crate) mod promote;
 pub(crate) mod ps;
 mod rebalance;
 mod resources;
+mod restore;
 mod rm;
 mod rollback;
 pub(crate) mod scale;
@@ -46,6 +47,7 @@ pub(crate) enum Command {
     Promote(promote::Promote),
     Ps(ps::Ps),
     Rebalance(rebalance::Rebalance),
+    Restore(restore::Restore),
     #[command(alias = "remove")]
     Rm(rm::Rm),
     Rollback(rollback::Rollback),
@@ -65,6 +67,7 @@ impl Command {
             Self::Ls(command) => command.run(host).await,
             Self::Promote(command) => Box::pin(command.run(host)).await,
             Self::Ps(command) => command.run(host).await,
+            Self::Restore(command) => Box::pin(command.run(host)).await,
             Self::Rebalance(command) => Box::pin(command.run(host)).await,
             Self::Rm(command) => command.run(host).await,
             Self::Rollback(command) => command.run(host).await,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
+use proto::backups::backups_client::BackupsClient;
 use proto::builds::builds_client::BuildsClient;
 use proto::containers::containers_client::ContainersClient;
 use proto::control::control_client::ControlClient;
@@ -290,6 +291,10 @@ impl Connection {
     pub(crate) fn daemon(&self) -> Result<DaemonClient, Error> {
         self.check_is_local()?;
         Ok(DaemonClient::new(self.channel.clone()))
+    }
+
+    pub(crate) fn backups(&self) -> BackupsClient {
+        BackupsClient::new(self.channel.clone())
     }
 
     pub(crate) fn images(&self) -> Result<ImagesClient, Error> {

@@ -28,6 +28,8 @@ services:
     image: ${REDIS_IMAGE:-redis:8}
     command: --appendonly yes --protected-mode no
     volumes: ["votes:/data"]
+    # After `swarmctl backup setup`, deploy with BACKUP=every=1h.
+    deploy: {labels: {swarm.backup: "${BACKUP:-}"}}
     networks: [back]
   result:
     <<: *python

@@ -9,6 +9,8 @@ services:
     image: ${REDIS_IMAGE:-redis:8}
     command: /etc/redis.conf
     volumes: ["pages:/data"]
+    # After `swarmctl backup setup`, deploy with BACKUP=every=1h.
+    deploy: {labels: {swarm.backup: "${BACKUP:-}"}}
     secrets: [password]
     configs:
       - {source: redis, target: /etc/redis.conf, uid: "999", mode: 0400}

@@ -8,6 +8,7 @@
 //! manager can handle them.
 
 mod api;
+mod backup;
 mod client;
 mod cluster;
 mod config;
@@ -42,6 +43,7 @@ pub mod validate;
 mod volume_move;
 
 pub use api::ControlApi;
+pub use backup::{BackupList, RestoreService, Restoring, SlotResult};
 pub use client::{ClientView, IssuedClient, NewClient};
 pub use cluster::{ClusterUpdate, ClusterView, RootRotationView};
 pub use container::{ContainerNode, ContainerTarget};

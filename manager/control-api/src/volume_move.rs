@@ -50,8 +50,7 @@ impl ControlApi {
         }
         let request =
             MoveRequest { volume, from: self.optional_node(from)?, to: self.optional_node(to)? };
-        // The ID of a new move has 64 random bits.
-        let id = (u64::from(self.system.random_u32()) << 32) | u64::from(self.system.random_u32());
+        let id = self.new_move_id();
         let plan = || {
             let state = self.state();
             scheduler::plan_move(&state, request, id, self.system.now()).map_err(|problem| {
@@ -128,7 +127,12 @@ impl ControlApi {
         Ok(scheduler::movable_volumes(&state, node))
     }
 
-    fn optional_node(&self, key: Option<&str>) -> Result<Option<NodeId>, Error> {
+    /// The ID of a new move has 64 random bits.
+    pub(crate) fn new_move_id(&self) -> u64 {
+        (u64::from(self.system.random_u32()) << 32) | u64::from(self.system.random_u32())
+    }
+
+    pub(crate) fn optional_node(&self, key: Option<&str>) -> Result<Option<NodeId>, Error> {
         let Some(key) = key else { return Ok(None) };
         Ok(Some(key::node(&self.state(), key, self.membership.self_id())?.id))
     }
@@ -175,6 +179,7 @@ mod tests {
             tasks: BTreeSet::new(),
             error: String::new(),
             changed_at: Timestamp::default(),
+            restore: None,
         });
         fixture.commit(Action::Update(cluster.into())).await;
         fixture.set_node_state("n2", NodeState::Down).await;

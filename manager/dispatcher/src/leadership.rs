@@ -162,6 +162,13 @@ impl Leadership {
         if commit.changes.iter().any(|change| route_keys::may_affect_keys(change, &commit.state)) {
             commit.state.proxy_nodes().for_each(|node| self.mark_notice_and_keys(node.id));
         }
+        if commit
+            .changes
+            .iter()
+            .any(|change| crate::node_notice::may_affect_backups(change, &commit.state))
+        {
+            self.mark_all_notices();
+        }
         for change in &commit.changes {
             for record in endpoints::dirty_records(change, &commit.state) {
                 self.mark_endpoints(&record);

@@ -35,7 +35,7 @@ pub(crate) fn audit_event(change: &Change, author: &Author, now: Timestamp) -> E
 }
 
 /// The cluster object before and after a change, if the change updates it.
-fn cluster_update(change: &Change) -> Option<(&Cluster, &Cluster)> {
+pub(crate) fn cluster_update(change: &Change) -> Option<(&Cluster, &Cluster)> {
     match (&change.old, &change.new) {
         (Some(Object::Cluster(old)), Some(Object::Cluster(new))) => Some((&**old, &**new)),
         _ => None,

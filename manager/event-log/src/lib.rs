@@ -9,6 +9,7 @@
 //! stops. The future of an [`EventWriter`] proposes events until its last handle is dropped.
 
 mod audit;
+mod backups;
 mod changes;
 mod files;
 mod history;

@@ -85,6 +85,7 @@ impl EventLog {
             let author = entry.record.author.as_ref();
             events.extend(author.map(|author| audit::audit_event(change, author, now)));
             events.extend(changes::event_of(change, state, now));
+            events.extend(crate::backups::events_of(change, now));
         }
         for event in entry.record.events {
             if let Some(node) = event.node {

@@ -35,6 +35,10 @@ pub(crate) struct StaleNodes {
 }
 
 pub(crate) fn stale_nodes(moving: &VolumeMove) -> StaleNodes {
+    // Until a restore has switched, its volumes have other names.
+    if moving.restore.is_some() && moving.phase != MovePhase::Switched {
+        return StaleNodes { holder: None, non_holder: None };
+    }
     let if_unconfirmed = |node: NodeId| moving.pending.contains(&node).then_some(node);
     let non_holder = if moving.phase == MovePhase::Switched { moving.from } else { moving.to };
     StaleNodes { holder: if_unconfirmed(moving.holder()), non_holder: if_unconfirmed(non_holder) }

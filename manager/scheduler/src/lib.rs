@@ -8,6 +8,8 @@
 //! [`VolumeMover`] advances the move of a volume between nodes from phase to phase. [`Rebalancer`]
 //! selects running tasks to move to nodes with fewer tasks.
 
+mod backup_watch;
+pub mod backups;
 mod failures;
 mod filter;
 mod holders;
@@ -26,8 +28,11 @@ mod volumes;
 #[cfg(test)]
 mod fixture;
 
+pub use backup_watch::BackupWatch;
 pub use missing::{Occasion, note_missing_volumes, reject_without_volumes};
-pub use moves::{MoveRequest, VolumeMover, cancel_move, movable_volumes, plan_move};
+pub use moves::{
+    MoveRequest, RestoreRequest, VolumeMover, cancel_move, movable_volumes, plan_move, plan_restore,
+};
 pub use rebalance::{Rebalancer, expected_moves, rebalancing_obstacle};
 pub use rollback::rollback_obstacle;
 pub use scheduler::Scheduler;

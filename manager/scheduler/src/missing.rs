@@ -80,7 +80,7 @@ pub fn note_missing_volumes(
 
 /// The volumes that keep their files in the directory of the daemon. Only these are lost with its
 /// disk: volumes of plugins and on devices still have their data.
-fn directory_mounts(spec: &TaskSpec) -> impl Iterator<Item = &Mount> {
+pub(crate) fn directory_mounts(spec: &TaskSpec) -> impl Iterator<Item = &Mount> {
     named_volumes(spec).filter(|mount| mount.volume.driver_config.is_directory())
 }
 

@@ -11,15 +11,19 @@
 //! Canceled   an error or a user has ended the move before the switch; the source stays valid
 //! ```
 //!
+//! A restore from a backup is a move too: `restores` has its differences.
+//!
 //! A switched or canceled move stays stored until both nodes have finished it and clients have had
 //! time to read the result. A switched move also stays as long as the store has a task that the
 //! move stopped, because the successor of that task finds the volume through the move.
 
 mod imports;
 mod phases;
+mod restores;
 mod start;
 
 pub use phases::{VolumeMover, cancel_move};
+pub use restores::{RestoreRequest, plan_restore};
 pub use start::{MoveRequest, movable_volumes, plan_move};
 
 #[cfg(test)]

@@ -9,6 +9,7 @@
 mod address_range;
 mod allocations;
 mod apply;
+pub mod backups;
 pub mod codec;
 mod conflict;
 mod cores;

@@ -16,6 +16,7 @@ messages! {
     required Cluster = objects::Cluster {
         id, meta, spec, root_ca, revoked, gossip_keys, gossip_keys_at, access, lock, content_key,
         feature_level, timeout_factor, lost_volumes, lost_images, volume_moves, acme_account,
+        backups,
     }
     required LostImage = objects::LostImage { digest, hostname }
     required LostVolume = objects::LostVolume { name, node, hostname }

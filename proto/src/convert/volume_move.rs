@@ -13,8 +13,12 @@ enums! {
 // If absent, a `required` message is an error, and a `default` one decodes as the default.
 messages! {
     required VolumeMove = objects::VolumeMove {
-        id, volumes, from, to, phase, pending, tasks, error, changed_at,
+        id, volumes, from, to, phase, pending, tasks, error, changed_at, restore,
     }
-    default MoveReport = objects::MoveReport { id, step, copied_bytes, total_bytes, error }
-    required MoveOrder = dispatcher::MoveOrder { id, volumes, from, to, phase, addr }
+    default MoveReport = objects::MoveReport {
+        id, step, copied_bytes, total_bytes, error, snapshot, snapshot_time,
+    }
+    required MoveOrder = dispatcher::MoveOrder {
+        id, volumes, from, to, phase, addr, restore, repository,
+    }
 }

@@ -1,4 +1,8 @@
 &[
+    ("/swarm.backups.v1.Backups/Setup", is_valid::<packages::swarm::backups::v1::SetupRequest>),
+    ("/swarm.backups.v1.Backups/ListSnapshots", is_valid::<packages::swarm::backups::v1::ListSnapshotsRequest>),
+    ("/swarm.backups.v1.Backups/FetchSwarm", is_valid::<packages::swarm::backups::v1::FetchSwarmRequest>),
+    ("/swarm.backups.v1.Backups/Report", is_valid::<packages::swarm::backups::v1::ReportRequest>),
     ("/swarm.logs.v1.LogBroker/Publish", is_valid::<packages::swarm::logs::v1::PublishMessage>),
     ("/swarm.containers.v1.Containers/Exec", is_valid::<packages::swarm::containers::v1::ExecRequest>),
     ("/swarm.containers.v1.Containers/Attach", is_valid::<packages::swarm::containers::v1::ExecRequest>),
@@ -41,6 +45,9 @@
     ("/swarm.control.v1.Control/AbandonVolumes", is_valid::<packages::swarm::control::v1::AbandonVolumesRequest>),
     ("/swarm.control.v1.Control/MoveVolume", is_valid::<packages::swarm::control::v1::MoveVolumeRequest>),
     ("/swarm.control.v1.Control/GetVolumeMove", is_valid::<packages::swarm::control::v1::GetVolumeMoveRequest>),
+    ("/swarm.control.v1.Control/ListBackups", is_valid::<packages::swarm::control::v1::ListBackupsRequest>),
+    ("/swarm.control.v1.Control/RunBackup", is_valid::<packages::swarm::control::v1::RunBackupRequest>),
+    ("/swarm.control.v1.Control/RestoreService", is_valid::<packages::swarm::control::v1::RestoreServiceRequest>),
     ("/swarm.control.v1.Control/ListNeededVolumes", is_valid::<packages::swarm::control::v1::ListNeededVolumesRequest>),
     ("/swarm.control.v1.Control/CreateService", is_valid::<packages::swarm::control::v1::CreateServiceRequest>),
     ("/swarm.control.v1.Control/ListServices", is_valid::<packages::swarm::control::v1::ListServicesRequest>),

@@ -1,3 +1,10 @@
+pub mod backups {
+    use crate::{packages::*, rpc::Rpc};
+    pub const SETUP: Rpc<swarm::backups::v1::SetupRequest> = Rpc::new("/swarm.backups.v1.Backups/Setup");
+    pub const LIST_SNAPSHOTS: Rpc<swarm::backups::v1::ListSnapshotsRequest> = Rpc::new("/swarm.backups.v1.Backups/ListSnapshots");
+    pub const FETCH_SWARM: Rpc<swarm::backups::v1::FetchSwarmRequest> = Rpc::new("/swarm.backups.v1.Backups/FetchSwarm");
+    pub const REPORT: Rpc<swarm::backups::v1::ReportRequest> = Rpc::new("/swarm.backups.v1.Backups/Report");
+}
 pub mod log_broker {
     use crate::{packages::*, rpc::Rpc};
     pub const PUBLISH: Rpc<swarm::logs::v1::PublishMessage> = Rpc::new("/swarm.logs.v1.LogBroker/Publish");
@@ -54,6 +61,9 @@ pub mod control {
     pub const ABANDON_VOLUMES: Rpc<swarm::control::v1::AbandonVolumesRequest> = Rpc::new("/swarm.control.v1.Control/AbandonVolumes");
     pub const MOVE_VOLUME: Rpc<swarm::control::v1::MoveVolumeRequest> = Rpc::new("/swarm.control.v1.Control/MoveVolume");
     pub const GET_VOLUME_MOVE: Rpc<swarm::control::v1::GetVolumeMoveRequest> = Rpc::new("/swarm.control.v1.Control/GetVolumeMove");
+    pub const LIST_BACKUPS: Rpc<swarm::control::v1::ListBackupsRequest> = Rpc::new("/swarm.control.v1.Control/ListBackups");
+    pub const RUN_BACKUP: Rpc<swarm::control::v1::RunBackupRequest> = Rpc::new("/swarm.control.v1.Control/RunBackup");
+    pub const RESTORE_SERVICE: Rpc<swarm::control::v1::RestoreServiceRequest> = Rpc::new("/swarm.control.v1.Control/RestoreService");
     pub const LIST_NEEDED_VOLUMES: Rpc<swarm::control::v1::ListNeededVolumesRequest> = Rpc::new("/swarm.control.v1.Control/ListNeededVolumes");
     pub const CREATE_SERVICE: Rpc<swarm::control::v1::CreateServiceRequest> = Rpc::new("/swarm.control.v1.Control/CreateService");
     pub const LIST_SERVICES: Rpc<swarm::control::v1::ListServicesRequest> = Rpc::new("/swarm.control.v1.Control/ListServices");

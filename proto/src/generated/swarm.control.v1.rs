@@ -358,7 +358,7 @@ pub struct GetVolumeMoveRequest {
     #[prost(uint64, tag = "1")]
     pub id: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetVolumeMoveResponse {
     #[prost(message, optional, tag = "1")]
     pub volume_move: ::core::option::Option<super::super::objects::v1::VolumeMove>,
@@ -373,6 +373,76 @@ pub struct GetVolumeMoveResponse {
     /// Whether it is decided, and each node has confirmed that or is not connected.
     #[prost(bool, tag = "5")]
     pub has_ended: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListBackupsRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListBackupsResponse {
+    /// The address of the repositories; empty before `backup setup`.
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub backups: ::prost::alloc::vec::Vec<BackupView>,
+    /// The names of the services that have local volumes, but no backup.
+    #[prost(string, repeated, tag = "3")]
+    pub unsaved_services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// It mirrors the type in `base/types/src/backup.rs`, which describes its fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupView {
+    #[prost(message, optional, tag = "1")]
+    pub record: ::core::option::Option<super::super::objects::v1::BackupRecord>,
+    #[prost(string, tag = "2")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(bool, tag = "4")]
+    pub is_running: bool,
+    #[prost(bool, tag = "5")]
+    pub is_lost: bool,
+    #[prost(bool, tag = "6")]
+    pub lacks_lease: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RunBackupRequest {
+    /// A service; empty for all services and the swarm itself.
+    #[prost(string, tag = "1")]
+    pub key: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RunBackupResponse {
+    /// A backup has ended when the `served_requests` of its result have reached these `requests`.
+    #[prost(message, repeated, tag = "1")]
+    pub records: ::prost::alloc::vec::Vec<super::super::objects::v1::BackupRecord>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoreServiceRequest {
+    #[prost(string, tag = "1")]
+    pub key: ::prost::alloc::string::String,
+    /// 0 for the only slot.
+    #[prost(uint64, tag = "2")]
+    pub slot: u64,
+    /// The start of a snapshot's ID; empty for the newest one.
+    #[prost(string, tag = "3")]
+    pub snapshot: ::prost::alloc::string::String,
+    /// The target node; empty lets the managers select it.
+    #[prost(string, tag = "4")]
+    pub to: ::prost::alloc::string::String,
+    /// Restore under other names, and leave the service alone.
+    #[prost(bool, tag = "5")]
+    pub copy: bool,
+    /// The user confirms that the node with the volumes, which is not ready, is switched off.
+    #[prost(bool, tag = "6")]
+    pub is_switched_off: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoreServiceResponse {
+    /// The ID of the move.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// If set, nothing has started: the request needs `is_switched_off` for the node with this hostname.
+    #[prost(string, tag = "2")]
+    pub absent_node: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListNeededVolumesRequest {
@@ -1517,6 +1587,33 @@ pub mod control_client {
                     Requests::single(Box::new(request)),
                 )
         }
+        pub fn list_backups(
+            &self,
+            request: ListBackupsRequest,
+        ) -> Call<ListBackupsResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListBackups",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn run_backup(&self, request: RunBackupRequest) -> Call<RunBackupResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RunBackup",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn restore_service(
+            &self,
+            request: RestoreServiceRequest,
+        ) -> Call<RestoreServiceResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RestoreService",
+                    Requests::single(Box::new(request)),
+                )
+        }
         pub fn list_needed_volumes(
             &self,
             request: ListNeededVolumesRequest,
@@ -2011,6 +2108,21 @@ pub mod control_server {
             &self,
             request: Request<GetVolumeMoveRequest>,
         ) -> Result<Response<GetVolumeMoveResponse>, Status>;
+        /// Returns the last scheduled backup of each slot, and of the swarm itself.
+        async fn list_backups(
+            &self,
+            request: Request<ListBackupsRequest>,
+        ) -> Result<Response<ListBackupsResponse>, Status>;
+        /// Requests backups outside of their schedule, without waiting for them.
+        async fn run_backup(
+            &self,
+            request: Request<RunBackupRequest>,
+        ) -> Result<Response<RunBackupResponse>, Status>;
+        /// Starts to restore the volumes of a slot. GetVolumeMove shows the progress.
+        async fn restore_service(
+            &self,
+            request: Request<RestoreServiceRequest>,
+        ) -> Result<Response<RestoreServiceResponse>, Status>;
         /// Returns the volumes of a node that services would wait for if it were drained.
         async fn list_needed_volumes(
             &self,
@@ -2261,6 +2373,15 @@ pub mod control_server {
                 }
                 "/swarm.control.v1.Control/GetVolumeMove" => {
                     call.single(self, Self::get_volume_move, one)
+                }
+                "/swarm.control.v1.Control/ListBackups" => {
+                    call.single(self, Self::list_backups, one)
+                }
+                "/swarm.control.v1.Control/RunBackup" => {
+                    call.single(self, Self::run_backup, one)
+                }
+                "/swarm.control.v1.Control/RestoreService" => {
+                    call.single(self, Self::restore_service, one)
                 }
                 "/swarm.control.v1.Control/ListNeededVolumes" => {
                     call.single(self, Self::list_needed_volumes, one)

@@ -302,6 +302,9 @@ pub struct RestoreOptions {
     /// Size of the state.
     #[prost(uint64, tag = "4")]
     pub size_bytes: u64,
+    /// The repository from which the state has come, if any. Scheduled backups continue there.
+    #[prost(message, optional, tag = "5")]
+    pub source: ::core::option::Option<super::super::objects::v1::Repository>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoreResponse {

@@ -625,8 +625,49 @@ pub struct NodeNotice {
     /// The moves of volumes that the node has not finished.
     #[prost(message, repeated, tag = "200")]
     pub volume_moves: ::prost::alloc::vec::Vec<MoveOrder>,
+    /// The running tasks whose volumes the node saves.
+    #[prost(message, repeated, tag = "230")]
+    pub backups: ::prost::alloc::vec::Vec<BackupOrder>,
+    /// The tasks whose leases the node renews, or ends if their duration is zero.
+    #[prost(message, repeated, tag = "231")]
+    pub leases: ::prost::alloc::vec::Vec<super::super::objects::v1::Lease>,
 }
+/// This message and the next one mirror `base/types/src/backup.rs`, which describes their fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupOrder {
+    #[prost(string, tag = "1")]
+    pub task: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub record: ::core::option::Option<super::super::objects::v1::BackupRecord>,
+    #[prost(message, optional, tag = "3")]
+    pub settings: ::core::option::Option<BackupSettings>,
+    #[prost(string, tag = "4")]
+    pub command: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "5")]
+    pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "6")]
+    pub generation: u64,
+    #[prost(message, optional, tag = "7")]
+    pub repository: ::core::option::Option<super::super::objects::v1::Repository>,
+    #[prost(uint64, tag = "8")]
+    pub set_up_at: u64,
+    #[prost(bool, tag = "9")]
+    pub may_prune: bool,
+    #[prost(bool, tag = "10")]
+    pub may_create: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupSettings {
+    #[prost(uint64, tag = "1")]
+    pub every: u64,
+    #[prost(uint64, tag = "2")]
+    pub keep: u64,
+    #[prost(uint64, tag = "3")]
+    pub pause: u64,
+    #[prost(uint64, tag = "4")]
+    pub failover: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MoveOrder {
     #[prost(uint64, tag = "1")]
     pub id: u64,
@@ -642,6 +683,11 @@ pub struct MoveOrder {
     /// Address of the source.
     #[prost(string, tag = "6")]
     pub addr: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "7")]
+    pub restore: ::core::option::Option<super::super::objects::v1::Restore>,
+    /// Only set for the target of a restore.
+    #[prost(message, optional, tag = "8")]
+    pub repository: ::core::option::Option<super::super::objects::v1::Repository>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ImageCopy {

@@ -860,9 +860,11 @@ pub struct Cluster {
     pub volume_moves: ::prost::alloc::vec::Vec<VolumeMove>,
     #[prost(message, optional, tag = "210")]
     pub acme_account: ::core::option::Option<AcmeAccount>,
+    #[prost(message, optional, tag = "220")]
+    pub backups: ::core::option::Option<Backups>,
 }
 /// Volumes that move together. The phase says which copy is valid.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VolumeMove {
     #[prost(uint64, tag = "1")]
     pub id: u64,
@@ -886,6 +888,9 @@ pub struct VolumeMove {
     pub error: ::prost::alloc::string::String,
     #[prost(uint64, tag = "9")]
     pub changed_at: u64,
+    /// Set if the target takes the data from a backup.
+    #[prost(message, optional, tag = "10")]
+    pub restore: ::core::option::Option<Restore>,
 }
 /// The progress of a node in a move.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -900,6 +905,11 @@ pub struct MoveReport {
     pub total_bytes: u64,
     #[prost(string, tag = "5")]
     pub error: ::prost::alloc::string::String,
+    /// In a restore, the short ID and the time of the snapshot.
+    #[prost(string, tag = "6")]
+    pub snapshot: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "7")]
+    pub snapshot_time: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LostImage {
@@ -1592,6 +1602,118 @@ pub struct OrderFailures {
     pub next_at: u64,
     #[prost(uint64, tag = "6")]
     pub retry_after: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Backups {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub image: ::prost::alloc::string::String,
+    #[prost(bytes = "vec", tag = "3")]
+    pub sealed: ::prost::alloc::vec::Vec<u8>,
+    #[prost(uint64, tag = "4")]
+    pub set_up_at: u64,
+    #[prost(message, repeated, tag = "5")]
+    pub records: ::prost::alloc::vec::Vec<BackupRecord>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupSubject {
+    /// Empty for the swarm itself.
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub slot: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupRecord {
+    #[prost(message, optional, tag = "1")]
+    pub subject: ::core::option::Option<BackupSubject>,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub every: u64,
+    #[prost(uint64, tag = "4")]
+    pub expected_since: u64,
+    #[prost(bool, tag = "5")]
+    pub is_late: bool,
+    #[prost(uint64, tag = "6")]
+    pub requests: u64,
+    #[prost(message, optional, tag = "7")]
+    pub result: ::core::option::Option<BackupResult>,
+    #[prost(message, optional, tag = "8")]
+    pub lease: ::core::option::Option<Lease>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupResult {
+    #[prost(string, tag = "1")]
+    pub snapshot: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub saved_at: u64,
+    #[prost(uint64, tag = "3")]
+    pub generation: u64,
+    #[prost(string, tag = "4")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "5")]
+    pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "6")]
+    pub pause: u64,
+    #[prost(string, tag = "7")]
+    pub error: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "8")]
+    pub served_requests: u64,
+    #[prost(uint64, tag = "9")]
+    pub pruned_at: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Lease {
+    #[prost(string, tag = "1")]
+    pub task: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub duration: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Repository {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub image: ::prost::alloc::string::String,
+    #[prost(bytes = "vec", tag = "4")]
+    pub password: ::prost::alloc::vec::Vec<u8>,
+    #[prost(bytes = "vec", repeated, tag = "5")]
+    pub variables: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    #[prost(bytes = "vec", tag = "6")]
+    pub ssh_key: ::prost::alloc::vec::Vec<u8>,
+    #[prost(string, tag = "7")]
+    pub known_hosts: ::prost::alloc::string::String,
+    #[prost(string, tag = "8")]
+    pub ca_certificates: ::prost::alloc::string::String,
+    #[prost(bytes = "vec", tag = "9")]
+    pub ping_url: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Restore {
+    #[prost(message, optional, tag = "1")]
+    pub subject: ::core::option::Option<BackupSubject>,
+    #[prost(string, tag = "2")]
+    pub service_name: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub snapshot: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "4")]
+    pub volumes: ::prost::alloc::vec::Vec<RestoredVolume>,
+    #[prost(enumeration = "RestoreKind", tag = "5")]
+    pub kind: i32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RestoredVolume {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub labels: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// The spec whose tasks have last worked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -2415,6 +2537,38 @@ impl PublishMode {
         match value {
             "PUBLISH_MODE_INGRESS" => Some(Self::Ingress),
             "PUBLISH_MODE_HOST" => Some(Self::Host),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum RestoreKind {
+    Replace = 0,
+    SwitchedOff = 1,
+    Failover = 2,
+    Copy = 3,
+}
+impl RestoreKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Replace => "RESTORE_KIND_REPLACE",
+            Self::SwitchedOff => "RESTORE_KIND_SWITCHED_OFF",
+            Self::Failover => "RESTORE_KIND_FAILOVER",
+            Self::Copy => "RESTORE_KIND_COPY",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RESTORE_KIND_REPLACE" => Some(Self::Replace),
+            "RESTORE_KIND_SWITCHED_OFF" => Some(Self::SwitchedOff),
+            "RESTORE_KIND_FAILOVER" => Some(Self::Failover),
+            "RESTORE_KIND_COPY" => Some(Self::Copy),
             _ => None,
         }
     }

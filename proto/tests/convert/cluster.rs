@@ -1,5 +1,8 @@
 //! Round trips of nodes and the cluster. The values are arbitrary, and most are not the defaults.
 
+use types::backup::{
+    BackupRecord, BackupResult, Backups, Lease, Restore, RestoreKind, RestoredVolume, Subject,
+};
 use types::cluster::{
     ClusterLock, ExternalCa, ExternalCaProtocol, LostImage, LostVolume, RootCaState, RootRotation,
 };
@@ -38,6 +41,8 @@ fn node_roundtrips() {
                 copied_bytes: 1,
                 total_bytes: 2,
                 error: "full".into(),
+                snapshot: "5a".into(),
+                snapshot_time: Timestamp(4),
             }],
             platform: Platform::new("linux", "x86_64"),
             resources: Resources {
@@ -128,6 +133,7 @@ fn cluster_roundtrips() {
             tasks: [TaskId::from_number(1)].into(),
             error: "full".into(),
             changed_at: Timestamp(3),
+            restore: Some(restore()),
         }],
         lost_images: vec![LostImage { digest: "sha256:5a".into(), hostname: "n8".into() }],
         lost_volumes: vec![LostVolume {
@@ -138,8 +144,54 @@ fn cluster_roundtrips() {
         content_key: SecretBytes::new(vec![7; 32]),
         feature_level: types::FEATURE_LEVEL,
         access: access(),
+        backups: Some(backups()),
     };
     assert_eq!(Cluster::try_from(objects::Cluster::from(&cluster)), Ok(cluster));
+}
+
+fn subject() -> Subject {
+    Subject { service: Some(ServiceId::from_number(2)), slot: 3 }
+}
+
+fn restore() -> Restore {
+    Restore {
+        subject: subject(),
+        service_name: "shop".into(),
+        snapshot: "5a".into(),
+        volumes: vec![RestoredVolume { name: "db".into(), labels: labels() }],
+        kind: RestoreKind::Failover,
+    }
+}
+
+fn backups() -> Backups {
+    let result = BackupResult {
+        snapshot: "5a".into(),
+        saved_at: Timestamp(1),
+        generation: 2,
+        node: Some(NodeId::from_number(8)),
+        volumes: ["db".into()].into(),
+        pause: Duration::from_millis(3),
+        error: "full".into(),
+        served_requests: 4,
+        pruned_at: Timestamp(5),
+    };
+    let record = BackupRecord {
+        subject: subject(),
+        name: "shop.3".into(),
+        every: Duration::from_hours(1),
+        expected_since: Timestamp(6),
+        is_late: true,
+        requests: 7,
+        result,
+        lease: Some(Lease { task: TaskId::from_number(1), duration: Duration::from_mins(2) }),
+    };
+    Backups {
+        address: "/backups".into(),
+        image: "restic:1".into(),
+        sealed: vec![8],
+        set_up_at: Timestamp(9),
+        records: vec![record],
+    }
 }
 
 fn access() -> types::access::Access {

@@ -140,6 +140,29 @@ const FAMILIES: &[Family] = &[
             }
         },
     ),
+    gauge(
+        "swarm_backup_late",
+        "1 if the last backup is older than twice its interval",
+        &["name"],
+        |scrape, out| {
+            for record in backup_records(scrape) {
+                out.add([&record.name], record.is_late);
+            }
+        },
+    ),
+    gauge(
+        "swarm_backup_timestamp_seconds",
+        "Time of the last successful backup; 0 without one",
+        &["name"],
+        |scrape, out| {
+            for record in backup_records(scrape) {
+                out.add(
+                    [&record.name],
+                    record.result.saved_at.since(types::Timestamp::default()).as_secs(),
+                );
+            }
+        },
+    ),
     gauge("swarm_published_ports", "Ports that services publish", &["protocol"], |scrape, out| {
         let Some(state) = leader_state(scrape) else { return };
         for protocol in [Protocol::Tcp, Protocol::Udp, Protocol::Sctp] {
@@ -153,6 +176,10 @@ const FAMILIES: &[Family] = &[
 /// The state of the cluster; `None` unless this node is the leader.
 fn leader_state(scrape: &Scrape) -> Option<&State> {
     scrape.leader().map(|leader| &*leader.state)
+}
+
+fn backup_records(scrape: &Scrape) -> &[types::backup::BackupRecord] {
+    leader_state(scrape).and_then(State::backups).map_or(&[], |backups| &backups.records)
 }
 
 /// The canary and blue-green deployments that have no result yet.

@@ -9,7 +9,7 @@ use manager::store::{self, Propose as _};
 use tokio::net::TcpListener;
 use transport::identity::{Identity, RootBundle};
 use types::{Node, NodeRole, System, Timestamp};
-use worker::{ContainerPermissions, Files, VolumeMoves, Worker};
+use worker::{Backups, ContainerPermissions, Files, VolumeMoves, Worker};
 
 use super::actor::NodeActor;
 use super::decide::Action;
@@ -59,7 +59,8 @@ impl NodeActor {
         self.facts.has_agent = true;
         let environment = &self.environment;
         let permissions = ContainerPermissions::default();
-        let dialer = AgentDialer::new(self.tls.clone(), &self.settings, self.rejected.clone());
+        let dialer =
+            Arc::new(AgentDialer::new(self.tls.clone(), &self.settings, self.rejected.clone()));
         environment.engine.networks.set_public_address(self.settings.public_addr);
         let worker = Worker::start(worker::Parts {
             node_id: identity.node_id(),
@@ -67,7 +68,7 @@ impl NodeActor {
             manager_port: advertise::manager_port(&self.settings),
             managers: self.manager_addrs(),
             announcements: self.announcements_tx.clone(),
-            dialer: Arc::new(dialer),
+            dialer: dialer.clone(),
             engine: environment.engine.clone(),
             state: Files::in_dir(environment.state_dir.agent()),
             records: Files::in_dir(environment.state_dir.task_records()),
@@ -88,6 +89,12 @@ impl NodeActor {
             Arc::new(peers.clone()),
         );
         worker.tasks().spawn_endless("volume moves", volumes.clone().run());
+        let ids = (identity.cluster_id(), identity.node_id());
+        if let Some(backups) =
+            Backups::new(ids, &environment.engine, self.notices_tx.subscribe(), dialer)
+        {
+            worker.tasks().spawn_endless("backups", backups.run());
+        }
         let services = Services {
             images: environment.image_service.clone(),
             volumes,
@@ -259,6 +266,7 @@ impl NodeActor {
             cert_expiry_min: self.environment.cert_expiry_min,
             secret_drivers: self.environment.secret_drivers.clone(),
             image_registry: self.environment.image_registry.clone(),
+            backups: crate::backups::service(&self.environment),
             own_images: {
                 // The reference is weak, because connections to the manager can outlast the daemon,
                 // and must not keep the image store locked.
@@ -305,6 +313,11 @@ impl NodeActor {
             (&self.manager, &mut self.facts.manager)
         {
             self.environment.control.open(manager.api().clone());
+            let saving = crate::backups::keep_schedule(
+                Arc::downgrade(&self.environment),
+                manager.api().clone(),
+            );
+            manager.inner().tasks().spawn_endless("backups of the swarm", saving);
             *is_api_open = true;
             self.facts.is_promoted = false;
         }

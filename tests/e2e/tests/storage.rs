@@ -1,6 +1,7 @@
 //! End-to-end tests of images, volumes, secrets and stored state.
 
 mod applications;
+mod backups;
 mod build_options;
 mod builds;
 mod debugging;

@@ -43,7 +43,8 @@ pub(crate) fn compose_file(data: &[u8]) {
     }
 }
 
-/// Accepted canary steps and autoscaling settings are in the ranges on which the managers rely.
+/// Accepted canary steps and settings of autoscaling and backups are in the ranges on which the
+/// managers rely.
 pub(crate) fn service_labels(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     if let Ok(steps) = types::trial::steps(&text) {
@@ -53,5 +54,9 @@ pub(crate) fn service_labels(data: &[u8]) {
     if let Ok(settings) = types::autoscale::Autoscale::parse(&text) {
         assert!(1 <= settings.min && settings.min <= settings.max);
         assert!(settings.nano_cpus > 0, "the CPU target is positive");
+    }
+    if let Ok(settings) = types::backup::BackupSettings::parse(&text) {
+        assert!(settings.every.as_secs() >= 60);
+        assert!(settings.failover.is_zero() || settings.failover.as_secs() >= 120);
     }
 }

@@ -41,6 +41,9 @@ pub enum Client {
     Cfssl,
     /// A proxy with which the benchmarks compare ours.
     Caddy,
+    /// The program that saves backups, and a server for S3.
+    Restic,
+    Minio,
 }
 
 /// A registry and the package there.
@@ -79,6 +82,8 @@ impl Client {
             Self::Trivy => (CondaForge("trivy=0.70.0"), "bin/trivy"),
             Self::Cfssl => (DebianUnstable("golang-cfssl"), "usr/bin/cfssl"),
             Self::Caddy => (CondaForge("caddy=2.11.2"), "bin/caddy"),
+            Self::Restic => (CondaForge("restic=0.18.1"), "bin/restic"),
+            Self::Minio => (CondaForge("minio-server"), "bin/minio"),
             Self::Traefik => (CondaForge("traefik=3.7.1"), "bin/traefik"),
         }
     }

@@ -5,6 +5,7 @@
 
 pub mod applications;
 pub mod authority;
+pub mod backups;
 pub mod browser;
 pub mod calls;
 pub mod cases;

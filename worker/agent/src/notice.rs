@@ -5,6 +5,7 @@ use std::sync::Arc;
 use proto::ConvertError;
 use proto::dispatcher as wire;
 use types::Node;
+use types::backup::{BackupOrder, Lease};
 use types::trust::TrustedKey;
 use types::volume_move::MoveOrder;
 
@@ -23,6 +24,10 @@ pub struct NodeNotice {
     pub trusted_keys: Vec<TrustedKey>,
     /// The moves of volumes that this node has not finished.
     pub volume_moves: Vec<MoveOrder>,
+    /// The running tasks whose volumes this node saves.
+    pub backups: Vec<BackupOrder>,
+    /// The leases that this node renews, or ends if their duration is zero.
+    pub leases: Vec<Lease>,
 }
 
 impl TryFrom<wire::NodeNotice> for NodeNotice {
@@ -40,6 +45,8 @@ impl TryFrom<wire::NodeNotice> for NodeNotice {
             is_locked: notice.locked,
             trusted_keys: trusted_keys.collect::<Result<_, _>>()?,
             volume_moves: volume_moves.collect::<Result<_, _>>()?,
+            backups: notice.backups.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+            leases: notice.leases.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
         })
     }
 }

@@ -1,7 +1,7 @@
 //! The volumes of this machine.
 
 mod archives;
-mod pause;
+pub mod pause;
 
 use background::blocking;
 use selection::volume::Candidate;

@@ -28,7 +28,11 @@ impl ContainerExecutor {
 
     /// Holds a container: pauses it while one of its volumes is exported. Returns `None` if it has
     /// ended. The caller must unpause it with [`runtime::Container::release`].
-    pub async fn hold(&self, task: TaskId) -> Result<Option<runtime::Container>, Error> {
+    pub async fn hold(
+        &self,
+        task: TaskId,
+        limit: Option<std::time::Duration>,
+    ) -> Result<Option<runtime::Container>, Error> {
         // A task uses its volumes before its container is created.
         let Some(container) = self.runtime().attach(task.as_str()).await.map_err(temporary)? else {
             return Err(Error::Temporary(format!("container {task} is starting: try again")));
@@ -39,7 +43,7 @@ impl ContainerExecutor {
                 "container {task} is paused for another export: try again when that has ended"
             )));
         }
-        match container.hold().await {
+        match container.hold(limit).await {
             Ok(()) => Ok(Some(container)),
             Err(runtime::Error::Ended(_)) => Ok(None),
             Err(error) => Err(temporary(error)),

@@ -30,7 +30,7 @@ use crate::state::ExitStatus;
 
 /// Version of this protocol. Version 1 is an exception to the rule above: its shims close the
 /// connection after an unknown request.
-pub const PROTOCOL: u32 = 3;
+pub const PROTOCOL: u32 = 4;
 
 /// The first version with [`Request::Spawn`] and [`Request::Attach`].
 pub const STREAMS_PROTOCOL_VERSION: u32 = 3;
@@ -99,6 +99,9 @@ pub enum Request {
     Attach { has_input: bool },
     /// Return the current state.
     State,
+    /// Kill the container at this time of `CLOCK_BOOTTIME`; `None` means never. Without `may_extend`,
+    /// an earlier time stays.
+    Lease { until_ms: Option<u64>, may_extend: bool },
     /// Wait for the exit.
     Wait,
     /// A request of a newer daemon.

@@ -43,3 +43,4 @@ pub use rootfs::{ContentFile, LayerMount};
 pub use selinux::SelinuxLabels;
 pub use spec::RuntimeSpec;
 pub use state::ExitStatus;
+pub use syscall::boot_time_ms;

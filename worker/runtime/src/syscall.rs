@@ -116,7 +116,17 @@ pub(crate) fn now_ns() -> u64 {
 
 /// Monotonic clock in milliseconds.
 pub(crate) fn monotonic_ms() -> u64 {
-    let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
+    clock_ms(rustix::time::ClockId::Monotonic)
+}
+
+/// The time since the boot. Unlike the monotonic time, it includes a suspension of the machine.
+#[must_use]
+pub fn boot_time_ms() -> u64 {
+    clock_ms(rustix::time::ClockId::Boottime)
+}
+
+fn clock_ms(clock: rustix::time::ClockId) -> u64 {
+    let now = rustix::time::clock_gettime(clock);
     let seconds = u64::try_from(now.tv_sec).unwrap_or(0);
     let nanoseconds = u64::try_from(now.tv_nsec).unwrap_or(0);
     seconds.saturating_mul(1000).saturating_add(nanoseconds / 1_000_000)

@@ -9,6 +9,7 @@ use proto::volumes::volume_transfer_server::VolumeTransfer;
 use proto::volumes::{ReadVolumesRequest, ReadVolumesResponse};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 use types::NodeId;
@@ -18,6 +19,9 @@ use super::VolumeMoves;
 
 /// How long a request waits for the order of its move, which may reach the target before this node.
 const ORDER_WAIT_MAX: Duration = Duration::from_secs(15);
+/// How long it waits for volumes that a backup uses.
+const BACKUP_WAIT_MAX: Duration = Duration::from_mins(10);
+
 /// Size of a chunk. gRPC's buffers grow to twice the size of a message, and must stay below 256
 /// KiB, because the allocator maps fresh pages for each larger buffer.
 const CHUNK_BYTES: usize = 120 << 10;
@@ -43,10 +47,22 @@ impl VolumeTransfer for VolumeMoves {
         self.note_stopped_volume_users()
             .await
             .map_err(|error| Status::unavailable(error.to_string()))?;
-        let outgoing = self
-            .volumes
-            .begin_send(id, &order.volumes)
-            .map_err(|error| Status::failed_precondition(chain(&error)))?;
+        let waiting_since = Instant::now();
+        let outgoing = loop {
+            match self.volumes.begin_send(id, &order.volumes) {
+                // A scheduled backup reserves the volumes while it copies them.
+                Err(error)
+                    if error.is_temporary()
+                        && self.has_backups()
+                        && waiting_since.elapsed() < BACKUP_WAIT_MAX =>
+                {
+                    tokio::time::sleep(super::BUSY_PAUSE).await;
+                }
+                begun => {
+                    break begun.map_err(|error| Status::failed_precondition(chain(&error)))?;
+                }
+            }
+        };
         let (chunks, receiver) = mpsc::channel(CHUNKS_MAX);
         let target =
             TargetStream { moves: self.clone(), move_id: id, chunks, runtime: Handle::current() };
@@ -68,7 +84,10 @@ impl VolumeTransfer for VolumeMoves {
 }
 
 fn may_read(order: &MoveOrder, source: NodeId, caller: Option<NodeId>) -> bool {
-    order.from == source && Some(order.to) == caller && order.phase == MovePhase::Copying
+    order.restore.is_none()
+        && order.from == source
+        && Some(order.to) == caller
+        && order.phase == MovePhase::Copying
 }
 
 /// The stream to the target, for a thread that may block.
@@ -146,6 +165,8 @@ mod tests {
                 to: target,
                 phase,
                 addr: None,
+                restore: None,
+                repository: None,
             };
             assert_eq!(may_read(&order, node, caller), expected, "{node} {caller:?} {phase:?}");
         }

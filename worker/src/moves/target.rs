@@ -15,7 +15,7 @@ use types::volume_move::{MoveOrder, MovePhase};
 use super::VolumeMoves;
 
 /// Time between two reports of the progress, which must be rare: the managers store each one.
-const PROGRESS_PERIOD: Duration = Duration::from_secs(2);
+pub(super) const PROGRESS_PERIOD: Duration = Duration::from_secs(2);
 
 impl VolumeMoves {
     /// Copies the volumes until they are verified and on disk. Dropping the future cancels that.
@@ -26,6 +26,9 @@ impl VolumeMoves {
         }
         let id = order.id;
         self.note_stopped_volume_users().await.map_err(|error| error.to_string())?;
+        if let Some(restore) = &order.restore {
+            return Box::pin(self.restore(order, restore)).await;
+        }
         let incoming =
             self.volumes.begin_receive(id, &order.volumes).map_err(|error| chain(&error))?;
         let addr = order.addr.ok_or("the address of the source is unknown")?;

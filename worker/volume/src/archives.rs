@@ -12,7 +12,7 @@ use types::{TaskId, Timestamp};
 
 use crate::Error;
 use crate::reservation::{Purpose, Reservation};
-use crate::shadow::Shadow;
+use crate::shadow::{Lifetime, Shadow};
 use crate::store::{Activity, User, VolumeStore};
 use crate::volume::{NewVolume, Volume};
 
@@ -110,13 +110,19 @@ impl Export {
     }
 
     /// Creates an empty [`Shadow`], or `None` if the disk has no room to copy the volume. Blocks.
-    pub fn shadow(&self) -> Result<Option<Shadow>, Error> {
-        Shadow::create(&self.store, &self.volume)
+    pub fn shadow(&self, lifetime: Lifetime) -> Result<Option<Shadow>, Error> {
+        Shadow::create(&self.store, &self.volume, lifetime)
+    }
+
+    /// The directory with the files of the volume.
+    #[must_use]
+    pub fn path(&self) -> std::path::PathBuf {
+        self.store.shared.directory.data(&self.volume)
     }
 
     /// Writes the archive of the volume, or of its finished copy. Blocks.
     pub fn write(&self, shadow: Option<&Shadow>, archive: impl Write) -> Result<(), Error> {
-        let data = self.store.shared.directory.data(&self.volume);
+        let data = self.path();
         let write = || -> io::Result<()> {
             let packer = Packer::new(archive, Descriptors::open()?, Ids::default());
             let source = shadow.map_or(&*data, Shadow::path);

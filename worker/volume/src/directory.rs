@@ -33,6 +33,7 @@ const NEW: &str = ".new";
 const IMPORTS: &str = ".imports";
 /// Contains `TASK/NAME` for each anonymous volume, which is removed with its owner, the task.
 const TASKS: &str = ".tasks";
+const SHADOWS: &str = ".shadows";
 const TRASH: &str = ".trash";
 
 /// Makes the names in [`TRASH`] unique.

@@ -8,6 +8,7 @@
 //! NAME/moving            exists while a move to another node forbids containers to use the volume
 //! .tasks/TASK/NAME/      volumes that are removed with their task
 //! .imports/NAME/         temporary: files from an archive, or the `Shadow` (copy) for an export
+//! .shadows/NAME/         the `Shadow` that scheduled backups keep between their runs
 //! .trash/                removed volumes whose files still exist
 //! ```
 //!
@@ -34,6 +35,6 @@ pub use directory::size as directory_size;
 pub use error::Error;
 pub use moves::{Incoming, Outgoing};
 pub use plugin::{ManagedPlugin, PluginOptions, PluginState};
-pub use shadow::Shadow;
+pub use shadow::{Lifetime, Shadow};
 pub use store::VolumeStore;
 pub use volume::{NewVolume, Volume, VolumeSummary};

@@ -29,7 +29,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use types::Labels;
-use types::volume::old_copy_name;
+use types::volume::{old_copy_name, restored_name};
 use types::volume_move::{MovePhase, MoveReport};
 
 use crate::reservation::{Purpose, Reservation};
@@ -157,12 +157,11 @@ impl VolumeStore {
             }
             // If an earlier attempt has renamed the old copy, its name is no longer in `names`.
             if !fence.is_incoming && is_switched && names.contains(&volume.name) {
-                let new_name = old_copy_name(&volume.name, id);
-                directory.rename(&volume.name, &new_name)?;
-                let mut state = shared.lock();
-                state.volumes.remove(&volume.name);
-                volume.name = new_name;
-                state.volumes.insert(volume.name.clone(), volume.clone());
+                volume = self.rename(&volume.name, old_copy_name(&volume.name, id))?;
+            }
+            if let Some(name) = names.iter().find(|name| restored_name(name, id) == volume.name) {
+                self.set_aside(name, id)?;
+                volume = self.rename(&volume.name, name.clone())?;
             }
             // After a crash, the old copy must not have its former name without a fence.
             directory.sync_root()?;
@@ -175,6 +174,44 @@ impl VolumeStore {
         }
         shared.notify();
         Ok(())
+    }
+
+    /// Gives a volume the name of an old copy, if it exists, so that a restored one can replace it.
+    fn set_aside(&self, name: &str, id: u64) -> Result<(), Error> {
+        let mut state = self.shared.lock();
+        if state.is_in_use(name) || state.reserved.contains_key(name) {
+            return Err(Error::Busy {
+                volume: name.to_owned(),
+                reason: "it is still in use".to_owned(),
+            });
+        }
+        if !state.volumes.contains_key(name) {
+            return Ok(());
+        }
+        // No container may start with the volume while it gets its new name.
+        let _reservation = Reservation::new(&self.shared, &mut state, name, Purpose::Import)?;
+        drop(state);
+        self.rename(name, old_copy_name(name, id)).map(drop)
+    }
+
+    /// The caller must exclude other writers, and sync the directory of all volumes.
+    fn rename(&self, name: &str, new_name: String) -> Result<Volume, Error> {
+        let volume = Volume { name: new_name, ..self.get(name)?.volume };
+        self.shared.directory.rename(name, &volume.name)?;
+        let mut state = self.shared.lock();
+        state.volumes.remove(name);
+        state.volumes.insert(volume.name.clone(), volume.clone());
+        Ok(volume)
+    }
+
+    /// Fails if a restore could not replace this volume, because a local container uses it or it
+    /// is no plain directory.
+    pub fn check_replaceable(&self, name: &str) -> Result<(), Error> {
+        let state = self.shared.lock();
+        let Some(volume) = state.volumes.get(name) else { return Ok(()) };
+        volume.check_directory()?;
+        volume.check_unfenced()?;
+        outgoing::check_no_local_user(&state, name)
     }
 
     /// Waits briefly for the fence of a requested incoming volume to go. The managers assign the

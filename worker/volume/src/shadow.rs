@@ -23,20 +23,42 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// the free space below which a node accepts no new tasks.
 const RESERVE_BYTES_MAX: u64 = 2 << 30;
 
-/// A copy of a volume, which is removed when this value is dropped.
+/// How long a [`Shadow`] stays on the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lifetime {
+    /// Until it is dropped.
+    OneExport,
+    /// Until [`VolumeStore::retain_shadows`], so that the next backup only copies the changes. A
+    /// program that still reads it when the daemon stops must not see its files disappear.
+    Lasting,
+}
+
+/// A copy of a volume. After an error, it is unusable.
 pub struct Shadow {
     store: VolumeStore,
     volume_name: String,
+    lifetime: Lifetime,
     source: PathBuf,
     /// The directory of the copy.
     path: PathBuf,
-    /// Both ends of the transfer. `None` when the copy is finished: further passes do nothing.
-    mirror: Option<(Sender, Receiver)>,
+    /// Both ends of the transfer.
+    mirror: (Sender, Receiver),
+}
+
+impl VolumeStore {
+    /// Removes the lasting shadows of all other volumes. No program may read them. Blocks.
+    pub fn retain_shadows(&self, is_kept: impl Fn(&str) -> bool) -> Result<(), Error> {
+        Ok(self.shared.directory.retain_shadows(is_kept)?)
+    }
 }
 
 impl Shadow {
     /// `None` if the disk has no room for the copy. The caller must have reserved the volume.
-    pub(crate) fn create(store: &VolumeStore, volume: &Volume) -> Result<Option<Self>, Error> {
+    pub(crate) fn create(
+        store: &VolumeStore,
+        volume: &Volume,
+        lifetime: Lifetime,
+    ) -> Result<Option<Self>, Error> {
         let volumes_dir = &store.shared.directory;
         let source = volumes_dir.data(volume);
         let (free_bytes, disk_bytes) = volumes_dir.space()?;
@@ -45,21 +67,34 @@ impl Shadow {
         }
         let hash_key = OsRandom.bytes();
         let sender = Sender::new(&hash_key).map_err(failed_to("copy", &source))?;
-        // The copy uses the staging directory of imports, which the reservation keeps free.
-        let (path, replaced_dirs) = volumes_dir.begin_import(&volume.name)?;
+        let (path, replaced_dirs) = match lifetime {
+            // The copy uses the staging directory of imports, which the reservation keeps free.
+            Lifetime::OneExport => volumes_dir.begin_import(&volume.name)?,
+            Lifetime::Lasting => volumes_dir.begin_shadow(&volume.name)?,
+        };
         let receiver =
             Receiver::new(&path, &replaced_dirs, &format!("the copy of volume {}", volume.name))?;
+        let volume_name = volume.name.clone();
         Ok(Some(Self {
             store: store.clone(),
-            volume_name: volume.name.clone(),
+            volume_name,
+            lifetime,
             source,
             path,
-            mirror: Some((sender, receiver)),
+            mirror: (sender, receiver),
         }))
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    #[must_use]
+    pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Whether the disk keeps enough free space if this copy grows like its volume has. Blocks.
+    pub fn has_room(&self) -> Result<bool, Error> {
+        let growth = directory::size(&self.source).saturating_sub(directory::size(&self.path));
+        let (free_bytes, disk_bytes) = self.store.shared.directory.space()?;
+        Ok(has_room(growth, free_bytes, disk_bytes))
     }
 
     /// Copies the volume while its containers run. Blocks.
@@ -77,13 +112,14 @@ impl Shadow {
     /// Copies the rest, while nothing writes to the volume. Blocks.
     pub fn finish(&mut self) -> Result<(), Error> {
         self.pass(None)?;
-        let Some((_sender, receiver)) = self.mirror.take() else { return Ok(()) };
+        let (_sender, receiver) = &mut self.mirror;
         Ok(receiver.finish()?)
     }
 
-    /// Copies the changes since the previous pass. Only a pass that has a successor needs the time.
+    /// Copies the changes since the previous pass. Without the time, the pass saves a sync, and
+    /// the next one reads the changed files again.
     fn pass(&mut self, time_secs: Option<i64>) -> Result<(), Error> {
-        let Some((sender, receiver)) = &mut self.mirror else { return Ok(()) };
+        let (sender, receiver) = &mut self.mirror;
         let source = &self.source;
         let (reader, writer) = io::pipe().map_err(failed_to("copy", source))?;
         std::thread::scope(|scope| {
@@ -109,7 +145,9 @@ impl Shadow {
 
 impl Drop for Shadow {
     fn drop(&mut self) {
-        if let Err(error) = self.store.shared.directory.end_import(&self.volume_name) {
+        if self.lifetime == Lifetime::OneExport
+            && let Err(error) = self.store.shared.directory.end_import(&self.volume_name)
+        {
             tracing::warn!(%error, "failed to remove the copy of a volume");
         }
     }

@@ -280,8 +280,9 @@ impl Tree {
     }
 
     /// Sets the modes and times of directories. This comes last, because restrictive modes would
-    /// prevent adding entries, and adding entries changes the time.
-    pub fn finish(mut self) -> Result<(), Error> {
+    /// prevent adding entries, and adding entries changes the time. It can be repeated after further
+    /// entries.
+    pub fn finish(&mut self) -> Result<(), Error> {
         let directories = std::mem::take(&mut self.directories);
         // In reverse order, so that parents follow their children.
         for (path, metadata) in directories.iter().rev() {
@@ -297,6 +298,7 @@ impl Tree {
                     .map_err(|error| self.failed("set the time of a directory in", error))?;
             }
         }
+        self.directories = directories;
         Ok(())
     }
 

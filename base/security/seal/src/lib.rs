@@ -16,10 +16,12 @@
 pub mod backup;
 mod cipher;
 mod receiver;
+mod repository;
 mod store;
 
 pub use cipher::Cipher;
 pub use receiver::{OpenKey, SealKey};
+pub use repository::repository_password;
 pub use store::StoreKey;
 pub use zeroize::Zeroizing;
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::ServiceSpec;
 use crate::autoscale::Autoscale;
+use crate::backup::BackupSettings;
 use crate::network::PublishMode;
 use crate::route::{self, Route};
 use crate::trial::{self, Match, Step};
@@ -20,11 +21,14 @@ pub const UPDATE_MAX_ERROR_RATE: &str = "swarm.update-max-error-rate";
 pub const ROUTE: &str = "swarm.route";
 pub const AUTOSCALE: &str = "swarm.autoscale";
 pub const REBALANCE: &str = "swarm.rebalance";
+pub const BACKUP: &str = "swarm.backup";
+/// A shell command that runs in the task before each backup. Every value is valid.
+pub const BACKUP_COMMAND: &str = "swarm.backup-command";
 
 const LISTEN_TIMEOUT_DEFAULT: Duration = Duration::from_mins(5);
 
 /// The keys of all labels that are settings.
-pub const ALL: [&str; 7] = [
+pub const ALL: [&str; 9] = [
     ROUTE,
     UPDATE_LISTEN_TIMEOUT,
     UPDATE_STEPS,
@@ -32,6 +36,8 @@ pub const ALL: [&str; 7] = [
     UPDATE_MAX_ERROR_RATE,
     AUTOSCALE,
     REBALANCE,
+    BACKUP,
+    BACKUP_COMMAND,
 ];
 
 /// Checks the value of a label. An empty one is valid, as is any value of a label not in [`ALL`].
@@ -45,6 +51,7 @@ pub fn check(key: &str, value: &str) -> Result<(), String> {
         ROUTE => route::list(value).map(drop),
         AUTOSCALE => Autoscale::parse(value).map(drop),
         REBALANCE => parse_boolean(value).map(drop),
+        BACKUP => BackupSettings::parse(value).map(drop),
         _ => Ok(()),
     }
 }
@@ -69,6 +76,7 @@ pub struct Settings {
     pub max_error_rate: Option<f64>,
     pub autoscale: Option<Autoscale>,
     pub rebalances: bool,
+    pub backup: Option<BackupSettings>,
 }
 
 impl ServiceSpec {
@@ -83,7 +91,14 @@ impl ServiceSpec {
             max_error_rate: self.max_error_rate(),
             autoscale: self.autoscale(),
             rebalances: self.rebalances(),
+            backup: self.backup(),
         }
+    }
+
+    /// The schedule on which nodes save the service's volumes.
+    #[must_use]
+    pub fn backup(&self) -> Option<BackupSettings> {
+        self.setting(BACKUP, BackupSettings::parse)
     }
 
     /// The steps of the service's trials; empty if its updates have no trial.

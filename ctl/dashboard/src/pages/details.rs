@@ -103,6 +103,7 @@ fn tabs(
                     "The charts cover " (NODES_MAX) " of " (node_count) " nodes."
                 } }
                 (above_tasks)
+                (section("Backups", lists::backups(view)))
                 (section("Tasks", lists::tasks(view)))
             }
         }

@@ -180,6 +180,29 @@ pub(super) fn routes(view: &View<'_>) -> Option<Markup> {
     Some(html! { (route_table) p.note { "Addresses for DNS: " (view.swarm.proxies) } })
 }
 
+/// The last backups of the services of the page.
+pub(super) fn backups(view: &View<'_>) -> Option<Markup> {
+    let services = view.services();
+    let is_shown = |name: &str| services.iter().any(|service| service.name() == name);
+    let backups = view.swarm.backups.iter().filter(|backup| is_shown(&backup.service));
+    table(&["Task", "Node", "Last backup", "State", ""], backups, |backup| {
+        let record = &backup.record;
+        let tone = match record.state() {
+            "ok" => Tone::Good,
+            "late" | "failed" => Tone::Bad,
+            "waiting" => Tone::Busy,
+            _ => Tone::Quiet,
+        };
+        html! { tr {
+            td { b { (record.name) } }
+            td { (backup.node) }
+            td { @if record.has_snapshot() { (ago(view.now, record.result.saved_at)) } @else { "never" } }
+            td.wide { (badge(tone, record.state())) " " (record.result.error) }
+            td { @if backup.is_running { (button(view.swarm, Verb::BackUp, &backup.service)) } }
+        } }
+    })
+}
+
 pub(super) fn networks(view: &View<'_>) -> Option<Markup> {
     let networks = view.swarm.networks.iter().filter(|network| {
         view.shows(&[&network.spec.name, &network.id.to_string()], &network.spec.labels)

@@ -1,14 +1,18 @@
-//! `swarmctl restore`: creates a swarm on this machine from a backup file.
+//! `swarmctl restore`: creates a swarm on this machine from a backup file or a repository.
 
-use std::path::PathBuf;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
+use proto::backups::FetchSwarmRequest;
 use proto::daemon::get_status_response::State;
 use proto::daemon::restore_request::Part;
 use proto::daemon::{GetStatusRequest, RestoreOptions, RestoreRequest};
+use types::backup::Repository;
 
+use super::repository::RepositoryFlags;
 use super::{file, images, summary};
-use crate::connection::connect::Host;
+use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::flags::secret_input::{self, KeyUse};
 use crate::output;
@@ -19,6 +23,7 @@ const CHUNK_BYTES_MAX: usize = 1 << 20;
 /// Restore a swarm from a backup, with this machine as its only manager
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
+  swarmctl restore --from s3:https://s3.example.com/acme --key-file backup.key --env-file s3.env
   swarmctl restore swarm.backup
   swarmctl restore --key-file /root/backup.key --advertise-addr 10.0.1.1 /backups/swarm.backup
 
@@ -28,7 +33,16 @@ service needs them. Stop the previous managers first if they still run. Restored
 their tags when a task uses them.")]
 pub(crate) struct Restore {
     /// Backup file
-    file: PathBuf,
+    #[arg(required_unless_present = "from", conflicts_with_all = ["from", "snapshot", "repository_flags"])]
+    file: Option<PathBuf>,
+    /// Repository of scheduled backups, as given to `backup setup`
+    #[arg(long, value_name = "REPOSITORY")]
+    from: Option<String>,
+    /// ID of a snapshot in that repository [default: the newest]
+    #[arg(long, value_name = "ID")]
+    snapshot: Option<String>,
+    #[command(flatten)]
+    repository: RepositoryFlags,
     /// File with the passphrase or key, or - for standard input [default: prompt]
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
@@ -58,25 +72,30 @@ impl Restore {
             )));
         }
         let key = secret_input::backup_key(self.key_file.as_deref(), KeyUse::Decrypt)?;
-        let file::Content { mut header, state, images: decryptor } = file::read(&self.file, &key)?;
+        let source =
+            self.from.as_ref().map(|address| self.repository.read(address, &key)).transpose()?;
         // Images are loaded before the state, because restored tasks need them at once. If loading
         // fails, the node is still in no swarm, so the user can repeat the command.
-        if !self.no_images
-            && let Some(decryptor) = decryptor
-        {
-            Box::pin(images::load(&connection, &self.file, decryptor)).await?;
-            for image in header.images.iter().flat_map(|listed| &listed.missing) {
-                output::note(format!("warning: the backup lacks image {image}"));
+        let file::Content { mut header, state, .. } = match &source {
+            Some(repository) => Box::pin(self.fetch(&connection, repository)).await?,
+            None => {
+                Box::pin(self.read_file(&connection, &self.file.clone().unwrap_or_default(), &key))
+                    .await?
             }
-        } else {
+        };
+        if self.no_images {
             // The summary below must not count images that were not loaded.
             header.images = None;
+        }
+        for image in header.images.iter().flat_map(|listed| &listed.missing) {
+            output::note(format!("warning: the backup lacks image {image}"));
         }
         let options = RestoreOptions {
             listen_addr: self.listen_addr,
             advertise_addr: self.advertise_addr.unwrap_or_default(),
             data_path_addr: self.data_path_addr.unwrap_or_default(),
             size_bytes: header.size_bytes,
+            source: source.as_ref().map(Into::into),
         };
         // The stream must own the state, so it cannot borrow it through `chunks`.
         let chunks = (0..state.len()).step_by(CHUNK_BYTES_MAX).map(move |start| {
@@ -102,6 +121,55 @@ impl Restore {
             "To add managers, run 'swarmctl node promote NODE', or 'swarmctl join-token manager' and \
              follow the instructions.",
         )?;
+        if let Some(address) = &self.from {
+            output::line(format!(
+                "Backups continue in {address}. To restore the data of services, join more nodes if they \
+                 need them, and run 'swarmctl service restore --lost'."
+            ))?;
+        }
         Ok(())
+    }
+
+    /// Reads a backup file, and loads its images.
+    async fn read_file(
+        &self,
+        connection: &Connection,
+        path: &Path,
+        key: &[u8],
+    ) -> Result<file::Content, Error> {
+        let mut content = file::read(path, key)?;
+        match content.images.take().filter(|_| !self.no_images) {
+            Some(decryptor) => images::load(connection, path, decryptor).await?,
+            None => content.header.images = None,
+        }
+        Ok(content)
+    }
+
+    /// Lets the daemon fetch a backup from the repository, and load its images.
+    async fn fetch(
+        &self,
+        connection: &Connection,
+        repository: &Repository,
+    ) -> Result<file::Content, Error> {
+        repository.check().map_err(Error::Usage)?;
+        let request = FetchSwarmRequest {
+            repository: Some(repository.into()),
+            snapshot: self.snapshot.clone().unwrap_or_default(),
+            with_images: !self.no_images,
+        };
+        output::note(format!("fetching the swarm from {}", repository.address));
+        let mut chunks = connection.backups().fetch_swarm(request).await?;
+        let failed = |source| Error::File { path: std::env::temp_dir(), source };
+        let mut encrypted = tempfile::NamedTempFile::new().map_err(failed)?;
+        while let Some(response) = chunks.message().await? {
+            encrypted.write_all(&response.chunk).map_err(failed)?;
+        }
+        let content = file::read(encrypted.path(), repository.password.bytes())?;
+        let saved_at = types::Timestamp(content.header.created_at);
+        output::note(format!(
+            "its backup was made {}",
+            output::human::ago(types::Timestamp::now(), saved_at).to_lowercase()
+        ));
+        Ok(content)
     }
 }

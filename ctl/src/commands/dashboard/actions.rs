@@ -2,7 +2,7 @@
 
 use dashboard::{Action, Verb};
 use proto::control::promote_request::Of;
-use proto::control::{PromoteRequest, RollbackStackRequest, RunJobRequest};
+use proto::control::{PromoteRequest, RollbackStackRequest, RunBackupRequest, RunJobRequest};
 use types::change_plan::{FieldChange, ObjectEffect, ObjectPlan};
 use types::node::Availability;
 use types::secret::ContentSpec;
@@ -44,6 +44,13 @@ pub(super) async fn plan(connection: &Connection, action: &Action) -> Result<Cha
             };
             Ok(single_field_plan("run of job", name, "Tasks", None, tasks))
         }
+        Verb::BackUp => Ok(single_field_plan(
+            "backup of service",
+            name,
+            "Snapshots",
+            None,
+            "one for each task".to_owned(),
+        )),
         Verb::CreateSecret => plan_first_version::<SecretId>(connection, name).await,
         Verb::CreateConfig => plan_first_version::<ConfigId>(connection, name).await,
         Verb::UpdateSecret => plan_next_version::<SecretId>(connection, name).await,
@@ -79,6 +86,9 @@ pub(super) async fn apply(
         }
         Verb::RunJob => {
             control.run_job(RunJobRequest { key: name.clone() }).await?;
+        }
+        Verb::BackUp => {
+            control.run_backup(RunBackupRequest { key: name.clone() }).await?;
         }
         Verb::CreateSecret => {
             SecretId::create(connection, &content_spec, Some(data)).await?;

@@ -60,6 +60,7 @@ async fn add_objects(connection: &Connection, snapshot: &mut Snapshot) -> Result
     )?;
     snapshot.secrets = secrets;
     snapshot.configs = configs;
+    snapshot.backups = crate::commands::backup::ls::list(connection).await?.backups;
     snapshot.proxies = route::addresses(&route_list);
     snapshot.tasks = tasks.into_tasks()?;
     for view in network_list.networks.iter().filter(|view| !view.predefined) {

@@ -100,6 +100,8 @@ async fn check_workloads(
     let nodes: Vec<Node> = nodes.iter().map(|view| view.node.clone()).collect();
     let mut found = Box::pin(super::services::check(connection, &nodes, tasks)).await?;
     found.extend(super::routes::findings(routes, Timestamp::now()));
+    let backups = crate::commands::backup::ls::list(connection).await?;
+    found.extend(super::backups::findings(&backups, &nodes, Timestamp::now()));
     Ok(found)
 }
 

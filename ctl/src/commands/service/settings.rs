@@ -1,13 +1,13 @@
 //! Settings that are stored as service labels: routes, trials (updates that run new tasks beside
-//! the old ones), autoscaling and rebalancing. This module edits them, and checks their conditions.
+//! the old ones), autoscaling, rebalancing and backups. This module edits them, and checks their conditions.
 
 use clap::Args;
 use types::ServiceSpec;
 use types::feature_level::{RELEASE_LEVEL, required_level, unsupporting_manager};
 use types::route::{Route, host_and_path};
 use types::service::labels::{
-    self, AUTOSCALE, REBALANCE, ROUTE, UPDATE_LISTEN_TIMEOUT, UPDATE_MATCH, UPDATE_MAX_ERROR_RATE,
-    UPDATE_STEPS,
+    self, AUTOSCALE, BACKUP, BACKUP_COMMAND, REBALANCE, ROUTE, UPDATE_LISTEN_TIMEOUT, UPDATE_MATCH,
+    UPDATE_MAX_ERROR_RATE, UPDATE_STEPS,
 };
 
 use crate::connection::connect::Connection;
@@ -42,6 +42,13 @@ pub(crate) struct SettingFlags {
     #[arg(long, value_name = "BOOL", value_parser = label_parser(REBALANCE))]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     rebalance: Option<String>,
+    /// Save the local volumes on a schedule, such as every=1h,keep=30d,pause=10s,failover=off; needs
+    /// `backup setup`; empty ends it
+    #[arg(long, value_name = "OPTIONS", value_parser = label_parser(BACKUP), help_heading = "Backups")]
+    backup: Option<String>,
+    /// Shell command that runs in the task before each backup; empty removes it
+    #[arg(long, value_name = "COMMAND", help_heading = "Backups")]
+    backup_command: Option<String>,
 }
 
 /// A parser for a flag that accepts the valid values of the label `key`.
@@ -59,10 +66,12 @@ impl SettingFlags {
             (UPDATE_LISTEN_TIMEOUT, self.update_listen_timeout),
             (AUTOSCALE, self.autoscale),
             (REBALANCE, self.rebalance),
+            (BACKUP, self.backup),
+            (BACKUP_COMMAND, self.backup_command),
         ] {
             let Some(value) = value else { continue };
             // An empty value, or `--rebalance=false`, turns the setting off.
-            if value.is_empty() || value == "false" {
+            if value.is_empty() || (key == REBALANCE && value == "false") {
                 spec.labels.remove(key);
             } else {
                 spec.labels.insert(key.to_owned(), value);

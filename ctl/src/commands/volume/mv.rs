@@ -139,14 +139,20 @@ async fn move_volume(
     Ok(volume_move.volumes)
 }
 
-async fn wait(connection: &Connection, id: u64) -> Result<MoveView, Error> {
+pub(crate) async fn wait(connection: &Connection, id: u64) -> Result<MoveView, Error> {
     let control = connection.control();
     let progress = Progress::new();
     let mut answered_at = Instant::now();
+    let mut snapshot = (String::new(), types::Timestamp::default());
     loop {
         match control.get_volume_move(GetVolumeMoveRequest { id }).await {
             Ok(response) => {
-                let view = MoveView::try_from(response)?;
+                let mut view = MoveView::try_from(response)?;
+                // The target forgets its report when the move ends.
+                if view.report.snapshot.is_empty() {
+                    (view.report.snapshot, view.report.snapshot_time) = snapshot;
+                }
+                snapshot = (view.report.snapshot.clone(), view.report.snapshot_time);
                 if view.has_ended {
                     return Ok(view);
                 }
@@ -169,6 +175,14 @@ async fn wait(connection: &Connection, id: u64) -> Result<MoveView, Error> {
 fn describe(view: MoveView) -> String {
     let MoveView { volume_move, to, report, .. } = view;
     let activity = match volume_move.phase {
+        MovePhase::Copying
+            if volume_move.restore.is_some()
+                && report.copied_bytes == report.total_bytes
+                && report.total_bytes > 0 =>
+        {
+            "verifying".to_owned()
+        }
+        MovePhase::Stopping if volume_move.restore.is_some() => "stopping tasks".to_owned(),
         MovePhase::Copying if report.step == MoveStep::CaughtUp => {
             "waiting for the images of its tasks".to_owned()
         }
@@ -185,5 +199,6 @@ fn describe(view: MoveView) -> String {
         MovePhase::Canceled => "canceling".to_owned(),
     };
     let names = Vec::from_iter(volume_move.volumes).join(", ");
-    format!("moving {names} to {to}: {activity}")
+    let verb = if volume_move.restore.is_some() { "restoring" } else { "moving" };
+    format!("{verb} {names} to {to}: {activity}")
 }

@@ -37,7 +37,12 @@ impl ControlApi {
             let mut description = node.description.clone().unwrap_or_default();
             description.missing_volumes.retain(|name| !names.contains(name));
             let changed = Node { description: Some(description), ..Node::clone(node) };
-            return self.propose(vec![Action::Update(changed.into())]).await.map(drop);
+            let mut actions = vec![Action::Update(changed.into())];
+            let mut cluster = Cluster::clone(&*self.stored_cluster()?);
+            if forget_saved_volumes(&mut cluster, node.id, names) {
+                actions.push(Action::Update(cluster.into()));
+            }
+            return self.propose(actions).await.map(drop);
         }
         // The key selects no existing node with missing volumes, but it may select a removed one.
         self.change_cluster(|cluster| {
@@ -46,6 +51,7 @@ impl ControlApi {
             let lost_names: Vec<_> = node_volumes.map(|lost| lost.name.clone()).collect();
             check_all_lost(key, names, &lost_names)?;
             cluster.lost_volumes.retain(|lost| lost.node != id || !names.contains(&lost.name));
+            forget_saved_volumes(cluster, id, names);
             Ok(())
         })
         .await
@@ -55,7 +61,9 @@ impl ControlApi {
     pub(super) async fn abandon_all_volumes(&self, key: &str) -> Result<NodeId, Error> {
         self.change_cluster(|cluster| {
             let id = removed_node(cluster, key)?.ok_or_else(|| key::not_found(Kind::Node, key))?;
-            cluster.lost_volumes.retain(|lost| lost.node != id);
+            let lost = cluster.lost_volumes.extract_if(.., |lost| lost.node == id);
+            let names: Vec<_> = lost.map(|lost| lost.name).collect();
+            forget_saved_volumes(cluster, id, &names);
             Ok(id)
         })
         .await
@@ -74,6 +82,19 @@ impl ControlApi {
             )
         })
     }
+}
+
+/// Lets tasks start without these volumes of a node, although they have a backup. Returns whether
+/// any had one.
+fn forget_saved_volumes(cluster: &mut Cluster, node: NodeId, names: &[String]) -> bool {
+    let records = cluster.backups.iter_mut().flat_map(|backups| &mut backups.records);
+    let mut has_changed = false;
+    for record in records.filter(|record| record.result.node == Some(node)) {
+        for name in names {
+            has_changed |= record.result.volumes.remove(name);
+        }
+    }
+    has_changed
 }
 
 /// Fails if one of `names` is not in `lost_names`. `node_key` is only for the message.

@@ -1,14 +1,15 @@
-//! Checks the labels for routes, trials, autoscaling and rebalancing against a service and the
+//! Checks the labels for routes, trials, autoscaling, rebalancing and backups against a service and the
 //! nodes. A trial is an update in steps: new tasks, the candidates, run beside the stable ones and
 //! get a growing share of the traffic.
 
 use store::State;
 use types::autoscale::Autoscale;
-use types::feature_level::{RELEASE_LEVEL, ROUTE_LEVEL, supports};
+use types::feature_level::{BACKUP_LEVEL, RELEASE_LEVEL, ROUTE_LEVEL, supports};
 use types::network::{NetworkTarget, PublishMode, PublishedPort};
 use types::node::NodeState;
 use types::service::labels::{
-    self, AUTOSCALE, REBALANCE, ROUTE, Settings, UPDATE_MATCH, UPDATE_MAX_ERROR_RATE, UPDATE_STEPS,
+    self, AUTOSCALE, BACKUP, REBALANCE, ROUTE, Settings, UPDATE_MATCH, UPDATE_MAX_ERROR_RATE,
+    UPDATE_STEPS,
 };
 use types::trial::Step;
 use types::update::UpdateOrder;
@@ -49,6 +50,9 @@ pub(crate) fn check(
             REBALANCE if settings.rebalances => {
                 mode_problem(spec).or_else(|| rebalance_problem(spec))
             }
+            BACKUP if settings.backup.is_some() => {
+                mode_problem(spec).or_else(|| crate::backup::label_problem(state, service))
+            }
             _ if is_unchanged => None,
             _ => labels::check(key, value).err(),
         };
@@ -58,6 +62,8 @@ pub(crate) fn check(
             return Err(Invalid::new(format!("Labels[{key:?}]"), problem).into());
         }
     }
+    crate::backup::check_shared_volumes(state, service)?;
+
     let gains = |has_feature: fn(&Service) -> bool| {
         has_feature(service) && !stored.is_some_and(has_feature)
     };
@@ -68,6 +74,9 @@ pub(crate) fn check(
     }
     if has_routes && !stored.is_some_and(|stored| stored.spec.has_routes()) {
         check_nodes(state, ROUTE_LEVEL)?;
+    }
+    if gains(|service| service.spec.backup().is_some()) {
+        check_nodes(state, BACKUP_LEVEL)?;
     }
     Ok(())
 }
@@ -172,7 +181,11 @@ pub(crate) fn check_nodes(state: &State, level: u32) -> Result<(), Error> {
     let mut nodes = state
         .nodes()
         .filter(|node| node.status.state != NodeState::Down && node.description.is_some());
-    let features = if level == ROUTE_LEVEL { "routes" } else { "update steps and autoscaling" };
+    let features = match level {
+        ROUTE_LEVEL => "routes",
+        BACKUP_LEVEL => "backups",
+        _ => "update steps and autoscaling",
+    };
     match nodes.find(|node| !supports(node, level)) {
         None => Ok(()),
         Some(node) => Err(Error::Precondition(format!(

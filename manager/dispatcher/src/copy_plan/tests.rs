@@ -196,6 +196,7 @@ fn target_of_a_move_gets_the_image_of_its_tasks() {
             tasks: BTreeSet::new(),
             error: String::new(),
             changed_at: Timestamp::from_secs(1),
+            restore: None,
         }];
         apply(&mut state, vec![Action::Create(cluster.into())]);
         assert_eq!(plan_text(&state, &BTreeSet::new()), expected, "{target} {phase:?}");

@@ -57,6 +57,7 @@ pub(super) fn import_move(
         pending: [source.id].into(),
         error: String::new(),
         changed_at: now,
+        restore: None,
     })
 }
 

@@ -13,6 +13,7 @@ use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
 use types::{Cluster, Node, NodeId, Task, TaskId, Timestamp};
 
 use super::imports::import_move;
+use super::restores;
 use super::start::{Group, MoveRequest};
 use crate::holders::hostname;
 use crate::volumes::{has_volumes, name_on, named_volumes};
@@ -55,6 +56,7 @@ impl Planner for VolumeMover {
         let mut plan = Plan::default();
         let mut kept = vec![];
         let mut has_changed = false;
+        let mut switched = vec![];
         // Volumes of the moves that are kept for a stored task. Later moves of these volumes are
         // kept too, because the successor of that task finds its volume through the whole chain.
         let mut followed = BTreeSet::<&String>::new();
@@ -78,16 +80,22 @@ impl Planner for VolumeMover {
             }
             let next = advance(state, moving, now);
             has_changed |= next.is_some();
+            let has_switched =
+                |next: &VolumeMove| next.phase == MovePhase::Switched && !moving.phase.is_decided();
+            switched.extend(next.clone().filter(has_switched));
             kept.push(next.map_or(Cow::Borrowed(moving), Cow::Owned));
         }
         let imported = self.next_import_move(context);
         has_changed |= imported.is_some();
         if has_changed && let Some(cluster) = state.cluster() {
-            let cluster = Cluster {
+            let mut cluster = Cluster {
                 volume_moves: kept.into_iter().map(Cow::into_owned).chain(imported).collect(),
                 feature_level: cluster.feature_level.max(VOLUME_MOVE_LEVEL),
                 ..Cluster::clone(cluster)
             };
+            for moving in &switched {
+                restores::note_switch(&mut cluster, moving);
+            }
             plan.transactions.push(vec![Action::Update(cluster.into())]);
         }
         plan
@@ -124,10 +132,13 @@ fn advance(state: &State, moving: &VolumeMove, now: Timestamp) -> Option<VolumeM
         return None;
     }
     let mut next = moving.clone();
-    let advanced = match moving.phase {
-        MovePhase::Copying => begin_stop(state, &mut next, now),
-        MovePhase::Stopping => switch(state, &mut next),
-        MovePhase::Switched | MovePhase::Canceled => {
+    let advanced = match (moving.phase, &moving.restore) {
+        (MovePhase::Copying, None) => begin_stop(state, &mut next, now),
+        (MovePhase::Stopping, None) => switch(state, &mut next),
+        (MovePhase::Copying | MovePhase::Stopping, Some(restore)) => {
+            restores::advance(state, &mut next, restore)
+        }
+        (MovePhase::Switched | MovePhase::Canceled, _) => {
             next.pending.retain(|id| {
                 state.node(*id).is_some_and(|node| step_of(node, moving.id) != MoveStep::Finished)
             });
@@ -225,7 +236,7 @@ fn switch(state: &State, moving: &mut VolumeMove) -> Result<(), String> {
 }
 
 /// A node that may still take part in a move.
-fn connected_node(state: &State, id: NodeId) -> Result<&Node, String> {
+pub(super) fn connected_node(state: &State, id: NodeId) -> Result<&Node, String> {
     let name = hostname(state, id);
     let node = state.node(id).ok_or_else(|| format!("node {name} was removed"))?;
     if !supports(node, VOLUME_MOVE_LEVEL) {
@@ -243,7 +254,10 @@ fn connected_node(state: &State, id: NodeId) -> Result<&Node, String> {
 }
 
 /// The target of a move. Fails if it is not connected, not active, or has reported a failure.
-fn working_target<'s>(state: &'s State, moving: &VolumeMove) -> Result<&'s Node, String> {
+pub(super) fn working_target<'s>(
+    state: &'s State,
+    moving: &VolumeMove,
+) -> Result<&'s Node, String> {
     let target = connected_node(state, moving.to)?;
     let name = target.hostname();
     let availability = target.spec.availability;
@@ -287,6 +301,6 @@ fn report_of(node: &Node, id: u64) -> Option<&MoveReport> {
     reports.find(|report| report.id == id)
 }
 
-fn step_of(node: &Node, id: u64) -> MoveStep {
+pub(super) fn step_of(node: &Node, id: u64) -> MoveStep {
     report_of(node, id).map_or(MoveStep::Copying, |report| report.step)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use store::State;
 use types::constraint::all_match;
-use types::feature_level::{VOLUME_MOVE_LEVEL, supports};
+use types::feature_level::{BACKUP_LEVEL, VOLUME_MOVE_LEVEL, supports};
 use types::network::PublishedPort;
 use types::node::{Availability, NodeState};
 use types::task::RestartCondition;
@@ -46,7 +46,10 @@ pub fn plan_move(
     let source = find_source(state, request)?;
     if let Some(moving) = unfinished_move(state, source.id, volume) {
         let target = hostname(state, moving.to);
-        if !moving.phase.is_decided() && request.to.is_none_or(|to| to == moving.to) {
+        if !moving.phase.is_decided()
+            && moving.restore.is_none()
+            && request.to.is_none_or(|to| to == moving.to)
+        {
             return Ok(moving.clone());
         }
         return Err(format!(
@@ -67,12 +70,7 @@ pub fn plan_move(
         ));
     }
     let to = best_target(state, &group, request.to).map_err(cannot_move)?;
-    if state.volume_moves().len() >= MOVES_MAX {
-        return Err(format!(
-            "the swarm remembers {MOVES_MAX} moves of volumes: lower --task-history-limit, so that \
-             it forgets earlier ones"
-        ));
-    }
+    check_room(state)?;
     Ok(VolumeMove {
         id,
         volumes: group.volumes,
@@ -83,7 +81,19 @@ pub fn plan_move(
         tasks: BTreeSet::new(),
         error: String::new(),
         changed_at: now,
+        restore: None,
     })
+}
+
+/// Fails if no further move can be stored.
+pub(super) fn check_room(state: &State) -> Result<(), String> {
+    if state.volume_moves().len() < MOVES_MAX {
+        return Ok(());
+    }
+    Err(format!(
+        "the swarm remembers {MOVES_MAX} moves of volumes: lower --task-history-limit, so that it \
+         forgets earlier ones"
+    ))
 }
 
 /// The volumes that must leave a node so that their services can run without it.
@@ -103,7 +113,11 @@ pub fn movable_volumes(state: &State, node: &Node) -> BTreeSet<String> {
 /// A move of a volume that a node has not finished.
 fn unfinished_move<'s>(state: &'s State, node: NodeId, volume: &str) -> Option<&'s VolumeMove> {
     let mut moves = state.volume_moves().iter();
-    moves.find(|moving| moving.pending.contains(&node) && moving.volumes.contains(volume))
+    moves.find(|moving| {
+        // The source of a restore only becomes pending at the switch.
+        let is_source = moving.from == node && !moving.phase.is_decided();
+        (is_source || moving.pending.contains(&node)) && moving.volumes.contains(volume)
+    })
 }
 
 fn find_source<'s>(state: &'s State, request: MoveRequest<'_>) -> Result<&'s Node, String> {
@@ -128,7 +142,7 @@ fn find_source<'s>(state: &'s State, request: MoveRequest<'_>) -> Result<&'s Nod
 }
 
 /// The suitable node with the fewest active tasks, and of equal ones that with the lowest ID.
-fn best_target(
+pub(super) fn best_target(
     state: &State,
     group: &Group<'_>,
     requested: Option<NodeId>,
@@ -136,7 +150,8 @@ fn best_target(
     let is_requested = |id: NodeId| requested.is_none_or(|to| to == id);
     let mut suitable = vec![];
     let mut reasons = vec![];
-    for node in state.nodes().filter(|node| node.id != group.source && is_requested(node.id)) {
+    for node in state.nodes().filter(|node| Some(node.id) != group.source && is_requested(node.id))
+    {
         let mut names = group.volumes.iter();
         let checked = match names.find(|name| unfinished_move(state, node.id, name).is_some()) {
             Some(name) => {
@@ -170,7 +185,8 @@ fn check_can_move_volumes(node: &Node) -> Result<(), String> {
 /// Volumes that must stay together, with the services that use them.
 pub(super) struct Group<'s> {
     pub(super) volumes: BTreeSet<String>,
-    source: NodeId,
+    /// `None` if the volumes come from a backup.
+    source: Option<NodeId>,
     users: Vec<VolumeUser<'s>>,
 }
 
@@ -222,7 +238,19 @@ impl<'s> Group<'s> {
             volumes.extend(user.volumes.iter().cloned());
             users.push(user);
         }
-        Ok(Self { volumes, source: source.id, users })
+        Ok(Self { volumes, source: Some(source.id), users })
+    }
+
+    /// The volumes of one slot of a service, which come from a backup.
+    pub(super) fn of_restore(service: &'s Service, volumes: BTreeSet<String>) -> Self {
+        let user = VolumeUser {
+            service,
+            spec: &service.spec.task,
+            host_ports: &[],
+            is_single_attempt: false,
+            volumes: volumes.clone(),
+        };
+        Self { volumes, source: None, users: vec![user] }
     }
 
     /// Checks that a node can take the volumes and their tasks. Returns the number of active tasks
@@ -230,6 +258,9 @@ impl<'s> Group<'s> {
     pub(super) fn check_target(&self, state: &State, node: &Node) -> Result<u64, String> {
         check_can_move_volumes(node)?;
         let name = node.hostname();
+        if self.source.is_none() && !supports(node, BACKUP_LEVEL) {
+            return Err(format!("node {name} needs a newer version"));
+        }
         if node.spec.availability != Availability::Active {
             return Err(format!("the availability of node {name} is {}", node.spec.availability));
         }

@@ -2,6 +2,8 @@
 //! Nodes and tasks are named by their numbers, from 1. `task` takes the numbers of a task and of
 //! its service; `placed` also that of a node.
 
+mod restores;
+
 use std::sync::Arc;
 
 use store::{Action, PlanContext, Planner, State, Transaction};

@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// All archives in the directory of this crate. Their names sort by format version.
+/// All archives in the directory of this crate.
 ///
 /// # Panics
 /// If their directory is unreadable.

@@ -170,7 +170,7 @@ fn run_page(lab: &Lab, page: &str) {
 /// others were lost.
 fn run_backup_page(lab: &mut Lab) {
     let sections = ["Create backups", "Restore a swarm", "Copy the state directory"];
-    let all = sections.iter().flat_map(|section| steps(&format!("backup.md#{section}")));
+    let all = sections.iter().flat_map(|section| steps(&format!("backup-files.md#{section}")));
     let (create, restore): (Vec<Step>, Vec<Step>) = all.partition(|step| step.machine == 0);
     assert!(!create.is_empty());
     run_steps(lab, &create);
@@ -265,10 +265,11 @@ fn application_returns_after_the_loss_of_all_machines() {
     manager.ctl(&write).unwrap();
 
     // The page saves on the first machine, and restores on the new one.
-    let (save, restore): (Vec<Step>, Vec<Step>) =
-        steps("backup.md#If all machines are lost").into_iter().partition(|step| step.machine == 0);
+    let (save, restore): (Vec<Step>, Vec<Step>) = steps("backup-files.md#If all machines are lost")
+        .into_iter()
+        .partition(|step| step.machine == 0);
     // The first command of the page creates the key that encrypts backups.
-    run_steps(&lab, steps("backup.md#Create backups").iter().take(1).chain(&save));
+    run_steps(&lab, steps("backup-files.md#Create backups").iter().take(1).chain(&save));
     lab.node_mut(0).power_off();
     lab.node_mut(1).power_off();
     let new_node = lab.add_node().unwrap();

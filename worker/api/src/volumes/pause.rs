@@ -6,6 +6,7 @@
 //! Both pauses are *holds*: the shim, the parent process of a container, ends a hold unless it is
 //! renewed, so that a daemon that dies leaves no container paused.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -66,7 +67,9 @@ fn copy_while_running(export: &Export) -> Option<Shadow> {
     let warn = |error: &volume::Error| {
         tracing::warn!(%error, "failed to copy a volume, exporting it directly");
     };
-    let Ok(Some(mut shadow)) = export.shadow().inspect_err(warn) else { return None };
+    let Ok(Some(mut shadow)) = export.shadow(volume::Lifetime::OneExport).inspect_err(warn) else {
+        return None;
+    };
     shadow.catch_up().inspect_err(warn).ok()?;
     Some(shadow)
 }
@@ -107,11 +110,8 @@ async fn while_paused<T: Send + 'static>(
     has_advanced: impl Fn() -> bool,
     work: impl FnOnce() -> Result<T, volume::Error> + Send + 'static,
 ) -> Result<Option<T>, Error> {
-    let mut held = vec![];
-    if let Err(error) = hold(parts, export, &mut held).await {
-        // The containers that are already held must continue. An error of that takes precedence.
-        return release(export, &held).await.and(Err(error));
-    }
+    let exports = std::slice::from_ref(export);
+    let held = hold(parts, exports, None).await?;
     let renew_holds = || held.iter().all(Container::extend_hold);
     let expiry = async {
         let mut since = Instant::now();
@@ -128,7 +128,7 @@ async fn while_paused<T: Send + 'static>(
         () = expiry => None,
     };
     let has_stayed_paused = renew_holds();
-    let released = release(export, &held).await;
+    let released = release(exports, &held).await;
     let result = match timely_result {
         Some(result) => has_stayed_paused.then_some(result?),
         // After the pause has expired, the result only counts if no container ran at all.
@@ -140,29 +140,34 @@ async fn while_paused<T: Send + 'static>(
     released.map(|()| result)
 }
 
-/// Pauses the containers of a volume, and adds each one to `held`.
-async fn hold(
+/// Pauses all containers of these volumes until [`release`], or until their shims reach the `limit`.
+pub async fn hold(
     parts: &ContainerParts,
-    export: &Export,
-    held: &mut Vec<Container>,
-) -> Result<(), Error> {
-    for task in export.begin_pause() {
+    exports: &[Export],
+    limit: Option<Duration>,
+) -> Result<Vec<Container>, Error> {
+    let tasks: BTreeSet<_> = exports.iter().flat_map(Export::begin_pause).collect();
+    let mut held = vec![];
+    for task in tasks {
         // A container that a user has paused stays paused.
-        let is_paused_by_user =
-            parts.local.get(task.as_str()).is_ok_and(|local| local.state() == State::Paused);
-        if !is_paused_by_user {
-            held.extend(parts.executor.hold(task).await.map_err(conflict)?);
+        if parts.local.get(task.as_str()).is_ok_and(|local| local.state() == State::Paused) {
+            continue;
+        }
+        match parts.executor.hold(task, limit).await {
+            Ok(container) => held.extend(container),
+            // The containers that are already held must continue. An error of that takes precedence.
+            Err(error) => return release(exports, &held).await.and(Err(conflict(error))),
         }
     }
-    Ok(())
+    Ok(held)
 }
 
-async fn release(export: &Export, held: &[Container]) -> Result<(), Error> {
+pub async fn release(exports: &[Export], held: &[Container]) -> Result<(), Error> {
     let mut released = Ok(());
     for container in held {
         released = released.and(container.release().await.map_err(Error::from));
     }
-    export.end_pause();
+    exports.iter().for_each(Export::end_pause);
     released
 }
 

@@ -155,6 +155,18 @@ impl Container {
         if has_cgroup { Ok(()) } else { Err(self.ended()) }
     }
 
+    /// Makes the shim kill the container at this [`crate::boot_time_ms`], or at an earlier time that
+    /// it already has.
+    pub async fn limit_lease(&self, until_ms: u64) -> Result<(), Error> {
+        self.call_expecting_done(Request::Lease { until_ms: Some(until_ms), may_extend: false })
+            .await
+    }
+
+    /// Replaces the time of [`Self::limit_lease`]. `None` lets the container run without a limit.
+    pub async fn renew_lease(&self, until_ms: Option<u64>) -> Result<(), Error> {
+        self.call_expecting_done(Request::Lease { until_ms, may_extend: true }).await
+    }
+
     /// Sends a signal to the init process.
     pub async fn signal(&self, signal: i32) -> Result<(), Error> {
         self.call_expecting_done(Request::Signal { signal }).await

@@ -12,6 +12,7 @@
 //! ```
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use files::failed_to;
 
@@ -23,11 +24,12 @@ use crate::state::HELD_FILE;
 
 impl Container {
     /// Pauses the container until [`Self::release`], as long as the caller repeats
-    /// [`Self::extend_hold`].
-    pub async fn hold(&self) -> Result<(), Error> {
+    /// [`Self::extend_hold`]. With a `limit`, it must not do that, and the shim ends the pause then.
+    pub async fn hold(&self, limit: Option<Duration>) -> Result<(), Error> {
         // The marker is not synced, because no container survives a crash of the machine.
         let marker = marker_path(self.shared(), self.id());
-        std::fs::write(&marker, b"").map_err(failed_to("create", &marker))?;
+        let content = limit.map(|time| time.as_millis().to_string()).unwrap_or_default();
+        std::fs::write(&marker, content).map_err(failed_to("create", &marker))?;
         // This request makes the shim look for the marker; the phase itself is not needed.
         let paused = match self.phase().await {
             Ok(_) => self.set_paused(true).await,

@@ -1,6 +1,7 @@
 //! Ends a *hold*, a temporary pause of the container by the daemon, if the daemon exits or hangs.
 //!
-//! During a hold, the daemon touches the marker file [`HELD_FILE`] every second.
+//! During a hold, the daemon touches the marker file [`HELD_FILE`] every second. A marker that
+//! contains a number is never touched: that is the limit of the hold in milliseconds.
 
 use std::time::SystemTime;
 
@@ -27,9 +28,12 @@ struct Check {
 impl HoldWatch {
     /// Begins to watch the marker, if there is one.
     pub(super) fn start_watching(&mut self, now_ms: u64) {
-        if self.next_check.is_none() {
-            let due_ms = now_ms + CHECK_INTERVAL_MS;
-            self.next_check = marker_touched_at().map(|last_touch| Check { last_touch, due_ms });
+        let touched_at = marker_touched_at();
+        if self.next_check.map(|check| check.last_touch) != touched_at {
+            let limit_ms =
+                std::fs::read_to_string(HELD_FILE).ok().and_then(|text| text.parse().ok());
+            let due_ms = now_ms.saturating_add(limit_ms.unwrap_or(CHECK_INTERVAL_MS));
+            self.next_check = touched_at.map(|last_touch| Check { last_touch, due_ms });
         }
     }
 

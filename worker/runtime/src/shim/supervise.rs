@@ -20,7 +20,7 @@ use super::exec::{Execs, RunningContainer};
 use super::hold::HoldWatch;
 use super::launch::{InitProcess, Launched, read_message};
 use super::output::{Buffers, Output};
-use crate::cgroup::Cgroup;
+use crate::cgroup::{Cgroup, FreezerState};
 use crate::control::{PROTOCOL, Phase, Reply, Request};
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::init::{Message, START};
@@ -31,6 +31,9 @@ use crate::syscall;
 
 /// Delay after a start or output until unused memory is returned to the system.
 const RELEASE_AFTER_MS: u64 = 1000;
+/// Longest wait of a container with a lease. Timeouts stand still while the machine is suspended.
+const LEASE_CHECK_MS: u64 = 1000;
+
 const DONE: Reply = Reply::Done { pid: None };
 
 struct Supervisor {
@@ -62,6 +65,8 @@ struct Supervisor {
     release_at_ms: Option<u64>,
     /// Ends a temporary pause (a *hold*) if the daemon that has paused the container dies.
     hold: HoldWatch,
+    /// The time since the boot at which the container is killed, see [`Request::Lease`].
+    lease_end_ms: Option<u64>,
 }
 
 /// Supervises a created container. Returns after it has exited and only its directory is left.
@@ -91,6 +96,7 @@ pub(super) fn supervise(launched: Launched, config: ShimConfig) -> Result<()> {
         kill_at_ms: None,
         release_at_ms: None,
         hold: HoldWatch::default(),
+        lease_end_ms: None,
     };
     loop {
         if let Some(status) = supervisor.run_once()? {
@@ -115,6 +121,7 @@ impl Supervisor {
             self.log.shrink();
             syscall::release_unused_memory();
         }
+        self.enforce_lease();
         self.hold.advance(&self.cgroup, now_ms);
         self.copy_output(now_ms);
         self.log.advance(now_ms);
@@ -132,6 +139,16 @@ impl Supervisor {
         }
         drain_signals(&self.signals);
         Ok(self.reap())
+    }
+
+    fn enforce_lease(&mut self) {
+        if self.lease_end_ms.take_if(|end_ms| *end_ms <= syscall::boot_time_ms()).is_some() {
+            let reason = "no manager has renewed its lease, so another node may take over";
+            self.exec_error = Some(RuntimeError::refuse(Step::Exec, "the program", reason));
+            // The container may have ended. A paused one only dies when it is thawed.
+            let _ = syscall::kill(self.pid, libc::SIGKILL);
+            let _ = self.cgroup.set_freezer_state(FreezerState::Thawed);
+        }
     }
 
     fn copy_output(&mut self, now_ms: u64) {
@@ -162,6 +179,7 @@ impl Supervisor {
             self.kill_at_ms,
             self.release_at_ms,
             self.hold.deadline_ms(),
+            self.lease_end_ms.map(|_| syscall::monotonic_ms() + LEASE_CHECK_MS),
             self.execs.deadline_ms(),
             self.log.deadline_ms(),
         ];
@@ -240,6 +258,11 @@ impl Supervisor {
                 // The daemon also sends this request to make the shim notice a new hold.
                 self.hold.start_watching(syscall::monotonic_ms());
                 Ok(Some(Reply::State { phase: self.phase, pid: self.pid }))
+            }
+            Request::Lease { until_ms, may_extend } => {
+                let earlier_ms = self.lease_end_ms.filter(|_| !may_extend);
+                self.lease_end_ms = earlier_ms.into_iter().chain(until_ms).min();
+                Ok(Some(DONE))
             }
             Request::Wait => {
                 self.clients.add_exit_wait(client);

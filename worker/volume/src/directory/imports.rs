@@ -2,12 +2,15 @@
 //! `sync_import`, `commit_import`, `sync_root`, and always `end_import`. All functions block.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use files::{FileError, failed_to};
 use rustix::fs::{CWD, RenameFlags};
 
-use super::{DATA, Directory, IMPORTS, METADATA, REPLACED, create_data_dir, sync_file_system};
+use super::{
+    DATA, Directory, IMPORTS, METADATA, REPLACED, SHADOWS, create_data_dir, entry_names,
+    sync_file_system,
+};
 use crate::volume::Volume;
 
 impl Directory {
@@ -18,12 +21,42 @@ impl Directory {
     /// Discards the remains of an interrupted import, and returns two empty directories: one for
     /// the files, and one that receives a directory if the archive has its path a second time.
     pub(crate) fn begin_import(&self, name: &str) -> Result<(PathBuf, PathBuf), FileError> {
-        let dir = self.import_dir(name);
-        self.discard(&dir)?;
+        self.create_staging(&self.import_dir(name))
+    }
+
+    /// Like [`Self::begin_import`], for a copy that stays until [`Self::retain_shadows`].
+    pub(crate) fn begin_shadow(&self, name: &str) -> Result<(PathBuf, PathBuf), FileError> {
+        let dirs = self.create_staging(&self.root.join(SHADOWS).join(name));
+        self.empty_trash();
+        dirs
+    }
+
+    /// Removes the lasting copies of all other volumes, and the replaced directories of these.
+    pub(crate) fn retain_shadows(&self, is_kept: impl Fn(&str) -> bool) -> Result<(), FileError> {
+        let shadows = self.root.join(SHADOWS);
+        let mut unused = vec![];
+        // The directories only exist after the first backup.
+        for name in entry_names(&shadows).unwrap_or_default() {
+            if is_kept(&name) {
+                let replaced = shadows.join(name).join(REPLACED);
+                unused.extend(entry_names(&replaced)?.iter().map(|entry| replaced.join(entry)));
+            } else {
+                unused.push(shadows.join(name));
+            }
+        }
+        unused.iter().try_for_each(|path| self.discard(path))?;
+        if !unused.is_empty() {
+            self.empty_trash();
+        }
+        Ok(())
+    }
+
+    fn create_staging(&self, dir: &Path) -> Result<(PathBuf, PathBuf), FileError> {
+        self.discard(dir)?;
         let data = dir.join(DATA);
         let replaced = dir.join(REPLACED);
-        files::create_private_dir(&replaced).map_err(failed_to("create", &dir))?;
-        create_data_dir(&data).map_err(failed_to("create", &dir))?;
+        files::create_private_dir(&replaced).map_err(failed_to("create", dir))?;
+        create_data_dir(&data).map_err(failed_to("create", dir))?;
         Ok((data, replaced))
     }
 

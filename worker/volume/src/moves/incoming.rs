@@ -5,12 +5,14 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
 use std::panic::resume_unwind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use archive::mirror::{Receiver, fingerprint};
 use files::{FileError, failed_to};
-use types::Labels;
+use types::backup::RestoredVolume;
+use types::volume::restored_name;
 use types::volume_move::MoveStep;
+use types::{Labels, Timestamp};
 
 use super::writeback::{self, Writeback};
 use super::{CAUGHT_UP, Header, LAST_PASS, PASS, SYNC};
@@ -63,7 +65,10 @@ impl Incoming {
         let mut paths = vec![];
         let mut receivers = vec![];
         for (reservation, labels) in self.reservations.iter().zip(header.labels) {
-            let (path, receiver) = self.create(&reservation.name, labels)?;
+            let name = &reservation.name;
+            let path = self.create(name, labels, None)?;
+            let trash = self.store.shared.directory.create_replaced(name)?;
+            let receiver = Receiver::new(&path, &trash, &format!("volume {name}"))?;
             paths.push(path);
             receivers.push(receiver);
         }
@@ -76,7 +81,7 @@ impl Incoming {
             let (mut writeback, syncing) =
                 Writeback::start(scope, &disk, &mut input).map_err(Error::Transfer)?;
             self.apply_commands(&mut writeback, &mut receivers, &sync)?;
-            receivers.into_iter().try_for_each(Receiver::finish)?;
+            receivers.iter_mut().try_for_each(Receiver::finish)?;
             // Dropping the `Writeback` starts the last sync, which overlaps with the verification.
             drop(writeback);
             let hash = |path: &PathBuf| fingerprint(path).map_err(failed_to("verify", path));
@@ -91,6 +96,28 @@ impl Incoming {
             }
         }
         Ok(())
+    }
+
+    /// Creates the empty volumes of a restore with this size, under their [`restored_name`]. Returns
+    /// their directories, for the caller to fill and [`Self::sync`]. Blocks.
+    pub fn create_restored(
+        &self,
+        volumes: &[RestoredVolume],
+        bytes: u64,
+    ) -> Result<Vec<PathBuf>, Error> {
+        self.check_space(bytes)?;
+        // As after an import, the managers then no longer count the volume as missing.
+        let imported_at = Some(Timestamp::now().0);
+        let create = |volume: &RestoredVolume| {
+            self.create(&restored_name(&volume.name, self.id), volume.labels.clone(), imported_at)
+        };
+        volumes.iter().map(create).collect()
+    }
+
+    /// Makes the files of restored volumes durable. `path` is the directory of any of them. Blocks.
+    pub fn sync(&self, path: &Path) -> Result<(), Error> {
+        let synced = File::open(path).and_then(|disk| writeback::sync(&disk));
+        Ok(synced.map_err(failed_to("sync", path))?)
     }
 
     /// Carries out the commands of the source, up to its last pass.
@@ -132,13 +159,18 @@ impl Incoming {
         Ok(())
     }
 
-    /// Creates an empty volume with a fence. Returns its directory, and the receiver that fills it.
-    fn create(&self, name: &str, labels: Labels) -> Result<(PathBuf, Receiver), Error> {
+    /// Creates an empty volume with a fence. Returns its directory.
+    fn create(
+        &self,
+        name: &str,
+        labels: Labels,
+        imported_at: Option<u64>,
+    ) -> Result<PathBuf, Error> {
         let shared = &self.store.shared;
         let new = NewVolume { name: name.to_owned(), labels, ..NewVolume::default() };
         new.check()?;
         let fence = Fence { id: self.id, is_incoming: true };
-        let volume = Volume { fence: Some(fence), ..Volume::new(new) };
+        let volume = Volume { fence: Some(fence), imported_at, ..Volume::new(new) };
         let _writing = shared.begin_write();
         // A `volume create` that began before the reservation can have finished since.
         if shared.lock().volumes.contains_key(name) {
@@ -147,9 +179,7 @@ impl Incoming {
         shared.directory.create(&volume)?;
         let path = shared.directory.data(&volume);
         shared.lock().volumes.insert(name.to_owned(), volume);
-        let trash = shared.directory.create_replaced(name)?;
-        let receiver = Receiver::new(&path, &trash, &format!("volume {name}"))?;
-        Ok((path, receiver))
+        Ok(path)
     }
 }
 

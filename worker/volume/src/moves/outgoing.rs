@@ -189,6 +189,6 @@ fn send_command(command: u8, out: &mut impl Write) -> io::Result<()> {
 }
 
 /// Fails if a local container uses the volume: it stays on this node, and would get an empty one.
-fn check_no_local_user(state: &State, name: &str) -> Result<(), Error> {
+pub(super) fn check_no_local_user(state: &State, name: &str) -> Result<(), Error> {
     state.users_of(name).find(|user| user.is_local).map_or(Ok(()), |user| Err(user.in_use(name)))
 }

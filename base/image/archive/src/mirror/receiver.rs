@@ -44,8 +44,9 @@ impl Receiver {
         })
     }
 
-    /// Sets the modes and times of the directories, after the last pass.
-    pub fn finish(self) -> Result<(), Error> {
+    /// Sets the modes and times of the directories, after a pass without changes. Further passes
+    /// can follow.
+    pub fn finish(&mut self) -> Result<(), Error> {
         self.creator.tree.finish()
     }
 }

@@ -50,7 +50,7 @@ impl Mirror {
     }
 
     /// Finishes the copy, and compares its metadata and content with the original.
-    fn assert_equal(self, what: &str) {
+    fn assert_equal(mut self, what: &str) {
         self.receiver.finish().unwrap();
         assert_eq!(fingerprint(&self.to).unwrap(), fingerprint(&self.from).unwrap(), "{what}");
         let archive_of = |path: &Path| {

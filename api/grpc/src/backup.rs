@@ -1,0 +1,51 @@
+//! RPCs for scheduled backups and their restores.
+
+use control_api::{ControlApi, Error, RestoreService, Restoring};
+use proto::control as wire;
+use types::backup::RestoreKind;
+
+use crate::volume_move::unless_empty;
+
+pub(crate) async fn list(
+    api: &ControlApi,
+    _: wire::ListBackupsRequest,
+) -> Result<wire::ListBackupsResponse, Error> {
+    let list = api.list_backups();
+    Ok(wire::ListBackupsResponse {
+        address: list.address,
+        backups: list.backups.iter().map(Into::into).collect(),
+        unsaved_services: list.unsaved_services,
+    })
+}
+
+pub(crate) async fn run(
+    api: &ControlApi,
+    request: wire::RunBackupRequest,
+) -> Result<wire::RunBackupResponse, Error> {
+    let records = api.run_backup(unless_empty(&request.key)).await?;
+    Ok(wire::RunBackupResponse { records: records.iter().map(Into::into).collect() })
+}
+
+pub(crate) async fn restore(
+    api: &ControlApi,
+    request: wire::RestoreServiceRequest,
+) -> Result<wire::RestoreServiceResponse, Error> {
+    let kind = match (request.copy, request.is_switched_off) {
+        (true, _) => RestoreKind::Copy,
+        (false, true) => RestoreKind::SwitchedOff,
+        (false, false) => RestoreKind::Replace,
+    };
+    let restore = RestoreService {
+        key: &request.key,
+        slot: Some(request.slot).filter(|slot| *slot != 0),
+        snapshot: &request.snapshot,
+        to: unless_empty(&request.to),
+        kind,
+    };
+    Ok(match api.restore_service(restore).await? {
+        Restoring::Started(id) => wire::RestoreServiceResponse { id, absent_node: String::new() },
+        Restoring::NeedsConfirmation(absent_node) => {
+            wire::RestoreServiceResponse { id: 0, absent_node }
+        }
+    })
+}

@@ -1,0 +1,201 @@
+//! Scheduled backups: nodes save the volumes of services in restic repositories, and the leader
+//! saves the swarm itself.
+//!
+//! The label `swarm.backup` has the [`BackupSettings`] of a service. The cluster stores a
+//! [`BackupRecord`] for each of its slots. The node of the slot's task receives a [`BackupOrder`],
+//! keeps the schedule by itself, and returns a [`BackupResult`].
+
+mod repository;
+mod settings;
+mod snapshot;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+pub use repository::{IMAGE_DEFAULT, Repository, SWARM_REPOSITORY};
+pub use settings::BackupSettings;
+pub use snapshot::{Snapshot, expired, newest};
+
+use crate::{Labels, NodeId, ServiceId, TaskId, Timestamp};
+
+/// The name of the swarm's own record in lists.
+pub const SWARM_RECORD: &str = "(swarm)";
+
+/// The destination of backups, and their last results.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Backups {
+    /// As in [`Repository`]. These two contain no credentials.
+    pub address: String,
+    pub image: String,
+    /// The [`Repository`] with the key and all credentials, encrypted like a secret.
+    pub sealed: Vec<u8>,
+    /// The time at which `address` was set. Results for an earlier address are ignored.
+    pub set_up_at: Timestamp,
+    pub records: Vec<BackupRecord>,
+}
+
+impl Backups {
+    #[must_use]
+    pub fn record(&self, subject: Subject) -> Option<&BackupRecord> {
+        self.records.iter().find(|record| record.subject == subject)
+    }
+
+    pub fn record_mut(&mut self, subject: Subject) -> Option<&mut BackupRecord> {
+        self.records.iter_mut().find(|record| record.subject == subject)
+    }
+}
+
+/// The slot of a service whose volumes are saved together. The default is the swarm itself.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Subject {
+    pub service: Option<ServiceId>,
+    pub slot: u64,
+}
+
+impl Subject {
+    pub const SWARM: Self = Self { service: None, slot: 0 };
+}
+
+/// The state of the backups of one subject.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BackupRecord {
+    pub subject: Subject,
+    /// Such as `db.1`, or [`SWARM_RECORD`].
+    pub name: String,
+    pub every: Duration,
+    /// The time from which backups are expected. Not set while the service lacks this slot.
+    pub expected_since: Timestamp,
+    pub is_late: bool,
+    /// Counts the requests for a backup outside of the schedule.
+    pub requests: u64,
+    pub result: BackupResult,
+    /// The task that its node stops unless the managers renew its lease.
+    pub lease: Option<Lease>,
+}
+
+impl BackupRecord {
+    /// The time from which the backup is late: twice its interval after the last success.
+    #[must_use]
+    pub fn late_at(&self) -> Option<Timestamp> {
+        let since = self.expected_since.max(self.result.saved_at);
+        self.expected_since.is_set().then(|| since.plus(self.every.saturating_mul(2)))
+    }
+
+    #[must_use]
+    pub fn has_snapshot(&self) -> bool {
+        !self.result.snapshot.is_empty()
+    }
+
+    /// One word for lists.
+    #[must_use]
+    pub fn state(&self) -> &'static str {
+        if !self.expected_since.is_set() {
+            "stopped"
+        } else if self.is_late {
+            "late"
+        } else if !self.result.error.is_empty() {
+            "failed"
+        } else if self.has_snapshot() {
+            "ok"
+        } else {
+            "waiting"
+        }
+    }
+}
+
+/// The last successful backup, and the outcome of the last attempt.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BackupResult {
+    /// The ID of the last snapshot; empty if there is none.
+    pub snapshot: String,
+    /// The moment that it shows.
+    pub saved_at: Timestamp,
+    /// See [`Snapshot::generation`].
+    pub generation: u64,
+    /// The node on which it was made.
+    pub node: Option<NodeId>,
+    /// The volumes that it has. No task of the slot starts without them.
+    pub volumes: BTreeSet<String>,
+    /// The time for which the containers were paused.
+    pub pause: Duration,
+    /// The reason why the last attempt has failed; empty if it has succeeded.
+    pub error: String,
+    /// The value of [`BackupRecord::requests`] when the last attempt began.
+    pub served_requests: u64,
+    /// The time at which unused data was last removed from the repository.
+    pub pruned_at: Timestamp,
+}
+
+/// The permission for a task to run for this time without a renewal. Zero means without a limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Lease {
+    pub task: TaskId,
+    pub duration: Duration,
+}
+
+/// Makes a node save the volumes of a running task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackupOrder {
+    pub task: TaskId,
+    pub record: BackupRecord,
+    pub settings: BackupSettings,
+    /// A shell command that runs in the task first; empty if there is none.
+    pub command: String,
+    pub volumes: BTreeSet<String>,
+    pub generation: u64,
+    pub repository: Repository,
+    /// See [`Backups::set_up_at`].
+    pub set_up_at: Timestamp,
+    /// Whether this slot prunes the repository of its service. Only one does.
+    pub may_prune: bool,
+    /// Whether it creates a missing repository. After a first backup, that is an error instead.
+    pub may_create: bool,
+}
+
+/// The part of a volume move whose data comes from a snapshot instead of from the source node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Restore {
+    pub subject: Subject,
+    /// The name of the service, and so of its repository.
+    pub service_name: String,
+    /// The start of the snapshot's ID; empty for the [`newest`] one.
+    pub snapshot: String,
+    /// The volumes in the snapshot.
+    pub volumes: Vec<RestoredVolume>,
+    pub kind: RestoreKind,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RestoredVolume {
+    pub name: String,
+    pub labels: Labels,
+}
+
+/// Decides when the restored copy becomes the valid one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestoreKind {
+    /// After the source has reported that the tasks have ended.
+    Replace,
+    /// Also without the source: a user has confirmed that it is switched off.
+    SwitchedOff,
+    /// Without the source, whose lease has ended. If it returns first, its copy stays valid.
+    Failover,
+    /// Never: the volumes get other names, and the tasks continue.
+    Copy,
+}
+
+/// A record as users see it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BackupView {
+    pub record: BackupRecord,
+    /// The name of the service; empty for the swarm.
+    pub service: String,
+    /// The hostname of the node that has the data.
+    pub node: String,
+    /// Whether a backup can begin, because a task runs.
+    pub is_running: bool,
+    /// Whether no ready node has the data.
+    pub is_lost: bool,
+    /// Whether the service has `failover`, but its running task has no lease.
+    pub lacks_lease: bool,
+}

@@ -1,0 +1,109 @@
+//! The options in the label `swarm.backup`, such as `every=1h,keep=7d`.
+
+use std::time::Duration;
+
+const EVERY_MIN: Duration = Duration::from_mins(1);
+const FAILOVER_MIN: Duration = Duration::from_mins(2);
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_mins(10);
+/// Ten years.
+const DURATION_MAX: Duration = Duration::from_hours(3650 * 24);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BackupSettings {
+    pub every: Duration,
+    /// For this time, the last snapshot of each day is kept.
+    pub keep: Duration,
+    /// The longest pause of the containers. Zero reads the files while they are in use.
+    pub pause: Duration,
+    /// The time without contact after which the slot is restored elsewhere. Zero means never.
+    pub failover: Duration,
+}
+
+impl BackupSettings {
+    /// The schedule of the swarm itself, and the defaults of services.
+    pub const HOURLY: Self = Self {
+        every: Duration::from_hours(1),
+        keep: Duration::from_hours(30 * 24),
+        pause: Duration::from_secs(10),
+        failover: Duration::ZERO,
+    };
+
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let mut settings = Self::HOURLY;
+        let mut seen = vec![];
+        for option in text.split(',').map(str::trim).filter(|option| !option.is_empty()) {
+            let (key, value) = option.split_once('=').unwrap_or((option, ""));
+            let key = key.trim().to_ascii_lowercase();
+            let value = value.trim();
+            let within = |min, max| {
+                parse_within(value, min, max).map_err(|problem| format!("{key}: {problem}"))
+            };
+            let is_off = value.eq_ignore_ascii_case("off");
+            match key.as_str() {
+                "every" => settings.every = within(EVERY_MIN, DURATION_MAX)?,
+                "keep" => settings.keep = within(Duration::ZERO, DURATION_MAX)?,
+                "pause" if is_off => settings.pause = Duration::ZERO,
+                "pause" => settings.pause = within(PAUSE_MIN, PAUSE_MAX)?,
+                "failover" if is_off => settings.failover = Duration::ZERO,
+                "failover" => settings.failover = within(FAILOVER_MIN, DURATION_MAX)?,
+                _ => {
+                    return Err(format!(
+                        "unknown option {key:?}: valid are every, keep, pause and failover"
+                    ));
+                }
+            }
+            if seen.contains(&key) {
+                return Err(format!("{key} is given twice"));
+            }
+            seen.push(key);
+        }
+        if !seen.iter().any(|key| key == "every") {
+            return Err("it needs an interval, such as every=1h".to_owned());
+        }
+        Ok(settings)
+    }
+}
+
+/// Also accepts whole days, such as `30d`.
+fn parse_within(text: &str, min: Duration, max: Duration) -> Result<Duration, String> {
+    let days = text.strip_suffix('d').and_then(|number| number.parse::<u32>().ok());
+    let duration = match days {
+        Some(days) => Duration::from_hours(u64::from(days) * 24),
+        None => crate::duration::parse(text)?,
+    };
+    if duration < min {
+        return Err(format!("it must be at least {min:?}"));
+    }
+    if duration > max {
+        return Err(format!("it must be at most {max:?}"));
+    }
+    Ok(duration)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_have_defaults_and_limits() {
+        let parsed = BackupSettings::parse(" Every = 5m, keep=7d,pause=OFF,failover=2m,").unwrap();
+        let seconds =
+            [parsed.every, parsed.keep, parsed.pause, parsed.failover].map(|time| time.as_secs());
+        assert_eq!(seconds, [300, 7 * 86_400, 0, 120]);
+        assert_eq!(BackupSettings::parse("every=1h"), Ok(BackupSettings::HOURLY));
+        for (text, expected) in [
+            ("keep=1d", "needs an interval"),
+            ("every=59s", "every: it must be at least 60s"),
+            ("every=4294967295d", "at most"),
+            ("every=off", "must be a duration"),
+            ("every=1h,every=2h", "twice"),
+            ("every=1h,failover=1m", "failover: it must be at least 120s"),
+            ("every=1h,pause=0", "pause: it must be at least"),
+            ("1h", "unknown option"),
+        ] {
+            let error = BackupSettings::parse(text).unwrap_err();
+            assert!(error.contains(expected), "{text}: {error}");
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! `swarmctl backup ls`
+
+use clap::Args;
+use proto::backups::ListSnapshotsRequest;
+use proto::control::ListBackupsRequest;
+use tonic::Code;
+use types::Timestamp;
+use types::backup::{BackupView, SWARM_RECORD, Snapshot};
+
+use crate::connection::connect::{Connection, Host};
+use crate::error::Error;
+use crate::flags::list::{ListFlags, help};
+use crate::output::format::{Column, Row, hidden, row, shown};
+use crate::output::{self, human, natural};
+
+const COLUMNS: [Column; 8] = [
+    shown("Name", "NAME"),
+    shown("Node", "NODE"),
+    shown("Last", "LAST"),
+    shown("Pause", "PAUSE"),
+    shown("State", "STATE"),
+    shown("Error", "ERROR"),
+    hidden("Snapshot", "SNAPSHOT"),
+    hidden("SavedAt", "SAVED AT"),
+];
+
+const SNAPSHOT_COLUMNS: [Column; 6] = [
+    shown("ID", "ID"),
+    shown("Slot", "SLOT"),
+    shown("Time", "TIME"),
+    shown("Age", "AGE"),
+    shown("Size", "SIZE"),
+    shown("Volumes", "VOLUMES"),
+];
+
+/// List the last backup of each task, or the snapshots of a service
+#[derive(Args, Debug)]
+#[command(mut_args(help("state", "{{.Name}} {{.State}}")))]
+#[command(after_help = "Examples:
+  swarmctl backup ls
+  swarmctl backup ls --filter state=late
+  swarmctl backup ls db              The first snapshot of each slot is the one that a restore takes
+  swarmctl backup ls '(swarm)'")]
+pub(super) struct Ls {
+    /// Name of a service, which may have been removed
+    #[arg(conflicts_with = "filters")]
+    service: Option<String>,
+    #[command(flatten)]
+    list: ListFlags,
+}
+
+/// The scheduled backups of a swarm.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct BackupList {
+    /// Empty before `backup setup`.
+    pub(crate) address: String,
+    /// Sorted by name, with the swarm itself at the end.
+    pub(crate) backups: Vec<BackupView>,
+    pub(crate) unsaved_services: Vec<String>,
+}
+
+/// The list is empty if the managers are too old for backups.
+pub(crate) async fn list(connection: &Connection) -> Result<BackupList, Error> {
+    let response = match connection.control().list_backups(ListBackupsRequest {}).await {
+        Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
+            return Ok(BackupList::default());
+        }
+        response => response?,
+    };
+    let mut backups =
+        response.backups.into_iter().map(BackupView::try_from).collect::<Result<Vec<_>, _>>()?;
+    backups.sort_by(|left, right| {
+        let by_kind = left.service.is_empty().cmp(&right.service.is_empty());
+        by_kind.then_with(|| natural::order(&left.record.name, &right.record.name))
+    });
+    Ok(BackupList {
+        address: response.address,
+        backups,
+        unsaved_services: response.unsaved_services,
+    })
+}
+
+impl Ls {
+    pub(super) async fn run(self, host: &Host) -> Result<(), Error> {
+        const STATES: [&str; 5] = ["ok", "waiting", "failed", "late", "stopped"];
+        let mut states = vec![];
+        for filter in &self.list.filters {
+            let state = Some(filter.value.as_str())
+                .filter(|state| filter.key == "state" && STATES.contains(state));
+            let invalid = || {
+                Error::Usage(format!(
+                    "invalid filter {}={}: use state= with one of {}",
+                    filter.key,
+                    filter.value,
+                    STATES.join(", ")
+                ))
+            };
+            states.push(state.ok_or_else(invalid)?);
+        }
+        let connection = host.connect().await?;
+        let now = Timestamp::now();
+        let Some(service) = &self.service else {
+            let list = list(&connection).await?;
+            if list.address.is_empty() {
+                output::note(
+                    "the swarm has no repository for backups: run `swarmctl backup setup`",
+                );
+            }
+            let selected = list
+                .backups
+                .iter()
+                .filter(|view| states.is_empty() || states.contains(&view.record.state()));
+            return self.list.print(&COLUMNS, selected.map(|view| backup_row(view, now)).collect());
+        };
+        if service.is_empty() {
+            return Err(Error::Usage("the name of the service is empty".to_owned()));
+        }
+        let service = if service == SWARM_RECORD { String::new() } else { service.clone() };
+        let listed =
+            connection.backups().list_snapshots(ListSnapshotsRequest { service }).await?.snapshots;
+        let mut snapshots =
+            listed.into_iter().map(Snapshot::try_from).collect::<Result<Vec<_>, _>>()?;
+        snapshots.sort_by_key(|snapshot| {
+            (snapshot.slot, std::cmp::Reverse((snapshot.generation, snapshot.time)))
+        });
+        self.list.print(
+            &SNAPSHOT_COLUMNS,
+            snapshots.iter().map(|snapshot| snapshot_row(snapshot, now)).collect(),
+        )
+    }
+}
+
+/// The length of a pause, such as `0.6 s`.
+pub(super) fn pause(view: &BackupView) -> Option<String> {
+    let pause = view.record.result.pause;
+    (!pause.is_zero()).then(|| format!("{:.2} s", pause.as_secs_f64()))
+}
+
+fn backup_row(view: &BackupView, now: Timestamp) -> Row {
+    let record = &view.record;
+    let result = &record.result;
+    let saved_at = Some(result.saved_at).filter(|_| record.has_snapshot());
+    let or_dash = |text: Option<String>| {
+        text.filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned())
+    };
+    let cells = [
+        record.name.clone(),
+        or_dash(Some(view.node.clone())),
+        or_dash(saved_at.map(|time| human::ago(now, time))),
+        or_dash(pause(view)),
+        record.state().to_owned(),
+        result.error.clone(),
+        result.snapshot.clone(),
+        saved_at.map(|time| time.to_string()).unwrap_or_default(),
+    ];
+    row(&COLUMNS, cells.map(Into::into))
+}
+
+fn snapshot_row(snapshot: &Snapshot, now: Timestamp) -> Row {
+    let whole_seconds = Timestamp::from_secs(snapshot.time.since(Timestamp::default()).as_secs());
+    let cells = [
+        snapshot.short_id().to_owned(),
+        snapshot.slot.to_string(),
+        whole_seconds.to_string(),
+        human::ago(now, snapshot.time),
+        human::size(snapshot.size_bytes),
+        Vec::from_iter(snapshot.volumes.clone()).join(", "),
+    ];
+    row(&SNAPSHOT_COLUMNS, cells.map(Into::into))
+}

@@ -1,0 +1,79 @@
+//! The flags with which `backup setup` and `restore --from` reach a repository.
+
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use types::SecretBytes;
+use types::backup::Repository;
+use zeroize::Zeroizing;
+
+use crate::error::Error;
+use crate::flags::parse::env;
+
+/// Larger files are refused without reading them. All of them together have a lower limit.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+const BYTE_ORDER_MARK: &str = "\u{feff}";
+
+#[derive(Args, Debug)]
+#[group(id = "repository_flags")]
+pub(super) struct RepositoryFlags {
+    /// File with the variables of restic, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+    #[arg(long, value_name = "FILE")]
+    env_file: Vec<PathBuf>,
+    /// Private key for SFTP, without a passphrase
+    #[arg(long, value_name = "FILE")]
+    ssh_key: Option<PathBuf>,
+    /// Key of the SFTP server, as ssh-keyscan prints it
+    #[arg(long, value_name = "FILE")]
+    known_hosts: Option<PathBuf>,
+    /// Certificates to trust for the repository, instead of the public ones
+    #[arg(long, value_name = "FILE")]
+    cacert: Option<PathBuf>,
+    /// Image with restic 0.17 or later [default: restic/restic:0.18.1]
+    #[arg(long)]
+    image: Option<String>,
+}
+
+impl RepositoryFlags {
+    /// Reads the files. The caller must check the result.
+    pub(super) fn read(&self, address: &str, key: &[u8]) -> Result<Repository, Error> {
+        let variables = env::all(&self.env_file, &[], |name| std::env::var(name).ok())?;
+        let key = key.strip_prefix(BYTE_ORDER_MARK.as_bytes()).unwrap_or(key);
+        Ok(Repository {
+            address: address.to_owned(),
+            image: self.image.clone().unwrap_or_default(),
+            password: SecretBytes::new(key.to_vec()),
+            variables: variables
+                .iter()
+                .map(|variable| SecretBytes::new(plain(variable).into()))
+                .collect(),
+            ssh_key: SecretBytes::new(read_text(self.ssh_key.as_deref())?.into()),
+            known_hosts: read_text(self.known_hosts.as_deref())?,
+            ca_certificates: read_text(self.cacert.as_deref())?,
+            ..Repository::default()
+        })
+    }
+}
+
+/// Removes the quotes of a file that was written for a shell.
+fn plain(variable: &str) -> String {
+    let Some((name, value)) = variable.split_once('=') else { return variable.to_owned() };
+    let value = value.trim_end();
+    let unquoted =
+        ['"', '\''].iter().find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote));
+    format!("{name}={}", unquoted.unwrap_or(value))
+}
+
+/// The lines of a file as OpenSSH needs them, however an editor has saved it. Empty without a file.
+fn read_text(path: Option<&Path>) -> Result<String, Error> {
+    let Some(path) = path else { return Ok(String::new()) };
+    let mut text = Zeroizing::new(String::new());
+    std::fs::File::open(path)
+        .and_then(|file| file.take(FILE_BYTES_MAX).read_to_string(&mut text))
+        .map_err(|source| Error::File { path: path.to_owned(), source })?;
+    if text.trim().is_empty() {
+        return Err(Error::Usage(format!("{} is empty", path.display())));
+    }
+    Ok(text.trim_start_matches(BYTE_ORDER_MARK).lines().flat_map(|line| [line, "\n"]).collect())
+}

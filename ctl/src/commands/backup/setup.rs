@@ -1,0 +1,100 @@
+//! `swarmctl backup setup`: selects the destination of scheduled backups.
+
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use proto::backups::SetupRequest;
+use types::SecretBytes;
+use types::id::{OsRandom, RandomSource as _};
+use zeroize::Zeroizing;
+
+use super::repository::RepositoryFlags;
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::flags::secret_input::{self, KeyUse};
+use crate::output;
+
+/// Select the place where nodes save their volumes, and the swarm saves itself
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl backup setup s3:https://s3.example.com/acme --key-file backup.key --env-file s3.env
+  swarmctl backup setup sftp:me@nas.example.com:/backups --key-file backup.key \\
+      --ssh-key id_ed25519 --known-hosts known_hosts
+  swarmctl backup setup /mnt/backups --key-file backup.key
+
+The command saves the swarm there and restores it again, before it stores anything. Repeat it with
+the same key to change the credentials. Then select services with the flag --backup of
+`service create` or `service update`.")]
+pub(super) struct Setup {
+    /// s3:URL/BUCKET, rest:URL, sftp:USER@HOST:/PATH, or a directory that all nodes mount
+    #[arg(value_name = "REPOSITORY", required_unless_present = "remove")]
+    address: Option<String>,
+    /// File with the key that encrypts all backups; a missing file is created
+    #[arg(long, value_name = "FILE", required_unless_present = "remove")]
+    key_file: Option<PathBuf>,
+    #[command(flatten)]
+    repository: RepositoryFlags,
+    /// URL that the leader requests every 5 minutes while no backup is late
+    #[arg(long, value_name = "URL")]
+    ping: Option<String>,
+    /// End all backups, and forget the key and the credentials; the repository stays
+    #[arg(long, conflicts_with_all = ["address", "key_file", "ping", "repository_flags"])]
+    remove: bool,
+}
+
+impl Setup {
+    pub(super) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        connection.daemon()?; // Fails for a remote client.
+        let (Some(address), Some(key_file)) = (&self.address, &self.key_file) else {
+            connection.backups().setup(SetupRequest { repository: None }).await?;
+            return Ok(output::line(
+                "The swarm makes no further backups. The existing ones stay.",
+            )?);
+        };
+        let is_new = key_file != Path::new("-") && !key_file.exists();
+        let key = if is_new {
+            random_key()
+        } else {
+            secret_input::backup_key(Some(key_file), KeyUse::Encrypt)?
+        };
+        let mut repository = self.repository.read(address, &key)?;
+        repository.ping_url = SecretBytes::new(self.ping.unwrap_or_default().into());
+        repository.check().map_err(Error::Usage)?;
+        // The key must be on the disk before anything is encrypted with it.
+        if is_new {
+            write_key(key_file, &key)
+                .map_err(|source| Error::File { path: key_file.clone(), source })?;
+            output::note(format!("created the key {}", key_file.display()));
+        }
+        output::note("saving the swarm and restoring it again, to test the repository");
+        let request = SetupRequest { repository: Some((&repository).into()) };
+        let image = connection.backups().setup(request).await?.image;
+        if !image.contains('@') {
+            output::note(format!(
+                "warning: {image} is from no registry, so each node needs its own copy"
+            ));
+        }
+        Ok(output::text(format!(
+            "The swarm saves itself in {address} every hour.\n\
+             Keep the address, its credentials and the file {} outside of the swarm: without the key, nothing can be restored.\n\
+             To save the volumes of a service, run 'swarmctl service update --backup every=1h SERVICE'.\n",
+            key_file.display()
+        ))?)
+    }
+}
+
+/// 256 bits as hexadecimal digits.
+fn random_key() -> Zeroizing<Vec<u8>> {
+    let [first, second] = [OsRandom.bytes(), OsRandom.bytes()].map(u128::from_le_bytes);
+    Zeroizing::new(format!("{first:032x}{second:032x}").into_bytes())
+}
+
+fn write_key(path: &Path, key: &[u8]) -> std::io::Result<()> {
+    let mut file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(path)?;
+    file.write_all(key)?;
+    file.write_all(b"\n")?;
+    file.sync_all()
+}

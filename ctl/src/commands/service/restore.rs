@@ -1,0 +1,161 @@
+//! `swarmctl service restore`: brings back the volumes of a service from its backup.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use proto::control::RestoreServiceRequest;
+use proto::convert::MoveView;
+use types::Timestamp;
+use types::volume::old_copy_name;
+use types::volume_move::MovePhase;
+
+use crate::commands::backup::ls;
+use crate::commands::volume::mv;
+use crate::connection::connect::{Connection, Host};
+use crate::error::Error;
+use crate::output::{self, human};
+
+/// Restore the volumes of a service from its backup
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl service restore db
+  swarmctl service restore --snapshot 1a2b3c4d db
+  swarmctl service restore --copy db          For a drill, or to take single files
+  swarmctl service restore --lost             Every task whose data is gone
+
+A running task only stops when the restored volumes are complete and verified. The replaced ones
+stay as NAME.moved-ID. To cancel a restore, use `swarmctl volume move --cancel VOLUME`.")]
+pub(crate) struct Restore {
+    /// Service name or ID
+    #[arg(required_unless_present = "lost")]
+    service: Option<String>,
+    /// ID of a snapshot, as `backup ls SERVICE` shows it [default: the newest]
+    #[arg(long, value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    snapshot: Option<String>,
+    /// Slot of a service with several replicas
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
+    slot: Option<u64>,
+    /// Node for the volumes [default: their present node, or the suitable one with the fewest tasks]
+    #[arg(long, value_name = "NODE", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    to: Option<String>,
+    /// Create the volumes as NAME.restored-ID, and leave the service alone
+    #[arg(long)]
+    copy: bool,
+    /// Restore every task with a backup whose data is on no ready node
+    #[arg(long, conflicts_with_all = ["service", "snapshot", "slot", "copy"])]
+    lost: bool,
+    /// Confirm that the nodes with the data are switched off, if they are not ready
+    #[arg(short, long)]
+    yes: bool,
+}
+
+impl Restore {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let mut slots =
+            Vec::from_iter(self.service.clone().map(|key| (key, self.slot.unwrap_or(0))));
+        if self.lost {
+            let lost = ls::list(&connection).await?.backups.into_iter().filter(|view| view.is_lost);
+            slots.extend(lost.map(|view| (view.service, view.record.subject.slot)));
+            if slots.is_empty() {
+                return Ok(output::line(
+                    "No service with a backup has lost its data. A lost node is still Ready for some seconds.",
+                )?);
+            }
+        }
+        let mut switched_off = BTreeSet::new();
+        let mut errors = vec![];
+        for (key, slot) in slots {
+            let request = RestoreServiceRequest {
+                key,
+                slot,
+                snapshot: self.snapshot.clone().unwrap_or_default(),
+                to: self.to.clone().unwrap_or_default(),
+                copy: self.copy,
+                is_switched_off: false,
+            };
+            match self.restore(&connection, request, &mut switched_off).await {
+                Ok(()) => {}
+                Err(error @ (Error::Interrupted(_) | Error::Usage(_))) => return Err(error),
+                Err(error) => errors.push(error),
+            }
+        }
+        Error::join(errors)
+    }
+
+    /// `switched_off` has the nodes for which the user has already confirmed that.
+    async fn restore(
+        &self,
+        connection: &Connection,
+        request: RestoreServiceRequest,
+        switched_off: &mut BTreeSet<String>,
+    ) -> Result<(), Error> {
+        let control = connection.control();
+        let mut response = control.restore_service(request.clone()).await?;
+        if !response.absent_node.is_empty() {
+            let node = response.absent_node;
+            let warning = format!(
+                "Node {node} has the data of {}, and does not respond. Make sure that it is switched off: otherwise two copies of the service could run.",
+                request.key
+            );
+            if !self.yes && !switched_off.contains(&node) {
+                let confirmed = output::confirm_or_recommend(
+                    &warning,
+                    &format!("--yes if node {node} is switched off"),
+                )?;
+                if !confirmed {
+                    return Err(Error::Failed(format!("{} was not restored", request.key)));
+                }
+            }
+            switched_off.insert(node);
+            response = control
+                .restore_service(RestoreServiceRequest { is_switched_off: true, ..request })
+                .await?;
+        }
+        let view = tokio::select! {
+            view = mv::wait(connection, response.id) => view?,
+            _ = tokio::signal::ctrl_c() => return Err(Error::Interrupted(
+                "\nThe restore continues.\nRepeat the command to wait for it, or use `swarmctl volume move VOLUME --cancel`.".to_owned()
+            )),
+        };
+        self.describe(view)
+    }
+
+    fn describe(&self, view: MoveView) -> Result<(), Error> {
+        let MoveView { volume_move, from: source, to: target, report, .. } = view;
+        let name = volume_move
+            .restore
+            .as_ref()
+            .map(|restore| format!("{}.{}", restore.service_name, restore.subject.slot))
+            .unwrap_or_default();
+        if volume_move.phase == MovePhase::Canceled {
+            let error = volume_move.error;
+            return Err(Error::Failed(format!(
+                "failed to restore {name} on node {target}: {error}; nothing was changed"
+            )));
+        }
+        // The node forgets its report soon after the end.
+        let snapshot = if report.snapshot.is_empty() {
+            String::new()
+        } else {
+            let age = human::ago(Timestamp::now(), report.snapshot_time).to_lowercase();
+            format!(" from snapshot {} ({age})", report.snapshot)
+        };
+        output::note(format!("{name} is restored on node {target}{snapshot}"));
+        for volume in &volume_move.volumes {
+            if !self.copy {
+                let old = old_copy_name(volume, volume_move.id);
+                output::note(format!(
+                    "if node {source} still has volume {volume}, it keeps that as {old}"
+                ));
+            }
+            output::line(volume)?;
+        }
+        if volume_move.pending.contains(&volume_move.to) {
+            return Err(Error::Failed(format!(
+                "node {target} is no longer connected, and the task waits for it"
+            )));
+        }
+        Ok(())
+    }
+}

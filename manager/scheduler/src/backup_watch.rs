@@ -1,0 +1,215 @@
+//! The leader loop that keeps a record for each slot with a backup, marks late ones, and starts
+//! failovers.
+//!
+//! With `failover=2m`, the shim kills the task two minutes after its node sent the last request that
+//! a manager has granted. Managers only grant that to a ready node:
+//!
+//! ```text
+//!   0 s   the node sends a request, and gets a renewal
+//!   3 s   the leader sees that the node is no longer ready
+//! 120 s   the shim kills the task
+//! 153 s   the leader starts the restore. A new leader counts from its election.
+//! ```
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use store::{Action, Change, Object, Plan, PlanContext, Planner, State};
+use types::backup::{BackupRecord, BackupSettings, Backups, RestoreKind, SWARM_RECORD, Subject};
+use types::volume_move::{MovePhase, VolumeMove};
+use types::{Cluster, NodeId, Timestamp};
+
+use crate::backups::{holder, is_ready, latest_task, slots};
+use crate::moves::{RestoreRequest, plan_restore};
+
+/// Added to a lease, for clocks that run at different speeds and for the kill itself.
+const LEASE_MARGIN: Duration = Duration::from_secs(30);
+/// Time between a failover that was canceled, and the next attempt.
+const RETRY_PAUSE: Duration = Duration::from_mins(1);
+/// The number of records that outlast their service. They are part of the cluster object.
+const REMOVED_SLOTS_MAX: usize = 100;
+
+#[derive(Debug, Default)]
+pub struct BackupWatch {
+    /// The nodes with leases that were not ready at any time since then.
+    absent_since: BTreeMap<NodeId, Timestamp>,
+}
+
+impl Planner for BackupWatch {
+    // There are few records, so each plan reads all of them.
+    fn observe(&mut self, change: &Change) {
+        if let Some(Object::Node(node)) = &change.new
+            && is_ready(node)
+        {
+            self.absent_since.remove(&node.id);
+        }
+    }
+
+    fn resync(&mut self, _state: &State) {
+        // A node may have been ready during the changes that this planner has missed.
+        self.absent_since.clear();
+    }
+
+    fn mark_last_plan(&mut self) -> bool {
+        true
+    }
+
+    fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
+        let state = context.state;
+        let mut plan = Plan::default();
+        let (Some(cluster), Some(backups)) = (state.cluster(), state.backups()) else {
+            return plan;
+        };
+        let records = current_records(state, backups, context.now);
+        for late_at in
+            records.iter().filter(|record| !record.is_late).filter_map(BackupRecord::late_at)
+        {
+            plan.wake_at_latest(late_at);
+        }
+        let mut failover = None;
+        for record in &records {
+            // Each slot is examined, so that all timers run, but one plan starts only one restore.
+            let kind = self.due_restore(state, record, context.now, &mut plan);
+            if let (Some(kind), None) = (kind, &failover) {
+                let request =
+                    RestoreRequest { subject: record.subject, snapshot: "", to: None, kind };
+                let id = u128::from_le_bytes(context.ids.bytes()) as u64;
+                // Without a suitable node, the task waits until that changes.
+                failover = plan_restore(state, &request, id, context.now).ok();
+            }
+        }
+        if records == backups.records && failover.is_none() {
+            return plan;
+        }
+        // This update changes nothing, but makes the transaction fail if the node has returned.
+        let source = failover.as_ref().and_then(|moving| state.node(moving.from));
+        let condition = source.map(|node| Action::Update(Object::Node(node.clone())));
+        let mut cluster = Cluster::clone(cluster);
+        cluster.backups = Some(Backups { records, ..backups.clone() });
+        cluster.volume_moves.extend(failover);
+        plan.transactions
+            .push(condition.into_iter().chain([Action::Update(cluster.into())]).collect());
+        plan
+    }
+}
+
+impl BackupWatch {
+    /// The kind of restore that a slot with `failover` needs now.
+    fn due_restore(
+        &mut self,
+        state: &State,
+        record: &BackupRecord,
+        now: Timestamp,
+        plan: &mut Plan,
+    ) -> Option<RestoreKind> {
+        let subject = record.subject;
+        let settings = state.service(subject.service?)?.spec.backup()?;
+        if settings.failover.is_zero() || !record.expected_since.is_set() {
+            return None;
+        }
+        let volumes = &record.result.volumes;
+        let node_id = holder(state, subject, volumes.first()?)?;
+        let (kind, mut due_at) =
+            if let Some(node) = state.node(node_id).filter(|node| is_ready(node)) {
+                // A node that has returned without the data has no copy that could be live.
+                node.missing_volumes().iter().find(|name| volumes.contains(*name))?;
+                (RestoreKind::Replace, now)
+            } else {
+                let lease = record.lease?;
+                let since = *self.absent_since.entry(node_id).or_insert(now);
+                // A later task may have started there without a lease.
+                let latest = latest_task(state, subject, |task| task.node_id.is_some());
+                if latest.is_some_and(|task| task.id != lease.task) {
+                    return None;
+                }
+                (RestoreKind::Failover, since.plus(lease.duration + LEASE_MARGIN))
+            };
+        match last_restore(state, subject) {
+            Some(moving) if moving.phase == MovePhase::Canceled => {
+                due_at = due_at.max(moving.changed_at.plus(RETRY_PAUSE));
+            }
+            Some(moving) if moving.pending.contains(&moving.to) => return None,
+            Some(_) | None => {}
+        }
+        if now < due_at {
+            plan.wake_at_latest(due_at);
+            return None;
+        }
+        Some(kind)
+    }
+}
+
+fn last_restore(state: &State, subject: Subject) -> Option<&VolumeMove> {
+    state.volume_moves().iter().rfind(|moving| {
+        let restore = moving.restore.as_ref();
+        restore
+            .is_some_and(|restore| restore.subject == subject && restore.kind != RestoreKind::Copy)
+    })
+}
+
+/// The records as they should be, sorted by their subject. A slot that its service has given up
+/// keeps its record if it has a backup, so that it does not return without its data.
+fn current_records(state: &State, backups: &Backups, now: Timestamp) -> Vec<BackupRecord> {
+    let mut records = vec![];
+    let mut add = |subject, name, settings: BackupSettings, is_expected: bool| {
+        let mut record = state.backup_record(subject).cloned().unwrap_or_default();
+        record = BackupRecord { subject, name, every: settings.every, ..record };
+        if !is_expected {
+            record.expected_since = Timestamp::default();
+        } else if !record.expected_since.is_set() {
+            record.expected_since = now;
+        }
+        record.is_late = record.late_at().is_some_and(|late_at| late_at <= now);
+        record.lease = record.lease.filter(|_| !settings.failover.is_zero());
+        if is_expected || !record.result.volumes.is_empty() {
+            records.push(record);
+        }
+    };
+    add(Subject::SWARM, SWARM_RECORD.to_owned(), BackupSettings::HOURLY, true);
+    for service in state.services() {
+        let Some(settings) = service.spec.backup() else { continue };
+        let expected = slots(state, service);
+        let stored = backups.records.iter().map(|record| record.subject);
+        let mut all = expected.clone();
+        all.extend(
+            stored
+                .filter(|subject| subject.service == Some(service.id))
+                .map(|subject| subject.slot),
+        );
+        for slot in all {
+            let subject = Subject { service: Some(service.id), slot };
+            add(
+                subject,
+                format!("{}.{slot}", service.spec.name),
+                settings,
+                expected.contains(&slot),
+            );
+        }
+    }
+    records.extend(records_of_removed_services(state, backups, &records));
+    records.sort_by_key(|record| record.subject);
+    records
+}
+
+/// These stay until a service with the same name continues them, which thus does not start empty.
+fn records_of_removed_services(
+    state: &State,
+    backups: &Backups,
+    current: &[BackupRecord],
+) -> Vec<BackupRecord> {
+    let left = backups.records.iter().filter(|record| {
+        record.subject.service.is_some_and(|id| state.service(id).is_none())
+            && !record.result.volumes.is_empty()
+            && current.iter().all(|other| other.name != record.name)
+    });
+    let stopped = |record: &BackupRecord| BackupRecord {
+        expected_since: Timestamp::default(),
+        is_late: false,
+        lease: None,
+        ..record.clone()
+    };
+    let mut records: Vec<_> = left.map(stopped).collect();
+    records.sort_by_key(|record| std::cmp::Reverse(record.result.saved_at));
+    records.truncate(REMOVED_SLOTS_MAX);
+    records
+}

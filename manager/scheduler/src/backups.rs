@@ -1,0 +1,191 @@
+//! Decides which volumes are saved, and where the data of a slot is.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use store::State;
+use types::backup::{BackupOrder, BackupView, Backups, Lease, Repository, RestoreKind, Subject};
+use types::container_spec::Mount;
+use types::node::NodeState;
+use types::service::labels::BACKUP_COMMAND;
+use types::{Node, NodeId, Service, Task, TaskSpec, TaskState};
+
+use crate::holders::{current_node, hostname, volumes_of};
+use crate::missing::directory_mounts;
+use crate::volumes::{fixed_name, has_node_in_name, has_task_in_name};
+
+/// The mounts that a backup covers: local named volumes, whose names stay when a task is replaced.
+pub fn saved_mounts(spec: &TaskSpec) -> impl Iterator<Item = &Mount> {
+    directory_mounts(spec).filter(|mount| !has_task_in_name(mount) && !has_node_in_name(mount))
+}
+
+fn saved_volumes(task: &Task) -> BTreeSet<String> {
+    saved_mounts(&task.spec).filter_map(|mount| fixed_name(mount, task)).collect()
+}
+
+/// The slots that a service has, also if their tasks wait or have failed.
+#[must_use]
+pub fn slots(state: &State, service: &Service) -> BTreeSet<u64> {
+    let tasks = state.tasks_of_service(service.id);
+    tasks.filter(|task| task.desired_state < TaskState::Remove).map(|task| task.slot).collect()
+}
+
+/// The latest task of a slot that meets a condition.
+pub(crate) fn latest_task(
+    state: &State,
+    subject: Subject,
+    is_suitable: impl Fn(&Task) -> bool,
+) -> Option<&Task> {
+    let tasks = state.tasks_in_slot(subject.service?, subject.slot).map(AsRef::as_ref);
+    tasks.filter(|task| is_suitable(task)).max_by_key(|task| (task.meta.created_at, task.id))
+}
+
+/// Whether a task shall run, and has the valid copy of its volumes.
+#[must_use]
+pub fn is_current(state: &State, task: &Task) -> bool {
+    task.is_runnable() && !state.volume_moves().iter().any(|moving| moving.evicts(task.id))
+}
+
+fn running_task(state: &State, subject: Subject) -> Option<&Task> {
+    latest_task(state, subject, |task| {
+        task.status.state == TaskState::Running && is_current(state, task)
+    })
+}
+
+/// The node that has or had the valid copy of a slot's volume. It may have been removed.
+pub(crate) fn holder(state: &State, subject: Subject, volume: &str) -> Option<NodeId> {
+    let has_volume = |task: &Task| task.node_id.is_some() && saved_volumes(task).contains(volume);
+    // A task that was rejected has never had the data.
+    let has_had_data =
+        |task: &Task| task.holds_resources() || task.status.container_status.is_some();
+    if let Some(task) = latest_task(state, subject, |task| has_volume(task) && has_had_data(task)) {
+        return current_node(state, task, volume);
+    }
+    let saved_on = state.backup_record(subject).and_then(|record| record.result.node);
+    let nodes = state.nodes().filter(|node| volumes_of(state, node).contains(volume));
+    let holders: Vec<NodeId> = nodes.map(|node| node.id).collect();
+    match holders[..] {
+        [only] => Some(only),
+        _ => saved_on,
+    }
+}
+
+pub(crate) fn is_ready(node: &Node) -> bool {
+    node.status.state == NodeState::Ready
+}
+
+/// The state of all backups, for users.
+#[must_use]
+pub fn views(state: &State) -> Vec<BackupView> {
+    let records = state.backups().into_iter().flat_map(|backups| &backups.records);
+    let views = records.filter_map(|record| {
+        let mut view =
+            BackupView { record: record.clone(), is_running: true, ..BackupView::default() };
+        let Some(id) = record.subject.service else { return Some(view) };
+        let spec = &state.service(id)?.spec;
+        let running = running_task(state, record.subject);
+        let volumes =
+            latest_task(state, record.subject, |_| true).map(saved_volumes).unwrap_or_default();
+        let holder = volumes.first().and_then(|volume| holder(state, record.subject, volume));
+        let ready_holder = holder.and_then(|id| state.node(id)).filter(|node| is_ready(node));
+        view.service.clone_from(&spec.name);
+        view.node = holder.map(|id| hostname(state, id)).unwrap_or_default();
+        view.is_running = running.is_some() && ready_holder.is_some();
+        let has_data = ready_holder.is_some_and(|node| {
+            volumes.is_subset(&volumes_of(state, node))
+                && !node.missing_volumes().iter().any(|name| volumes.contains(name))
+        });
+        view.is_lost = holder.is_some() && !view.is_running && !has_data;
+        view.lacks_lease = spec.backup().is_some_and(|settings| !settings.failover.is_zero())
+            && running.is_some_and(|task| record.lease.is_none_or(|lease| lease.task != task.id));
+        Some(view)
+    });
+    views.collect()
+}
+
+/// The backups that a node must make.
+#[must_use]
+pub fn orders(state: &State, node: NodeId) -> Vec<BackupOrder> {
+    let Some(backups) = state.backups() else { return vec![] };
+    state.tasks_on_node(node).filter_map(|task| order(state, backups, task)).collect()
+}
+
+fn order(state: &State, backups: &Backups, task: &Task) -> Option<BackupOrder> {
+    let subject = task.backup_subject();
+    let record = backups.record(subject)?;
+    let spec = &state.service(task.service_id)?.spec;
+    let volumes = saved_volumes(task);
+    if running_task(state, subject)?.id != task.id || volumes.is_empty() {
+        return None;
+    }
+    // The records are sorted by slot.
+    let siblings =
+        || backups.records.iter().filter(|other| other.subject.service == subject.service);
+    let first = siblings().find(|other| running_task(state, other.subject).is_some())?;
+    let is_first = first.subject == subject;
+    let has_repository = siblings().any(types::backup::BackupRecord::has_snapshot);
+    // Two nodes that create a repository at once would destroy it, so the others wait for the first.
+    if !is_first && !has_repository && first.result.error.is_empty() {
+        return None;
+    }
+    let name = Repository::name_of_service(&spec.name);
+    let created_secs = Duration::from_nanos(task.meta.created_at.0).as_secs();
+    // An older task can be the valid one again, after a rollback. A task on another node must
+    // exceed the stored generation, even if the clock of the leader was set back.
+    let has_moved = record.result.node.is_some_and(|node| Some(node) != task.node_id);
+    Some(BackupOrder {
+        task: task.id,
+        record: record.clone(),
+        settings: spec.backup()?,
+        command: spec.labels.get(BACKUP_COMMAND).cloned().unwrap_or_default(),
+        volumes,
+        generation: created_secs.max(record.result.generation.saturating_add(has_moved.into())),
+        repository: store::backups::repository(&state.backup_destination()?, &name),
+        set_up_at: backups.set_up_at,
+        may_prune: is_first,
+        may_create: is_first && !has_repository,
+    })
+}
+
+/// The leases of a node's tasks with volumes. A lease only ends after the managers have forgotten
+/// it, because they rely on it until then.
+#[must_use]
+pub fn leases(state: &State, node: NodeId) -> Vec<Lease> {
+    if state.backups().is_none() {
+        return vec![];
+    }
+    let tasks = state.tasks_on_node(node).filter(|task| {
+        task.status.state == TaskState::Running
+            && is_current(state, task)
+            && saved_mounts(&task.spec).next().is_some()
+    });
+    let lease_of = |task: &Task| {
+        let wanted =
+            state.service(task.service_id)?.spec.backup().map(|settings| settings.failover);
+        let stored = state.backup_record(task.backup_subject()).and_then(|record| record.lease);
+        let duration = wanted.filter(|time| !time.is_zero()).or(stored.map(|lease| lease.duration));
+        Some(Lease { task: task.id, duration: duration.unwrap_or_default() })
+    };
+    tasks.filter_map(|task| lease_of(task)).collect()
+}
+
+/// Whether a task may run for another lease. `state` must be confirmed by a quorum.
+///
+/// A node that is ready gets renewals, so its last one was requested before the leader saw another
+/// state. [`crate::BackupWatch`] counts from that time.
+#[must_use]
+pub fn may_renew(state: &State, node: NodeId, lease: Lease) -> bool {
+    let Some(task) = state.task(lease.task).filter(|task| task.node_id == Some(node)) else {
+        return false;
+    };
+    let stored = state.backup_record(task.backup_subject()).and_then(|record| record.lease);
+    let is_failing_over = state.volume_moves().iter().any(|moving| {
+        moving.from == node
+            && !moving.phase.is_decided()
+            && moving.restore.as_ref().is_some_and(|restore| restore.kind == RestoreKind::Failover)
+    });
+    state.node(node).is_some_and(|node| is_ready(node))
+        && is_current(state, task)
+        && stored.is_none_or(|stored| lease.duration <= stored.duration)
+        && !is_failing_over
+}

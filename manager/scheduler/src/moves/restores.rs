@@ -1,0 +1,208 @@
+//! Restores: moves whose target takes the data from a snapshot.
+//!
+//! The source, which has or had the valid copy, sends nothing. It can be down, removed, or the
+//! target itself, and only learns of the move at the switch, after which it renames its copy.
+//!
+//! ```text
+//! Copying    the target restores the volumes under other names, while tasks can run
+//! Stopping   it has verified them, so the tasks are stopped
+//! Switched   the tasks have ended, or their node is gone; the target renames the volumes
+//! ```
+
+use std::collections::BTreeSet;
+
+use store::State;
+use types::backup::{Restore, RestoreKind, RestoredVolume, Subject};
+use types::feature_level::{BACKUP_LEVEL, supports};
+use types::node::{Availability, NodeState};
+use types::volume::restored_name;
+use types::volume_move::{MovePhase, MoveStep, VolumeMove};
+use types::{Cluster, Node, NodeId, Service, TaskId, Timestamp};
+
+use super::phases::{connected_node, step_of, tasks_with_volumes, working_target};
+use super::start::{Group, best_target, check_room};
+use crate::backups::{holder, latest_task, saved_mounts};
+use crate::volumes::fixed_name;
+
+#[derive(Clone, Copy, Debug)]
+pub struct RestoreRequest<'a> {
+    pub subject: Subject,
+    /// The start of a snapshot's ID; empty for the newest one.
+    pub snapshot: &'a str,
+    /// `None` for the node with the volumes, or else the suitable one with the fewest tasks.
+    pub to: Option<NodeId>,
+    pub kind: RestoreKind,
+}
+
+/// Returns a new move with this ID, or the stored one that already does what is requested.
+///
+/// # Errors
+/// Names the obstacle for the user.
+pub fn plan_restore(
+    state: &State,
+    request: &RestoreRequest<'_>,
+    id: u64,
+    now: Timestamp,
+) -> Result<VolumeMove, String> {
+    let RestoreRequest { subject, snapshot, to, kind } = *request;
+    let service =
+        subject.service.and_then(|id| state.service(id)).ok_or("the service was removed")?;
+    let volumes = volumes_of_slot(state, service, subject)?;
+    let mut names: BTreeSet<String> = volumes.iter().map(|volume| volume.name.clone()).collect();
+    let source = holder(state, subject, &volumes[0].name);
+    if kind == RestoreKind::Copy {
+        names = names.iter().map(|name| restored_name(name, id)).collect();
+    }
+    // Other slots can have volumes with the same names on their own nodes.
+    let unfinished = state.volume_moves().iter().find(|moving| {
+        let concerns_source = [Some(moving.from), Some(moving.to)].contains(&source);
+        let concerns_slot = moving.restore.as_ref().is_some_and(|other| other.subject == subject);
+        let is_awaited = moving.phase != MovePhase::Canceled && moving.pending.contains(&moving.to);
+        is_awaited && (concerns_source || concerns_slot) && !moving.volumes.is_disjoint(&names)
+    });
+    if let Some(moving) = unfinished {
+        let is_same = moving.restore.as_ref().is_some_and(|other| other.snapshot == snapshot);
+        if is_same && to.is_none_or(|to| to == moving.to) {
+            return Ok(moving.clone());
+        }
+        // The loss of the target after a switch must not prevent the next restore.
+        let is_target_ready =
+            state.node(moving.to).is_some_and(|node| node.status.state == NodeState::Ready);
+        if !moving.phase.is_decided() || is_target_ready {
+            return Err(format!("a move or a restore of volume {} has not ended", volumes[0].name));
+        }
+    }
+    check_room(state)?;
+    let target = select_target(state, service, &names, source, to)?;
+    let service_name = service.spec.name.clone();
+    Ok(VolumeMove {
+        id,
+        volumes: names,
+        from: source.filter(|_| kind != RestoreKind::Copy).unwrap_or(target),
+        to: target,
+        phase: MovePhase::Copying,
+        pending: [target].into(),
+        tasks: BTreeSet::new(),
+        error: String::new(),
+        changed_at: now,
+        restore: Some(Restore {
+            subject,
+            service_name,
+            snapshot: snapshot.to_owned(),
+            volumes,
+            kind,
+        }),
+    })
+}
+
+/// The volumes that the next task of a slot mounts. There is at least one.
+fn volumes_of_slot(
+    state: &State,
+    service: &Service,
+    subject: Subject,
+) -> Result<Vec<RestoredVolume>, String> {
+    let name = &service.spec.name;
+    let task = latest_task(state, subject, |_| true);
+    let mut volumes = vec![];
+    for mount in saved_mounts(&service.spec.task) {
+        let without_task = (!mount.source.contains("{{")).then(|| mount.source.clone());
+        let volume =
+            task.and_then(|task| fixed_name(mount, task)).or(without_task).ok_or_else(|| {
+                format!("service {name} has no slot {}: scale it first", subject.slot)
+            })?;
+        volumes.push(RestoredVolume { name: volume, labels: mount.volume.labels.clone() });
+    }
+    volumes.sort_by(|left, right| left.name.cmp(&right.name));
+    volumes.dedup_by(|left, right| left.name == right.name);
+    if volumes.is_empty() {
+        return Err(format!("service {name} has no local named volume"));
+    }
+    Ok(volumes)
+}
+
+fn select_target(
+    state: &State,
+    service: &Service,
+    names: &BTreeSet<String>,
+    source: Option<NodeId>,
+    requested: Option<NodeId>,
+) -> Result<NodeId, String> {
+    let is_usable = |node: &Node| {
+        node.status.state == NodeState::Ready
+            && node.spec.availability == Availability::Active
+            && supports(node, BACKUP_LEVEL)
+            && types::constraint::all_match(&service.spec.task.placement.constraints, node)
+    };
+    let own_node = source.and_then(|id| state.node(id)).filter(|node| is_usable(node));
+    match own_node {
+        // The other requirements are not checked, because the slot's own task may be in their way.
+        Some(node) if requested.is_none_or(|to| to == node.id) => Ok(node.id),
+        Some(_) | None => best_target(state, &Group::of_restore(service, names.clone()), requested),
+    }
+}
+
+/// Advances a restore that is not decided yet. An error cancels it.
+pub(super) fn advance(
+    state: &State,
+    moving: &mut VolumeMove,
+    restore: &Restore,
+) -> Result<(), String> {
+    let target = working_target(state, moving)?;
+    let source = state.node(moving.from);
+    let is_source_ready = source.is_some_and(|node| node.status.state == NodeState::Ready);
+    match restore.kind {
+        RestoreKind::Failover if is_source_ready => {
+            return Err("the node with the data has returned".to_owned());
+        }
+        RestoreKind::Replace if source.is_some() => drop(connected_node(state, moving.from)?),
+        _ => {}
+    }
+    if target.status.state != NodeState::Ready || step_of(target, moving.id) != MoveStep::Verified {
+        return Ok(());
+    }
+    if restore.kind == RestoreKind::Copy {
+        moving.phase = MovePhase::Switched;
+        return Ok(());
+    }
+    // The scheduler can have assigned another task to the source before it saw `Stopping`.
+    let tasks = source.map(|node| tasks_with_volumes(state, node, &moving.volumes));
+    moving
+        .tasks
+        .extend(tasks.unwrap_or_default().into_iter().chain(tasks_of_slot(state, restore.subject)));
+    let mut tasks = moving.tasks.iter().filter_map(|task| state.task(*task));
+    let have_ended = !tasks.any(|task| task.holds_resources());
+    let is_source_gone =
+        source.is_none() || (!is_source_ready && restore.kind != RestoreKind::Replace);
+    if moving.phase == MovePhase::Copying {
+        moving.phase = MovePhase::Stopping;
+    } else if is_source_gone || (is_source_ready && have_ended) {
+        moving.phase = MovePhase::Switched;
+        moving.pending.extend(source.map(|node| node.id));
+    }
+    Ok(())
+}
+
+/// The tasks of a slot that were assigned to a node.
+fn tasks_of_slot(state: &State, subject: Subject) -> impl Iterator<Item = TaskId> {
+    let tasks =
+        subject.service.into_iter().flat_map(move |id| state.tasks_in_slot(id, subject.slot));
+    tasks.filter(|task| task.node_id.is_some()).map(|task| task.id)
+}
+
+/// Records in the cluster that a restore has switched: its volumes are no longer lost, and a backup
+/// follows.
+pub(super) fn note_switch(cluster: &mut Cluster, moving: &VolumeMove) {
+    let Some(restore) = moving.restore.as_ref().filter(|restore| restore.kind != RestoreKind::Copy)
+    else {
+        return;
+    };
+    cluster
+        .lost_volumes
+        .retain(|lost| lost.node != moving.from || !moving.volumes.contains(&lost.name));
+    if let Some(record) =
+        cluster.backups.as_mut().and_then(|backups| backups.record_mut(restore.subject))
+    {
+        record.requests += 1;
+        record.lease = None;
+    }
+}

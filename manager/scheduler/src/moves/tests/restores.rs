@@ -1,0 +1,183 @@
+//! Restores, late backups and failovers. Task 1 has a backup and a lease of two minutes.
+
+use std::time::Duration;
+
+use types::backup::{BackupRecord, BackupResult, Backups, Lease, RestoreKind};
+use types::service::labels::BACKUP;
+
+use super::*;
+use crate::BackupWatch;
+use crate::backups::{leases, may_renew};
+
+const LEASE: Duration = Duration::from_secs(120);
+
+fn lease() -> Lease {
+    Lease { task: TaskId::from_number(1), duration: LEASE }
+}
+
+impl World {
+    fn with_backup() -> Self {
+        let mut world = Self::new();
+        world.edit_service(|service| {
+            service.spec.labels.insert(BACKUP.to_owned(), "every=1m,failover=2m".to_owned());
+        });
+        let result = BackupResult {
+            snapshot: "1a2b".to_owned(),
+            saved_at: Timestamp::from_secs(NOW_SECS),
+            node: Some(NodeId::from_number(1)),
+            volumes: ["db", "wal"].map(str::to_owned).into(),
+            ..BackupResult::default()
+        };
+        let record = BackupRecord {
+            subject: world.task(1).backup_subject(),
+            result,
+            lease: Some(lease()),
+            ..BackupRecord::default()
+        };
+        let mut cluster = Cluster::clone(world.state.cluster().unwrap());
+        cluster.backups = Some(Backups { records: vec![record], ..Backups::default() });
+        world.apply(vec![Action::Update(cluster.into())]);
+        world
+    }
+
+    fn start_restore(&mut self, kind: RestoreKind) {
+        let request =
+            RestoreRequest { subject: self.task(1).backup_subject(), snapshot: "", to: None, kind };
+        let planned =
+            plan_restore(&self.state, &request, 7, Timestamp::from_secs(NOW_SECS)).unwrap();
+        let mut cluster = Cluster::clone(self.state.cluster().unwrap());
+        cluster.volume_moves.push(planned);
+        self.apply(vec![Action::Update(cluster.into())]);
+    }
+
+    fn set_state(&mut self, node_number: u128, state: NodeState) {
+        self.edit_node(node_number, |node| node.status.state = state);
+    }
+
+    /// The actions of the watch, `secs` after the last backup.
+    fn watch_plan(&self, watch: &mut BackupWatch, secs: u64) -> Vec<Action> {
+        let now = Timestamp::from_secs(NOW_SECS + secs);
+        watch
+            .plan(&mut PlanContext { state: &self.state, now, ids: &mut OsRandom })
+            .transactions
+            .concat()
+    }
+
+    /// Runs the watch, and returns whether a restore is stored afterward.
+    fn has_restore_at(&mut self, watch: &mut BackupWatch, secs: u64) -> bool {
+        self.apply(self.watch_plan(watch, secs));
+        !self.state.volume_moves().is_empty()
+    }
+}
+
+#[test]
+fn task_only_stops_for_a_verified_copy_and_waits_for_its_name() {
+    let mut world = World::with_backup();
+    world.start_restore(RestoreKind::Replace);
+    world.report(1, MoveStep::Copying);
+    assert!(!world.latest_move().evicts(TaskId::from_number(1)));
+    world.report(1, MoveStep::Verified);
+    world.plan_at(NOW_SECS);
+    assert_eq!(world.latest_move().phase, MovePhase::Stopping);
+    world.replace_task();
+    assert_eq!((world.latest_move().phase, world.successor_node()), (MovePhase::Switched, None));
+    world.report(1, MoveStep::Finished);
+    assert_eq!(world.successor_node(), Some(NodeId::from_number(1)));
+}
+
+#[test]
+fn source_that_is_lost_or_returns_decides_by_the_kind() {
+    for (kind, source, expected) in [
+        (RestoreKind::Replace, NodeState::Down, MovePhase::Canceled),
+        (RestoreKind::Replace, NodeState::Unknown, MovePhase::Stopping),
+        (RestoreKind::SwitchedOff, NodeState::Down, MovePhase::Switched),
+        (RestoreKind::SwitchedOff, NodeState::Ready, MovePhase::Stopping),
+        (RestoreKind::Failover, NodeState::Disconnected, MovePhase::Switched),
+        (RestoreKind::Failover, NodeState::Ready, MovePhase::Canceled),
+    ] {
+        let mut world = World::with_backup();
+        world.set_state(1, NodeState::Unknown);
+        world.start_restore(kind);
+        world.set_state(1, source);
+        world.report(2, MoveStep::Verified);
+        world.plan_at(NOW_SECS);
+        assert_eq!(world.latest_move().phase, expected, "{kind:?} with a source that is {source}");
+    }
+}
+
+#[test]
+fn slot_with_a_backup_never_gets_an_empty_volume() {
+    let mut world = World::with_backup();
+    world.set_volumes(1, &["wal"]);
+    world.replace_task();
+    assert_eq!(world.successor_node(), None);
+    let reason = &world.task(2).status.err;
+    assert!(reason.contains("volume create") && reason.contains("service restore"), "{reason}");
+}
+
+#[test]
+fn service_with_the_name_of_a_removed_one_continues_its_record() {
+    let mut world = World::with_backup();
+    world.has_restore_at(&mut BackupWatch::default(), 0);
+    let old = Service::clone(world.state.service(ServiceId::from_number(1)).unwrap());
+    world.remove_task(1);
+    world.apply(vec![Action::Remove { id: store::ObjectId::Service(old.id), version: None }]);
+    world.has_restore_at(&mut BackupWatch::default(), 0);
+    let successor = Task { slot: 1, ..task(2, 2, &old.spec.task) };
+    let subject = successor.backup_subject();
+    let new = Service { id: successor.service_id, ..old };
+    world.apply(vec![Action::Create(new.into()), Action::Create(successor.into())]);
+    world.set_volumes(1, &[]);
+    world.plan_at(NOW_SECS);
+    assert_eq!(world.successor_node(), None);
+
+    world.has_restore_at(&mut BackupWatch::default(), 0);
+    let backups = world.state.backups().unwrap();
+    assert_eq!(backups.records.len(), 2, "the swarm and the slot");
+    assert!(backups.record(subject).unwrap().has_snapshot());
+}
+
+#[test]
+fn failover_waits_for_the_lease_and_a_new_leader_begins_again() {
+    let mut world = World::with_backup();
+    let node = NodeId::from_number(1);
+    assert!(may_renew(&world.state, node, lease()));
+    assert!(!may_renew(&world.state, node, Lease { duration: 2 * LEASE, ..lease() }));
+    world.set_state(1, NodeState::Down);
+    assert!(!may_renew(&world.state, node, lease()));
+    let mut watch = BackupWatch::default();
+    assert!(!world.has_restore_at(&mut watch, 0) && !world.has_restore_at(&mut watch, 149));
+    assert_eq!(world.state.backup_record(world.task(1).backup_subject()).unwrap().state(), "late");
+    watch.resync(&world.state);
+    assert!(!world.has_restore_at(&mut watch, 150) && !world.has_restore_at(&mut watch, 299));
+
+    // A node that returns between the plan and its commit may have got a renewal.
+    let outdated = world.watch_plan(&mut watch, 300);
+    world.set_state(1, NodeState::Down);
+    let version = Version { index: world.state.version().index + 1 };
+    let transaction = Transaction { now: Timestamp::from_secs(NOW_SECS), actions: outdated };
+    assert!(world.state.clone().apply(version, &transaction).is_err());
+    assert!(world.has_restore_at(&mut watch, 300));
+    world.set_state(1, NodeState::Ready);
+    assert!(!may_renew(&world.state, node, lease()));
+}
+
+#[test]
+fn task_without_a_lease_does_not_fail_over() {
+    let mut world = World::with_backup();
+    world.replace_task();
+    assert_eq!(world.successor_node(), Some(NodeId::from_number(1)));
+    world.set_state(1, NodeState::Down);
+    let mut watch = BackupWatch::default();
+    assert!(!world.has_restore_at(&mut watch, 0) && !world.has_restore_at(&mut watch, 1000));
+}
+
+#[test]
+fn lease_only_ends_after_the_managers_have_forgotten_it() {
+    let mut world = World::with_backup();
+    world.edit_service(|service| drop(service.spec.labels.remove(BACKUP)));
+    let node = NodeId::from_number(1);
+    assert_eq!(leases(&world.state, node), [lease()]);
+    world.has_restore_at(&mut BackupWatch::default(), 0);
+    assert_eq!(leases(&world.state, node), [Lease { duration: Duration::ZERO, ..lease() }]);
+}

@@ -1,0 +1,177 @@
+//! The RPCs of scheduled backups that run restic on this machine, or that come from nodes.
+
+mod swarm;
+
+use std::sync::{Arc, Weak};
+
+use api_grpc::status;
+use futures::stream;
+use manager::control_api::SlotResult;
+use manager::store::backups::repository;
+use proto::backups::backups_server::{Backups, BackupsServer};
+use proto::backups::{
+    FetchSwarmRequest, FetchSwarmResponse, ListSnapshotsRequest, ListSnapshotsResponse,
+    ReportRequest, ReportResponse, SetupRequest, SetupResponse,
+};
+use proto::rpc::{Responses, streamed};
+pub(crate) use swarm::keep_schedule;
+use tonic::{Request, Response, Status};
+use types::Timestamp;
+use types::backup::{IMAGE_DEFAULT, Lease, Repository};
+use worker::restic;
+
+use self::swarm::SwarmBackup;
+use crate::environment::Environment;
+
+const CHUNK_BYTES: usize = 1 << 20;
+/// The longest name of a service that is looked up.
+const NAME_BYTES_MAX: usize = 255;
+
+pub(crate) fn service(environment: &Arc<Environment>) -> BackupsServer {
+    BackupsServer::new(BackupService(Arc::downgrade(environment)))
+}
+
+/// The reference is weak, because connections can outlast the daemon.
+struct BackupService(Weak<Environment>);
+
+impl BackupService {
+    fn environment(&self) -> Result<Arc<Environment>, Status> {
+        self.0.upgrade().ok_or_else(|| Status::unavailable("the daemon is stopping"))
+    }
+}
+
+fn invalid(error: impl std::fmt::Display) -> Status {
+    Status::invalid_argument(error.to_string())
+}
+
+/// Converts and checks the settings of a user.
+pub(crate) fn checked(message: proto::objects::Repository) -> Result<Repository, Status> {
+    let repository = Repository::try_from(message).map_err(invalid)?;
+    repository.check().map_err(invalid)?;
+    Ok(Repository { name: String::new(), ..repository })
+}
+
+/// Like [`checked`], with the default for a missing image.
+fn destination(message: proto::objects::Repository) -> Result<Repository, Status> {
+    let mut destination = checked(message)?;
+    if destination.image.is_empty() {
+        IMAGE_DEFAULT.clone_into(&mut destination.image);
+    }
+    Ok(destination)
+}
+
+#[boxed::future]
+impl Backups for BackupService {
+    async fn setup(
+        &self,
+        request: Request<SetupRequest>,
+    ) -> Result<Response<SetupResponse>, Status> {
+        let environment = self.environment()?;
+        let api = environment.control.caught_up_api().await?;
+        let Some(message) = request.into_inner().repository else {
+            api.remove_backups().await.map_err(status::of)?;
+            return Ok(Response::new(SetupResponse::default()));
+        };
+        let mut destination = destination(message)?;
+        api.check_backups_supported().map_err(status::of)?;
+        let backup = SwarmBackup::begin(&environment).await.map_err(Status::failed_precondition)?;
+        let result =
+            backup.prove(&api, &mut destination).await.map_err(Status::failed_precondition)?;
+        api.set_up_backups(&destination, &result).await.map_err(status::of)?;
+        Ok(Response::new(SetupResponse { image: destination.image }))
+    }
+
+    async fn list_snapshots(
+        &self,
+        request: Request<ListSnapshotsRequest>,
+    ) -> Result<Response<ListSnapshotsResponse>, Status> {
+        let name = request.into_inner().service;
+        // The name becomes part of a path. Every name of a service is also valid for a volume.
+        if name.len() > NAME_BYTES_MAX
+            || !(name.is_empty() || types::volume::is_valid_volume_name(&name))
+        {
+            return Err(invalid(format!("{name:.100?} is not the name of a service")));
+        }
+        let environment = self.environment()?;
+        let state = environment
+            .control
+            .started_api()
+            .await?
+            .confirmed_state()
+            .await
+            .ok_or_else(|| Status::unavailable("the managers have no quorum"))?;
+        let destination = state.backup_destination().ok_or_else(|| {
+            Status::failed_precondition(
+                "the swarm has no repository for backups: run `swarmctl backup setup`",
+            )
+        })?;
+        let name = if name.is_empty() {
+            types::backup::SWARM_REPOSITORY.to_owned()
+        } else {
+            Repository::name_of_service(&name)
+        };
+        let restic = swarm::restic_of(&environment).map_err(Status::failed_precondition)?;
+        match restic.snapshots(&repository(&destination, &name)).await {
+            Ok(listing) => Ok(Response::new(ListSnapshotsResponse {
+                snapshots: listing.snapshots.iter().map(Into::into).collect(),
+            })),
+            Err(error @ restic::Error::Missing(_)) => {
+                Err(Status::not_found(format!("found no backups under this name: {error}")))
+            }
+            Err(error) => Err(Status::failed_precondition(error)),
+        }
+    }
+
+    async fn fetch_swarm(
+        &self,
+        request: Request<FetchSwarmRequest>,
+    ) -> Result<Response<Responses<FetchSwarmResponse>>, Status> {
+        let FetchSwarmRequest { repository, snapshot, with_images } = request.into_inner();
+        let destination = destination(repository.unwrap_or_default())?;
+        let environment = self.environment()?;
+        let backup = SwarmBackup::begin(&environment).await.map_err(Status::failed_precondition)?;
+        let fetched = backup
+            .fetch(&destination, &snapshot.to_ascii_lowercase())
+            .await
+            .map_err(Status::failed_precondition)?;
+        if with_images {
+            fetched.load_images(&environment).await.map_err(Status::failed_precondition)?;
+        }
+        let file = fetched.read_file().map_err(Status::failed_precondition)?;
+        let chunks: Vec<_> = file
+            .chunks(CHUNK_BYTES)
+            .map(|chunk| Ok(FetchSwarmResponse { chunk: chunk.to_vec() }))
+            .collect();
+        Ok(streamed(stream::iter(chunks)))
+    }
+
+    async fn report(
+        &self,
+        request: Request<ReportRequest>,
+    ) -> Result<Response<ReportResponse>, Status> {
+        let node = transport::authorize::node(&request)?.node_id;
+        let ReportRequest { results, leases } = request.into_inner();
+        let leases = leases
+            .into_iter()
+            .map(Lease::try_from)
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(invalid)?;
+        let mut slot_results = vec![];
+        for message in results {
+            slot_results.push(SlotResult {
+                task: message.task.parse().map_err(invalid)?,
+                set_up_at: Timestamp(message.set_up_at),
+                result: message.result.unwrap_or_default().try_into().map_err(invalid)?,
+            });
+        }
+        let api = self
+            .environment()?
+            .control
+            .current_api()
+            .ok_or_else(|| Status::unavailable("this manager is starting"))?;
+        let renewed = api.report_backups(node, &slot_results, &leases).await.map_err(status::of)?;
+        Ok(Response::new(ReportResponse {
+            renewed: renewed.iter().map(ToString::to_string).collect(),
+        }))
+    }
+}

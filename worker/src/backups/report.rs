@@ -1,0 +1,137 @@
+//! Sends the results of backups to a manager, and renews the leases of tasks with `failover`.
+//!
+//! The managers rely on a lease once they have stored it. So the shim gets each lease before the
+//! request, and the response only extends it, counted from the time before the request.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use agent::ManagerDialer;
+use proto::backups::backups_client::BackupsClient;
+use proto::backups::{ReportRequest, SlotResult};
+use runtime::{Container, Runtime, boot_time_ms};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use types::backup::{BackupResult, Lease};
+use types::{TaskId, Timestamp};
+
+use super::{Notices, changed};
+
+/// A lease lasts at least twelve such periods.
+const RENEWAL_PERIOD: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The latest result of each task, with the `set_up_at` of its order.
+pub(super) type Results = BTreeMap<TaskId, (Timestamp, BackupResult)>;
+
+pub(super) struct Reporter {
+    pub(super) runtime: Runtime,
+    pub(super) notices: Notices,
+    pub(super) dialer: Arc<dyn ManagerDialer>,
+    pub(super) results: watch::Receiver<Results>,
+    pub(super) confirmed: watch::Sender<Results>,
+    /// The manager that has last responded.
+    pub(super) manager: Option<BackupsClient>,
+}
+
+impl Reporter {
+    pub(super) async fn run(mut self) {
+        let mut unlimited = BTreeSet::new();
+        loop {
+            let leases =
+                self.notices.borrow_and_update().as_ref().map(|notice| notice.leases.clone());
+            let (ended, limited): (Vec<Lease>, Vec<Lease>) =
+                leases.iter().flatten().partition(|lease| lease.duration.is_zero());
+            for lease in ended.iter().filter(|lease| !unlimited.contains(&lease.task)) {
+                if let Some(container) = self.container(lease.task).await {
+                    // The shim of an earlier version refuses this, but has no lease either.
+                    drop(timeout(CALL_TIMEOUT, container.renew_lease(None)).await);
+                }
+            }
+            unlimited = ended.iter().map(|lease| lease.task).collect();
+
+            let results = self.results.borrow_and_update().clone();
+            let has_news = !results.is_empty() && results != *self.confirmed.borrow();
+            let delay = if !has_news && limited.is_empty() {
+                None
+            } else if Box::pin(self.report(results, &limited)).await {
+                Some(RENEWAL_PERIOD).filter(|_| !limited.is_empty())
+            } else {
+                Some(RETRY_PAUSE)
+            };
+            let notices = &mut self.notices;
+            let other_leases = async {
+                while notices.borrow_and_update().as_ref().map(|notice| &notice.leases)
+                    == leases.as_ref()
+                {
+                    changed(notices).await;
+                }
+            };
+            tokio::select! {
+                () = other_leases => {}
+                Ok(()) = self.results.changed() => {}
+                () = sleep(delay.unwrap_or_default()), if delay.is_some() => {}
+            }
+        }
+    }
+
+    async fn container(&self, task: TaskId) -> Option<Container> {
+        timeout(CALL_TIMEOUT, self.runtime.attach(task.as_str())).await.ok()?.ok()?
+    }
+
+    /// Returns whether a manager has responded.
+    async fn report(&mut self, results: Results, leases: &[Lease]) -> bool {
+        let start_ms = boot_time_ms();
+        let mut enforced = vec![];
+        for lease in leases {
+            let end_ms =
+                start_ms.saturating_add(lease.duration.as_millis().try_into().unwrap_or(u64::MAX));
+            // The shim of an earlier version refuses this. `doctor` shows that its task has no lease.
+            if let Some(container) = self.container(lease.task).await
+                && let Ok(Ok(())) = timeout(CALL_TIMEOUT, container.limit_lease(end_ms)).await
+            {
+                enforced.push((lease, container, end_ms));
+            }
+        }
+        let to_message =
+            |(task, (set_up_at, result)): (&TaskId, &(Timestamp, BackupResult))| SlotResult {
+                task: task.to_string(),
+                set_up_at: set_up_at.0,
+                result: Some(result.into()),
+            };
+        let request = ReportRequest {
+            results: results.iter().map(to_message).collect(),
+            leases: enforced.iter().map(|(lease, ..)| (*lease).into()).collect(),
+        };
+        let Some(renewed) = self.call(&request).await else { return false };
+        for (lease, container, end_ms) in enforced {
+            if renewed.iter().any(|task| task == lease.task.as_str()) {
+                // The container may have ended meanwhile.
+                drop(timeout(CALL_TIMEOUT, container.renew_lease(Some(end_ms))).await);
+            }
+        }
+        self.confirmed.send_replace(results);
+        true
+    }
+
+    /// Tries the managers until one responds. Returns the tasks whose leases it has renewed.
+    async fn call(&mut self, request: &ReportRequest) -> Option<Vec<String>> {
+        let addrs = self.notices.borrow().as_ref()?.managers.clone();
+        let mut addrs = addrs.into_iter();
+        loop {
+            let client = match self.manager.take() {
+                Some(client) => client,
+                None => match timeout(CALL_TIMEOUT, self.dialer.dial(&addrs.next()?)).await {
+                    Ok(Ok(channel)) => BackupsClient::new(channel),
+                    Ok(Err(_)) | Err(_) => continue,
+                },
+            };
+            if let Ok(Ok(response)) = timeout(CALL_TIMEOUT, client.report(request.clone())).await {
+                self.manager = Some(client);
+                return Some(response.renewed);
+            }
+        }
+    }
+}

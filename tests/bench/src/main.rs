@@ -11,6 +11,7 @@ use harness::image::ImageRecipe;
 use harness::{Lab, LabOptions, Programs};
 
 mod attach;
+mod backups;
 mod balancer;
 mod build;
 mod buildkit;
@@ -112,6 +113,7 @@ const MEASUREMENTS: &[Measurement] = &[
     Measurement { name: "fanout", peer: None, run: sessions::fanout },
     Measurement { name: "upgrade", peer: None, run: upgrade::rolling_restart },
     Measurement { name: "fleet", peer: None, run: fleet::measure },
+    Measurement { name: "backups", peer: None, run: backups::measure },
 ];
 
 fn main() -> Result<()> {

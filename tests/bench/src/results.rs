@@ -147,6 +147,9 @@ const TARGETS: &[Target] = &[
     target("fleet.failed_requests", 0.0),
     target("fleet.relay_takeover", 2.0),
     target("fleet.false_failures", 0.0),
+    target("backups.first.overhead", 30.0),
+    target("backups.pause_to_backups.pause.restic", 0.2),
+    target("backups.restore.difference", 2.0),
 ];
 
 pub(crate) fn milliseconds(duration: Duration) -> f64 {

@@ -53,10 +53,14 @@ const CHECKERS: &[(&str, Checker)] = &[
     ("crashes", crashes),
 ];
 
+/// The others concern the application and its clients, which a run with failovers lacks.
+const FAILOVER_CHECKERS: [&str; 5] = ["never empty", "volume", "convergence", "secrets", "crashes"];
+
 /// Runs all checkers, and returns their first violations in the order of time.
 pub fn check(history: &History) -> Vec<Violation> {
     let mut violations = Vec::new();
-    for &(checker, find) in CHECKERS {
+    let applies = |name| !history.schedule.tests_failover() || FAILOVER_CHECKERS.contains(&name);
+    for &(checker, find) in CHECKERS.iter().filter(|(name, _)| applies(*name)) {
         let mut problems = find(history);
         problems.sort();
         let omitted = problems.len().saturating_sub(VIOLATIONS_MAX);

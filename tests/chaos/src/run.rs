@@ -8,6 +8,7 @@ mod clients;
 mod cluster;
 mod convergence;
 mod end;
+mod failover;
 mod faults;
 mod installation;
 mod lost_disk;
@@ -38,6 +39,7 @@ pub fn run(schedule: &Schedule, dir: &Path) -> Result<History> {
     std::fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
     println!("Starting {} nodes", schedule.nodes);
     let cluster = Cluster::start(schedule)?;
+    let execute = if schedule.tests_failover() { failover::execute } else { execute };
     let executed = cluster.hub.inside(|| execute(&cluster, schedule));
     let examined = end::examine_disks(&cluster, dir); // Also keeps the logs of a failed run.
 

@@ -22,13 +22,21 @@ pub struct Schedule {
     pub nodes: usize,
     /// Clients work at least for this time, and until the last step has ended.
     pub length: Duration,
-    /// The value of `--faults`, which is only kept to print the command. `None` means all kinds.
+    /// The value of `--faults`. `None` means all kinds.
     pub faults: Option<String>,
     /// Sorted by time.
     pub steps: Vec<Step>,
 }
 
+/// The value of `--faults` that replaces the application with one database that fails over.
+pub const FAILOVER: &str = "failover";
+
 impl Schedule {
+    #[must_use]
+    pub fn tests_failover(&self) -> bool {
+        self.faults.as_deref() == Some(FAILOVER)
+    }
+
     /// The ID of work and faults that follow from the steps, but are not among them.
     #[must_use]
     pub fn unused_step_id(&self) -> usize {

@@ -87,7 +87,7 @@ fn witness_dir(cluster: &Cluster) -> String {
     format!("{}/witness", cluster.dir.display())
 }
 
-fn witness_mount(cluster: &Cluster) -> String {
+pub(super) fn witness_mount(cluster: &Cluster) -> String {
     let source = witness_dir(cluster);
     format!("--mount type=bind,source={source},target=/witness,readonly")
 }

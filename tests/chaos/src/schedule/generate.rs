@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use harness::Random;
 
-use super::{Action, FaultKind, Schedule, Step, Target, WorkKind};
+use super::{Action, FAILOVER, FaultKind, Schedule, Step, Target, WorkKind};
 
 /// The names of `--faults`.
 const FAULTS: [(&str, FaultKind); 19] = [
@@ -64,9 +64,13 @@ impl Schedule {
     /// If a name is unknown.
     pub fn generate(seed: u64, nodes: usize, minutes: u64, faults: Option<&str>) -> Result<Self> {
         let mut generator = Generator { random: Random::new(seed), nodes, steps: Vec::new() };
-        generator.add_work(minutes);
-        generator.add_faults(minutes, &parse_faults(faults)?);
-        generator.add_maintenance(minutes);
+        if faults == Some(FAILOVER) {
+            generator.add_long_outages(minutes);
+        } else {
+            generator.add_work(minutes);
+            generator.add_faults(minutes, &parse_faults(faults)?);
+            generator.add_maintenance(minutes);
+        }
         let mut steps = generator.steps;
         steps.sort_by_key(|step| step.at);
         for (id, step) in steps.iter_mut().enumerate() {
@@ -82,7 +86,7 @@ fn parse_faults(list: Option<&str>) -> Result<Vec<FaultKind>> {
         let found = FAULTS.iter().find(|(known, _)| *known == name);
         found.map(|(_, kind)| *kind).with_context(|| {
             let names = FAULTS.map(|(known, _)| known).join(", ");
-            format!("invalid --faults {name:?}: use none, or some of {names}")
+            format!("invalid --faults {name:?}: use none, {FAILOVER}, or some of {names}")
         })
     };
     match list {
@@ -200,6 +204,28 @@ impl Generator {
                 let lasts = Duration::from_secs(20);
                 self.push_fault(at, FaultKind::PowerLoss, Target::Database, lasts);
             }
+        }
+    }
+
+    /// Adds cycles of five minutes, in each of which the database's node is away for longer than its
+    /// lease. Short faults hit the backups before that, and the leader while it counts the time.
+    fn add_long_outages(&mut self, minutes: u64) {
+        use FaultKind::{KillDaemon, OneWayPartition, Partition, PauseDaemon, PowerLoss};
+        let kinds = [Partition, KillDaemon, PauseDaemon, OneWayPartition, PowerLoss];
+        let mut deck = Vec::new();
+        for minute in (0..minutes).step_by(5) {
+            let after = |seconds: u64| Duration::from_secs(minute * 60 + seconds);
+            for (start, target) in
+                [(1, Target::Database), (1, Target::Leader), (40, Target::Leader)]
+            {
+                let kind = kinds[self.random.below(kinds.len())];
+                let at = after(start) + self.random_seconds(0, 10);
+                let lasts = self.random_seconds(2, 8);
+                self.push_fault(at, kind, target, lasts);
+            }
+            // After a loss of power, no copy could be live, so that is the least interesting kind.
+            let kind = kinds[self.draw(&mut deck, kinds.len() - 1)];
+            self.push_fault(after(35), kind, Target::Database, Duration::from_secs(230));
         }
     }
 

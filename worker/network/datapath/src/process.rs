@@ -1,7 +1,7 @@
 //! Lifecycle of the process: start, requests, handover to a newer release, exit.
 //!
 //! In a handover, the new process (the *successor*) takes the state of the running one (its
-//! *predecessor*), binds the socket, dismisses the predecessor, and then takes the socket's lock.
+//! *predecessor*), dismisses the predecessor, takes the socket's lock, and only then binds the socket.
 
 mod connection;
 mod state;
@@ -145,25 +145,17 @@ impl Process {
         let mut dns_seed = [0; 32];
         getrandom::fill(&mut dns_seed).context("failed to get random numbers")?;
         let state = Rc::new(ProcessState::new(dns::Server::new(dns_seed), options.release.clone()));
-        // If two processes start at once, one of them gives up here. A successor must take the lock
-        // later, because its predecessor holds the lock until the handover is complete.
-        let mut early_lock = None;
-        let mut predecessor = None;
-        if options.takes_over {
-            predecessor = Some(take_over::take_over(socket, &state).await?);
+        // Only the holder of the lock may bind. After a slow handover, the predecessor continues, and
+        // no daemon would reach it again without its socket.
+        let lock = if options.takes_over {
+            take_over::take_over(socket, &state).await?.dismiss().await;
+            wait_for_lock(socket).await?
         } else {
-            early_lock = Some(try_lock(socket)?.context("another process is using the socket")?);
-        }
+            try_lock(socket)?.context("another process is using the socket")?
+        };
         let listener = fd_socket::bind(socket)
             .and_then(UnixListener::from_std)
             .with_context(|| format!("failed to listen on {}", socket.display()))?;
-        if let Some(predecessor) = predecessor {
-            predecessor.dismiss().await;
-        }
-        let lock = match early_lock {
-            Some(lock) => lock,
-            None => wait_for_lock(socket).await?,
-        };
         Ok(Self { state, listener, socket: socket.clone(), lock })
     }
 
@@ -263,6 +255,26 @@ mod tests {
         for wrong in ["", "--socket", "--release x", "--socket x --odd"] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }
+    }
+
+    #[tokio::test]
+    async fn predecessor_that_continues_keeps_its_socket() {
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("x.sock");
+        let _lock = try_lock(&socket).unwrap();
+        let listener = fd_socket::bind(&socket).and_then(UnixListener::from_std).unwrap();
+        // It closes the connection as it does after its time limit.
+        let predecessor = async {
+            let mut channel = Channel::new(listener.accept().await.unwrap().0);
+            channel.receive().await.unwrap();
+            let kind = Some(ResponseKind::HandedOver(datapath_client::message::Empty {}));
+            channel.send(&Response { id: 0, kind }, &[]).await.unwrap();
+        };
+        let options =
+            Options { socket, release: String::new(), takes_over: true, is_detached: true };
+        let (successor, ()) = tokio::join!(Process::start(&options), predecessor);
+        assert!(successor.is_err());
+        fd_socket::connect(&options.socket).unwrap();
     }
 
     #[test]

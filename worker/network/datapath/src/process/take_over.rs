@@ -8,8 +8,9 @@
 //! successor                         predecessor
 //! HandOver                     ->   stops reading from its sockets and devices
 //! applies each item            <-   Item(SetNetwork), Item(SetSandbox) with descriptors, ...
-//! binds the Unix socket        <-   HandedOver
+//!                              <-   HandedOver
 //! TakenOver                    ->   releases the lock, answers received queries, and exits
+//! takes the lock, and binds the Unix socket
 //! ```
 //!
 //! If `TakenOver` does not arrive within [`TIMEOUT`], the predecessor applies the items itself and

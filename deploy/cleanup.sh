@@ -8,7 +8,8 @@ set -eu
 # The cgroups of the containers, below the default --cgroup-parent or that of the systemd unit.
 cgroups() {
     find /sys/fs/cgroup -depth -type d \( -path '*/swarmd/*' -o -path '*/swarmd-containers.service/*' \
-        -o -path '*/swarmd-builds/*' -o -path '*/swarmd-plugins/*' \) 2> /dev/null || true
+        -o -path '*/swarmd-builds/*' -o -path '*/swarmd-plugins/*' -o -path '*/swarmd-backups/*' \) \
+        2> /dev/null || true
 }
 
 # Prints the PIDs of containers and of the processes that outlive the daemon.
@@ -68,8 +69,9 @@ for iptables in iptables ip6tables; do
         done
 done
 
-# A daemon that leaves its swarm removes its interfaces and rules.
-networks=$({ cd /sys/class/net && ls -d sw-*; } 2> /dev/null) || exit 0
+# A daemon that leaves its swarm removes its interfaces, but rules can remain.
+cd /sys/class/net 2> /dev/null || exit 0
+networks=$(ls -d sw-* 2> /dev/null) || networks=
 # The bridges that users have named are in the group with the letters "swbr".
 named=$(ip -o link show group $((0x73776272)) 2> /dev/null | cut -d: -f2)
 for link in $networks $named; do
@@ -78,7 +80,8 @@ for link in $networks $named; do
 done
 ip link delete swarm-wg 2> /dev/null || true
 if ! command -v nft > /dev/null; then
-    echo "cleanup: needs nft to remove the packet filter rules: install nftables or reboot" >&2
+    [ -z "$networks" ] ||
+        echo "cleanup: needs nft to remove the packet filter rules: install nftables or reboot" >&2
     exit 0
 fi
 nft list tables | while read -r _ family table; do

@@ -407,3 +407,43 @@ pub(crate) fn check_shared_volumes(state: &State, service: &Service) -> Result<(
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use types::service::labels::BACKUP;
+
+    use super::*;
+    use crate::testing::Fixture;
+
+    #[tokio::test]
+    async fn node_only_reports_for_its_own_tasks() {
+        let fixture = Fixture::manager_with_workers(2).await;
+        let [owner, other] = [2, 3].map(NodeId::from_number);
+        let mut service = types::testing::service(1);
+        service.spec.labels.insert(BACKUP.to_owned(), "every=1m,failover=2m".to_owned());
+        let task = Task { node_id: Some(owner), ..types::testing::task(1) };
+        let subject = task.backup_subject();
+        let lease = Lease { task: task.id, duration: Duration::from_mins(2) };
+        let result =
+            BackupResult { snapshot: "a".repeat(SNAPSHOT_ID_LEN), ..BackupResult::default() };
+        let results = [SlotResult { task: task.id, set_up_at: Timestamp::default(), result }];
+        let mut cluster = Cluster::clone(fixture.store.state().cluster().unwrap());
+        let records = vec![BackupRecord { subject, ..BackupRecord::default() }];
+        cluster.backups = Some(Backups { records, ..Backups::default() });
+        fixture.commit(Action::Update(cluster.into())).await;
+        fixture.commit(Action::Create(service.into())).await;
+        fixture.commit(Action::Create(task.into())).await;
+        fixture.set_node_state("n2", NodeState::Ready).await;
+        fixture.set_node_state("n3", NodeState::Ready).await;
+
+        for (node, is_accepted) in [(other, false), (owner, true)] {
+            let renewed = fixture.api.report_backups(node, &results, &[lease]).await.unwrap();
+            let state = fixture.store.state();
+            let record = state.backup_record(subject).unwrap();
+            let effects = [!renewed.is_empty(), record.has_snapshot(), record.lease.is_some()];
+            assert_eq!(effects, [is_accepted; 3], "{node}");
+        }
+    }
+}

@@ -81,7 +81,9 @@ fn leader_has_every_metric_and_health_follows_the_connection() {
         return;
     }
     start_swarm(&mut lab);
-    // Some metrics only exist with a route, and others during a canary update.
+    // Some metrics only exist with backups or a route, and others during a canary update.
+    let Some(storage) = harness::backups::Storage::start(&lab).unwrap() else { return };
+    storage.set_up(&lab).unwrap();
     use_route(&lab);
     lab.node(0).run("service update -d --env-add VERSION=2 --update-steps 5% web");
     let documented = documented_metrics();

@@ -56,7 +56,7 @@ pub(crate) fn measure(programs: &Programs, results: &mut Results) -> Result<()> 
     node.try_run("backup run db")?;
     let pause = node.try_run("backup ls --format {{.Pause}}")?;
     results.add("backups.pause", "s", vec![pause.split(' ').next().unwrap_or_default().parse()?]);
-    results.add_ratio("backups.pause", "backups.pause.restic");
+    results.add_overhead("backups.pause", "backups.pause.restic");
     eventually("the end of restic", || Ok(node.pids_of("restic")?.is_empty()))?;
 
     let seconds = measure_seconds(|| {
@@ -91,13 +91,14 @@ fn start_postgres(lab: &Lab) -> Result<()> {
     let variables = "--env POSTGRES_PASSWORD_FILE=/etc/group --env PGPASSWORD=root:x:0:";
     node.try_run(&format!("service create --name db --volume data:/data {variables} postgres:1"))?;
     eventually("the database", || {
-        Ok(pgbench(lab, "", &format!("--initialize --scale {SCALE}")).is_ok())
+        pgbench(lab, "", &format!("--initialize --scale {SCALE}")).map(|_| true)
     })
 }
 
 /// `flags` are those of `swarmctl exec`.
 fn pgbench(lab: &Lab, flags: &str, options: &str) -> Result<String> {
-    let script =
-        format!("/usr/lib/postgresql/*/bin/pgbench --host 127.0.0.1 --username postgres {options}");
+    let script = format!(
+        "/usr/lib/postgresql/*/bin/pgbench --host 127.0.0.1 --username postgres {options} postgres"
+    );
     lab.node(0).ctl(&[words(&format!("exec {flags} db.1 sh -c")), vec![&script]].concat())
 }

@@ -148,7 +148,7 @@ const TARGETS: &[Target] = &[
     target("fleet.relay_takeover", 2.0),
     target("fleet.false_failures", 0.0),
     target("backups.first.overhead", 30.0),
-    target("backups.pause_to_backups.pause.restic", 0.2),
+    target("backups.pause.overhead", -80.0), // At most a fifth of restic's time.
     target("backups.restore.difference", 2.0),
 ];
 

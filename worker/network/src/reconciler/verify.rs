@@ -137,6 +137,8 @@ impl Reconciler {
                 break;
             }
         }
+        // The rules of a removed network end with its last device.
+        self.block_plaintext(inputs, running);
         for record in running.iter().filter(|record| to_reconnect.contains(&record.sandbox.task)) {
             if let Err(error) = self.connect(record) {
                 log_error(&error);

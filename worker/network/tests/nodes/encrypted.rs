@@ -2,7 +2,7 @@
 //! tunnel process, which runs WireGuard in user space.
 
 use swarm_network::ChangeKind;
-use test_machine::{TIMEOUT, has_namespaces};
+use test_machine::{TIMEOUT, has_namespaces, until};
 use tunnel::{DesiredTunnels, Tunnel};
 use types::NetworkId;
 use types::network::DATA_PATH_PORT_DEFAULT;
@@ -210,4 +210,27 @@ async fn plaintext_stays_blocked_on_a_node_without_containers() {
         lab.await_converged(0).await;
         assert!(start.elapsed() < TIMEOUT, "it is still blocked");
     }
+}
+
+/// A daemon that is uninstalled after it has left its swarm makes no further pass.
+#[tokio::test]
+async fn rules_against_plaintext_end_with_the_last_tunnel() {
+    if !has_namespaces() {
+        return;
+    }
+    let mut lab = Lab::with_nodes(2, Underlay::Ipv4);
+    let web = add_encrypted(&mut lab, &["10.0.1.0/24"]);
+    let on_node_0 = lab.run_task(0, &[(web, "10.0.1.5/24")]).await;
+    let mut processes = TunnelProcesses::start(&lab);
+    processes.connect_tunnels(&lab).await;
+    lab.daemon(0).release(lab.tasks[on_node_0].task).await.unwrap();
+    lab.networks.clear();
+    lab.send_endpoint_table();
+    lab.daemon(0).flush().await.unwrap();
+    assert!(blocks_plaintext(&lab, VNI), "the TAP device still exists");
+    processes.stop(0);
+    let has_device = || lab.nodes[0].namespace.ip("-o link").contains(&format!("sw-t{VNI}"));
+    until("the end of the device", async || !has_device()).await;
+    lab.daemon(0).reconcile_now().await.unwrap();
+    assert!(!blocks_plaintext(&lab, VNI));
 }

@@ -99,12 +99,16 @@ impl Shadow {
 
     /// Copies the volume while its containers run. Blocks.
     pub fn catch_up(&mut self) -> Result<(), Error> {
+        let mut previous_time = Duration::MAX;
         for _ in 0..PASSES_MAX {
             let start = Instant::now();
             self.pass(Some(now_secs()))?;
-            if start.elapsed() < QUICK_PASS {
+            let time = start.elapsed();
+            // Passes do not become shorter if the same large files keep changing.
+            if time < QUICK_PASS || time > previous_time / 2 {
                 break;
             }
+            previous_time = time;
         }
         Ok(())
     }

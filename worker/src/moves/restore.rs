@@ -1,15 +1,23 @@
 //! The target node of a restore: reads the volumes from a snapshot.
 
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
 use background::on_thread;
 use failure::chain;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use types::backup::{Restore, RestoreKind, Snapshot};
 use types::volume::restored_name;
 use types::volume_move::MoveOrder;
+use volume::Incoming;
 
 use super::VolumeMoves;
 use super::target::PROGRESS_PERIOD;
 use crate::restic::select;
+
+const SYNC_PERIOD: Duration = Duration::from_secs(1);
 
 impl VolumeMoves {
     /// Restores the volumes under other names, until they are verified and on disk.
@@ -56,12 +64,35 @@ impl VolumeMoves {
             }
         };
         let targets = names.into_iter().cloned().zip(paths.clone()).collect();
-        let restored = restic.restore(repository, &snapshot.id, &targets, &mut on_progress).await;
+        let has_ended = CancellationToken::new();
+        let restoring = async {
+            let _end = has_ended.drop_guard_ref();
+            restic.restore(repository, &snapshot.id, &targets, &mut on_progress).await
+        };
+        let (restored, synced) = tokio::join!(restoring, sync_until(&has_ended, incoming, paths));
         restored
             .map_err(|error| format!("{}{error}", alternative(&listing.snapshots, snapshot)))?;
-        on_thread(move || paths.first().map_or(Ok(()), |path| incoming.sync(path)))
-            .await
-            .map_err(|error| chain(&error))
+        synced.map_err(|error| chain(&error))
+    }
+}
+
+/// Syncs the volumes while restic writes and verifies them, and once more after its end, which then
+/// takes little time. No sync is canceled, because Linux reports a write error only once.
+async fn sync_until(
+    has_ended: &CancellationToken,
+    incoming: Incoming,
+    paths: Vec<PathBuf>,
+) -> Result<(), volume::Error> {
+    let Some(path) = paths.into_iter().next() else { return Ok(()) };
+    let incoming = Arc::new(incoming);
+    loop {
+        let is_last = tokio::time::timeout(SYNC_PERIOD, has_ended.cancelled()).await.is_ok();
+        let incoming = Arc::clone(&incoming);
+        let path = path.clone();
+        on_thread(move || incoming.sync(&path)).await?;
+        if is_last {
+            return Ok(());
+        }
     }
 }
 

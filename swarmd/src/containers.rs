@@ -41,7 +41,7 @@ use tonic::server::NamedService;
 use tonic::service::Routes;
 use tower::Service;
 
-pub(crate) use first_message::peek;
+pub(crate) use first_message::{HEADER_BYTES, peek};
 pub(crate) use local::NodeServices;
 pub(crate) use permitted::PermittedContainers;
 pub(crate) use router::ContainerRouter;

@@ -66,7 +66,7 @@ impl Daemon {
         let status = watch::Sender::new(LocalNodeStatus::default());
         let control = ControlProxy::new(status.subscribe());
         let events = EventSource::start(&control, events_for_leader, &tasks);
-        let maintenance = MaintenanceService::new(&options.socket);
+        let maintenance = MaintenanceService::new(&options.socket, &engine);
         let own_node = NodeServices::new(&machine, maintenance, &events.journal);
         let containers = ContainerRouter::new(own_node, &control, &peers, &events, &tasks);
         let environment = Arc::new(Environment {

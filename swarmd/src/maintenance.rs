@@ -10,6 +10,8 @@
 //! Confirm     the new daemon creates `verdict`. After its time limit, the script does that instead
 //! ```
 
+mod latest_upload;
+
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -28,8 +30,10 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use tonic::{Request, Response, Status};
 use types::Timestamp;
-use worker::host_check;
+use worker::{Engine, host_check};
 use zeroize::Zeroizing;
+
+pub(crate) use self::latest_upload::LatestUpload;
 
 /// It does not depend on `--state-dir`, because the service file must find it at a boot.
 const DIR: &str = "/var/lib/swarmd-upgrade";
@@ -38,6 +42,7 @@ const CLAIM_DURATION: Duration = Duration::from_secs(10);
 const FILE_BYTES_MAX: usize = 400 << 20;
 /// Time limit for the next chunk. An upload that hangs would otherwise block all later ones.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(120);
+const DATAPATH_TIMEOUT: Duration = Duration::from_secs(10);
 const LOG_LINES: usize = 30;
 
 pub(crate) struct MaintenanceService {
@@ -47,11 +52,33 @@ pub(crate) struct MaintenanceService {
     claim: parking_lot::Mutex<Option<(String, Instant)>>,
     /// Locked during an upload.
     upload: tokio::sync::Mutex<()>,
+    pub(crate) latest_upload: LatestUpload,
+    engine: Engine,
 }
 
 impl MaintenanceService {
-    pub(crate) fn new(socket: &Path) -> Self {
-        Self { socket: socket.to_owned(), claim: Default::default(), upload: Default::default() }
+    pub(crate) fn new(socket: &Path, engine: &Engine) -> Self {
+        Self {
+            socket: socket.to_owned(),
+            claim: Default::default(),
+            upload: Default::default(),
+            latest_upload: LatestUpload::default(),
+            engine: engine.clone(),
+        }
+    }
+
+    /// Fails unless the datapath process of this version responds, or none is needed. The managers
+    /// cannot see that, because the process of the earlier version keeps the networks working.
+    async fn check_datapath(&self) -> Result<(), Status> {
+        let parts = self.engine.containers.as_ref();
+        let Some(datapath) = parts.and_then(|parts| parts.networks.datapath()) else {
+            return Ok(());
+        };
+        match tokio::time::timeout(DATAPATH_TIMEOUT, datapath.status()).await {
+            Ok(Ok(_status)) => Ok(()),
+            Ok(Err(error)) => Err(Status::failed_precondition(failure::chain(&error))),
+            Err(_) => Err(Status::failed_precondition("the datapath process does not respond")),
+        }
     }
 }
 
@@ -87,6 +114,9 @@ impl Maintenance for MaintenanceService {
             .is_some_and(|(owner, at)| *owner != client && at.elapsed() < CLAIM_DURATION)
         {
             return Err(Status::aborted("another client is upgrading or rebooting nodes"));
+        }
+        if release {
+            self.latest_upload.forget();
         }
         *claim = (!release).then(|| (client, Instant::now()));
         Ok(Response::new(ClaimResponse {}))
@@ -131,6 +161,7 @@ impl Maintenance for MaintenanceService {
             let problem = format!("no upgrade to version {version:?} waits for its confirmation");
             return Err(Status::failed_precondition(problem));
         }
+        self.check_datapath().await?;
         let verdict = Path::new(DIR).join("verdict");
         match std::os::unix::fs::symlink("confirmed", &verdict) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
@@ -275,6 +306,9 @@ async fn receive(messages: &mut Streaming<InstallRequest>, path: &Path) -> Resul
             return Err(Status::invalid_argument(problem));
         }
         file.write_all(&chunk).await.map_err(failed_to("write to"))?;
+    }
+    if size == 0 {
+        return Err(Status::not_found("the manager has not kept the file: send it again"));
     }
     file.flush().await.map_err(failed_to("write to"))
 }

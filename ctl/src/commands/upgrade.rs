@@ -17,6 +17,7 @@ use clap::Args;
 use proto::CONFIRM_SECONDS;
 use proto::maintenance::{ConfirmRequest, GetStatusResponse, InstallRequest, Phase};
 use tokio::time::{Instant, sleep};
+use tonic::Code;
 
 use self::plan::{Action, Step, Target};
 use super::image::upload::Upload;
@@ -90,6 +91,7 @@ impl Upgrade {
         let steps = plan::create(swarm, &self.nodes, release).await?;
         let progress = Progress::new(steps.iter().map(Step::name));
         let mut skipped = vec![];
+        let mut kept = None;
         for (position, step) in steps.iter().enumerate() {
             let line = progress.line(position);
             match &step.action {
@@ -101,9 +103,17 @@ impl Upgrade {
                     skipped.push(Error::Failed(format!("{} was skipped: {reason}", step.name())));
                 }
                 Action::Install(target) => {
-                    let node =
-                        NodeUpgrade { swarm, step, target, line, return_after: self.return_after };
+                    let node = NodeUpgrade {
+                        swarm,
+                        step,
+                        target,
+                        line,
+                        return_after: self.return_after,
+                        is_file_kept: kept == Some(&target.variant),
+                    };
                     Box::pin(node.run(release)).await.map_err(|error| error.about(&step.name()))?;
+                    // A manager that restarts forgets the file.
+                    kept = step.view.node.manager_status.is_none().then_some(&target.variant);
                 }
             }
         }
@@ -118,6 +128,8 @@ struct NodeUpgrade<'a> {
     line: Line<'a>,
     /// In seconds.
     return_after: u32,
+    /// Whether the manager probably has the file from the previous node.
+    is_file_kept: bool,
 }
 
 impl NodeUpgrade<'_> {
@@ -168,6 +180,14 @@ impl NodeUpgrade<'_> {
         self.line.show("uploading");
         let package = release.package(&self.target.variant).await?;
         options.sha256 = package.digest.hex();
+        if self.is_file_kept {
+            // Without the file, an older node finds that the checksum is wrong.
+            match client.install(tokio_stream::once(options.clone())).await {
+                Err(status)
+                    if matches!(status.code(), Code::NotFound | Code::FailedPrecondition) => {}
+                result => return Ok(result.map(drop)?),
+            }
+        }
         let to_request = |chunk: Option<Bytes>| match chunk {
             None => options.clone(),
             Some(chunk) => InstallRequest { chunk: chunk.into(), ..InstallRequest::default() },

@@ -15,7 +15,7 @@ use tonic::body::Body;
 use types::container_request::shortened;
 
 /// Length of the header of a gRPC message: whether it is compressed, and its size.
-const HEADER_BYTES: usize = 5;
+pub(crate) const HEADER_BYTES: usize = 5;
 /// Maximum size of a message. The service rejects larger ones.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
 

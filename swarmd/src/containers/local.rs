@@ -31,7 +31,7 @@ use super::first_message::{arguments, peek};
 use super::response::ResponseBody;
 use super::session::{DockerExec, Session};
 use crate::audit::hostname;
-use crate::maintenance::MaintenanceService;
+use crate::maintenance::{LatestUpload, MaintenanceService};
 
 /// Maximum size of a message of a build. The first one has the Dockerfile.
 const BUILD_MESSAGE_BYTES_MAX: usize = 9 << 20;
@@ -42,6 +42,7 @@ pub(crate) struct NodeServices {
     containers: Containers,
     services: Routes,
     journal: Journal,
+    pub(super) latest_upload: LatestUpload,
 }
 
 impl NodeServices {
@@ -52,6 +53,7 @@ impl NodeServices {
     ) -> Self {
         let builds = BuildsServer::new(BuildsService::new(machine.clone()));
         let containers = machine.containers.clone();
+        let latest_upload = maintenance.latest_upload.clone();
         let services =
             Routes::new(ContainersServer::new(ContainersService::new(containers.clone())))
                 .add_service(builds.max_decoding_message_size(BUILD_MESSAGE_BYTES_MAX))
@@ -61,7 +63,7 @@ impl NodeServices {
                 .add_service(PluginsServer::new(PluginsService(machine.plugins.clone())))
                 .add_service(LocalContainersServer::new(LocalContainersService(containers.clone())))
                 .add_service(LocalNetworksServer::new(NetworksService(machine.networks.clone())));
-        Self { containers, services: services.prepare(), journal: journal.clone() }
+        Self { containers, services: services.prepare(), journal: journal.clone(), latest_upload }
     }
 
     /// Finds a container of this node by name, ID or ID prefix.

@@ -212,7 +212,10 @@ impl ContainerRouter {
             )));
         }
         let target = self.find_target(request.headers(), may_reach_local).await?;
-        let (parts, body) = request.into_parts();
+        let (parts, mut body) = request.into_parts();
+        if parts.uri.path() == proto::rpcs::maintenance::INSTALL.path {
+            body = self.own_node.latest_upload.complete(body).await?;
+        }
         let (text, body) = subject(&description.method, body).await?;
         description.subject = text;
         description.task = target.task;

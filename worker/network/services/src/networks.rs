@@ -341,6 +341,11 @@ impl Networks {
         interface.named_addresses(has_ipv6)
     }
 
+    /// The handle to the datapath process, if the node has its program.
+    pub fn datapath(&self) -> Option<&Datapath> {
+        self.services.as_ref().map(|services| &services.datapath)
+    }
+
     /// Services and tasks on the networks of this node.
     pub fn endpoints(&self) -> Arc<EndpointTable> {
         self.received.lock().endpoints.clone().unwrap_or_default()
@@ -507,7 +512,7 @@ impl NodeNetworks for Networks {
             received.node.map(|node| PortCheck::new(node, &received.data_path, &order, endpoints))
         };
         let Some(port_check) = port_check else { return HostCheck::default() };
-        port_check.check(self.services.as_ref().map(|services| &services.datapath)).await
+        port_check.check(self.datapath()).await
     }
 }
 

@@ -142,6 +142,10 @@ fn release_that_is_not_confirmed_is_gone_again() {
     let broken = with_release("upgrade", &fleet.other_release("crashing", CRASH).unwrap());
     assert_fails(&fleet.finish(&broken), &["n2: version", "does not start", "it has returned to"]);
     assert!(fleet.shell(0, PHASE).is_err(), "no second node receives it");
+    // The process of the earlier version would hide this fault until the next boot.
+    let no_datapath = fleet.other_release("datapath", &CRASH.replace("swarmd", "swarm-datapath"));
+    let line = with_release("upgrade --return-after 20s", &no_datapath.unwrap());
+    assert_fails(&fleet.finish(&line), &["datapath process", "it has returned to"]);
 
     // Without its client, a working release is undone too. A second client is refused until then.
     let upgrade =

@@ -177,7 +177,7 @@ fn message(status: &tonic::Status) -> String {
         format!("the daemon returned {:?} without a message", status.code())
     } else if texts::is_lost_connection(status) {
         "lost the connection to the daemon: containers keep running".to_owned()
-    } else if texts::is_denied_to_reader(status) {
+    } else if texts::is_denied_to_role(status) {
         format!("{text}: use a client with the role operator, or run it on a manager")
     } else if is_transport_error {
         format!("lost the connection to the daemon: {text}")

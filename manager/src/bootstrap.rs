@@ -91,6 +91,7 @@ impl InitialState {
             volume_moves: vec![],
             backups: None,
             acme_account: None,
+            notifications: types::cluster::Notifications::default(),
             access: types::access::Access::default(),
         };
         let role = NodeRole::Manager;

@@ -27,6 +27,7 @@ pub mod loops;
 mod manager;
 mod members;
 mod membership;
+mod notifier;
 mod parts;
 mod plan_spans;
 mod proposer;

@@ -16,6 +16,7 @@ use crate::NodeDialer;
 pub(crate) struct LeaderParts {
     pub(crate) store: Store,
     pub(crate) raft: Raft,
+    pub(crate) api: control_api::ControlApi,
     pub(crate) dispatcher: Dispatcher,
     pub(crate) log_broker: LogBroker,
     /// Provides the time and random numbers.

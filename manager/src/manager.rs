@@ -157,6 +157,7 @@ impl Manager {
         let leader = LeaderParts {
             store: self.store.clone(),
             raft: self.raft.clone(),
+            api: self.api.clone(),
             dispatcher: self.dispatcher.clone(),
             log_broker: self.log_broker.clone(),
             system: self.system.clone(),

@@ -30,13 +30,12 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use tonic::{Request, Response, Status};
 use types::Timestamp;
-use worker::{Engine, host_check};
+use worker::Engine;
+use worker::host_check::{self, UPGRADE_DIR as DIR};
 use zeroize::Zeroizing;
 
 pub(crate) use self::latest_upload::LatestUpload;
 
-/// It does not depend on `--state-dir`, because the service file must find it at a boot.
-const DIR: &str = "/var/lib/swarmd-upgrade";
 const CLAIM_DURATION: Duration = Duration::from_secs(10);
 /// Maximum size of the file of a release. Real ones have a tenth of that.
 const FILE_BYTES_MAX: usize = 400 << 20;

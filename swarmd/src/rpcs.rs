@@ -37,6 +37,14 @@ const WRITE: &[Caller] = &[Caller::Local, Caller::Operator];
 const WRITE_OR_FORWARDED: &[Caller] = &[Caller::Local, Caller::Operator, Caller::Manager];
 /// A shorter name for the RPCs about objects of a machine, such as images, on any node.
 const ANY_NODE: &[Caller] = WRITE_OR_FORWARDED;
+/// Like [`READ`] and [`WRITE`], and deployers. The control API limits them to their own stacks.
+const READ_STACK: &[Caller] = &[Caller::Local, Caller::Operator, Caller::Reader, Caller::Deployer];
+const WRITE_STACK: &[Caller] = &[Caller::Local, Caller::Operator, Caller::Deployer];
+const STACK_LOGS: &[Caller] =
+    &[Caller::Local, Caller::Operator, Caller::Reader, Caller::Deployer, Caller::Manager];
+/// Like [`WRITE_OR_FORWARDED`], and deployers. The router limits them to their tasks and images.
+const RUN_IN_STACK: &[Caller] =
+    &[Caller::Local, Caller::Operator, Caller::Deployer, Caller::Manager];
 /// Everyone: a joining machine has no certificate yet.
 pub(crate) const ANYONE: &[Caller] = &Caller::ALL;
 
@@ -81,7 +89,7 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         in_raft_log(control::CREATE_CLIENT, LOCAL),
         unrecorded(control::LIST_CLIENTS, READ),
         in_raft_log(control::REMOVE_CLIENT, WRITE),
-        unrecorded(control::LIST_NODES, READ),
+        unrecorded(control::LIST_NODES, READ_STACK),
         unrecorded(control::GET_NODE, READ),
         in_raft_log(control::UPDATE_NODE, WRITE),
         unrecorded(control::PLAN_NODE, WRITE),
@@ -100,29 +108,29 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         // A node can only report on its own tasks.
         unrecorded(backups::REPORT, NODES),
         in_raft_log(control::CREATE_SERVICE, WRITE),
-        unrecorded(control::LIST_SERVICES, READ),
-        unrecorded(control::GET_SERVICE, READ),
+        unrecorded(control::LIST_SERVICES, READ_STACK),
+        unrecorded(control::GET_SERVICE, READ_STACK),
         in_raft_log(control::UPDATE_SERVICE, WRITE),
         in_raft_log(control::REMOVE_SERVICE, WRITE),
         in_raft_log(control::RUN_JOB, WRITE),
-        in_raft_log(control::PROMOTE, WRITE),
+        in_raft_log(control::PROMOTE, WRITE_STACK),
         in_raft_log(control::REBALANCE, WRITE),
-        unrecorded(control::LIST_ROUTES, READ),
+        unrecorded(control::LIST_ROUTES, READ_STACK),
         in_raft_log(control::RETRY_CERTIFICATE, WRITE),
         unrecorded(control::PLAN_SERVICE, WRITE),
-        unrecorded(control::WATCH_SERVICE, READ),
-        unrecorded(control::SERVICE_LOGS, READ_OR_FORWARDED),
-        in_raft_log(control::DEPLOY_STACK, WRITE),
-        in_raft_log(control::ROLLBACK_STACK, WRITE),
-        in_raft_log(control::REMOVE_STACK, WRITE),
-        unrecorded(control::LIST_DEPLOYMENTS, READ),
-        unrecorded(control::LIST_TASKS, READ),
-        unrecorded(control::GET_TASK, READ),
+        unrecorded(control::WATCH_SERVICE, READ_STACK),
+        unrecorded(control::SERVICE_LOGS, STACK_LOGS),
+        in_raft_log(control::DEPLOY_STACK, WRITE_STACK),
+        in_raft_log(control::ROLLBACK_STACK, WRITE_STACK),
+        in_raft_log(control::REMOVE_STACK, WRITE_STACK),
+        unrecorded(control::LIST_DEPLOYMENTS, READ_STACK),
+        unrecorded(control::LIST_TASKS, READ_STACK),
+        unrecorded(control::GET_TASK, READ_STACK),
         in_raft_log(control::LOGIN_REGISTRY, WRITE),
         in_raft_log(control::LOGOUT_REGISTRY, WRITE),
         unrecorded(control::LIST_REGISTRIES, READ),
         // The data of secrets arrives encrypted and is never returned.
-        unrecorded(control::GET_SEAL_KEY, WRITE),
+        unrecorded(control::GET_SEAL_KEY, WRITE_STACK),
         in_raft_log(control::CREATE_SECRET, WRITE),
         unrecorded(control::LIST_SECRETS, READ),
         unrecorded(control::GET_SECRET, READ),
@@ -157,7 +165,7 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         recorded(daemon::BACKUP, LOCAL, Daemon),
         recorded(daemon::RESTORE, LOCAL, Daemon),
         // Managers forward requests for a container to its node, with a permission of the leader.
-        session(containers::EXEC, WRITE_OR_FORWARDED),
+        session(containers::EXEC, RUN_IN_STACK),
         session(containers::ATTACH, WRITE_OR_FORWARDED),
         session(containers::FORWARD, WRITE_OR_FORWARDED),
         // It only describes a file, and returns no content.
@@ -166,6 +174,8 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         session(containers::WRITE_FILES, WRITE_OR_FORWARDED),
         unrecorded(containers::LIST_CHANGES, READ_OR_FORWARDED),
         unrecorded(containers::WATCH_STATISTICS, READ_OR_FORWARDED),
+        // Readers are excluded: the access log has the addresses of visitors.
+        unrecorded(containers::WATCH_REQUESTS, WRITE_OR_FORWARDED),
         unrecorded(containers::LIST_PROCESSES, READ_OR_FORWARDED),
         unrecorded(containers::INSPECT, READ_OR_FORWARDED),
         unrecorded(containers::READ_LOGS, READ_OR_FORWARDED),
@@ -205,7 +215,7 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
             (request.network, request.container)
         }),
         // Builds on another node need a permission of the leader, like requests to containers.
-        session(builds::BUILD, WRITE_OR_FORWARDED),
+        session(builds::BUILD, RUN_IN_STACK),
         recorded(builds::SHELL, WRITE_OR_FORWARDED, Builder),
         recorded(builds::READ_STEP, WRITE_OR_FORWARDED, Builder),
         unrecorded(builds::GET_USAGE, ANY_NODE),

@@ -116,10 +116,14 @@ impl Backups {
                 .filter(|notice| notice.node.id == self.node);
             let orders = notice.map(|notice| notice.backups).unwrap_or_default();
             self.forget_others(&orders).await;
+            // Among those that are due, one that is slow or fails must not always come first.
+            let rank = |order: &BackupOrder| {
+                (self.retries.contains_key(&order.task), self.last_result(order).saved_at)
+            };
             let next = orders
                 .iter()
                 .map(|order| (self.time_until_due(order), order))
-                .min_by_key(|(time, _)| *time);
+                .min_by_key(|(time, order)| (*time, rank(order)));
             match next {
                 Some((Duration::ZERO, order)) => Box::pin(self.back_up(order)).await,
                 Some((time, _)) => drop(

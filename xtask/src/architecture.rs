@@ -32,6 +32,8 @@ const ALLOWED_INTERNAL: &[(&str, &[&str])] = &[
     ("swarm-proto", &["swarm-types"]),
     ("swarm-trace", &["swarm-types"]),
     ("swarm-syntax", &["swarm-types"]),
+    ("swarm-findings", &["swarm-types", "swarm-proto", "swarm-syntax", "swarm-template"]),
+    ("swarm-notifier", &["swarm-types", "swarm-acme"]),
     ("swarm-compose", &["swarm-types", "swarm-syntax"]),
     ("swarm-docker-wire", &["swarm-types", "swarm-syntax"]),
     ("swarm-selection", &["swarm-types", "swarm-syntax", "swarm-dockerfile"]),
@@ -183,6 +185,7 @@ const ALLOWED_INTERNAL: &[(&str, &[&str])] = &[
             "swarm-syntax",
             "swarm-compose",
             "swarm-dashboard",
+            "swarm-findings",
             "swarm-selection",
         ],
     ),
@@ -255,6 +258,15 @@ struct Ban {
 }
 
 const BANS: &[Ban] = &[
+    Ban {
+        reason: "a new field or variant must not compile until it is classified for deployers",
+        expressions: &["..", "_ =>", "_ if "],
+        within: &[
+            "manager/control-api/src/deployer/allow_list",
+            "api/grpc/machine/src/builds/confine.rs",
+        ],
+        except: &[],
+    },
     Ban {
         reason: "planners and the store use no network, disk, clock or random numbers",
         expressions: &[

@@ -9,7 +9,6 @@ use http::StatusCode;
 use selection::network::{Candidate, Keys};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use transport::authorize::Caller;
 use types::NetworkId;
 use types::filter::{self, Filters};
 use types::local::NetworkEndpoint;
@@ -222,7 +221,7 @@ pub(crate) async fn inspect(request: Request) -> Answer {
         let endpoints = request.api.machine.networks.endpoints_on(&found.network);
         add_containers(&mut found.wire, id, endpoints);
     }
-    if request.origin.peer.caller() == Caller::Reader {
+    if request.origin.peer.caller().is_restricted_user() {
         hide_local_containers(&request.api, &mut found.wire).await;
     }
     let (NetworkScope::Cluster(id), Some(cluster)) = (found.scope, cluster) else {

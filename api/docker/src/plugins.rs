@@ -2,7 +2,6 @@
 
 use http::{HeaderValue, StatusCode};
 use serde_json::json;
-use transport::authorize::Caller;
 use worker_api::plugins::{NewPlugin, Plugin};
 
 use crate::request::Request;
@@ -27,7 +26,7 @@ pub(crate) async fn inspect(request: Request) -> Answer {
 
 /// For the read-only role, removes the settings and replaces any error: both can contain passwords.
 fn redact(plugin: &mut Plugin, request: &Request) {
-    if request.origin.peer.caller() == Caller::Reader {
+    if request.origin.peer.caller().is_restricted_user() {
         plugin.settings.env.clear();
         plugin.settings.args.clear();
         if !plugin.error.is_empty() {

@@ -6,7 +6,7 @@ use control_api::{ClientView, ControlApi, Error, JoinTokenView, NewClient, NewJo
 use proto::control as wire;
 use proto::objects;
 
-use crate::convert::enum_value;
+use crate::convert::{enum_value, object};
 
 pub(crate) async fn rotate_join_token(
     api: &ControlApi,
@@ -57,6 +57,10 @@ pub(crate) async fn create_client(
         role: enum_value::<objects::ClientRole, _>("role", request.role)?,
         expires_in: Duration::from_nanos(request.expires_in),
         csr_pem: request.csr_pem,
+        confinement: request
+            .confinement
+            .map(|given| object("confinement", Some(given)))
+            .transpose()?,
     };
     let issued = api.create_client(new_client).await?;
     Ok(wire::CreateClientResponse {

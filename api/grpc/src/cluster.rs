@@ -78,6 +78,7 @@ fn cluster_to_wire(view: &ClusterView) -> wire::ClusterView {
         manager_token: view.manager_token.clone(),
         managers: view.managers.clone(),
         timeout_factor: view.timeout_factor,
+        notify_failure: view.notify_failure.clone(),
         root_rotation: view.root_rotation.as_ref().map(rotation_to_wire),
         trust_root_digest: view.trust_root_digest.clone(),
         issuer_subject: issuer.map(|issuer| issuer.subject.clone()).unwrap_or_default(),

@@ -6,6 +6,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::deployer::Confinement;
 use crate::{ClientId, NodeId, NodeRole, SecretBytes, TaskId, Timestamp};
 
 /// Access rules in the cluster object.
@@ -102,6 +103,9 @@ pub struct Client {
     pub created_at: Timestamp,
     /// Expiry time of the certificate.
     pub expires_at: Timestamp,
+    /// Set for the role deployer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub confinement: Option<Confinement>,
 }
 
 /// Permissions of a remote client.
@@ -112,6 +116,8 @@ pub enum ClientRole {
     Reader,
     /// Read and write access.
     Operator,
+    /// Deploys and reads the stacks of its [`Confinement`].
+    Deployer,
 }
 
 impl fmt::Display for ClientRole {
@@ -119,6 +125,7 @@ impl fmt::Display for ClientRole {
         f.pad(match self {
             Self::Reader => "reader",
             Self::Operator => "operator",
+            Self::Deployer => "deployer",
         })
     }
 }

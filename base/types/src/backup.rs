@@ -184,6 +184,16 @@ pub enum RestoreKind {
     Copy,
 }
 
+/// The scheduled backups of a swarm.
+#[derive(Clone, Debug, Default)]
+pub struct BackupList {
+    /// Empty before `backup setup`.
+    pub address: String,
+    pub backups: Vec<BackupView>,
+    /// The names of the services that have local volumes, but no backup.
+    pub unsaved_services: Vec<String>,
+}
+
 /// A record as users see it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BackupView {

@@ -1,6 +1,6 @@
 //! The cluster object: settings, root CA, shared keys, and the data that was lost with nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
@@ -52,6 +52,18 @@ pub struct Cluster {
     pub acme_account: Option<AcmeAccount>,
     /// `None` until `swarmctl backup setup`.
     pub backups: Option<Backups>,
+    pub notifications: Notifications,
+}
+
+/// The state of notifications, with which a new leader continues where the previous one has stopped.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Notifications {
+    /// The keys of the findings that the receiver knows.
+    pub announced: BTreeSet<String>,
+    /// The times of the messages of the last hour.
+    pub sent_at: Vec<Timestamp>,
+    /// The reason why the last message has not arrived; empty if it has.
+    pub failure: String,
 }
 
 /// A volume that a service uses and whose node was removed. Its tasks wait, so that none of them
@@ -132,9 +144,18 @@ pub struct ClusterSpec {
     /// request, `None` keeps the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub routes: Option<RouteSettings>,
+    /// The name of the secret with the URL that receives notifications; empty for none. In a
+    /// request, `None` keeps the stored value.
+    pub notify_secret: Option<String>,
 }
 
 impl ClusterSpec {
+    /// The name of the secret with the URL for notifications, if they are enabled.
+    #[must_use]
+    pub fn notifies_through(&self) -> Option<&str> {
+        self.notify_secret.as_deref().filter(|name| !name.is_empty())
+    }
+
     #[must_use]
     pub fn verifies_local_images(&self) -> bool {
         self.verify_local_images == Some(true)
@@ -158,6 +179,7 @@ impl Default for ClusterSpec {
             external_cas: vec![],
             trusted_keys: vec![],
             verify_local_images: None,
+            notify_secret: None,
             routes: None,
         }
     }

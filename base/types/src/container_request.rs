@@ -1,5 +1,6 @@
 //! Requests such as `exec` from users to containers. Managers permit them, and nodes record them.
 
+use crate::deployer::Confinement;
 use crate::{Author, TaskId};
 
 /// Maximum length of [`ContainerRequest::subject`] in bytes, without the ellipsis.
@@ -20,6 +21,8 @@ pub struct ContainerRequest {
     pub certificate: String,
     /// The command, path or port. Never contains environment variables or input.
     pub subject: String,
+    /// Set if the user is a deployer.
+    pub confinement: Option<Confinement>,
 }
 
 impl ContainerRequest {

@@ -19,6 +19,7 @@
 use crate::bandwidth::Bandwidth;
 use crate::cluster::REPLACE_AFTER_DEFAULT;
 use crate::container_spec::{HostAddress, Mount, MountKind, Privileges};
+use crate::deployer::CONFINED_LABEL;
 use crate::resources::{BlockIoKind, ResourceRequirements, Resources};
 use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 
@@ -37,7 +38,15 @@ use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 /// | 9 | services that exchange routes in one transaction, networks with a configuration of each node |
 /// | 10 | the mesh between nodes, upgrades and reboots by a client |
 /// | 11 | scheduled backups, restores and leases |
-pub const FEATURE_LEVEL: u32 = 11;
+/// | 12 | deployers, notifications |
+pub const FEATURE_LEVEL: u32 = 12;
+
+/// The feature level that managers need to store deployers, and nodes to confine their builds and
+/// volumes.
+pub const DEPLOYER_LEVEL: u32 = 12;
+
+/// The feature level that managers need to store the settings and the state of notifications.
+pub const NOTIFICATION_LEVEL: u32 = 12;
 
 /// The feature level that managers need to store backups, and nodes to save and restore volumes.
 pub const BACKUP_LEVEL: u32 = 11;
@@ -160,6 +169,7 @@ pub fn cluster_level(spec: &ClusterSpec) -> u32 {
         (ROUTE_LEVEL, spec.routes.is_some()),
         (LOCAL_TRUST_LEVEL, spec.verifies_local_images()),
         (MESH_LEVEL, spec.network.mesh),
+        (NOTIFICATION_LEVEL, spec.notifies_through().is_some()),
     ])
 }
 
@@ -181,7 +191,7 @@ pub fn task_level(spec: &TaskSpec) -> u32 {
         stop_signal: _,
         stop_grace_period: _,
         stop_delay: _,
-        mounts: _,
+        mounts,
         read_only: _,
         capability_add: _,
         capability_drop: _,
@@ -210,6 +220,10 @@ pub fn task_level(spec: &TaskSpec) -> u32 {
         (4, limits.any(|limit| limit.kind == BlockIoKind::Weight)),
         (8, !privileges.apparmor.profile.is_empty()),
         (8, Bandwidth::of(labels).is_ok_and(Bandwidth::is_limited)),
+        (
+            DEPLOYER_LEVEL,
+            mounts.iter().any(|mount| mount.volume.labels.contains_key(CONFINED_LABEL)),
+        ),
     ])
 }
 

@@ -17,6 +17,7 @@ pub mod container_request;
 pub mod container_spec;
 pub mod cpus;
 pub mod dependency;
+pub mod deployer;
 pub mod deployment;
 pub mod docker_names;
 pub mod duration;

@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+/// Default limit for the processes and threads of a container. It only has to stop fork bombs, so
+/// it is more generous than the defaults of Podman (2,048) and OpenShift (4,096).
+pub const PIDS_DEFAULT: u64 = 16_384;
+
 /// Minimum memory limit in bytes, as in Docker. No container can start with less.
 pub const MEMORY_LIMIT_MIN: u64 = 6 << 20;
 

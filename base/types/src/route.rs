@@ -9,7 +9,9 @@ use std::str::FromStr;
 use std::time::Duration;
 
 pub use settings::{ProxySettings, RouteSettings};
-pub use status::{ProxyStatus, RequestCounts, RequestReport, RouteList, RouteStatus};
+pub use status::{
+    LoggedRequest, ProxyStatus, RequestCounts, RequestReport, RouteList, RouteStatus,
+};
 
 use crate::duration;
 

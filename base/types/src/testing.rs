@@ -31,6 +31,7 @@ pub fn cluster() -> Cluster {
         volume_moves: vec![],
         backups: None,
         acme_account: None,
+        notifications: crate::cluster::Notifications::default(),
         access: Access::default(),
         content_key: SecretBytes::default(),
         feature_level: FEATURE_LEVEL,

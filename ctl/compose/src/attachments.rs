@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use types::Labels;
-use types::secret::FileTarget;
+use types::secret::{FileTarget, ReferenceTarget};
 
 use crate::fields::{Fields, Item, parse_ip};
 use crate::local::Local;
@@ -83,6 +83,17 @@ pub(crate) struct ContentUse {
     pub(crate) file: FileTarget,
     /// Whether the compose files set `uid`, `gid` or `mode`, which a bind mount cannot apply.
     pub(crate) has_owner_or_mode: bool,
+    /// The name in `x-env`, if the content becomes this variable instead of a file.
+    variable: Option<String>,
+}
+
+impl ContentUse {
+    pub(crate) fn target(&self) -> ReferenceTarget {
+        match &self.variable {
+            Some(name) => ReferenceTarget::Env(name.clone()),
+            None => ReferenceTarget::File(self.file.clone()),
+        }
+    }
 }
 
 /// Reads the list at `key`, which is `secrets` or `configs`.
@@ -97,13 +108,14 @@ fn read_content_use(item: &Item) -> Option<ContentUse> {
     if !item.is_map() {
         let source = item.text()?.to_owned();
         let file = default_file(source.clone());
-        return Some(ContentUse { file, source, has_owner_or_mode: false });
+        return Some(ContentUse { file, source, has_owner_or_mode: false, variable: None });
     }
     let mut fields = item.fields()?;
     let source = fields.required("source")?.text()?.to_owned();
     let default = default_file(fields.optional_text("target").unwrap_or_else(|| source.clone()));
     let [uid, gid] = ["uid", "gid"].map(|key| fields.number::<u32>(key));
     let mode = fields.get("mode").as_ref().and_then(file_mode);
+    let variable = read_variable(&mut fields);
     fields.report_unknown_keys();
     let file = FileTarget {
         name: default.name,
@@ -112,5 +124,17 @@ fn read_content_use(item: &Item) -> Option<ContentUse> {
         mode: mode.unwrap_or(default.mode),
     };
     let has_owner_or_mode = uid.is_some() || gid.is_some() || mode.is_some();
-    Some(ContentUse { source, file, has_owner_or_mode })
+    Some(ContentUse { source, file, has_owner_or_mode, variable })
+}
+
+/// Reads `x-env`. Compose has no key for this: the `environment` of a secret is its source.
+fn read_variable(fields: &mut Fields) -> Option<String> {
+    let item = fields.get("x-env")?;
+    if item.context.is_local() || item.path.contains(".build.secrets.") {
+        item.error("only services of a stack can receive it as a variable: read the file instead");
+    } else if ["target", "uid", "gid", "mode"].iter().any(|key| fields.item.node.get(key).is_some())
+    {
+        item.error("a variable has no target, uid, gid or mode: remove them");
+    }
+    Some(item.text()?.to_owned())
 }

@@ -70,6 +70,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("ContainerSpec.Sysctls", "sysctls"),
     ("ContainerSpec.Devices", "devices"),
     ("ContainerSpec.DeviceCgroupRules", "device_cgroup_rules"),
+    ("ContainerSpec.OomScoreAdj", "oom_score_adj"),
     ("Resources", "deploy.resources"),
     ("RestartPolicy", "deploy.restart_policy"),
     ("Placement", "deploy.placement"),

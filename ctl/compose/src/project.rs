@@ -68,6 +68,24 @@ impl Project {
     pub fn has_service(&self, name: &str) -> bool {
         self.tree.get("services").is_some_and(|services| services.get(name).is_some())
     }
+
+    /// Gives the image of each service with a `build` the name that `rename` returns, if any. Services
+    /// without a `build` that use this image follow.
+    pub fn rename_built_images(&mut self, rename: impl Fn(&Service) -> Option<String>) {
+        let built = self.services.iter().filter(|service| service.build.is_some());
+        let new_names: BTreeMap<String, String> = built
+            .filter_map(|service| Some((service.image().to_owned(), rename(service)?)))
+            .collect();
+        for service in &mut self.services {
+            let new_name = match service.build {
+                Some(_) => rename(service),
+                None => new_names.get(service.image()).cloned(),
+            };
+            if let Some(name) = new_name {
+                std::sync::Arc::make_mut(&mut service.spec.task).container.image = name.into();
+            }
+        }
+    }
 }
 
 /// Reads, merges and checks the files of a project.

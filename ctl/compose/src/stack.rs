@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use types::container_spec::{Mount, MountKind};
 use types::network::{NetworkAttachmentSpec, NetworkTarget};
-use types::secret::{ConfigReference, ReferenceTarget, SecretReference};
+use types::secret::{ConfigReference, SecretReference};
 use types::stack::{STACK_IMAGE_LABEL, STACK_LABEL, StackContent, StackSpec};
 use types::{ConfigId, Labels, NetworkSpec, SecretId, ServiceSpec};
 
@@ -105,7 +105,7 @@ impl Project {
             secret_id: SecretId::MIN,
             secret_name: self.object_name(&self.secrets, &usage.source),
             version: 0,
-            target: ReferenceTarget::File(usage.file.clone()),
+            target: usage.target(),
         };
         container.secrets = service.secrets.iter().map(to_secret).collect();
         container.secrets.sort_by_key(|secret| secret.secret_name.clone());
@@ -113,7 +113,7 @@ impl Project {
             config_id: ConfigId::MIN,
             config_name: self.object_name(&self.configs, &usage.source),
             version: 0,
-            target: ReferenceTarget::File(usage.file.clone()),
+            target: usage.target(),
         };
         container.configs = service.configs.iter().map(to_config).collect();
         container.configs.sort_by_key(|config| config.config_name.clone());

@@ -16,6 +16,8 @@ pub(crate) enum Page {
     /// A container on the machine of the daemon.
     Container(String),
     Routes,
+    /// The requests to a host.
+    Route(String),
     Volumes,
     /// Secrets and configs.
     Contents,
@@ -54,6 +56,7 @@ impl Page {
             ["containers"] => Self::Containers,
             ["containers", name] => Self::Container(name.to_owned()),
             ["routes"] => Self::Routes,
+            ["routes", host] => Self::Route(host.to_owned()),
             ["volumes"] => Self::Volumes,
             ["secrets"] => Self::Contents,
             ["events"] => Self::Events,

@@ -59,4 +59,6 @@ pub enum LogSource {
     Services(Vec<String>),
     /// A name or ID.
     Container(String),
+    /// The host of a route, whose requests become the lines.
+    Route(String),
 }

@@ -104,7 +104,7 @@ fn menu_title(page: &Page) -> &'static str {
         Page::Jobs => "Jobs",
         Page::Nodes | Page::Node(_) => "Nodes",
         Page::Containers | Page::Container(_) => "Containers",
-        Page::Routes => "Routes",
+        Page::Routes | Page::Route(_) => "Routes",
         Page::Volumes => "Volumes",
         Page::Contents => "Secrets and configs",
         Page::Events => "Events",
@@ -116,7 +116,10 @@ fn menu_title(page: &Page) -> &'static str {
 
 fn title(view: &View<'_>) -> String {
     match view.page {
-        Page::Stack(name, _) | Page::Service(name, _) | Page::Container(name) => name.clone(),
+        Page::Stack(name, _)
+        | Page::Service(name, _)
+        | Page::Container(name)
+        | Page::Route(name) => name.clone(),
         Page::Node(id) => {
             view.swarm.nodes.get(id).map_or_else(|| id.to_string(), |node| node.node.hostname())
         }
@@ -148,6 +151,7 @@ fn main_part(view: &View<'_>) -> Option<Markup> {
         }
         Page::Node(id) => return Some(details::node(view, view.swarm.nodes.get(id)?)),
         Page::Container(name) => return machine::container(view, name),
+        Page::Route(host) => return streams::requests(view, host),
         Page::NotFound => return None,
         Page::Stacks => (
             lists::stacks(view),

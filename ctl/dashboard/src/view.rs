@@ -118,6 +118,9 @@ impl<'a> View<'a> {
                 vec![Need::Machine(None), Need::Statistics(None)]
             }
             _ if !swarm.is_swarm() => vec![Need::Machine(None)],
+            Page::Route(host) if !swarm.is_reader => {
+                vec![Need::Logs(LogSource::Route(host.clone()))]
+            }
             Page::Overview if !self.has_many_nodes() => {
                 ready.map(Need::Statistics).chain([Need::Examination]).collect()
             }

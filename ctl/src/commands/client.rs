@@ -10,6 +10,7 @@ use proto::objects;
 use serde_json::Value;
 use types::Timestamp;
 use types::access::{Client, ClientRole};
+use types::deployer::Confinement;
 use types::duration;
 
 use super::context::save;
@@ -17,7 +18,7 @@ use crate::connection::connect::Host;
 use crate::connection::context::{Document, Endpoint, write_new};
 use crate::error::Error;
 use crate::output;
-use crate::output::format::{Column, Format, print_list, row, shown};
+use crate::output::format::{Column, Format, hidden, print_list, row, shown};
 use crate::output::human;
 
 /// The subcommands of `swarmctl client`.
@@ -45,6 +46,8 @@ enum RoleFlag {
     Reader,
     // Read and write access
     Operator,
+    // Deploys and reads only its own stacks
+    Deployer,
 }
 
 impl From<RoleFlag> for ClientRole {
@@ -52,6 +55,7 @@ impl From<RoleFlag> for ClientRole {
         match flag {
             RoleFlag::Reader => Self::Reader,
             RoleFlag::Operator => Self::Operator,
+            RoleFlag::Deployer => Self::Deployer,
         }
     }
 }
@@ -61,17 +65,29 @@ impl From<RoleFlag> for ClientRole {
 #[command(after_help = "Examples:
   swarmctl client create laptop --role operator
   swarmctl client create dashboard --role reader --expiry 720h -o dashboard.context
-  ssh manager swarmctl client create ci --role operator -o - | swarmctl context import prod -
+  ssh manager swarmctl client create laptop --role operator -o - | swarmctl context import prod -
+  swarmctl client create ci --role deployer --stack shop --allow route=shop.example.com
   swarmctl client create portainer --role operator --docker-certs certs
 
 Generates a key and a client certificate, and writes both to a context file. Import the file on the
-other host with `swarmctl context import`.")]
+other host with `swarmctl context import`.
+
+A reader sees everything but secrets and tokens, including variables, logs and the content of
+configs. An operator is root on every node. A deployer deploys, builds and reads only its stacks,
+without privileges and on workers.")]
 pub(crate) struct Create {
     /// Client name
     name: String,
     /// Role of the client
     #[arg(long, value_enum, default_value = "reader")]
     role: RoleFlag,
+    /// Stack of a deployer, or a pattern such as 'pr-*'; repeatable
+    #[arg(long = "stack", value_name = "STACK")]
+    stacks: Vec<String>,
+    /// Grant for a deployer: exec, managers, route=HOST, port=NUMBER, network=NAME, secret=NAME,
+    /// image=PREFIX, label=PREFIX or memory=SIZE; repeatable
+    #[arg(long = "allow", value_name = "GRANT")]
+    grants: Vec<String>,
     /// Validity period of the certificate [default: 2160h]
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     expiry: Option<Duration>,
@@ -87,7 +103,28 @@ pub(crate) struct Create {
 }
 
 impl Create {
+    /// The stacks and grants, if the role has any.
+    fn confinement(&self) -> Result<Option<Confinement>, Error> {
+        let confinement = Confinement { stacks: self.stacks.clone(), grants: self.grants.clone() };
+        let problem = match self.role {
+            RoleFlag::Deployer if self.docker_certs.is_some() => {
+                "a deployer cannot use Docker's API: remove --docker-certs".to_owned()
+            }
+            RoleFlag::Deployer => {
+                return confinement.check().map(|()| Some(confinement)).map_err(Error::Usage);
+            }
+            RoleFlag::Reader | RoleFlag::Operator if confinement == Confinement::default() => {
+                return Ok(None);
+            }
+            RoleFlag::Reader | RoleFlag::Operator => {
+                "--stack and --allow need --role deployer".to_owned()
+            }
+        };
+        Err(Error::Usage(problem))
+    }
+
     async fn run(self, host: &Host) -> Result<(), Error> {
+        let confinement = self.confinement()?;
         let context =
             self.output.unwrap_or_else(|| PathBuf::from(format!("{}.context", self.name)));
         let (outputs, advice) = match &self.docker_certs {
@@ -109,6 +146,7 @@ impl Create {
             role: objects::ClientRole::from(ClientRole::from(self.role)).into(),
             expires_in: u64::try_from(expiry.as_nanos()).unwrap_or(u64::MAX),
             csr_pem: private_key.csr_pem().map_err(key_error)?,
+            confinement: confinement.as_ref().map(Into::into),
         };
         let control = host.connect().await?.control();
         let response = control.create_client(request).await?;
@@ -163,19 +201,21 @@ fn save_for_docker(dir: &Path, contents: [&str; 3]) -> Result<(), Error> {
     Ok(())
 }
 
-const COLUMNS: [Column; 5] = [
+const COLUMNS: [Column; 7] = [
     shown("ID", "ID"),
     shown("Name", "NAME"),
     shown("Role", "ROLE"),
     shown("Created", "CREATED"),
     shown("Expires", "EXPIRES"),
+    hidden("Stacks", "STACKS"),
+    hidden("Grants", "GRANTS"),
 ];
 
 /// List clients
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl client ls
-  swarmctl client ls --format '{{.Name}} {{.Expires}}'")]
+  swarmctl client ls --format '{{.Name}} {{.Stacks}} {{.Grants}}'")]
 pub(crate) struct Ls {
     /// Format output as table, json or a Go template such as {{.ID}} {{.Name}}
     #[arg(long)]
@@ -199,7 +239,10 @@ impl Ls {
                 "expired".to_owned()
             };
             let created = human::ago(now, client.created_at);
-            let values = [view.id, client.name, client.role.to_string(), created, expires];
+            let Confinement { stacks, grants } = client.confinement.unwrap_or_default();
+            let role = client.role.to_string();
+            let values =
+                [view.id, client.name, role, created, expires, stacks.join(","), grants.join(",")];
             rows.push(row(&COLUMNS, values.map(Value::from)));
         }
         print_list(&COLUMNS, rows, self.format.as_ref(), self.quiet)

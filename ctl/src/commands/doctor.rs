@@ -1,17 +1,12 @@
 //! `swarmctl doctor`: finds problems of machines, nodes, their connections, and services.
 
-mod backups;
 pub(crate) mod cluster;
-mod images;
-mod mesh;
 pub(crate) mod node;
-pub(crate) mod routes;
-mod services;
-mod volumes;
 
 use std::path::Path;
 
 use clap::Args;
+use findings::NamedFinding;
 use proto::daemon::GetStatusRequest;
 use proto::daemon::get_status_response::State;
 use proto::objects::NodeRole;
@@ -54,9 +49,6 @@ pub(crate) struct Doctor {
     #[arg(long)]
     format: Option<String>,
 }
-
-/// The name of a node, service or route host, and a finding (a problem with its remedy) about it.
-pub(crate) type NamedFinding = (String, Finding);
 
 impl Doctor {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {

@@ -1,9 +1,12 @@
 //! `swarmctl route`. A route is a host name and path that lead to a service, and a proxy is the
 //! process on a node that serves routes. An *order* requests a certificate from an ACME authority.
 
+pub(crate) mod logs;
+
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use findings::routes::{addresses, certificate, of_proxies};
 use proto::control::{ListRoutesRequest, ListRoutesResponse, RetryCertificateRequest};
 use tonic::{Code, Status};
 use types::route::{RouteList, RouteSettings, RouteStatus, Tls};
@@ -13,7 +16,6 @@ use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::output;
 use crate::output::format::{Column, Format, hidden, print_list, row, shown};
-use crate::output::human;
 
 const COLUMNS: [Column; 6] = [
     shown("Route", "ROUTE"),
@@ -25,13 +27,13 @@ const COLUMNS: [Column; 6] = [
 ];
 
 const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_millis(250);
-const SECS_PER_DAY: u64 = 24 * 3600;
 
 /// The subcommands of `swarmctl route`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     #[command(alias = "list")]
     Ls(Ls),
+    Logs(logs::Logs),
     Retry(Retry),
 }
 
@@ -40,6 +42,7 @@ impl Command {
         let connection = host.connect().await?;
         match self {
             Self::Ls(command) => command.run(&connection).await,
+            Self::Logs(command) => command.run(&connection).await,
             Self::Retry(Retry { name: host_name }) => {
                 let request = RetryCertificateRequest { host: host_name.clone() };
                 connection.control().retry_certificate(request).await?;
@@ -212,7 +215,7 @@ pub(crate) async fn wait_for_certificates(
 }
 
 pub(crate) fn warn_of_proxies(list: &RouteList) {
-    for (node, finding) in super::doctor::routes::of_proxies(list) {
+    for (node, finding) in of_proxies(list) {
         output::note(format!("warning: {node}: {}", finding.problem));
     }
 }
@@ -231,42 +234,4 @@ pub(super) fn settings(settings: &RouteSettings) -> Vec<String> {
         settings.proxy.trusted_proxies.iter().map(|proxy| format!("  Trusted Proxy: {proxy}")),
     );
     lines
-}
-
-/// The addresses and hostnames of the nodes with a proxy, separated by commas.
-pub(crate) fn addresses(list: &RouteList) -> String {
-    let known = list
-        .proxies
-        .iter()
-        .filter_map(|proxy| Some(format!("{} ({})", proxy.addr?, proxy.hostname)));
-    known.collect::<Vec<_>>().join(", ")
-}
-
-/// Describes the state of a route's certificate. `not_after` is unset if it has none yet.
-pub(crate) fn certificate(status: &RouteStatus, now: Timestamp) -> String {
-    if status.route.tls == Tls::Off {
-        return "none".to_owned();
-    }
-    let time_until = |time: Timestamp| match time.since(now).as_secs() / SECS_PER_DAY {
-        days @ 2.. => format!("{days} days"),
-        _ => human::duration(time.since(now)).to_lowercase(),
-    };
-    let next_order_in = (status.next_order_at > now).then(|| time_until(status.next_order_at));
-    let problem = &status.certificate_problem;
-    let failure = (!problem.is_empty()).then(|| match &next_order_in {
-        Some(period) => format!("failed: {problem}; next attempt in {period}"),
-        None => format!("failed: {problem}"),
-    });
-    if !status.not_after.is_set() {
-        return failure.unwrap_or_else(|| "ordering".to_owned());
-    }
-    let validity = match next_order_in {
-        _ if status.not_after <= now => "expired".to_owned(),
-        Some(period) if failure.is_none() => format!("valid, renewal in {period}"),
-        Some(_) | None => format!("valid for {}", time_until(status.not_after)),
-    };
-    match failure {
-        Some(failure) => format!("{validity}, renewal {failure}"),
-        None => validity,
-    }
 }

@@ -28,6 +28,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 use types::NodeId;
+use types::access::ClientRole;
 use types::feature_level::MACHINE_REQUESTS_LEVEL;
 
 use crate::connection::context::{self, Document};
@@ -105,12 +106,10 @@ impl Host {
         }
     }
 
-    /// Whether the certificate of the context only permits reading.
-    pub(crate) fn is_reader(&self) -> Result<bool, Error> {
-        let Transport::Context(document) = &self.transport else { return Ok(false) };
-        Ok(document.endpoint.credential()?.is_some_and(|credential| {
-            credential.identity().role == types::access::ClientRole::Reader
-        }))
+    /// The role in the certificate of the context; `None` for a socket.
+    pub(crate) fn role(&self) -> Result<Option<ClientRole>, Error> {
+        let Transport::Context(document) = &self.transport else { return Ok(None) };
+        Ok(document.endpoint.credential()?.map(|credential| credential.identity().role))
     }
 
     /// The address of the daemon. `None` for remote managers.

@@ -33,9 +33,10 @@ pub(super) fn unknown_rpc(status: &Status) -> Option<&str> {
     DENIAL_PREFIXES.into_iter().find_map(|prefix| status.message().strip_prefix(prefix))
 }
 
-/// Whether the request was denied because the certificate only permits reading.
-pub(super) fn is_denied_to_reader(status: &Status) -> bool {
-    status.message().starts_with("a remote reader may not call ")
+/// Whether the request was denied because the certificate is not that of an operator.
+pub(super) fn is_denied_to_role(status: &Status) -> bool {
+    let prefixes = ["a remote reader may not call ", "a remote deployer may not call "];
+    prefixes.iter().any(|prefix| status.message().starts_with(prefix))
 }
 
 /// Whether tonic reports that the connection ended during the request.

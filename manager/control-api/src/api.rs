@@ -9,6 +9,7 @@ use store::{Action, EventRecord, Object, Propose, State, Store};
 use trace::Span;
 use transport::Tls;
 use transport::authorize::Caller;
+use types::deployer::Confinement;
 use types::feature_level::TRACE_LEVEL;
 use types::{Author, System, TraceContext, Version};
 
@@ -23,6 +24,8 @@ pub(crate) const STALE_RETRIES_MAX: usize = 8;
 pub struct ControlApi {
     /// The kind of sender of the request, which decides what the results may contain.
     pub(crate) caller: Caller,
+    /// Set if the caller is a deployer, see [`crate::deployer`].
+    pub(crate) deployer: Option<Arc<Confinement>>,
     /// The user for the audit log, see [`Self::on_behalf_of`].
     pub(crate) author: Option<Arc<Author>>,
     pub(crate) events: EventLog,
@@ -62,6 +65,7 @@ impl ControlApi {
     ) -> Self {
         Self {
             caller: Caller::Anyone,
+            deployer: None,
             author: None,
             events: EventLog::default(),
             store,
@@ -81,7 +85,9 @@ impl ControlApi {
 
     /// The API whose results contain only what this caller may see. It must already be authorized.
     pub fn as_caller(&self, caller: Caller) -> Self {
-        Self { caller, ..self.clone() }
+        // A deployer has no stack until `on_behalf_of` has found its client.
+        let deployer = (caller == Caller::Deployer).then(Arc::default);
+        Self { caller, deployer, ..self.clone() }
     }
 
     /// Sets the identity of this manager, which external CAs require, and the minimum validity of
@@ -130,7 +136,11 @@ impl ControlApi {
     pub(crate) fn redact_token(&self, token: &str) -> String {
         match self.caller {
             Caller::Local | Caller::Operator => token.to_owned(),
-            Caller::Anyone | Caller::Worker | Caller::Manager | Caller::Reader => String::new(),
+            Caller::Anyone
+            | Caller::Worker
+            | Caller::Manager
+            | Caller::Reader
+            | Caller::Deployer => String::new(),
         }
     }
 
@@ -139,14 +149,17 @@ impl ControlApi {
         self.state().version()
     }
 
+    /// The state as the caller may see it. For a deployer, it lacks the services of others.
     pub(crate) fn state(&self) -> Arc<State> {
-        self.store.state()
+        let state = self.store.state();
+        let Some(deployer) = &self.deployer else { return state };
+        Arc::new(state.with_only_services(|service| deployer.owns(&service.spec.labels)))
     }
 
     /// Commits a transaction. Each service in it is first marked with the OpenTelemetry trace of
     /// the request and, if it begins a deployment, with the user and the time.
     pub(crate) async fn propose(&self, mut actions: Vec<Action>) -> Result<Version, Error> {
-        self.record_deployments(&self.state(), &mut actions, self.system.now());
+        self.record_deployments(&self.store.state(), &mut actions, self.system.now());
         attach_trace(&mut actions, self.trace());
         let proposal = self.proposer.propose_recorded(actions, self.audit_record());
         Span::child("Raft write").run(proposal).await.map_err(Error::from_propose)

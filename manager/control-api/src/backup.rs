@@ -6,7 +6,7 @@ use scheduler::RestoreRequest;
 use scheduler::backups::{is_current, may_renew, saved_mounts};
 use store::{Action, State};
 use types::backup::{
-    BackupRecord, BackupResult, BackupView, Backups, Lease, Repository, RestoreKind, Subject,
+    BackupList, BackupRecord, BackupResult, Backups, Lease, Repository, RestoreKind, Subject,
 };
 use types::feature_level::BACKUP_LEVEL;
 use types::node::NodeState;
@@ -20,15 +20,6 @@ const ERROR_BYTES_MAX: usize = 500;
 const SNAPSHOT_ID_LEN: usize = 64;
 /// Maximum number of slots with a backup, for the same reason.
 const SLOTS_MAX: u64 = 500;
-
-#[derive(Clone, Debug, Default)]
-pub struct BackupList {
-    /// Empty before `backup setup`.
-    pub address: String,
-    pub backups: Vec<BackupView>,
-    /// The names of the services that have local volumes, but no backup.
-    pub unsaved_services: Vec<String>,
-}
 
 /// The result of a task's backup, as its node reports it.
 #[derive(Clone, Debug)]

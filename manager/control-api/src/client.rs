@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use identity::{ClientSubject, NODE_VALIDITY_DEFAULT, RootCa};
 use types::access::{Client, ClientRole};
+use types::deployer::Confinement;
+use types::feature_level::DEPLOYER_LEVEL;
 use types::{ClientId, Cluster, ClusterId, Timestamp};
 
 use crate::{ControlApi, Error, Invalid, validate};
@@ -25,6 +27,8 @@ pub struct NewClient {
     pub expires_in: Duration,
     /// Certificate signing request in PEM format.
     pub csr_pem: String,
+    /// Required for the role deployer, and refused for others.
+    pub confinement: Option<Confinement>,
 }
 
 /// A client with its ID, as it is shown to users.
@@ -67,16 +71,28 @@ impl ControlApi {
             }
             requested => requested,
         };
+        let problem = match (new.role, &new.confinement) {
+            (ClientRole::Deployer, given) => given.clone().unwrap_or_default().check().err(),
+            (_, Some(_)) => Some("only the role deployer has stacks and grants".to_owned()),
+            (_, None) => None,
+        };
+        if let Some(problem) = problem {
+            return Err(Invalid::new("Role", problem).into());
+        }
+        let level = if new.confinement.is_some() { DEPLOYER_LEVEL } else { 0 };
+        self.check_feature_level(level)?;
         let id = ClientId::generate(&mut self.system.random());
         let client = Client {
             name: new.name.clone(),
             role: new.role,
             created_at: now,
             expires_at: now.plus(validity),
+            confinement: new.confinement.clone(),
         };
         let (certificate_pem, cluster) = self
             .change_cluster(|cluster| {
                 add_client(cluster, id, &client, now)?;
+                cluster.feature_level = cluster.feature_level.max(level);
                 let subject =
                     ClientSubject { cluster_id: cluster.id, role: new.role, client_id: id };
                 let signed = signer(cluster)?
@@ -191,6 +207,7 @@ mod tests {
         NewClient {
             name: name.to_owned(),
             role: ClientRole::Reader,
+            confinement: None,
             expires_in: Duration::from_secs(3600),
             csr_pem: PrivateKey::generate().unwrap().csr_pem().unwrap(),
         }

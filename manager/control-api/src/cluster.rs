@@ -35,6 +35,8 @@ pub struct ClusterView {
     pub issuer: Option<Issuer>,
     /// Multiplies the timeouts of Raft on slow networks.
     pub timeout_factor: u32,
+    /// The reason why the last notification has not arrived; empty if it has.
+    pub notify_failure: String,
 }
 
 /// A root rotation, without the new private key.
@@ -92,6 +94,7 @@ impl ControlApi {
             root_rotation,
             // A cluster that has never stored a factor has 0, which means unchanged timeouts.
             timeout_factor: cluster.timeout_factor.max(1),
+            notify_failure: cluster.notifications.failure.clone(),
             trust_root_digest: root_digest(&cluster.root_ca.cert_pem).unwrap_or_default(),
             issuer: Issuer::of_root(&cluster.root_ca.cert_pem).ok(),
         })
@@ -125,7 +128,7 @@ impl ControlApi {
     }
 
     pub(crate) fn stored_cluster(&self) -> Result<Arc<Cluster>, Error> {
-        self.state().cluster().cloned().ok_or(Error::NotReady)
+        self.store.state().cluster().cloned().ok_or(Error::NotReady)
     }
 }
 

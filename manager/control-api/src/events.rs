@@ -21,10 +21,15 @@ impl ControlApi {
 
     /// The API for the caller of a request. The audit log names this caller with each change.
     pub fn on_behalf_of(&self, origin: &Origin, operation: &str) -> Self {
-        Self {
-            author: Some(Arc::new(self.author(origin, operation))),
-            ..self.as_caller(origin.peer.caller())
+        let mut api = self.as_caller(origin.peer.caller());
+        api.author = Some(Arc::new(self.author(origin, operation)));
+        if let (Some(deployer), CallerIdentity::Client(client)) = (&mut api.deployer, &origin.peer)
+            && let Ok(cluster) = self.stored_cluster()
+            && let Some(stored) = cluster.access.clients.get(&client.client_id)
+        {
+            *deployer = Arc::new(stored.confinement.clone().unwrap_or_default());
         }
+        api
     }
 
     /// Describes the caller of an operation. [`Author`] stores unknown parts as empty texts.

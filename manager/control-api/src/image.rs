@@ -8,6 +8,8 @@
 //! The credentials for registries are also handled here. They are sealed (encrypted) in requests
 //! and in the store, and a context binds each to its purpose.
 
+mod confined;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -196,7 +198,7 @@ impl ControlApi {
     pub(crate) async fn wait_until_found<T>(&self, find: impl Fn(&State) -> Option<T>) -> T {
         let mut watch = self.store.watch();
         loop {
-            if let Some(found) = find(&self.state()) {
+            if let Some(found) = find(&self.store.state()) {
                 return found;
             }
             watch.next().await;

@@ -15,6 +15,7 @@ mod config;
 mod container;
 mod content;
 mod current;
+mod deployer;
 mod error;
 mod event_access;
 mod events;
@@ -30,6 +31,7 @@ mod logs;
 mod names;
 mod network;
 mod node;
+mod notify;
 mod plan;
 mod registry_login;
 mod root;
@@ -43,7 +45,7 @@ pub mod validate;
 mod volume_move;
 
 pub use api::ControlApi;
-pub use backup::{BackupList, RestoreService, Restoring, SlotResult};
+pub use backup::{RestoreService, Restoring, SlotResult};
 pub use client::{ClientView, IssuedClient, NewClient};
 pub use cluster::{ClusterUpdate, ClusterView, RootRotationView};
 pub use container::{ContainerNode, ContainerTarget};
@@ -61,6 +63,7 @@ pub use network::{
     NetworkView, SubnetUsage,
 };
 pub use node::{NodeList, NodeView};
+pub use notify::Notifier;
 pub use registry_login::RegistryView;
 pub use root::RotateRoot;
 pub use route::route_list;

@@ -112,7 +112,7 @@ impl ControlApi {
         let state = self.state();
         let network = key::network(&state, key)?;
         let mut details = NetworkDetails::of(&state, network);
-        if self.caller == transport::authorize::Caller::Reader {
+        if self.caller.is_restricted_user() {
             // Local containers are private to their machine, so read-only clients do not see them.
             details.services.retain(|service| service.id != NO_SERVICE);
         }

@@ -15,7 +15,7 @@ use types::{
     Version,
 };
 
-use crate::{ControlApi, Error, key, validate};
+use crate::{ControlApi, Error, deployer, key, validate};
 
 /// Maximum number of tasks that the transaction which removes their node marks as orphaned. The
 /// removal of the node and the revocation of its certificate are two more actions.
@@ -56,10 +56,11 @@ impl ControlApi {
             .nodes()
             .chain(&undeclared)
             .filter(|node| crate::filter::node_matches(&filters, node));
-        Ok(NodeList {
-            nodes: nodes.map(|node| self.node_view(node)).collect(),
-            self_id: self.membership.self_id(),
-        })
+        let shown = |node: &Arc<Node>| match &self.deployer {
+            Some(deployer) => self.node_view(&deployer::visible_part(deployer, &state, node)),
+            None => self.node_view(node),
+        };
+        Ok(NodeList { nodes: nodes.map(shown).collect(), self_id: self.membership.self_id() })
     }
 
     /// Returns a node by ID, hostname or unique ID prefix.

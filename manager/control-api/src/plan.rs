@@ -51,7 +51,7 @@ impl ControlApi {
     /// # Errors
     /// Fails if the store would reject the transaction.
     pub async fn plan(&self, actions: Vec<Action>) -> Result<ChangePlan, Error> {
-        let state = self.state();
+        let state = self.store.state();
         let system = self.system.clone();
         background::blocking(move || {
             let mut ids = system.random();

@@ -93,6 +93,14 @@ impl ControlApi {
 
     /// Removes a secret by name, ID or unique ID prefix, and returns its ID.
     pub async fn remove_secret(&self, key: &str) -> Result<String, Error> {
+        let state = self.state();
+        let name = &crate::key::secret(&state, key)?.spec.name;
+        let receiver = state.cluster().and_then(|cluster| cluster.spec.notifies_through());
+        if receiver.is_some_and(|receiver| receiver.eq_ignore_ascii_case(name)) {
+            return Err(Error::Precondition(format!(
+                "secret {name} is in use by notifications: run `swarmctl update --notify-secret ''`"
+            )));
+        }
         self.remove_content::<SecretId>(key).await
     }
 }

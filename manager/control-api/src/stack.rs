@@ -65,7 +65,8 @@ impl ControlApi {
     ///
     /// # Errors
     /// [`Error::Objects`] lists everything that is invalid. Nothing changed then.
-    pub async fn deploy_stack(&self, request: DeployStack) -> Result<ChangePlan, Error> {
+    pub async fn deploy_stack(&self, mut request: DeployStack) -> Result<ChangePlan, Error> {
+        self.confine_request(&mut request.spec)?;
         let name = request.spec.name.clone();
         let dry_run = request.dry_run;
         let cluster_has_key = !self.stored_cluster()?.content_key.is_empty();
@@ -97,6 +98,7 @@ impl ControlApi {
         to: Option<u64>,
         dry_run: bool,
     ) -> Result<ChangePlan, Error> {
+        self.check_own_stack(name)?;
         let state = self.state();
         // If the stack has no earlier deployment, `restore::plan` reports that below.
         if let Some(target) = target::select(&state, name, to)? {
@@ -144,7 +146,11 @@ impl ControlApi {
         let mut attempted = Changes::default();
         loop {
             let mut draft = Draft::new(self, name);
+            self.check_open_stack(&draft.before, name)?;
             fill_draft(&mut draft)?;
+            if draft.problems.is_empty() && draft.keeps_rollback_data {
+                self.check_planned_stack(&draft.state, name)?;
+            }
             let before = draft.before.clone();
             let (mut changes, actions) = draft.finish()?;
             changes.add_completed_removals(attempted, &before);

@@ -1,12 +1,13 @@
 //! Conversions of access control objects.
 
 use types::access::{Access, Client, ClientRole, NamedToken, RegistryLogin};
+use types::deployer::Confinement;
 
 use super::message::{enums, messages};
 use crate::objects;
 
 enums! {
-    ClientRole = objects::ClientRole { Reader, Operator }
+    ClientRole = objects::ClientRole { Reader, Operator, Deployer }
 }
 
 // `Domain = Message { fields }` converts both ways. If the message is absent, `required` fails, and
@@ -17,6 +18,7 @@ messages! {
         role, token, created_at, expires_at, uses_max, uses;
         node = node_id
     }
-    required Client = objects::Client { name, role, created_at, expires_at }
+    required Client = objects::Client { name, role, created_at, expires_at, confinement }
+    default Confinement = objects::Confinement { stacks, grants }
     default RegistryLogin = objects::RegistryLogin { username, credentials, updated_at }
 }

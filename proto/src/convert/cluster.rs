@@ -1,8 +1,8 @@
 //! Conversions of the cluster object.
 
 use types::cluster::{
-    ClusterLock, ClusterNetworkSpec, ExternalCa, LostImage, LostVolume, RootCaState, RootRotation,
-    SubnetPool,
+    ClusterLock, ClusterNetworkSpec, ExternalCa, LostImage, LostVolume, Notifications, RootCaState,
+    RootRotation, SubnetPool,
 };
 use types::trust::{Signature, TrustedKey};
 use types::{Cluster, ClusterSpec};
@@ -16,14 +16,15 @@ messages! {
     required Cluster = objects::Cluster {
         id, meta, spec, root_ca, revoked, gossip_keys, gossip_keys_at, access, lock, content_key,
         feature_level, timeout_factor, lost_volumes, lost_images, volume_moves, acme_account,
-        backups,
+        backups, notifications,
     }
+    omitted Notifications = objects::Notifications { announced, sent_at, failure }
     required LostImage = objects::LostImage { digest, hostname }
     required LostVolume = objects::LostVolume { name, node, hostname }
     required ClusterSpec = objects::ClusterSpec {
         labels, task_history_limit, heartbeat_period, disconnect_grace, snapshot_interval,
         node_cert_expiry, autolock_managers, network, external_cas, trusted_keys, replace_after,
-        routes, verify_local_images,
+        routes, verify_local_images, notify_secret,
     }
     default TrustedKey = objects::TrustedKey { scope, public_key }
     default Signature = objects::Signature { message, value }

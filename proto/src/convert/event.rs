@@ -13,7 +13,7 @@ use crate::{dispatcher, events};
 // After `;` come the fields whose names differ, as `domain_field = message_field`.
 messages! {
     required ContainerRequest = dispatcher::ContainerRequest {
-        method, user, origin, certificate, subject;
+        method, user, origin, certificate, subject, confinement;
         task = task_id
     }
     required Author = events::Author { user, origin, certificate, request }

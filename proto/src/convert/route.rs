@@ -2,7 +2,8 @@
 
 use types::certificate::{AcmeAccount, Certificate, Failures, Issued, OpenOrder};
 use types::route::{
-    ProxySettings, ProxyStatus, RequestCounts, RequestReport, RouteList, RouteSettings, RouteStatus,
+    LoggedRequest, ProxySettings, ProxyStatus, RequestCounts, RequestReport, RouteList,
+    RouteSettings, RouteStatus,
 };
 
 use super::message::messages;
@@ -35,6 +36,9 @@ messages! {
         count, first_at, recent, error, next_at, retry_after,
     }
     required RouteList = control::ListRoutesResponse { routes, proxies }
+    required LoggedRequest = crate::containers::LoggedRequest {
+        time, duration, client, method, host, path, status, service,
+    }
     required RouteStatus = control::RouteStatus {
         route, service, running_tasks, desired_tasks, not_before, not_after, next_order_at,
         certificate_problem, dns_problem,

@@ -225,6 +225,47 @@ pub struct Change {
     pub path: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchRequestsRequest {
+    /// A host or a wildcard such as `*.example.com`; empty for all requests.
+    #[prost(string, tag = "1")]
+    pub host: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub follow: bool,
+}
+/// The first response has all requests that the proxy has kept, even if there are none.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WatchRequestsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub requests: ::prost::alloc::vec::Vec<LoggedRequest>,
+    /// The number of requests to any host that the proxy has forgotten since the previous response.
+    #[prost(uint64, tag = "2")]
+    pub missed: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LoggedRequest {
+    /// The time of the response, and how long the client has waited for its headers. In nanoseconds.
+    #[prost(uint64, tag = "1")]
+    pub time: u64,
+    #[prost(uint64, tag = "2")]
+    pub duration: u64,
+    /// The address of the visitor.
+    #[prost(string, tag = "3")]
+    pub client: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub method: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub host: ::prost::alloc::string::String,
+    /// Without the query.
+    #[prost(string, tag = "6")]
+    pub path: ::prost::alloc::string::String,
+    /// 499 if the client has not waited for the response.
+    #[prost(uint32, tag = "7")]
+    pub status: u32,
+    /// Empty if the proxy has answered by itself.
+    #[prost(string, tag = "8")]
+    pub service: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchStatisticsRequest {
     /// IDs, names or services; empty for all running containers of the node.
     #[prost(string, repeated, tag = "1")]
@@ -524,6 +565,16 @@ pub mod containers_client {
                     Requests::single(Box::new(request)),
                 )
         }
+        pub fn watch_requests(
+            &self,
+            request: WatchRequestsRequest,
+        ) -> Opening<WatchRequestsResponse> {
+            self.0
+                .open(
+                    "/swarm.containers.v1.Containers/WatchRequests",
+                    Requests::single(Box::new(request)),
+                )
+        }
         pub fn list_processes(
             &self,
             request: ListProcessesRequest,
@@ -627,6 +678,11 @@ pub mod containers_server {
             &self,
             request: Request<WatchStatisticsRequest>,
         ) -> Result<Response<Responses<WatchStatisticsResponse>>, Status>;
+        /// Returns the latest requests that the node's proxy has answered, and optionally all later ones.
+        async fn watch_requests(
+            &self,
+            request: Request<WatchRequestsRequest>,
+        ) -> Result<Response<Responses<WatchRequestsResponse>>, Status>;
         async fn list_processes(
             &self,
             request: Request<ListProcessesRequest>,
@@ -689,6 +745,9 @@ pub mod containers_server {
                 }
                 "/swarm.containers.v1.Containers/WatchStatistics" => {
                     call.single(self, Self::watch_statistics, many)
+                }
+                "/swarm.containers.v1.Containers/WatchRequests" => {
+                    call.single(self, Self::watch_requests, many)
                 }
                 "/swarm.containers.v1.Containers/ListProcesses" => {
                     call.single(self, Self::list_processes, one)

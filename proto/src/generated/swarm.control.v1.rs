@@ -40,6 +40,9 @@ pub struct ClusterView {
     /// Multiplies the timeouts of Raft on slow networks. 0 means 1.
     #[prost(uint32, tag = "44")]
     pub timeout_factor: u32,
+    /// Why the last notification has not arrived; empty if it has.
+    #[prost(string, tag = "230")]
+    pub notify_failure: ::prost::alloc::string::String,
 }
 /// The new root during a rotation, without its private key.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -204,6 +207,9 @@ pub struct CreateClientRequest {
     /// The public key. The private key stays with the client.
     #[prost(string, tag = "4")]
     pub csr_pem: ::prost::alloc::string::String,
+    /// Only for the role deployer.
+    #[prost(message, optional, tag = "5")]
+    pub confinement: ::core::option::Option<super::super::objects::v1::Confinement>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateClientResponse {

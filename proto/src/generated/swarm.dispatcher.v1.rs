@@ -33,6 +33,9 @@ pub struct ContainerRequest {
     /// ID of the client certificate; empty for local users.
     #[prost(string, tag = "6")]
     pub certificate: ::prost::alloc::string::String,
+    /// Set if the user is a deployer.
+    #[prost(message, optional, tag = "7")]
+    pub confinement: ::core::option::Option<super::super::objects::v1::Confinement>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AgentMessage {

@@ -862,6 +862,8 @@ pub struct Cluster {
     pub acme_account: ::core::option::Option<AcmeAccount>,
     #[prost(message, optional, tag = "220")]
     pub backups: ::core::option::Option<Backups>,
+    #[prost(message, optional, tag = "230")]
+    pub notifications: ::core::option::Option<Notifications>,
 }
 /// Volumes that move together. The phase says which copy is valid.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1008,6 +1010,29 @@ pub struct Client {
     pub created_at: u64,
     #[prost(uint64, tag = "4")]
     pub expires_at: u64,
+    /// Only for the role deployer.
+    #[prost(message, optional, tag = "5")]
+    pub confinement: ::core::option::Option<Confinement>,
+}
+/// The stacks of a deployer, and what it may use in addition.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Confinement {
+    /// Names, or patterns such as `pr-*`.
+    #[prost(string, repeated, tag = "1")]
+    pub stacks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Such as `exec` or `route=shop.example.com`.
+    #[prost(string, repeated, tag = "2")]
+    pub grants: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// What the receiver of notifications knows.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Notifications {
+    #[prost(string, repeated, tag = "1")]
+    pub announced: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, repeated, tag = "2")]
+    pub sent_at: ::prost::alloc::vec::Vec<u64>,
+    #[prost(string, tag = "3")]
+    pub failure: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClusterSpec {
@@ -1043,6 +1068,9 @@ pub struct ClusterSpec {
     /// The trusted keys also apply to containers without a service, and to builds. In a request, absent keeps it.
     #[prost(bool, optional, tag = "220")]
     pub verify_local_images: ::core::option::Option<bool>,
+    /// The secret with the URL that receives notifications; empty for none. In a request, absent keeps it.
+    #[prost(string, optional, tag = "230")]
+    pub notify_secret: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TrustedKey {
@@ -2375,6 +2403,7 @@ impl MoveStep {
 pub enum ClientRole {
     Reader = 0,
     Operator = 1,
+    Deployer = 2,
 }
 impl ClientRole {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2385,6 +2414,7 @@ impl ClientRole {
         match self {
             Self::Reader => "CLIENT_ROLE_READER",
             Self::Operator => "CLIENT_ROLE_OPERATOR",
+            Self::Deployer => "CLIENT_ROLE_DEPLOYER",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2392,6 +2422,7 @@ impl ClientRole {
         match value {
             "CLIENT_ROLE_READER" => Some(Self::Reader),
             "CLIENT_ROLE_OPERATOR" => Some(Self::Operator),
+            "CLIENT_ROLE_DEPLOYER" => Some(Self::Deployer),
             _ => None,
         }
     }

@@ -86,6 +86,11 @@ fn cluster_roundtrips() {
     let cluster = Cluster {
         id: ClusterId::from_number(1),
         acme_account: None,
+        notifications: types::cluster::Notifications {
+            announced: ["s n1: node".to_owned()].into(),
+            sent_at: vec![Timestamp(7)],
+            failure: "500".to_owned(),
+        },
         meta: meta(),
         spec: ClusterSpec {
             labels: labels(),
@@ -98,6 +103,7 @@ fn cluster_roundtrips() {
                 ca_cert_pem: "root".into(),
             }],
             verify_local_images: Some(true),
+            notify_secret: Some("alerts".to_owned()),
             trusted_keys: vec![TrustedKey {
                 scope: "example.com/team".into(),
                 public_key: "key".into(),
@@ -207,7 +213,11 @@ fn access() -> types::access::Access {
     };
     let client = Client {
         name: "ci".into(),
-        role: ClientRole::Operator,
+        role: ClientRole::Deployer,
+        confinement: Some(types::deployer::Confinement {
+            stacks: vec!["shop".into()],
+            grants: vec!["exec".into()],
+        }),
         created_at: Timestamp(4),
         expires_at: Timestamp(5),
     };

@@ -37,6 +37,10 @@ fn container_request_roundtrips() {
             origin: "192.0.2.1:5".to_owned(),
             certificate: "c1".to_owned(),
             subject: "ls".to_owned(),
+            confinement: Some(types::deployer::Confinement {
+                stacks: vec!["shop".into()],
+                grants: vec!["exec".into()],
+            }),
         };
         let message = dispatcher::ContainerRequest::from(&request);
         assert_eq!(ContainerRequest::try_from(message), Ok(request));

@@ -10,7 +10,7 @@ use proto::{CONTAINER_KEY, NODE_KEY};
 use tonic::Status;
 use tonic::body::Body;
 use tower::{Layer, Service};
-use transport::authorize::{Authorize, Authorized, Caller, Origin, Policy};
+use transport::authorize::{Authorize, Authorized, CallerIdentity, Origin, Policy};
 use types::EventKind;
 
 use super::Audit;
@@ -115,7 +115,7 @@ where
 /// recorded by the manager that received it first.
 fn user_origin(request: &http::Request<Body>) -> Option<Origin> {
     let origin = request.extensions().get::<Origin>()?;
-    let is_user = matches!(origin.peer.caller(), Caller::Local | Caller::Operator | Caller::Reader);
+    let is_user = matches!(origin.peer, CallerIdentity::Local(_) | CallerIdentity::Client(_));
     (is_user && origin.forwarded_by.is_none()).then_some(*origin)
 }
 

@@ -43,7 +43,7 @@ fn only_ca_rpcs_are_public() {
 
 #[test]
 fn workers_and_users_cannot_call_each_others_rpcs() {
-    let users = [Caller::Local, Caller::Operator, Caller::Reader];
+    let users = [Caller::Local, Caller::Operator, Caller::Reader, Caller::Deployer];
     for (path, callers) in rules().filter(|(_, callers)| *callers != ANYONE) {
         if users.iter().any(|user| callers.contains(user)) {
             assert!(!callers.contains(&Caller::Worker), "{path}");
@@ -75,6 +75,17 @@ fn readers_only_read_and_each_higher_role_may_do_more() {
         let is_ca = path.starts_with("/swarm.ca.");
         assert!(!may(Caller::Reader) || is_read || is_ca, "readers may only read: {path}");
     }
+}
+
+/// Each of these limits deployers to their stacks. A further one needs such a check first.
+#[test]
+fn deployers_call_only_rpcs_that_confine_them() {
+    let rules =
+        rules().filter(|(_, callers)| *callers != ANYONE && callers.contains(&Caller::Deployer));
+    let methods: BTreeSet<_> = rules.filter_map(|(path, _)| path.rsplit('/').next()).collect();
+    let expected = "Build DeployStack Exec GetSealKey GetService GetTask ListDeployments ListNodes \
+        ListRoutes ListServices ListTasks Promote RemoveStack RollbackStack ServiceLogs WatchService";
+    assert_eq!(methods, expected.split(' ').collect());
 }
 
 #[test]
@@ -121,6 +132,7 @@ async fn store_with_revocations() -> Store {
     let known = Client {
         name: "ci".to_owned(),
         role: ClientRole::Reader,
+        confinement: None,
         created_at: Timestamp::default(),
         expires_at: Timestamp::default(),
     };

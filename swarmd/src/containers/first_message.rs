@@ -9,7 +9,9 @@ use proto::builds::build_request::Request as Build;
 use proto::containers::exec_request::Request as Exec;
 use proto::containers::forward_request::Request as Forward;
 use proto::containers::write_files_request::Part;
-use proto::containers::{ExecRequest, ForwardRequest, ReadFilesRequest, WriteFilesRequest};
+use proto::containers::{
+    ExecRequest, ForwardRequest, ReadFilesRequest, StartExec, WriteFilesRequest,
+};
 use tonic::Status;
 use tonic::body::Body;
 use types::container_request::shortened;
@@ -34,6 +36,25 @@ pub(super) async fn subject(method: &str, body: Body) -> Result<(String, Body), 
     // An invalid message has no subject here. The service rejects it later.
     let subject = decode(&message).unwrap_or_default();
     Ok((shortened(subject), body))
+}
+
+/// Refuses an `Exec` that a deployer may not start, and otherwise returns its unchanged body. The
+/// complete pattern makes sure that a new option is classified here.
+pub(super) async fn confine_exec(body: Body) -> Result<Body, Status> {
+    let (message, body) = peek(body).await?;
+    match ExecRequest::decode(&*message).ok().and_then(|message| message.request) {
+        Some(Exec::Start(StartExec {
+            args: _,
+            env: _,
+            cwd: _,
+            user: _,
+            privileged: false,
+            terminal: _,
+            has_input: _,
+            is_detached: _,
+        })) => Ok(body),
+        _ => Err(Status::failed_precondition("a deployer cannot use --privileged")),
+    }
 }
 
 /// Returns the first gRPC message of a body, and a body that still has all its bytes. The message

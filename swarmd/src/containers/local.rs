@@ -101,6 +101,9 @@ impl NodeServices {
             let command = shortened(arguments(&message).unwrap_or_default().join(" "));
             exec = Some(DockerExec { id, command });
         }
+        if let Some(confinement) = &permitted.confinement {
+            request.extensions_mut().insert(confinement.clone());
+        }
         // The service stores the exit code of the program here, for the events at the end.
         let exit_code = ExitCode::default();
         request.extensions_mut().insert(exit_code.clone());

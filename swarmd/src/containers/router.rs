@@ -17,7 +17,7 @@ use tower::ServiceExt as _;
 use transport::authorize::{Caller, CallerIdentity, Origin};
 use types::{ContainerRequest, TaskId};
 
-use super::first_message::subject;
+use super::first_message::{confine_exec, subject};
 use super::response::ResponseBody;
 use super::{NodeServices, Respond, is_for_machine, may_select_by_container, method};
 use crate::audit::Audit;
@@ -108,6 +108,28 @@ impl ContainerRouter {
                 "the request has both headers {CONTAINER_KEY} and {NODE_KEY}: use one of them"
             ))),
         }
+    }
+
+    /// Finds a container of a deployer's stacks, or the node for its build. Adds its confinement to
+    /// `description`, with which that node checks the build.
+    async fn find_confined_target(
+        &self,
+        origin: &Origin,
+        description: &mut ContainerRequest,
+        headers: &HeaderMap,
+    ) -> Result<Target, Status> {
+        let api = self.control.caught_up_api().await?;
+        let confined = api.on_behalf_of(origin, &description.method);
+        description.confinement = confined.confinement().cloned();
+        let found = match (description.method.as_str(), header_text(headers, CONTAINER_KEY)?) {
+            ("Exec", Some(key)) => confined.find_own_container(key),
+            ("Build", None) => confined.find_build_node(header_text(headers, NODE_KEY)?),
+            _ => {
+                let problem = "a deployer selects a container for Exec, and none for Build";
+                return Err(Status::invalid_argument(problem));
+            }
+        };
+        found.and_then(|found| Target::new(api, &found)).map_err(status::of)
     }
 
     /// Finds a container on this node or, through the manager, on any node. Without
@@ -211,10 +233,17 @@ impl ContainerRouter {
                 description.method
             )));
         }
-        let target = self.find_target(request.headers(), may_reach_local).await?;
+        let target = if origin.peer.caller() == Caller::Deployer {
+            self.find_confined_target(origin, &mut description, request.headers()).await?
+        } else {
+            self.find_target(request.headers(), may_reach_local).await?
+        };
         let (parts, mut body) = request.into_parts();
         if parts.uri.path() == proto::rpcs::maintenance::INSTALL.path {
             body = self.own_node.latest_upload.complete(body).await?;
+        }
+        if description.confinement.is_some() && description.method == "Exec" {
+            body = confine_exec(body).await?;
         }
         let (text, body) = subject(&description.method, body).await?;
         description.subject = text;

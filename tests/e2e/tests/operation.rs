@@ -24,6 +24,7 @@ mod problems;
 mod refusals;
 mod runbooks;
 mod stacks;
+mod teams;
 mod terminal;
 mod traces;
 mod waiting;

@@ -44,6 +44,11 @@ pub enum Client {
     /// The program that saves backups, and a server for S3.
     Restic,
     Minio,
+    /// A receiver of notifications.
+    Ntfy,
+    /// These check workflows for GitHub and GitLab.
+    Actionlint,
+    CheckJsonschema,
 }
 
 /// A registry and the package there.
@@ -84,6 +89,9 @@ impl Client {
             Self::Caddy => (CondaForge("caddy=2.11.2"), "bin/caddy"),
             Self::Restic => (CondaForge("restic=0.18.1"), "bin/restic"),
             Self::Minio => (CondaForge("minio-server"), "bin/minio"),
+            Self::Ntfy => (CondaForge("ntfy=2.21.0"), "bin/ntfy"),
+            Self::Actionlint => (CondaForge("actionlint=1.7.12"), "bin/actionlint"),
+            Self::CheckJsonschema => (PyPi("check-jsonschema==0.33.0"), ""),
             Self::Traefik => (CondaForge("traefik=3.7.1"), "bin/traefik"),
         }
     }

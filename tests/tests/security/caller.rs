@@ -76,6 +76,8 @@ pub(crate) async fn register_client(
         name: name.to_owned(),
         role: objects::ClientRole::from(role).into(),
         csr_pem: key.csr_pem().unwrap(),
+        confinement: (role == ClientRole::Deployer)
+            .then(|| objects::Confinement { stacks: vec![name.to_owned()], grants: vec![] }),
         ..Default::default()
     };
     let control = machine.control().await.unwrap();

@@ -19,11 +19,14 @@ use crate::security::caller::{
 async fn every_rpc_is_authorized_for_every_caller() {
     let cluster = Cluster::new().managers(1).start().await.unwrap();
     let machine = &cluster.machines[0];
+    // A manager without a daemon reports no feature level, so the deployer comes first.
+    let deployer = register_client(machine, "deployer", ClientRole::Deployer).await;
     let worker = join_without_daemon(&cluster, NodeRole::Worker).await;
     let manager = join_without_daemon(&cluster, NodeRole::Manager).await;
     let reader = register_client(machine, "reader", ClientRole::Reader).await;
     let operator = register_client(machine, "operator", ClientRole::Operator).await;
     let callers = [
+        (Caller::Deployer, connect_as_client(&deployer, machine).await),
         (Caller::Anyone, connect_without_certificate(machine).await),
         (Caller::Worker, connect_as_node(&worker, machine).await),
         (Caller::Manager, connect_as_node(&manager, machine).await),

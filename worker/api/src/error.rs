@@ -134,7 +134,9 @@ impl From<volume::Error> for Error {
                 ErrorKind::Invalid
             }
             Cause::Unknown(_) => ErrorKind::NotFound,
-            Cause::Exists { .. } | Cause::Occupied(_) => ErrorKind::Exists,
+            Cause::Exists { .. } | Cause::Occupied(_) | Cause::OfOtherStack { .. } => {
+                ErrorKind::Exists
+            }
             Cause::NoSpace { .. } => ErrorKind::NoSpace,
             Cause::InUse { user, .. } => ErrorKind::VolumeInUse { user },
             Cause::Busy { .. } | Cause::External(_) | Cause::NotEmpty(_) => ErrorKind::Conflict,

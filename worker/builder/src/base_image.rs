@@ -3,16 +3,19 @@
 use std::sync::Arc;
 
 use background::blocking;
-use image::{ImageId, ImageParts, LayerPin};
+use image::{ImageId, ImageParts, ImageStore, LayerPin};
 use image_transfer::ImagePuller;
 use oci::manifest::Document;
 use registry::Credentials;
 use types::Platform;
+use types::deployer::registry_host;
 use types::image::Reference;
+use types::node::is_public;
 
 use crate::error::Error;
 use crate::job::Job;
 use crate::platform::parse_platform;
+use crate::request::Scope;
 use crate::step::ImageRequest;
 
 /// A downloaded image. If it was stored without a name, also the digest to which its name resolved.
@@ -42,7 +45,11 @@ pub(crate) async fn find(
         blocking(move || images.parts(id))
     };
     let mut found = None;
-    if let Some(id) = images.find(&name)
+    let stored = match &job.request.scope {
+        Some(scope) => find_in_scope(scope, images, &name),
+        None => images.find(&name),
+    };
+    if let Some(id) = stored
         && !forces_pull
         && let Ok(parts) = read_parts(id).await
         && platform.can_run(&parts.platform)
@@ -74,12 +81,39 @@ pub(crate) async fn find(
     Ok((parts, layers))
 }
 
-/// Downloads an image. An image of another platform gets no name, so that no container of this node
-/// uses it.
+/// An image of the node that a deployer has built, or that a grant covers. A digest alone would
+/// select any image, so the tag must lead to the same one.
+fn find_in_scope(scope: &Scope, images: &ImageStore, name: &Reference) -> Option<ImageId> {
+    let deployer = &scope.deployer;
+    let is_allowed = deployer.stack_of_image(name).is_some() || deployer.allows_image(name);
+    let by_tag = images.find(&name.clone().without_digest().with_default_tag());
+    images.find(name).filter(|id| is_allowed && by_tag == Some(*id))
+}
+
+/// Fails if a deployer names a registry in the network of the node.
+async fn check_registry(scope: &Scope, name: &Reference) -> Result<(), Error> {
+    let addresses = tokio::net::lookup_host((registry_host(name), 0)).await;
+    // If the name has no address, the download reports that, or uses a proxy.
+    let is_public = addresses.into_iter().flatten().all(|address| is_public(address.ip()));
+    if is_public || scope.deployer.allows_image(name) {
+        return Ok(());
+    }
+    Err(Error::Refused(format!(
+        "a deployer cannot use image {name}, because it is not built for its stacks, and its \
+         registry has an internal address: the grant image={} would allow it",
+        name.familiar_name()
+    )))
+}
+
+/// Downloads an image. An image of another platform or for a deployer gets no name, so that no
+/// container of this node uses it.
 async fn pull(job: &Job<'_>, name: &Reference, platform: &Platform) -> Result<Pulled, Error> {
     let puller = &job.resources.puller;
     let native = Platform::current();
-    if !native.can_run(platform) || !platform.can_run(&native) {
+    if let Some(scope) = &job.request.scope {
+        check_registry(scope, name).await?;
+    }
+    if !native.can_run(platform) || !platform.can_run(&native) || job.request.scope.is_some() {
         return Box::pin(pull_unnamed(job, puller.registry(), name, platform)).await;
     }
     let credentials = credentials_for(job, name).await?;

@@ -160,7 +160,13 @@ async fn build(mut job: Job<'_>, exports: &mut Vec<(Digest, StepResult)>) -> Res
     program::check_hosts_and_ulimits(&job.request)?;
     let mut inputs = Inputs { context: fetch::context(&mut job).await?, ..Inputs::default() };
     let mut base_images = BTreeMap::new();
-    let plan = plan_with_base_images(&job, &mut base_images, &mut inputs).await?;
+    let mut plan = plan_with_base_images(&job, &mut base_images, &mut inputs).await?;
+    for step in &mut plan.steps {
+        let Operation::Run(run) = &mut step.operation else { continue };
+        for mount in run.mounts.iter_mut().filter(|mount| mount.kind == MountKind::Cache) {
+            mount.id = job.request.scoped(&mount.id);
+        }
+    }
     if job.request.only_checks {
         return Ok(Built::default());
     }

@@ -29,6 +29,7 @@ use oci::{Digest, Hasher};
 use crate::client::{Client, ContextFile, FileChunks, FileKind, Listing};
 use crate::error::Error;
 use crate::plan::Plan;
+use crate::request::BuildRequest;
 use crate::step::{Operation, Source};
 use crate::sync::{self, Changes, Index};
 
@@ -96,10 +97,15 @@ pub(crate) fn needed_paths(plan: &Plan, name: &str) -> Option<Vec<String>> {
 pub(crate) async fn receive(
     directory: &Path,
     client: &dyn Client,
+    request: &BuildRequest,
     name: &str,
     paths: &[String],
 ) -> Result<Context, Error> {
-    let listing = client.list_paths(name, paths).await.map_err(Error::Client)?;
+    let mut listing = client.list_paths(name, paths).await.map_err(Error::Client)?;
+    // An empty origin means that no earlier copy is reused.
+    if !listing.origin.is_empty() {
+        listing.origin = request.scoped(&listing.origin);
+    }
     sync::validate_listing(&listing).map_err(Error::Refused)?;
     sync::check_unlisted(&listing, paths).map_err(Error::Refused)?;
     let directory = directory.to_owned();

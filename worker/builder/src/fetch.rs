@@ -84,6 +84,12 @@ impl Fetched {
 
 /// Gets remote files. The client shows the output of git in the step with the number `step`.
 pub(crate) async fn fetch(job: &Job<'_>, remote: &Remote, step: u32) -> Result<Fetched, Error> {
+    if job.request.scope.is_some() {
+        return Err(Error::Refused(format!(
+            "{}: a deployer cannot let the node download files: use RUN with curl or git",
+            remote.url
+        )));
+    }
     let target = Fetched::new(job.resources)?;
     // The futures are boxed, because they are large.
     let result = match &remote.kind {

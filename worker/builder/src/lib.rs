@@ -65,7 +65,7 @@ pub use error::{Error, ProgramFailure};
 pub use platform::parse_platform;
 pub use program::ProgramOptions;
 pub use request::{
-    BuildRequest, Built, CacheSource, CacheTarget, ContextSource, PinnedImage, ShellOptions,
+    BuildRequest, Built, CacheSource, CacheTarget, ContextSource, PinnedImage, Scope, ShellOptions,
 };
 pub use resources::{CacheUsage, KeptCache};
 pub use runtime::spec::CpuQuota;

@@ -8,6 +8,7 @@ use registry::Credentials;
 use runtime::spec::Resources;
 use types::Platform;
 use types::container_spec::Ulimit;
+use types::deployer::Confinement;
 use types::image::Reference;
 
 use crate::platform::parse_platform;
@@ -73,9 +74,27 @@ pub struct BuildRequest {
     pub omits_other_stages: bool,
     /// If set, the client gets a debugging shell when a `RUN` step fails.
     pub shell: Option<ShellOptions>,
+    /// Set if a deployer builds.
+    pub scope: Option<Scope>,
+}
+
+/// The stack for which a deployer builds. Such a build shares no cache with others, and uses neither
+/// the images nor the network of the node.
+#[derive(Clone, Debug)]
+pub struct Scope {
+    pub stack: String,
+    pub deployer: Confinement,
 }
 
 impl BuildRequest {
+    /// The name of a cache mount or of the copy of a context, which is different for each scope.
+    pub(crate) fn scoped(&self, name: &str) -> String {
+        match &self.scope {
+            Some(scope) => format!("\0{}\0{name}", scope.stack),
+            None => name.to_owned(),
+        }
+    }
+
     /// Selects platforms such as `linux/amd64,linux/arm64`. The image for the one that fits this
     /// node best gets [`Self::names`].
     ///

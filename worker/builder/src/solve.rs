@@ -227,7 +227,9 @@ impl<'a> Solver<'a> {
             let directory = self.job.resources.contexts();
             // An empty list requests all files.
             let paths = context::needed_paths(self.plan, name).unwrap_or_default();
-            context::receive(&directory, self.job.client, name, &paths).await.map(Arc::new)
+            context::receive(&directory, self.job.client, &self.job.request, name, &paths)
+                .await
+                .map(Arc::new)
         };
         cell.get_or_try_init(receive).await.cloned()
     }

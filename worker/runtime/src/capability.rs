@@ -26,9 +26,7 @@ impl CapabilitySet {
     pub(crate) const PERFMON: Self = Self(1 << 38);
     pub(crate) const BPF: Self = Self(1 << 39);
 
-    /// Docker's default: CHOWN, DAC_OVERRIDE, FOWNER, FSETID, KILL, SETGID, SETUID, SETPCAP,
-    /// NET_BIND_SERVICE, NET_RAW, SYS_CHROOT, MKNOD, AUDIT_WRITE, SETFCAP. A test checks the mask.
-    pub(crate) const DEFAULT: Self = Self(0xa804_25fb);
+    pub(crate) const DEFAULT: Self = Self(Capability::DEFAULT_BITS);
     /// Every capability with a name.
     pub(crate) const ALL: Self = Self((1 << Capability::COUNT) - 1);
     const EMPTY: Self = Self(0);

@@ -19,6 +19,8 @@ use std::time::Duration;
 use background::blocking;
 use runtime::volume::{VolumeData, VolumeMount};
 use tokio_util::sync::CancellationToken;
+use types::deployer::CONFINED_LABEL;
+use types::stack::STACK_LABEL;
 use types::volume::VolumeOptions;
 use types::{Labels, TaskId};
 
@@ -205,6 +207,7 @@ impl VolumeStore {
             labels: options.labels.clone(),
         };
         let volume = self.create(new).await?;
+        check_stack(options, &volume)?;
         let copy = request.wants_copy();
         if volume.is_of_plugin() {
             let driver = &volume.driver;
@@ -326,6 +329,19 @@ impl VolumeStore {
         let mut unknown = tasks.into_iter().filter(|task| !is_known(*task));
         unknown.try_for_each(|task| self.release(task))
     }
+}
+
+/// Keeps deployers and other stacks away from each other's volumes, whose names can be equal:
+/// `shop_x_data` fits both the stack `shop` and the stack `shop_x`.
+fn check_stack(mount: &VolumeOptions, volume: &Volume) -> Result<(), Error> {
+    let is_deployer = mount.labels.contains_key(CONFINED_LABEL);
+    let is_checked = is_deployer || volume.labels.contains_key(CONFINED_LABEL);
+    let Some(stack) = mount.labels.get(STACK_LABEL).filter(|_| is_checked) else { return Ok(()) };
+    // Options can make a volume any directory of the node.
+    if volume.labels.get(STACK_LABEL) == Some(stack) && (volume.has_directory() || !is_deployer) {
+        return Ok(());
+    }
+    Err(Error::OfOtherStack { volume: volume.name.clone(), stack: stack.clone() })
 }
 
 impl Shared {

@@ -47,6 +47,8 @@ pub enum Error {
     /// The target of a move is the node that receives the volume.
     #[error("volume {0} already exists on the target: remove it first")]
     Occupied(String),
+    #[error("volume {volume} exists, but is not a plain volume of stack {stack}: use another name")]
+    OfOtherStack { volume: String, stack: String },
     #[error(
         "the volumes need {needed_mib} MiB with a reserve, but the target has only {free_mib} MiB free"
     )]

@@ -17,6 +17,7 @@
 
 mod agents;
 mod client;
+mod confine;
 mod convert;
 mod delivery;
 mod shells;
@@ -34,6 +35,7 @@ use proto::containers::{ExecRequest, ExecResponse};
 use proto::rpc::{Responses, Streaming};
 use tokio::sync::mpsc;
 use tonic::{Request, Status};
+use types::deployer::Confinement;
 use worker_api::MachineApi;
 use worker_api::builds::{Builder, Error, KeptCache};
 
@@ -42,6 +44,7 @@ use crate::service::{Reply, service};
 use crate::streams::{RESPONSES_MAX, exec};
 use crate::{ExitCode, TasksOnly, status};
 use client::RemoteClient;
+use confine::BuildingDeployers;
 use delivery::Delivery;
 use shells::{Shell, Shells};
 
@@ -56,6 +59,7 @@ pub struct BuildsService(State);
 struct State {
     api: MachineApi,
     shells: Shells,
+    deployers: BuildingDeployers,
     responder: Responder,
 }
 
@@ -63,7 +67,12 @@ impl BuildsService {
     #[must_use]
     pub fn new(api: MachineApi) -> Self {
         let responder = Responder::new("build", RESPONSES_MAX);
-        Self(State { api, shells: Shells::default(), responder })
+        Self(State {
+            api,
+            shells: Shells::default(),
+            deployers: BuildingDeployers::default(),
+            responder,
+        })
     }
 }
 
@@ -93,6 +102,7 @@ async fn build(
     let builder = state.builder()?;
     // Requests of clients that may not control this machine carry the marker `TasksOnly`.
     let is_local_client = request.extensions().get::<TasksOnly>().is_none();
+    let deployer = request.extensions().get::<Confinement>().cloned();
     let mut requests = request.into_inner();
     let first = requests.message().await?.and_then(|message| message.request);
     let Some(Part::Start(start)) = first else {
@@ -103,8 +113,14 @@ async fn build(
         let problem = "security.insecure is only allowed on the socket of the node that builds";
         return Err(Status::permission_denied(problem));
     }
-    let delivery = Delivery::new(builder, state.api.images.clone(), &start)
+    let mut delivery = Delivery::new(builder, state.api.images.clone(), &start)
         .map_err(Status::invalid_argument)?;
+    let mut turn = None;
+    if let Some(deployer) = deployer {
+        turn = Some(state.deployers.begin(&deployer)?);
+        confine::apply(deployer, &start, &mut delivery.request)
+            .map_err(Status::failed_precondition)?;
+    }
     let shells = state.shells.clone();
     Ok(state.responder.respond(|responses| async move {
         let client = RemoteClient::new(responses, &start, shells);
@@ -112,6 +128,7 @@ async fn build(
             built = Box::pin(delivery.run(&client)) => built,
             reason = client.receive(requests) => Err(Error::Client(reason)),
         };
+        drop(turn);
         let response = Some(match built {
             Ok(built) => Event::Built(convert::built_to_wire(&built)),
             Err(error) => Event::Failure(convert::failure_to_wire(&error)),

@@ -55,6 +55,7 @@ service! {
         write_files(Streaming<wire::WriteFilesRequest>) -> wire::WriteFilesResponse;
         list_changes(wire::ListChangesRequest) -> Responses<wire::ListChangesResponse>;
         watch_statistics(wire::WatchStatisticsRequest) -> Responses<wire::WatchStatisticsResponse>;
+        watch_requests(wire::WatchRequestsRequest) -> Responses<wire::WatchRequestsResponse>;
         list_processes(wire::ListProcessesRequest) -> wire::ListProcessesResponse;
         inspect(wire::InspectRequest) -> wire::InspectResponse;
         read_logs(wire::ReadLogsRequest) -> Responses<wire::ReadLogsResponse>;
@@ -116,6 +117,32 @@ async fn list_changes(
     request: Request<wire::ListChangesRequest>,
 ) -> Reply<Responses<wire::ListChangesResponse>> {
     streams.send_changes(&selected_key(&request)?).await
+}
+
+async fn watch_requests(
+    streams: &Streams,
+    request: Request<wire::WatchRequestsRequest>,
+) -> Reply<Responses<wire::WatchRequestsResponse>> {
+    const POLL_INTERVAL: Duration = Duration::from_millis(250);
+    let wire::WatchRequestsRequest { host, follow } = request.into_inner();
+    let mut log = streams.api.access_log().map_err(status::of)?;
+    Ok(streams.responder.respond(|responses| async move {
+        let mut is_first = true;
+        loop {
+            let (requests, missed) = log.read().await.map_err(Status::unavailable)?;
+            let matching = requests.iter().filter(|request| request.is_for(&host));
+            let requests: Vec<_> = matching.map(Into::into).collect();
+            if is_first || missed > 0 || !requests.is_empty() {
+                // If the client has disconnected, the responder ends this loop.
+                drop(responses.send(Ok(wire::WatchRequestsResponse { requests, missed })).await);
+            }
+            if !follow {
+                return Ok(None);
+            }
+            is_first = false;
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }))
 }
 
 async fn watch_statistics(

@@ -12,6 +12,7 @@ const MANAGER_OU: &str = "swarm-manager";
 const WORKER_OU: &str = "swarm-worker";
 const READER_OU: &str = "swarm-reader";
 const OPERATOR_OU: &str = "swarm-operator";
+const DEPLOYER_OU: &str = "swarm-deployer";
 
 /// The OU of a node role. It is also a DNS name in the certificate, which TLS peers verify.
 #[must_use]
@@ -36,6 +37,7 @@ pub(crate) fn client_unit(role: ClientRole) -> &'static str {
     match role {
         ClientRole::Reader => READER_OU,
         ClientRole::Operator => OPERATOR_OU,
+        ClientRole::Deployer => DEPLOYER_OU,
     }
 }
 
@@ -44,6 +46,7 @@ pub(crate) fn client_role_of(organizational_unit: &str) -> Option<ClientRole> {
     match organizational_unit {
         READER_OU => Some(ClientRole::Reader),
         OPERATOR_OU => Some(ClientRole::Operator),
+        DEPLOYER_OU => Some(ClientRole::Deployer),
         _ => None,
     }
 }

@@ -44,12 +44,30 @@ pub enum Caller {
     Reader,
     /// A remote client with read and write access.
     Operator,
+    /// A remote client that deploys and reads only its own stacks.
+    Deployer,
 }
 
 impl Caller {
     /// All kinds of callers.
-    pub const ALL: [Self; 6] =
-        [Self::Worker, Self::Manager, Self::Local, Self::Operator, Self::Reader, Self::Anyone];
+    pub const ALL: [Self; 7] = [
+        Self::Worker,
+        Self::Manager,
+        Self::Local,
+        Self::Operator,
+        Self::Reader,
+        Self::Deployer,
+        Self::Anyone,
+    ];
+
+    /// Whether it is a user that sees neither local containers nor the settings of machines.
+    #[must_use]
+    pub fn is_restricted_user(self) -> bool {
+        match self {
+            Self::Reader | Self::Deployer => true,
+            Self::Anyone | Self::Worker | Self::Manager | Self::Local | Self::Operator => false,
+        }
+    }
 }
 
 impl fmt::Display for Caller {
@@ -61,6 +79,7 @@ impl fmt::Display for Caller {
             Self::Local => "a local user",
             Self::Reader => "a remote reader",
             Self::Operator => "a remote operator",
+            Self::Deployer => "a remote deployer",
         })
     }
 }
@@ -96,6 +115,7 @@ impl CallerIdentity {
             Self::Client(client) => match client.role {
                 ClientRole::Reader => Caller::Reader,
                 ClientRole::Operator => Caller::Operator,
+                ClientRole::Deployer => Caller::Deployer,
             },
         }
     }

@@ -20,6 +20,10 @@ const CLOCK_MIN_SECS: u64 = 1_767_225_600;
 /// Exists while `deploy/install.sh` replaces files.
 const INCOMPLETE_MARKER: &str = "/usr/local/lib/swarmd/incomplete";
 
+/// The state of upgrades. It does not depend on `--state-dir`, because the service file must find it
+/// at a boot.
+pub const UPGRADE_DIR: &str = "/var/lib/swarmd-upgrade";
+
 /// Checks the machine and the daemon's `state_dir`. Blocks for seconds if no DNS server responds.
 #[must_use]
 pub fn check(state_dir: &Path, now: Timestamp) -> Vec<Finding> {
@@ -32,11 +36,28 @@ pub fn check(state_dir: &Path, now: Timestamp) -> Vec<Finding> {
     findings.extend(check_hostname(&system.nodename().to_string_lossy()));
     findings.extend(dns::check());
     findings.extend(check_installation(Path::new(INCOMPLETE_MARKER)));
+    findings.extend(check_upgrade(Path::new(UPGRADE_DIR)).filter(|_| is_installed()));
     findings.extend(reboot_reason().map(|reason| {
         let remedy = "run `swarmctl node reboot --all --if-required`";
         Finding::warning("reboot", format!("the machine needs a reboot: {reason}"), remedy)
     }));
     findings
+}
+
+/// Reports an upgrade that was not confirmed. `deploy/upgrade.sh` writes the files in `dir`.
+fn check_upgrade(dir: &Path) -> Option<Finding> {
+    let read = |name: &str| std::fs::read_to_string(dir.join(name)).unwrap_or_default();
+    let outcome = match read("phase").trim() {
+        "returned" => "the node has returned to its previous version",
+        "failed" => "the previous version could not be installed either",
+        _ => return None,
+    };
+    let request = read("request");
+    let version = request.lines().next().unwrap_or_default();
+    let problem = format!("the upgrade to {version} has failed, and {outcome}");
+    let dir = dir.display();
+    let remedy = format!("see {dir}/log, then repeat `swarmctl upgrade`, or remove {dir}/phase");
+    Some(Finding::warning("upgrade", problem, remedy))
 }
 
 /// Whether the running program belongs to an installation, and not to a demo, a test or a user.
@@ -130,5 +151,20 @@ mod tests {
         assert!(check_installation(&marker).is_none());
         std::fs::write(&marker, "").unwrap();
         assert!(check_installation(&marker).is_some());
+    }
+
+    #[test]
+    fn only_unconfirmed_upgrades_are_reported() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(check_upgrade(dir.path()).is_none());
+        std::fs::write(dir.path().join("request"), "0.4.0\n120\n").unwrap();
+        for (phase, is_reported) in [("waiting", false), ("done", false), ("returned\n", true)] {
+            std::fs::write(dir.path().join("phase"), phase).unwrap();
+            let finding = check_upgrade(dir.path());
+            assert_eq!(
+                finding.is_some_and(|found| found.problem.contains("0.4.0 has")),
+                is_reported
+            );
+        }
     }
 }

@@ -27,6 +27,16 @@ impl Capability {
     /// Number of the entries in `NAMES`, which a constant cannot count. A test compares both.
     pub const COUNT: usize = 41;
 
+    /// Docker's default set, with a bit for each number: CHOWN, DAC_OVERRIDE, FOWNER, FSETID, KILL,
+    /// SETGID, SETUID, SETPCAP, NET_BIND_SERVICE, NET_RAW, SYS_CHROOT, MKNOD, AUDIT_WRITE, SETFCAP.
+    pub const DEFAULT_BITS: u64 = 0xa804_25fb;
+
+    /// Whether containers have it unless they drop it.
+    #[must_use]
+    pub fn is_default(self) -> bool {
+        matches!(self, Self::Number(number) if Self::DEFAULT_BITS & (1 << number) != 0)
+    }
+
     /// The names of all capabilities.
     pub fn names() -> impl Iterator<Item = String> {
         NAMES.split(' ').map(|name| format!("CAP_{name}"))

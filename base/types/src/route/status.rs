@@ -87,3 +87,34 @@ pub struct RequestReport {
     pub elapsed: Duration,
     pub counts: RequestCounts,
 }
+
+/// An entry of the access log: a request that a proxy has answered.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LoggedRequest {
+    /// The time of the response.
+    pub time: Timestamp,
+    /// The time for which the client has waited for the headers of the response.
+    pub duration: Duration,
+    /// The address of the visitor, also behind a trusted load balancer.
+    pub client: String,
+    pub method: String,
+    /// In lower case, and without the port.
+    pub host: String,
+    /// Without the query.
+    pub path: String,
+    /// 499 if the client has not waited for the response.
+    pub status: u32,
+    /// Empty if the proxy has answered by itself.
+    pub service: String,
+}
+
+impl LoggedRequest {
+    /// Whether it was sent to a host, which can be a wildcard. An empty one matches all requests.
+    #[must_use]
+    pub fn is_for(&self, host: &str) -> bool {
+        let parent = self.host.split_once('.').map(|(_label, parent)| parent);
+        host.is_empty()
+            || self.host == host
+            || (parent.is_some() && parent == host.strip_prefix("*."))
+    }
+}

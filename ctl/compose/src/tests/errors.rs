@@ -109,6 +109,16 @@ fn no_value_is_dropped_silently() {
             "networks: [n]\nnetworks: {n: {ipam: {options: {a: b}}}}",
             "networks.n.ipam.options: ",
         ),
+        (
+            Compose,
+            "secrets: [{source: s, x-env: A}]\nsecrets: {s: {file: s}}",
+            "x-env: only services",
+        ),
+        (
+            Stack,
+            "secrets: [{source: s, x-env: A, mode: 0}]\nsecrets: {s: {file: s}}",
+            "has no target",
+        ),
         (Compose, "platform: linux/s390x", "this machine runs images"),
         (
             Compose,

@@ -171,7 +171,7 @@ pub(super) fn routes(view: &View<'_>) -> Option<Markup> {
     let route_table = table(&["Route", "Service", "Tasks", "Certificate"], routes, |route| {
         let status = &route.status;
         html! { tr {
-            td { b { (status.route.name()) } }
+            td { a href=(crate::address::object_url("routes", &status.route.host)) { b { (status.route.name()) } } }
             td { (link("services", &status.service)) ":" (status.route.port) }
             td { (states::replicas(status.running_tasks, status.desired_tasks)) }
             td.wide { (badge(certificate_tone(status, view.now), &route.certificate)) }

@@ -47,6 +47,19 @@ pub(super) fn logs(view: &View<'_>) -> Markup {
     }
 }
 
+/// The page of a route; `None` if the host has none.
+pub(super) fn requests(view: &View<'_>, host: &str) -> Option<Markup> {
+    view.swarm.routes.iter().find(|route| route.status.route.host == host)?;
+    Some(html! {
+        header { h1 { (host) } }
+        @if view.swarm.is_reader {
+            p.note { "The access log needs the role operator." }
+        } @else {
+            (logs(view))
+        }
+    })
+}
+
 /// Drops the colors (`ESC [ … m`), and shows all other terminal sequences in escaped form.
 fn without_colors(line: &str) -> String {
     let only_colors = types::escape::colored_line(line);

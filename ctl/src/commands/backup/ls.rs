@@ -5,7 +5,7 @@ use proto::backups::ListSnapshotsRequest;
 use proto::control::ListBackupsRequest;
 use tonic::Code;
 use types::Timestamp;
-use types::backup::{BackupView, SWARM_RECORD, Snapshot};
+use types::backup::{BackupList, BackupView, SWARM_RECORD, Snapshot};
 
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
@@ -47,16 +47,6 @@ pub(super) struct Ls {
     service: Option<String>,
     #[command(flatten)]
     list: ListFlags,
-}
-
-/// The scheduled backups of a swarm.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct BackupList {
-    /// Empty before `backup setup`.
-    pub(crate) address: String,
-    /// Sorted by name, with the swarm itself at the end.
-    pub(crate) backups: Vec<BackupView>,
-    pub(crate) unsaved_services: Vec<String>,
 }
 
 /// The list is empty if the managers are too old for backups.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dashboard::{
     Action, Backend, Call, Deployment, Feed, Findings, LogSource, Machine, Pulse, Snapshot,
 };
-use futures::{StreamExt as _, TryFutureExt as _};
+use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _};
 use proto::containers::{ReadLogsRequest, WatchStatisticsRequest, WatchStatisticsResponse};
 use proto::control::list_deployments_request::Of;
 use proto::control::{GetClusterRequest, ServiceLogsRequest};
@@ -21,7 +21,8 @@ use tonic::Code;
 use types::{ChangePlan, Event, NodeId, Timestamp};
 
 use super::{actions, snapshot};
-use crate::commands::{doctor, history};
+use crate::commands::route::logs::{Entry, Reading};
+use crate::commands::{doctor, history, route};
 use crate::connection::connect::{Connection, Host};
 use crate::connection::stale;
 use crate::error::Error;
@@ -68,8 +69,39 @@ impl Client {
         let items = stream.map(move |message| {
             message.map(convert).map_err(|error| Error::from(error).to_string())
         });
+        self.until_reconnect(items.boxed_local())
+    }
+
+    fn until_reconnect<T: 'static>(&self, items: Feed<T>) -> Feed<T> {
         let reconnected = self.stream_guard.borrow().token().clone().cancelled_owned();
         items.take_until(reconnected).boxed_local()
+    }
+
+    /// The access log of a host from the time `since` on. It fails if no node can be read.
+    async fn requests(
+        &self,
+        connection: &Connection,
+        host: String,
+        since: u64,
+    ) -> Result<Feed<Vec<LogLine>>, Error> {
+        let follow = true;
+        let Reading { earlier, later, errors } =
+            route::logs::read(connection, &host, follow).await?;
+        if earlier.is_empty() {
+            Error::join(errors)?;
+        }
+        let to_lines = move |entries: Vec<Entry>| {
+            let lines = entries.iter().map(|entry| LogLine {
+                timestamp: entry.request.time.0,
+                line: entry.describe(&host).into_bytes(),
+                ..LogLine::default()
+            });
+            lines.filter(|line| line.timestamp >= since).collect()
+        };
+        let batches =
+            futures::stream::iter([Ok(earlier)]).chain(later.map_ok(|batch| batch.entries));
+        let lines = batches.map_ok(to_lines).map_err(|error| error.to_string());
+        Ok(self.until_reconnect(lines.boxed_local()))
     }
 }
 
@@ -166,6 +198,7 @@ impl Backend for Client {
     }
 
     fn logs(&self, source: LogSource, options: LogOptions) -> Call<'_, Feed<Vec<LogLine>>> {
+        let since = options.since;
         let options = Some(options);
         self.call(async move |connection| {
             Ok(match source {
@@ -177,6 +210,7 @@ impl Backend for Client {
                     connection.container(&key)?.read_logs(ReadLogsRequest { options }).await?,
                     |batch| batch.lines,
                 ),
+                LogSource::Route(host) => self.requests(&connection, host, since).await?,
             })
         })
     }

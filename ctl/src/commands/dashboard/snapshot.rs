@@ -26,7 +26,7 @@ pub(super) async fn read(
     let mut snapshot = Snapshot {
         name: name.to_owned(),
         program: format!("swarmctl {flag} {}", quote(name)),
-        is_reader: host.is_reader()?,
+        is_reader: host.role()? == Some(types::access::ClientRole::Reader),
         ..Snapshot::default()
     };
     // A remote client has no local daemon.
@@ -60,25 +60,34 @@ async fn add_objects(connection: &Connection, snapshot: &mut Snapshot) -> Result
     )?;
     snapshot.secrets = secrets;
     snapshot.configs = configs;
-    snapshot.backups = crate::commands::backup::ls::list(connection).await?.backups;
-    snapshot.proxies = route::addresses(&route_list);
+    let backups = crate::commands::backup::ls::list(connection).await?;
+    snapshot.proxies = findings::routes::addresses(&route_list);
     snapshot.tasks = tasks.into_tasks()?;
     for view in network_list.networks.iter().filter(|view| !view.predefined) {
         snapshot.networks.push(view.to_network()?);
     }
-    for view in services.into_views()? {
+    let services = services.into_views()?;
+    let nodes = nodes.into_views()?;
+    let objects = findings::Objects {
+        nodes: &nodes,
+        services: &services,
+        tasks: &snapshot.tasks,
+        routes: &route_list,
+        backups: &backups,
+        notify_failure: &doctor::cluster::notify_failure(connection).await?,
+    };
+    let found = objects.findings(Timestamp::now());
+    snapshot.findings.extend(found);
+    snapshot.backups = backups.backups;
+    for view in services {
         snapshot.services.push(Box::pin(service_view(connection, view)).await?);
     }
-    let nodes = nodes.into_views()?;
-    let findings =
-        doctor::cluster::of_store(connection, &nodes, &snapshot.tasks, &route_list).await?;
-    snapshot.findings.extend(findings);
     for convert::NodeView { node, is_leader, .. } in nodes {
         let has_proxy = route_list.proxies.iter().any(|proxy| proxy.addr == node.status.addr);
         snapshot.nodes.insert(node.id, NodeView { node, is_leader, has_proxy });
     }
     for status in route_list.routes {
-        let certificate = route::certificate(&status, Timestamp::now());
+        let certificate = findings::routes::certificate(&status, Timestamp::now());
         snapshot.routes.push(RouteView { status, certificate });
     }
     Ok(())

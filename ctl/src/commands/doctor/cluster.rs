@@ -1,70 +1,62 @@
-//! Problems of all nodes, and of the connections between them. A `NodeCheck` is the result of a
-//! node's check of itself; its `problem` is empty unless the node did not respond.
+//! Reads the objects of a swarm and lets its nodes check themselves, for the crate `findings`.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use proto::control::{ListNodesRequest, VerifyNetworksRequest};
-use proto::convert::NodeView;
-use types::host_check::{BlockedPath, Finding, HostCheck};
+use findings::{NamedFinding, Objects};
+use proto::control::{
+    GetClusterRequest, ListNodesRequest, ListServicesRequest, ListTasksRequest,
+    VerifyNetworksRequest,
+};
+use proto::convert::{NodeView, ServiceView};
 use types::network_check::NodeCheck;
-use types::node::NodeState;
-use types::route::RouteList;
-use types::{Node, NodeId, Task, Timestamp};
+use types::{NodeId, Task, Timestamp};
 
-use super::NamedFinding;
-use crate::commands::route;
+use crate::commands::{backup, route};
 use crate::connection::connect::Connection;
 use crate::error::Error;
-
-/// Permitted difference between the clocks of two nodes. Includes the time that a node needs to
-/// respond.
-const CLOCK_OFFSET_MAX_MS: i64 = 5_000;
 
 /// Returns the number of nodes and the problems.
 pub(super) async fn check(connection: &Connection) -> Result<(usize, Vec<NamedFinding>), Error> {
     let (checks, nodes) = run_checks(connection).await?;
-    let mut found = findings(&checks, &nodes);
-    let routes = route::list_with_dns(connection).await?;
-    found.extend(check_workloads(connection, &nodes, None, &routes).await?);
-    Ok((nodes.len(), found))
+    let services = connection.control().list_services(ListServicesRequest::default()).await?;
+    let services = services.into_views()?;
+    let objects = Objects {
+        nodes: &nodes,
+        services: &services,
+        tasks: &needed_tasks(connection, &services).await?,
+        routes: &route::list_with_dns(connection).await?,
+        backups: &backup::ls::list(connection).await?,
+        notify_failure: &notify_failure(connection).await?,
+    };
+    let found =
+        [findings::nodes::findings(&checks, &nodes), objects.of_workloads(Timestamp::now())];
+    Ok((nodes.len(), found.concat()))
 }
 
-/// The problems that the stored objects show. This is cheap, and allowed for read-only users.
-pub(crate) async fn of_store(
-    connection: &Connection,
-    nodes: &[NodeView],
-    tasks: &[Task],
-    routes: &RouteList,
-) -> Result<Vec<NamedFinding>, Error> {
-    let mut found = vec![];
-    for NodeView { node, .. } in nodes {
-        let state = node.status.state;
-        if matches!(state, NodeState::Down | NodeState::Disconnected) {
-            let problem = format!("the node is {state}: {}", node.status.message);
-            let finding =
-                Finding::error("node", problem.trim_end_matches(": "), remedy(Some(state)));
-            found.push((node.hostname(), finding));
-        } else if node.status.is_isolated() {
-            let problem = format!("the node is isolated: {}", node.status.message);
-            let remedy = "run `swarmctl doctor`, which finds the blocked ports";
-            found.push((node.hostname(), Finding::error("node", problem, remedy)));
+/// The reason why the last notification has not arrived; empty if it has.
+pub(crate) async fn notify_failure(connection: &Connection) -> Result<String, Error> {
+    let response = connection.control().get_cluster(GetClusterRequest {}).await?;
+    Ok(response.cluster.unwrap_or_default().notify_failure)
+}
+
+async fn needed_tasks(connection: &Connection, views: &[ServiceView]) -> Result<Vec<Task>, Error> {
+    let mut tasks = vec![];
+    for view in views.iter().filter(|view| findings::services::needs_tasks(view)) {
+        let services = vec![view.service.id.to_string()];
+        let request = ListTasksRequest { services, ..ListTasksRequest::default() };
+        match connection.control().list_tasks(request).await {
+            // The service was removed in the meantime.
+            Err(status) if status.code() == tonic::Code::NotFound => {}
+            list => tasks.extend(list?.into_tasks()?),
         }
     }
-    found.extend(findings(&[], nodes));
-    found.extend(check_workloads(connection, nodes, Some(tasks), routes).await?);
-    Ok(found)
+    Ok(tasks)
 }
 
-/// The problems that [`of_store`] lacks: those of machines, their connections, and DNS.
+/// The problems that the stored objects do not show: those of machines, their connections, and DNS.
 pub(crate) async fn of_machines(connection: &Connection) -> Result<Vec<NamedFinding>, Error> {
-    let (mut checks, nodes) = run_checks(connection).await?;
-    // `of_store` already reports the nodes that are down, and all findings that need no check.
-    checks.retain(|check| check.problem.is_empty());
-    let mut found = findings(&checks, &nodes);
-    let store_findings = findings(&[], &nodes);
-    found.retain(|finding| !store_findings.contains(finding));
+    let (checks, nodes) = run_checks(connection).await?;
+    let mut found = findings::nodes::of_machines(checks, &nodes);
     let route_findings =
-        super::routes::findings(&route::list_with_dns(connection).await?, Timestamp::now());
+        findings::routes::findings(&route::list_with_dns(connection).await?, Timestamp::now());
     found.extend(route_findings.into_iter().filter(|(_, finding)| finding.check == "dns"));
     Ok(found)
 }
@@ -74,35 +66,8 @@ pub(crate) async fn of_nodes(
     connection: &Connection,
     ids: &[NodeId],
 ) -> Result<Vec<NamedFinding>, Error> {
-    let (mut checks, nodes) = run_checks(connection).await?;
-    // Of the other nodes, only the paths to and from the selected ones remain.
-    checks.retain(|check| ids.contains(&check.node) || check.problem.is_empty());
-    for check in checks.iter_mut().filter(|check| !ids.contains(&check.node)) {
-        let HostCheck { mut blocked, mut unreached, firewall, .. } =
-            std::mem::take(&mut check.host);
-        blocked.retain(|path| ids.contains(&path.from) || ids.contains(&path.to));
-        unreached.retain(|node| ids.contains(node));
-        check.host = HostCheck { blocked, unreached, firewall, ..HostCheck::default() };
-    }
-    let store_findings = findings(&[], &nodes);
-    let mut found = findings(&checks, &nodes);
-    found.retain(|finding| !store_findings.contains(finding));
-    Ok(found)
-}
-
-/// The problems of services, volumes and routes. Without `tasks`, they are requested as needed.
-async fn check_workloads(
-    connection: &Connection,
-    nodes: &[NodeView],
-    tasks: Option<&[Task]>,
-    routes: &RouteList,
-) -> Result<Vec<NamedFinding>, Error> {
-    let nodes: Vec<Node> = nodes.iter().map(|view| view.node.clone()).collect();
-    let mut found = Box::pin(super::services::check(connection, &nodes, tasks)).await?;
-    found.extend(super::routes::findings(routes, Timestamp::now()));
-    let backups = crate::commands::backup::ls::list(connection).await?;
-    found.extend(super::backups::findings(&backups, &nodes, Timestamp::now()));
-    Ok(found)
+    let (checks, nodes) = run_checks(connection).await?;
+    Ok(findings::nodes::of_some(ids, checks, &nodes))
 }
 
 /// Lets all nodes check themselves. Returns their results, and the nodes from the store.
@@ -113,254 +78,4 @@ async fn run_checks(connection: &Connection) -> Result<(Vec<NodeCheck>, Vec<Node
     let checks = response.nodes.into_iter().map(NodeCheck::try_from).collect::<Result<_, _>>()?;
     let views = control.list_nodes(ListNodesRequest::default()).await?.into_views()?;
     Ok((checks, views))
-}
-
-/// The problems of nodes. With empty `checks`, only those that the stored nodes show.
-fn findings(checks: &[NodeCheck], nodes: &[NodeView]) -> Vec<NamedFinding> {
-    let mut findings = vec![];
-    let mut add = |node: &str, finding| findings.push((node.to_owned(), finding));
-    for check in checks {
-        if !check.problem.is_empty() {
-            let view = nodes.iter().find(|view| view.node.id == check.node);
-            let remedy = remedy(view.map(|view| view.node.status.state));
-            add(&check.hostname, Finding::error("node", &check.problem, remedy));
-        }
-        for finding in &check.host.findings {
-            add(&check.hostname, finding.clone());
-        }
-        if let Some(finding) = check_clock(check.host.clock_offset_ms) {
-            add(&check.hostname, finding);
-        }
-    }
-    let paths = [blocked_paths(checks, nodes), super::mesh::findings(checks, nodes)];
-    for (node, finding) in paths.into_iter().flatten().chain(mixed_versions(nodes)) {
-        add(&node, finding);
-    }
-    let mut hostname_counts = BTreeMap::new();
-    for NodeView { node, is_leader, is_reachable } in nodes {
-        let hostname = node.hostname();
-        if node.manager_status.is_some() && !is_leader && !is_reachable {
-            let remedy = "check that swarmd runs there, and that the firewall accepts 2377/tcp";
-            let problem = "the other managers do not reach this manager";
-            add(&hostname, Finding::error("managers", problem, remedy));
-        }
-        if node.spec.labels.contains_key(crate::commands::node::reboot::LABEL) {
-            let remedy =
-                format!("if that command has ended, repeat `swarmctl node reboot {hostname}`");
-            add(&hostname, Finding::warning("reboot", "it is drained for a reboot", remedy));
-        }
-        *hostname_counts.entry(hostname).or_insert(0) += 1;
-    }
-    for (hostname, count) in hostname_counts.into_iter().filter(|(_, count)| *count > 1) {
-        let problem = format!("{count} nodes have this hostname: commands need their IDs");
-        let remedy = "set unique names with `hostnamectl hostname NAME` and restart swarmd, or \
-                      remove nodes that no longer exist with `swarmctl node rm ID`";
-        add(&hostname, Finding::warning("hostname", problem, remedy));
-    }
-    findings
-}
-
-/// A warning for each node whose version differs from that of the leader.
-fn mixed_versions(nodes: &[NodeView]) -> Vec<NamedFinding> {
-    let Some(leader) = nodes.iter().find(|view| view.is_leader) else { return vec![] };
-    let expected = leader.node.engine_version();
-    let differs = |node: &&Node| !["", expected].contains(&node.engine_version());
-    let warning = |node: &Node| {
-        let problem = format!("it has version {}, the leader {expected}", node.engine_version());
-        let remedy = "run `swarmctl upgrade`, so that all nodes have the same version";
-        (node.hostname(), Finding::warning("version", problem, remedy))
-    };
-    nodes.iter().map(|view| &view.node).filter(differs).map(warning).collect()
-}
-
-/// The remedy for a node that did not respond to the check, by its state.
-fn remedy(state: Option<NodeState>) -> &'static str {
-    match state {
-        Some(NodeState::Down) | None => {
-            "check that the machine is on, and run `swarmctl doctor` there"
-        }
-        Some(NodeState::Disconnected) => {
-            "check that swarmd runs there, and run `swarmctl doctor` there"
-        }
-        // The leader has changed, or has just lost the connection.
-        Some(NodeState::Unknown | NodeState::Ready) => {
-            "try again in a few seconds, and run `swarmctl doctor` there if the problem remains"
-        }
-    }
-}
-
-fn check_clock(offset_ms: i64) -> Option<Finding> {
-    (offset_ms.abs() > CLOCK_OFFSET_MAX_MS).then(|| {
-        let direction = if offset_ms > 0 { "ahead of" } else { "behind" };
-        let seconds = offset_ms.abs() / 1000;
-        Finding::error(
-            "clock",
-            format!("the clock is {seconds} s {direction} that of the leader: certificates can be invalid"),
-            "synchronize the clocks, for example with `timedatectl set-ntp true`",
-        )
-    })
-}
-
-/// Blocked ports between nodes that both have responded.
-fn blocked_paths(checks: &[NodeCheck], nodes: &[NodeView]) -> Vec<NamedFinding> {
-    let responding = checks.iter().filter(|check| check.problem.is_empty());
-    let names: BTreeMap<NodeId, &str> =
-        responding.map(|check| (check.node, check.hostname.as_str())).collect();
-    let paths: Vec<&BlockedPath> = checks.iter().flat_map(|check| &check.host.blocked).collect();
-    let blocked_directions: BTreeSet<_> =
-        paths.iter().map(|path| (path.from, path.to, &path.port)).collect();
-    let mut findings = vec![];
-    for path in paths {
-        let (Some(from), Some(to)) = (names.get(&path.from), names.get(&path.to)) else { continue };
-        let port = &path.port;
-        let is_one_way = !blocked_directions.contains(&(path.to, path.from, port));
-        let finding = match path.packet_bytes {
-            // 0 means that no packets arrive; any other value is the size of the lost packets.
-            0 => Finding::error(
-                "ports",
-                format!(
-                    "packets from {from} to {port} do not arrive{}",
-                    if is_one_way { ", only those in the other direction" } else { "" }
-                ),
-                blocked_port_remedy(path, checks, nodes),
-            ),
-            bytes => Finding::error(
-                "mtu",
-                format!("packets of {bytes} bytes from {from} do not arrive, but smaller ones do"),
-                "set the MTU of the interfaces on both nodes to what the network between them \
-                 supports",
-            ),
-        };
-        findings.push(((*to).to_owned(), finding));
-    }
-    findings
-}
-
-/// The remedy for a blocked port, with the command for the firewall of its node.
-fn blocked_port_remedy(path: &BlockedPath, checks: &[NodeCheck], nodes: &[NodeView]) -> String {
-    let source = address(nodes, path.from);
-    let receiver = checks.iter().find(|check| check.node == path.to);
-    let allow = match receiver.and_then(|check| check.host.firewall) {
-        Some(firewall) => {
-            let command = firewall.command(&[&path.port], Some(&source));
-            format!("run `{command}` there")
-        }
-        None => format!("allow {} from {source} in the firewall", path.port),
-    };
-    let destination = address(nodes, path.to);
-    format!("{allow}, and check the route to {destination}, which must have no NAT")
-}
-
-/// Address of a node for the configuration of a firewall.
-fn address(nodes: &[NodeView], id: NodeId) -> String {
-    let view = nodes.iter().find(|view| view.node.id == id);
-    let description = view.and_then(|view| view.node.description.as_ref());
-    let address = description.and_then(|description| description.network.data_path.first());
-    address.map_or_else(|| id.to_string(), ToString::to_string)
-}
-
-#[cfg(test)]
-mod tests {
-    use types::network_check::NetworkCheck;
-    use types::node::NodeDescription;
-
-    use super::*;
-
-    fn check(number: u128, host: HostCheck) -> NodeCheck {
-        NodeCheck {
-            node: NodeId::from_number(number),
-            hostname: format!("n{number}"),
-            problem: String::new(),
-            stale: vec![],
-            records: 0,
-            fingerprint: 0,
-            check: NetworkCheck::default(),
-            host,
-        }
-    }
-
-    fn view(node: Node) -> NodeView {
-        NodeView { node, is_leader: false, is_reachable: true }
-    }
-
-    /// Packets of this size, or all for 0, are lost between the nodes with these numbers.
-    fn path(from: u128, to: u128, port: &str, packet_bytes: u32) -> BlockedPath {
-        BlockedPath {
-            from: NodeId::from_number(from),
-            to: NodeId::from_number(to),
-            port: port.to_owned(),
-            packet_bytes,
-        }
-    }
-
-    #[test]
-    fn blocked_ports_name_their_direction() {
-        let host = |blocked| HostCheck { blocked, ..HostCheck::default() };
-        let mut down = check(3, HostCheck::default());
-        down.problem = "the node is down".to_owned();
-        // The path to node 3 is not reported, because that node has not responded.
-        let checks = [
-            check(1, host(vec![path(2, 1, "7946/udp", 0), path(1, 3, "7946/tcp", 0)])),
-            check(
-                2,
-                host(vec![
-                    path(1, 2, "7946/udp", 0),
-                    path(1, 2, "4789/udp", 0),
-                    path(1, 2, "4789/udp", 1500),
-                ]),
-            ),
-            down,
-        ];
-        let found = findings(&checks, &[]);
-        let found: Vec<_> =
-            found.iter().map(|(node, finding)| format!("{node}: {}", finding.problem)).collect();
-        let expected = [
-            "n3: the node is down",
-            "n1: packets from n2 to 7946/udp do not arrive",
-            "n2: packets from n1 to 7946/udp do not arrive",
-            "n2: packets from n1 to 4789/udp do not arrive, only those in the other direction",
-            "n2: packets of 1500 bytes from n1 do not arrive, but smaller ones do",
-        ];
-        assert_eq!(found, expected);
-    }
-
-    #[test]
-    fn remedy_depends_on_the_state_of_the_node() {
-        let mut check = check(1, HostCheck::default());
-        check.problem = "no response".to_owned();
-        for (state, expected) in [
-            (NodeState::Down, "check that the machine is on"),
-            (NodeState::Disconnected, "check that swarmd runs there"),
-            (NodeState::Unknown, "try again in a few seconds"),
-        ] {
-            let mut node = Node::new(check.node);
-            node.status.state = state;
-            let found = findings(std::slice::from_ref(&check), &[view(node)]);
-            let remedy = &found[0].1.remedy;
-            assert!(remedy.starts_with(expected), "{state}: {remedy}");
-        }
-    }
-
-    #[test]
-    fn equal_hostnames_are_reported() {
-        let node = |number, name: &str| {
-            let mut node = Node::new(NodeId::from_number(number));
-            node.description =
-                Some(NodeDescription { hostname: name.to_owned(), ..NodeDescription::default() });
-            view(node)
-        };
-        let nodes = [node(1, "debian"), node(2, "n2"), node(3, "debian")];
-        let found = findings(&[], &nodes);
-        assert_eq!(found.len(), 1, "{found:?}");
-        assert_eq!(found[0].0, "debian");
-        assert!(found[0].1.problem.starts_with("2 nodes"), "{found:?}");
-    }
-
-    #[test]
-    fn large_clock_differences_are_reported() {
-        assert_eq!(check_clock(-4_000), None);
-        let problem = check_clock(-3_600_000).unwrap().problem;
-        assert!(problem.contains("3600 s behind"), "{problem}");
-        assert!(check_clock(6_000).unwrap().problem.contains("6 s ahead of"));
-    }
 }

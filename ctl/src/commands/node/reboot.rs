@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
+use findings::nodes::REBOOT_LABEL as LABEL;
 use futures::future::join_all;
 use proto::control::{ListServicesRequest, ListTasksRequest, RebalanceRequest};
 use proto::convert::{NodeView, ServiceView};
@@ -26,8 +27,6 @@ use crate::fleet::health::{begin_with_managers, sort_for_upgrade, tasks_on, wait
 use crate::fleet::progress::{Line, Progress};
 use crate::fleet::swarm::{Swarm, retry};
 use crate::output;
-
-pub(crate) const LABEL: &str = "swarm.reboot";
 
 /// Drain and reboot nodes, one at a time
 #[derive(Args, Debug)]

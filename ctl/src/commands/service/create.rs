@@ -77,7 +77,8 @@ pub(crate) struct Create {
     /// certificate chain and its key as PEM
     #[arg(long, value_name = "ROUTE")]
     route: Vec<Route>,
-    /// Secret to expose, such as db-password or source=db-password,target=pw,uid=33,mode=0400
+    /// Secret to expose, such as db-password or source=db-password,target=pw,uid=33,mode=0400;
+    /// source=db-password,env=NAME makes it a variable instead of a file
     #[arg(long, value_name = "SECRET", value_parser = reference)]
     secret: Vec<Reference>,
     /// Config to expose, such as app.conf or source=app.conf,target=/etc/app.conf

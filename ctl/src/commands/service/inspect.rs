@@ -61,7 +61,13 @@ pub(crate) async fn find(connection: &Connection, key: String) -> Result<Value, 
 
 async fn network_names(connection: &Connection) -> Result<NetworkNames, Error> {
     let request = ListNetworksRequest::default();
-    let list = connection.control().list_networks(request).await?;
+    let list = match connection.control().list_networks(request).await {
+        // A deployer sees the IDs instead.
+        Err(status) if status.code() == tonic::Code::PermissionDenied => {
+            return Ok(NetworkNames::default());
+        }
+        list => list?,
+    };
     let named = list.networks.into_iter().filter_map(|view| {
         let network = view.network?;
         Some((network.id, network.spec?.name))

@@ -108,7 +108,7 @@ pub(crate) struct Update {
     /// Remove a network
     #[arg(long, value_name = "NETWORK")]
     network_rm: Vec<NetworkTarget>,
-    /// Add a secret, or its newest version after --secret-rm
+    /// Add a secret, or its newest version after --secret-rm; source=SECRET,env=NAME makes it a variable
     #[arg(long, value_name = "SECRET", value_parser = reference)]
     secret_add: Vec<Reference>,
     /// Remove a secret

@@ -34,7 +34,7 @@ pub(crate) struct Deploy {
 
 impl Deploy {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let project = self.deploy.load()?;
+        let project = self.deploy.load(host, self.no_build)?;
         let connection = host.connect().await?;
         let mut spec = project.stack();
         if !self.no_build {
@@ -65,11 +65,17 @@ impl Deploy {
         let flags: &[&str] = &[];
         // An image that is the base of several services is only built once.
         let mut built = BuiltServices::default();
-        for (service, service_spec) in project.services.iter().zip(&mut spec.services) {
+        for (index, service) in project.services.iter().enumerate() {
             if needs_build(connection, service).await?
                 && let Some(digest) = build(connection, project, service, flags, &mut built).await?
             {
-                self.deploy.pin_image(service_spec, &digest);
+                // A job such as a migration often names this image, and has no build of its own.
+                for (other_index, other) in project.services.iter().enumerate() {
+                    let shares_image = other.build.is_none() && other.image() == service.image();
+                    if other_index == index || shares_image {
+                        self.deploy.pin_image(&mut spec.services[other_index], &digest);
+                    }
+                }
             }
         }
         Ok(())

@@ -7,6 +7,7 @@ use clap::Args;
 use proto::control::{ObjectProblem, ResolveImages};
 use types::ChangePlan;
 use types::change_plan::{FieldChange, ObjectEffect};
+use types::deployer::PENDING_BUILD_LABEL as BUILD_LABEL;
 
 use super::is_service;
 use super::request::{DeployFlags, plan_or_problems};
@@ -16,9 +17,6 @@ use crate::error::Error;
 use crate::output::change_plan;
 use crate::output::format::Format;
 
-/// A container label for services whose image would be built. The new digest is not known yet, so
-/// the label changes the task spec instead, and the managers plan new tasks.
-const BUILD_LABEL: &str = "swarm-pending-build";
 const IMAGE_FIELD: &str = "TaskTemplate.ContainerSpec.Image";
 
 /// Show what `stack deploy` would change, which tasks would stop and start, and what could not run
@@ -39,24 +37,30 @@ pub(crate) struct Plan {
 
 impl Plan {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let project = self.deploy.load()?;
+        let project = self.deploy.load(host, self.no_build)?;
         let connection = host.connect().await?;
         let mut spec = project.stack();
         let mut images_to_build = BTreeMap::new();
         for (service, service_spec) in project.services.iter().zip(&mut spec.services) {
             if !self.no_build && needs_build(&connection, service).await? {
+                // The new digest is not known yet, so a label makes the managers plan new tasks.
                 let labels = &mut Arc::make_mut(&mut service_spec.task).container.labels;
                 labels.insert(BUILD_LABEL.to_owned(), String::new());
                 images_to_build.insert(service_spec.name.clone(), service.image());
             }
         }
+        let names: Vec<String> = spec.services.iter().map(|service| service.name.clone()).collect();
         let mut request = self.deploy.request(&connection, spec).await?;
         request.dry_run = true;
         let control = connection.control();
         let mut response = control.deploy_stack(request.clone()).await?;
         let is_unbuilt = |problem: &ObjectProblem| {
-            images_to_build.contains_key(&problem.name)
-                && problem.field.ends_with("ContainerSpec.Image")
+            // A service without a build can use the image of another one.
+            let service =
+                project.services.iter().zip(&names).find(|(_, name)| **name == problem.name);
+            service.is_some_and(|(service, _)| {
+                images_to_build.values().any(|image| *image == service.image())
+            }) && problem.field.ends_with("ContainerSpec.Image")
         };
         let lacks_images =
             !response.problems.is_empty() && response.problems.iter().all(is_unbuilt);

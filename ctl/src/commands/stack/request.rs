@@ -8,6 +8,8 @@ use compose::{Object, Project};
 use prost::Message as _;
 use proto::control::{DeployStackRequest, DeployStackResponse, ObjectProblem, ResolveImages};
 use seal::CREDENTIALS_CONTEXT;
+use types::access::ClientRole;
+use types::deployer::built_image;
 use types::image::ImageName;
 use types::stack::STACK_IMAGE_LABEL;
 use types::{ChangePlan, ServiceSpec, StackSpec};
@@ -18,7 +20,7 @@ use crate::commands::registry::{
 };
 use crate::commands::secret::{seal_key, seal_with};
 use crate::commands::service::settings::check_settings_supported;
-use crate::connection::connect::Connection;
+use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 
 /// Maximum size of a request that managers accept, in bytes.
@@ -52,9 +54,17 @@ enum ResolveImage {
 }
 
 impl DeployFlags {
-    pub(super) fn load(&self) -> Result<Project, Error> {
+    /// Reads the files. With `no_build`, services keep the images that the files name.
+    pub(super) fn load(&self, host: &Host, no_build: bool) -> Result<Project, Error> {
         let keeps_variables = false;
-        self.files.load(self.name.clone(), keeps_variables)
+        let mut project = self.files.load(self.name.clone(), keeps_variables)?;
+        if host.role()? == Some(ClientRole::Deployer) {
+            let stack = project.name.clone();
+            project.rename_built_images(|service| {
+                (!no_build || !service.names_image).then(|| built_image(&stack, &service.name))
+            });
+        }
+        Ok(project)
     }
 
     /// The request for the objects of a stack, with secrets and registry credentials sealed:
@@ -101,7 +111,7 @@ impl DeployFlags {
     pub(super) fn pin_image(&self, service: &mut ServiceSpec, digest: &str) {
         let image = &mut Arc::make_mut(&mut service.task).container.image;
         let Ok(ImageName::Reference(name)) = image.value() else { return };
-        let pinned = format!("{}@{digest}", name.clone().with_default_tag());
+        let pinned = format!("{}@{digest}", name.clone().without_digest().with_default_tag());
         *image = pinned.as_str().into();
         if matches!(self.resolve_image, ResolveImage::Changed) {
             // Managers compare this label with the stored one to detect a changed image.

@@ -65,6 +65,9 @@ pub(crate) struct Update {
     #[arg(long, value_name = "true|false", hide_possible_values = true)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     verify_local_images: Option<bool>,
+    /// Secret with the URL of a webhook that receives problems and releases, or "" for none
+    #[arg(long, value_name = "SECRET")]
+    notify_secret: Option<String>,
     #[command(flatten)]
     routes: RouteFlags,
 }
@@ -148,6 +151,8 @@ impl Update {
             "trusted keys"
         } else if spec.verifies_local_images() && updated.verify_local_images.is_none() {
             "--verify-local-images"
+        } else if spec.notifies_through().is_some() && updated.notify_secret.is_none() {
+            "--notify-secret"
         } else {
             return Ok(());
         };
@@ -165,6 +170,7 @@ impl Update {
         set(&mut spec.task_history_limit, self.task_history_limit);
         self.routes.apply(&mut spec.routes);
         spec.verify_local_images = self.verify_local_images.or(spec.verify_local_images);
+        spec.notify_secret = self.notify_secret.clone().or(spec.notify_secret);
         set(&mut spec.autolock_managers, self.autolock);
         spec
     }

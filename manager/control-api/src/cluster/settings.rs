@@ -2,7 +2,7 @@
 //! Raft logs. With autolock, the unlock key encrypts the data keys, and is needed after a restart.
 
 use types::certificate::AcmeAccount;
-use types::cluster::ClusterNetworkSpec;
+use types::cluster::{ClusterNetworkSpec, Notifications};
 use types::feature_level::cluster_level;
 use types::{Cluster, ClusterSpec, Version};
 use zeroize::Zeroizing;
@@ -28,10 +28,12 @@ impl ControlApi {
     /// no unlock key to replace.
     pub async fn update_cluster(&self, mut update: ClusterUpdate) -> Result<ClusterView, Error> {
         let mut account = None;
+        let mut notifications = None;
         if let Some((spec, version)) = &mut update.spec {
             validate::cluster_spec(spec, self.cert_expiry_min)?;
             self.check_feature_level(cluster_level(spec))?;
             account = self.register_acme_account(spec, version).await?;
+            notifications = self.change_receiver(spec, *version).await?;
         }
         // The key is generated even if it stays unused, so that `updated_cluster` is pure.
         let new_key = new_unlock_key()?;
@@ -40,10 +42,32 @@ impl ControlApi {
             if account.is_some() {
                 cluster.acme_account.clone_from(&account);
             }
+            if let Some(new) = &notifications {
+                cluster.notifications.clone_from(new);
+            }
             Ok(())
         })
         .await?;
         self.cluster()
+    }
+
+    /// If `spec` names another receiver of notifications or none, returns their new state.
+    async fn change_receiver(
+        &self,
+        spec: &ClusterSpec,
+        version: Version,
+    ) -> Result<Option<Notifications>, Error> {
+        let before = self.stored_cluster()?;
+        let is_kept = spec.notify_secret.is_none()
+            || spec.notifies_through() == before.spec.notifies_through();
+        // `updated_cluster` rejects a stale version, and the client would send a second greeting.
+        if is_kept || before.meta.version != version {
+            return Ok(None);
+        }
+        match spec.notifies_through() {
+            Some(secret) => self.greet_receiver(secret).await.map(Some),
+            None => Ok(Some(Notifications::default())),
+        }
     }
 
     /// If `spec` names a new ACME authority, registers there, so that a wrong address fails the
@@ -130,6 +154,12 @@ fn updated_cluster(
             replace_after: spec.replace_after.or(cluster.spec.replace_after),
             verify_local_images: spec.verify_local_images.or(cluster.spec.verify_local_images),
             routes: spec.routes.clone().or(cluster.spec.routes),
+            // An empty name is not stored, so that it needs no feature level.
+            notify_secret: spec
+                .notify_secret
+                .clone()
+                .or(cluster.spec.notify_secret)
+                .filter(|name| !name.is_empty()),
             network: cluster.spec.network,
             ..spec.clone()
         };

@@ -79,6 +79,9 @@ impl ControlApi {
         skips_all: bool,
     ) -> Result<Action, Error> {
         let service = key::service(state, first_read.id.as_str())?;
+        if let Some(stack) = service.spec.labels.get(STACK_LABEL) {
+            self.check_open_stack(&self.store.state(), stack)?;
+        }
         let refused = |reason: &str| {
             Error::Precondition(format!(
                 "cannot promote service {}: {reason}",

@@ -138,8 +138,9 @@ fn deploy_service(
         // restarted service is used directly. If it is a job, the restart repeats it.
         changed = Service { job_status: stored.updated_job(&present.spec, draft.now), ..present };
     }
+    super::restore::drop_login_of_other_registry(draft, &stored, &mut changed);
     if let Some(json) = &input.credentials
-        && !has_same_credentials(inputs, &stored, json)?
+        && (changed.registry_auth.is_empty() || !has_same_credentials(inputs, &stored, json)?)
     {
         changed.registry_auth = seal_credentials(inputs.vault.key()?, stored.id, json.clone())?;
     }

@@ -79,12 +79,12 @@ pub(super) struct Draft<'a> {
     /// The number of the deployment to which this change returns.
     pub(super) restored_deployment: Option<u64>,
     /// Whether the stack's record keeps what a rollback needs. False if the stack is removed.
-    keeps_rollback_data: bool,
+    pub(super) keeps_rollback_data: bool,
 }
 
 impl<'a> Draft<'a> {
     pub(super) fn new(api: &'a ControlApi, stack: &str) -> Self {
-        let before = api.state();
+        let before = api.store.state();
         let stored = before.stack_by_name(stack);
         Self {
             api,
@@ -123,8 +123,8 @@ impl<'a> Draft<'a> {
     pub(super) fn check_ownership(&self, labels: &Labels) -> Result<(), Error> {
         let owner = match labels.get(STACK_LABEL) {
             Some(stack) if *stack == self.stack => return Ok(()),
-            Some(other) => format!("belongs to stack {other}"),
-            None => format!("does not belong to stack {}", self.stack),
+            Some(other) if self.api.deployer.is_none() => format!("belongs to stack {other}"),
+            Some(_) | None => format!("does not belong to stack {}", self.stack),
         };
         Err(Error::Precondition(format!(
             "it already exists and {owner}: remove it, declare it as external, or use another name"

@@ -20,6 +20,7 @@ const OBJECTS_MAX: usize = 200;
 impl ControlApi {
     /// Returns the retained deployments of a stack, oldest first.
     pub fn stack_history(&self, name: &str) -> Result<Vec<DeploymentView>, Error> {
+        self.check_own_stack(name)?;
         let state = self.state();
         if !has_objects(&state, name) {
             return Err(Error::Precondition(format!("nothing found in stack: {name}")));

@@ -82,7 +82,11 @@ impl ControlApi {
         let mut choices = vec![];
         for spec in services {
             let answer = answers.get(&image_of(spec)).filter(|_| !is_kept(spec));
-            let mut choice = ImageChoice::Stored;
+            // If the service were removed now, `Stored` would leave a deployer's image unchecked.
+            let stored = state.service_by_name(&spec.name).filter(|_| self.deployer.is_some());
+            let mut choice = stored.map_or(ImageChoice::Stored, |stored| {
+                ImageChoice::Resolved(stored.spec.task.clone())
+            });
             match answer {
                 None => {}
                 Some(Ok((task, warning))) => {
@@ -119,7 +123,13 @@ impl ControlApi {
             credentials: request.sealed_credentials_for(spec).map(<[u8]>::to_vec),
             ..ImageOptions::default()
         };
-        let warning = self.resolve_image(&mut only_image, &options).await?;
+        let warning = match &self.deployer {
+            // A plan starts nothing, and its images may not be built yet.
+            Some(deployer) if !(request.dry_run && options.no_resolve) => {
+                Box::pin(self.resolve_confined_image(deployer, &mut only_image, options)).await?
+            }
+            Some(_) | None => self.resolve_image(&mut only_image, &options).await?,
+        };
         Ok((only_image.task, warning))
     }
 }

@@ -133,7 +133,23 @@ fn restore_service(
     {
         restored.registry_auth = reseal(&draft.state, credentials, stored.id)?;
     }
+    drop_login_of_other_registry(draft, &stored, &mut restored);
     draft.update(restored.into())
+}
+
+/// Nodes send the stored login of a service to the registry of its image. So a deployer that
+/// changes the registry would receive the login of an operator.
+pub(super) fn drop_login_of_other_registry(
+    draft: &Draft<'_>,
+    stored: &Service,
+    changed: &mut Service,
+) {
+    if draft.api.confinement().is_some()
+        && changed.registry_auth == stored.registry_auth
+        && registry_domain(&changed.spec) != registry_domain(&stored.spec)
+    {
+        changed.registry_auth = types::SecretBytes::default();
+    }
 }
 
 fn registry_domain(spec: &ServiceSpec) -> Option<String> {

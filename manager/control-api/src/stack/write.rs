@@ -110,7 +110,7 @@ impl ControlApi {
     /// Removes the objects that a failed deployment has created. If that fails too, the next
     /// deployment finds and uses them.
     async fn remove_created(&self, created: Vec<ObjectId>) {
-        let state = self.state();
+        let state = self.store.state();
         let existing = created.into_iter().filter(|id| state.object(*id).is_some());
         let removals = existing.map(|id| Action::Remove { id, version: None });
         for batch in batches(removals.collect()) {

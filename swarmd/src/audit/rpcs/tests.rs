@@ -53,7 +53,10 @@ async fn every_rpc_that_changes_something_or_enters_a_container_is_audited() {
         // Reading the unlock key is audited, because the key is a secret.
         let is_read =
             read_prefixes.iter().any(|word| method.starts_with(word)) && method != "GetUnlockKey";
-        if !callers.contains(&Caller::Local) || is_read || other_reads.contains(&name) {
+        if !callers.contains(&transport::authorize::Caller::Local)
+            || is_read
+            || other_reads.contains(&name)
+        {
             assert_eq!(events, [], "{path}");
         } else if matches!(recording, Recording::InRaftLog) {
             // The control API records the caller together with the change, so this layer does not.

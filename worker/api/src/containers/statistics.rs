@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use background::blocking;
 use executor::NodeNetworks as _;
+use network_services::AccessLog;
 use runtime::{ContainerStatistics, Limits};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -109,6 +110,12 @@ pub struct RequestCounts {
 }
 
 impl Containers {
+    /// A new reader of the requests that the proxy of this node has answered.
+    pub fn access_log(&self) -> Result<AccessLog, Error> {
+        let log = self.parts.as_ref().and_then(|parts| parts.networks.access_log());
+        log.ok_or_else(|| ErrorKind::NotFound.error("this node has no proxy".to_owned()))
+    }
+
     /// The requests through the proxy of this node. They are counted per service and not per
     /// container, so the result is empty if the query selects containers.
     pub async fn routed_requests(

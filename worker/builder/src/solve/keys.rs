@@ -39,6 +39,9 @@ impl Solver<'_> {
             }
             Operation::Fetch(_) | Operation::WorkDir { .. } => {}
         }
+        if let Some(scope) = &self.job.request.scope {
+            digests.push(json_digest(&("scope", &scope.stack)));
+        }
         Ok(json_digest(&(&step.operation, layer_digests(base), digests, self.inputs.epoch)))
     }
 

@@ -59,10 +59,15 @@ enum RenderError {
     /// The template, or a secret or config in it, is not UTF-8.
     #[error("it is not valid UTF-8")]
     NotUtf8,
+    #[error("its placeholders insert more than {} MiB", INSERTED_BYTES_MAX >> 20)]
+    TooLong,
     /// A referenced secret, config or variable is not available.
     #[error("{0}")]
     Missing(String),
 }
+
+/// A small template can repeat a large content until the daemon has no memory left.
+const INSERTED_BYTES_MAX: usize = 8 << 20;
 
 /// Returns a referenced content, by kind (`secret` or `config`) and target.
 type Finder<'a> = &'a dyn Fn(&str, &str) -> Result<Zeroizing<String>, RenderError>;
@@ -173,7 +178,7 @@ fn render(
     node: TaskNode<'_>,
     find: Finder<'_>,
 ) -> Result<Zeroizing<String>, RenderError> {
-    Template::parse(text)?.fill(|placeholder| match placeholder {
+    let value_of = |placeholder: Placeholder<'_>| match placeholder {
         Placeholder::Field(field) => Ok(Zeroizing::new(task::value(&field, task, node)?)),
         Placeholder::Call(kind @ ("secret" | "config"), target) => find(kind, target),
         Placeholder::Call("env", name) => {
@@ -185,6 +190,12 @@ fn render(
             Ok(Zeroizing::new(value))
         }
         Placeholder::Call(function, _) => Err(task::Error::Unknown(function.to_owned()).into()),
+    };
+    let mut inserted_bytes = 0;
+    Template::parse(text)?.fill(|placeholder| {
+        let value = value_of(placeholder)?;
+        inserted_bytes += value.len();
+        if inserted_bytes > INSERTED_BYTES_MAX { Err(RenderError::TooLong) } else { Ok(value) }
     })
 }
 
@@ -251,6 +262,7 @@ mod tests {
         spec.container.env = vec!["PORT=80{{.Task.Slot}}".to_owned()];
         let find = |kind: &str, target: &str| match target {
             "db" => Ok(Zeroizing::new(format!("<{kind}>"))),
+            "large" => Ok(Zeroizing::new("x".repeat(5 << 20))),
             other => Err(RenderError::Missing(format!("no {other}"))),
         };
         let expand = |text: &str| {
@@ -268,6 +280,7 @@ mod tests {
         for (text, expected) in [
             ("hunter2 {{", "template: \"{{\" is not closed by \"}}\" (at character 9)"),
             ("{{secret \"x\"}}", "no x"),
+            ("{{config `large`}}{{config `large`}}", "its placeholders insert more than 8 MiB"),
             ("{{env \"X\"}}", "the task has no variable \"X\""),
             ("{{upper \"x\"}}", "unknown placeholder {{upper}}"),
             (

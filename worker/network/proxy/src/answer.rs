@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use http::header::{
     CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, LOCATION, TRANSFER_ENCODING, UPGRADE,
@@ -16,6 +16,7 @@ use hyper::body::{Body, Incoming};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 
+use crate::access_log::Pending;
 use crate::activity::OpenRequest;
 use crate::body::Download;
 use crate::exchange::Outgoing;
@@ -65,7 +66,8 @@ pub(crate) fn answer(
     let is_http1 = request.version() < Version::HTTP_2;
     let is_head = request.method() == Method::HEAD;
     let upgrade = request.extensions_mut().remove::<OnUpgrade>();
-    let mut handling = decide(state, peer, request);
+    let mut logged = state.access_log.begin(&request, peer.address);
+    let mut handling = decide(state, peer, request, &mut logged);
     async move {
         // Matched by reference and with a boxed rare case, which keeps this future small.
         let result = match &mut handling {
@@ -86,6 +88,8 @@ pub(crate) fn answer(
         );
         let mut response =
             result.unwrap_or_else(|refusal| text(refusal.status(), format!("{refusal}\n")));
+        logged.status = response.status().as_u16();
+        drop(logged);
         let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
         // hyper omits the body of a response to HEAD only with HTTP/1.
         if is_head && !is_http1 {
@@ -107,6 +111,7 @@ fn decide(
     state: &'static State,
     peer: &Peer,
     request: Request<Incoming>,
+    logged: &mut Pending,
 ) -> Result<Handling, Refusal> {
     if request.method() == Method::CONNECT {
         return Err(Refusal::ConnectMethod);
@@ -122,6 +127,10 @@ fn decide(
     let authority = target::authority(uri, request.headers())?;
     let name = target::host(&authority)?;
     let routes = state.routes.load();
+    let is_trusted = routes.trusts(peer.address);
+    let is_proxy = |hop| routes.trusts(hop);
+    let visitor = if is_trusted { headers::visitor(request.headers(), is_proxy) } else { None };
+    logged.client = visitor.unwrap_or(peer.address);
     let host = routes.host(&name).ok_or(Refusal::NoRoute)?;
     if peer.is_tls && !may_serve_host(state, &routes, peer, host) {
         return Err(Refusal::Misdirected);
@@ -140,15 +149,13 @@ fn decide(
         Err(_) => None,
     };
     let route = route?;
-    let is_trusted = routes.trusts(peer.address);
     let is_https = peer.is_tls || (is_trusted && headers::was_https(request.headers()));
     if host.has_tls && !is_https && !has_challenge_route {
         // Without a certificate, the redirect would lead to a failing handshake.
         state.keys.load().get(&host.name, state).ok_or(Refusal::NoCertificate)?;
         return redirect(&name, routes.https_port, uri).map(Handling::Respond);
     }
-    let is_proxy = |hop| routes.trusts(hop);
-    let visitor = if is_trusted { headers::visitor(request.headers(), is_proxy) } else { None };
+    logged.route = Some(Arc::clone(route));
     let visitor_text = visitor.and_then(|address| address.to_string().try_into().ok());
     let origin = Origin {
         address: &peer.address_text,
@@ -158,8 +165,7 @@ fn decide(
         is_trusted,
     };
     let outgoing = to_outgoing(request, route, &origin, &peer.logins)?;
-    let (decision, selector) =
-        side_and_selector(route, &outgoing.head, visitor.unwrap_or(peer.address));
+    let (decision, selector) = side_and_selector(route, &outgoing.head, logged.client);
     let forward = Forward {
         upload: outgoing.body.as_ref().and_then(Upload::progress),
         state,
@@ -167,7 +173,7 @@ fn decide(
         request: outgoing,
         decision,
         selector,
-        start: Instant::now(),
+        start: logged.started_at,
         first_candidate: None,
         awaited: None,
     };

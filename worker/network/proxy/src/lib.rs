@@ -5,6 +5,7 @@
 //! each listener, connection, HTTP/2 stream, upgraded connection and shadow copy (a request that is
 //! mirrored to a new version). They share a `State`, whose routes and keys are replaced as a whole.
 
+mod access_log;
 mod activity;
 mod answer;
 mod balancer;

@@ -199,6 +199,7 @@ impl Process {
             }),
             keys: request.wants_handover.then(|| state.keys.load().export()),
             failure: String::new(),
+            log: request.log_after.map(|after| state.access_log.read(after)),
         };
         let handed_over: &[OwnedFd] = if request.wants_handover { &self.listeners } else { &[] };
         let descriptors: Vec<_> = handed_over.iter().map(AsFd::as_fd).collect();

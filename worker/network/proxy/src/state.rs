@@ -10,6 +10,7 @@ use proxy_client::message::{WARNING_CHARS_MAX, WARNINGS_MAX};
 use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
 
+use crate::access_log::AccessLog;
 use crate::activity::Phase;
 use crate::clients::Clients;
 use crate::routes::Routes;
@@ -29,6 +30,7 @@ pub(crate) struct State {
     /// The TLS certificates with their private keys.
     pub(crate) keys: ArcSwap<Keyring>,
     pub(crate) clients: Clients,
+    pub(crate) access_log: AccessLog,
     pub(crate) request_permits: Semaphore,
     pub(crate) shadow_copy_permits: Semaphore,
     /// Whether a successor has the listening sockets.
@@ -54,6 +56,7 @@ impl State {
             routes: ArcSwap::default(),
             keys: ArcSwap::default(),
             clients,
+            access_log: AccessLog::new(),
             request_permits: Semaphore::new(REQUESTS_MAX),
             shadow_copy_permits: Semaphore::new(SHADOW_COPIES_MAX),
             is_retired: AtomicBool::new(false),

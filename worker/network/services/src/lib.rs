@@ -19,6 +19,7 @@ pub use network::{
     Callers, Error, FirewallIntegration, Interface, NAMED_BRIDGE_GROUP, Sandbox, closed_ports,
     machine_subnets,
 };
+pub use networks::access_log::AccessLog;
 pub use networks::containers::PortConflict;
 pub use networks::local::{BridgeDefaults, LocalEndpoint, LocalNetwork, LocalNetworkError};
 pub use networks::{Networks, Options, attachments, default_sysctls};

@@ -40,6 +40,7 @@ use crate::routes::Routes;
 use crate::swarm_attachments::SwarmAttachments;
 use crate::wireguard_keys::KeyTiming;
 
+pub(crate) mod access_log;
 pub(crate) mod containers;
 pub(crate) mod local;
 mod swarm;

@@ -25,7 +25,7 @@ const CHECK_PERIOD: Duration = Duration::from_secs(2);
 /// The daemon's side of the proxy. A proxy that an earlier daemon has started keeps its table and
 /// its keys until new ones are set.
 pub(crate) struct Routes {
-    proxy: Proxy,
+    pub(crate) proxy: Proxy,
     /// The latest endpoint table with its serial number.
     endpoints: watch::Sender<(u64, Arc<EndpointTable>)>,
     /// Serial number of the last endpoint table that was applied to the proxy.

@@ -4,9 +4,7 @@
 //! a memory leak does not stop the daemon, the shims or a login. A single container can use at most
 //! half of the PIDs, so that others can still start.
 
-/// Default limit for the processes and threads of a container. It only has to stop fork bombs, so
-/// it is more generous than the defaults of Podman (2,048) and OpenShift (4,096).
-const CONTAINER_PIDS_MAX: u64 = 16_384;
+use types::resources::PIDS_DEFAULT;
 
 const MIB: u64 = 1 << 20;
 // The host keeps a sixteenth of the memory, within these bounds.
@@ -31,7 +29,7 @@ pub(super) fn node_limits() -> NodeLimits {
 
 /// The PID limit of a container without its own limit.
 pub(super) fn container_pids_max() -> u64 {
-    machine_pids().map_or(CONTAINER_PIDS_MAX, per_container_pids_max)
+    machine_pids().map_or(PIDS_DEFAULT, per_container_pids_max)
 }
 
 /// Memory for all containers together, in bytes. On a small machine they get at least half.
@@ -47,7 +45,7 @@ fn total_pids_max(kernel_pids: u64) -> u64 {
 }
 
 fn per_container_pids_max(kernel_pids: u64) -> u64 {
-    (kernel_pids / 2).clamp(1, CONTAINER_PIDS_MAX)
+    (kernel_pids / 2).clamp(1, PIDS_DEFAULT)
 }
 
 /// The lower of the kernel's two limits for processes and threads; `None` if both are unreadable.

@@ -76,6 +76,7 @@ pub(super) fn request_from_wire(start: wire::Start) -> Result<BuildRequest, Stri
         cache_from,
         cache_to,
         omits_other_stages: false,
+        scope: None,
         shell: start.shell.map(|shell| ShellOptions { has_terminal: shell.has_terminal }),
     })
 }

@@ -20,7 +20,7 @@ const DELIVERY_STEP: u32 = 1_000_000;
 pub(super) struct Delivery {
     builder: Builder,
     images: Images,
-    request: BuildRequest,
+    pub(super) request: BuildRequest,
     should_push: bool,
     /// The archives of the image that the client receives. [`Self::deliver_cache`] sends the cache.
     exports: Vec<Archive>,

@@ -99,7 +99,10 @@ fn decode_caller(text: &str) -> Option<CallerIdentity> {
         ["client", cluster_id, role, client_id, not_after] => {
             CallerIdentity::Client(ClientIdentity {
                 client_id: client_id.parse().ok()?,
-                role: decode_role(role, [ClientRole::Reader, ClientRole::Operator])?,
+                role: decode_role(
+                    role,
+                    [ClientRole::Reader, ClientRole::Operator, ClientRole::Deployer],
+                )?,
                 cluster_id: cluster_id.parse().ok()?,
                 cert_not_after: Timestamp(not_after.parse().ok()?),
             })
@@ -114,7 +117,7 @@ fn decode_caller(text: &str) -> Option<CallerIdentity> {
     })
 }
 
-fn decode_role<R: ToString>(text: &str, roles: [R; 2]) -> Option<R> {
+fn decode_role<R: ToString>(text: &str, roles: impl IntoIterator<Item = R>) -> Option<R> {
     roles.into_iter().find(|role| role.to_string() == text)
 }
 

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::{Keys, ProgramSource, Service, Status, Table};
+use crate::{Keys, LogPage, LogPosition, ProgramSource, Service, Status, Table};
 
 /// Longest time for which a call waits for the proxy process.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(1);
@@ -34,7 +34,11 @@ pub enum Error {
 pub struct Proxy {
     desired: watch::Sender<Desired>,
     outcome: watch::Receiver<Outcome>,
+    log_reads: mpsc::Sender<LogRead>,
 }
+
+/// A call of [`Proxy::read_log`], and the channel for its result.
+pub(crate) type LogRead = (LogPosition, oneshot::Sender<Result<LogPage, Error>>);
 
 /// The state that the daemon has declared through the methods of [`Proxy`].
 #[derive(Clone, Debug, Default)]
@@ -62,7 +66,9 @@ impl Proxy {
     pub fn new(options: Options) -> (Self, Service) {
         let (desired, desired_receiver) = watch::channel(Desired::default());
         let (outcome_sender, outcome) = watch::channel(Outcome::default());
-        (Self { desired, outcome }, Service::new(options, desired_receiver, outcome_sender))
+        let (log_reads, log_read_receiver) = mpsc::channel(1);
+        let service = Service::new(options, desired_receiver, outcome_sender, log_read_receiver);
+        (Self { desired, outcome, log_reads }, service)
     }
 
     /// Starts or changes the proxy; `None` ends it. A port that another program uses is not an
@@ -99,6 +105,14 @@ impl Proxy {
             status.error = error.to_string();
         }
         Some(status)
+    }
+
+    /// The requests that the process has answered after a position. There are none while no process
+    /// runs.
+    pub async fn read_log(&self, after: LogPosition) -> Result<LogPage, Error> {
+        let (reply, page) = oneshot::channel();
+        self.log_reads.send((after, reply)).await.map_err(|_| Error::Ended)?;
+        page.await.map_err(|_| Error::Ended)?
     }
 
     /// Numbers and declares a change, and waits up to [`WAIT_MAX`] for an outcome that includes it.

@@ -4,6 +4,7 @@
 //! and publishes the outcome; both travel in `watch` channels. The process faces the internet, so
 //! its responses are untrusted.
 
+mod access_log;
 mod client;
 mod keys;
 pub mod message;
@@ -13,6 +14,7 @@ mod service;
 mod status;
 mod table;
 
+pub use access_log::{LOGGED_REQUESTS_MAX, LogEntry, LogPage, LogPosition};
 pub use client::{Error, Options, Proxy};
 pub use fd_socket::ProgramSource;
 pub use keys::{Certificate, Keys};

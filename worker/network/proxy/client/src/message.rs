@@ -8,7 +8,7 @@ use std::os::fd::{BorrowedFd, OwnedFd};
 use fd_socket::{Channel, MESSAGE_BYTES_MAX};
 use prost::Message;
 
-use crate::{Keys, Status, Table};
+use crate::{Keys, LogPage, LogPosition, Status, Table};
 
 pub const WARNINGS_MAX: usize = 10;
 
@@ -43,6 +43,9 @@ pub struct Request {
     /// Requests the keys and the listening sockets, which a restarted daemon no longer has.
     #[prost(bool, tag = "7")]
     pub wants_handover: bool,
+    /// Requests the entries of the access log after this position.
+    #[prost(message, optional, tag = "8")]
+    pub log_after: Option<LogPosition>,
 }
 
 /// The nodes that gossip reports as unreachable.
@@ -75,6 +78,9 @@ pub struct Response {
     /// Why the process cannot start; empty if it can.
     #[prost(string, tag = "5")]
     pub failure: String,
+    /// Absent if it was not requested, or if the process is of a release without an access log.
+    #[prost(message, optional, tag = "6")]
+    pub log: Option<LogPage>,
 }
 
 /// A piece of a message, which may be larger than a frame. `Debug` is omitted: it can contain keys.

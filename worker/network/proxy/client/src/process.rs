@@ -17,7 +17,7 @@ use crate::message::{
     self, LARGE_BYTES_MAX, Listeners, LostNodes, Request, Response, WARNING_CHARS_MAX, WARNINGS_MAX,
 };
 use crate::ports::Ports;
-use crate::{Keys, Status, Table};
+use crate::{Keys, LOGGED_REQUESTS_MAX, LogPage, LogPosition, Status, Table};
 
 /// A process that takes longer to respond is replaced.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -111,6 +111,13 @@ impl Process {
             self.listeners = Some(wanted);
         }
         Ok(())
+    }
+
+    /// `None` if the process is of a release without an access log.
+    pub(crate) async fn read_log(&mut self, after: LogPosition) -> io::Result<Option<LogPage>> {
+        let request = Request { log_after: Some(after), ..Request::default() };
+        let (response, _) = self.request(request, &[]).await?;
+        Ok(response.log.filter(|page| page.entries.len() <= LOGGED_REQUESTS_MAX))
     }
 
     /// Makes the process stop accepting, and exit after its last connection.

@@ -20,14 +20,14 @@ use std::time::Duration;
 
 use failure::Backoff;
 use fd_socket::DetachedProgram;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::client::{Desired, Outcome, WAIT_MAX};
+use crate::client::{Desired, LogRead, Outcome, WAIT_MAX};
 use crate::ports::Ports;
 use crate::process::Process;
-use crate::{Keys, Options, PROGRAM, Status, Table};
+use crate::{Error, Keys, LogPage, LogPosition, Options, PROGRAM, Status, Table};
 
 /// Interval for checking the process, logging its warnings and retrying ports that are in use.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -42,6 +42,7 @@ pub struct Service {
     options: Options,
     desired: watch::Receiver<Desired>,
     outcome: watch::Sender<Outcome>,
+    log_reads: mpsc::Receiver<LogRead>,
     /// The program of the current release, loaded when it is first needed.
     program: Option<Arc<DetachedProgram>>,
     ports: Ports,
@@ -62,11 +63,13 @@ impl Service {
         options: Options,
         desired: watch::Receiver<Desired>,
         outcome: watch::Sender<Outcome>,
+        log_reads: mpsc::Receiver<LogRead>,
     ) -> Self {
         Self {
             options,
             desired,
             outcome,
+            log_reads,
             program: None,
             ports: Ports::default(),
             process: None,
@@ -114,7 +117,25 @@ impl Service {
                     tracing::warn!("proxy process ended unexpectedly");
                     end(&mut self.process).await;
                 }
+                Some((after, reply)) = self.log_reads.recv() => {
+                    // The reader may have disconnected.
+                    drop(reply.send(self.read_log(after).await));
+                }
                 () = sleep_until(wake_at), if is_wanted => {}
+            }
+        }
+    }
+
+    async fn read_log(&mut self, after: LogPosition) -> Result<LogPage, Error> {
+        let empty = LogPage { end: after, ..LogPage::default() };
+        let Some(process) = &mut self.process else { return Ok(empty) };
+        match process.read_log(after).await {
+            Ok(Some(page)) => Ok(page),
+            Ok(None) => Err(Error::Failed("its proxy has an earlier version".to_owned())),
+            Err(error) => {
+                tracing::warn!(%error, "lost the proxy process");
+                end(&mut self.process).await;
+                Ok(empty)
             }
         }
     }

@@ -59,6 +59,7 @@ pub(crate) fn service(host: &str, path: &str, number: u32) -> RoutedService {
     };
     RoutedService {
         id: format!("{host}{path}"),
+        name: "web".into(),
         routes: vec![route],
         tasks: vec![task(number)],
         ..RoutedService::default()

@@ -249,3 +249,25 @@ async fn task_keeps_its_own_port_and_protocol_of_a_route() {
     // Only HTTP/1.1 has a `Host` header, so the task was not reached with HTTP/2.
     assert_has(&get("/", "").await, "host: a.test");
 }
+
+#[tokio::test]
+async fn access_log_has_responses_and_refusals_and_continues_in_a_new_process() {
+    let node = node!();
+    get("/cart?token=1", "").await;
+    exchange("GET /a HTTP/1.1\nHost: unknown.test\nConnection: close\n\n").await;
+    let page = node.proxy.read_log(proxy_client::LogPosition::default()).await.unwrap();
+    let rows: Vec<_> = page
+        .entries
+        .iter()
+        .map(|entry| (&*entry.host, &*entry.path, entry.status, entry.service.is_empty()))
+        .collect();
+    assert_eq!(rows, [("a.test", "/cart", 200, false), ("unknown.test", "/a", 404, true)]);
+
+    let old_pids = node.pids();
+    node.signal(rustix::process::Signal::KILL);
+    until("a new process", async || node.pids().iter().any(|pid| !old_pids.contains(pid))).await;
+    node.apply().await;
+    get("/later", "").await;
+    let page = node.proxy.read_log(page.end).await.unwrap();
+    assert_eq!((page.missed, &*page.entries[0].path), (0, "/later"));
+}

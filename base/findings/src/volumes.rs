@@ -9,13 +9,13 @@ use types::volume::can_name as can_expand_to;
 use types::{Node, Service, Task};
 
 /// A service that mounts named volumes, with its tasks.
-pub(super) struct ServiceWithTasks {
-    pub(super) service: Service,
-    pub(super) tasks: Vec<Task>,
+pub(crate) struct ServiceWithTasks {
+    pub(crate) service: Service,
+    pub(crate) tasks: Vec<Task>,
 }
 
 /// Whether the tasks of a service, also of a global one, depend on the volumes of nodes.
-pub(super) fn depends_on_node_volumes(service: &Service) -> bool {
+pub(crate) fn depends_on_node_volumes(service: &Service) -> bool {
     node_bound_mounts(service).chain(directory_mounts(service)).next().is_some()
 }
 
@@ -29,7 +29,7 @@ fn directory_mounts(service: &Service) -> impl Iterator<Item = &Mount> {
 }
 
 /// The problems of the volumes whose data only this node has.
-pub(super) fn check(node: &Node, nodes: &[Node], services: &[ServiceWithTasks]) -> Vec<Finding> {
+pub(crate) fn check(node: &Node, nodes: &[Node], services: &[ServiceWithTasks]) -> Vec<Finding> {
     let of_present_volumes = unshared_volumes(node).filter_map(|volume| {
         if is_running(node) {
             unused_copy(node, volume, nodes, services)

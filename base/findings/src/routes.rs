@@ -1,13 +1,16 @@
 //! Problems of routes: their DNS records, certificates and proxies (the processes that serve them).
 
+use syntax::human;
 use types::Timestamp;
 use types::host_check::Finding;
 use types::route::{RouteList, RouteStatus, Tls};
 
-use super::NamedFinding;
-use crate::commands::route;
+use crate::NamedFinding;
 
-pub(super) fn findings(list: &RouteList, now: Timestamp) -> Vec<NamedFinding> {
+const SECS_PER_DAY: u64 = 24 * 3600;
+
+#[must_use]
+pub fn findings(list: &RouteList, now: Timestamp) -> Vec<NamedFinding> {
     let mut findings = of_proxies(list);
     // The list is ordered by host.
     for host_routes in list.routes.chunk_by(|left, right| left.route.host == right.route.host) {
@@ -17,7 +20,7 @@ pub(super) fn findings(list: &RouteList, now: Timestamp) -> Vec<NamedFinding> {
         if !status.dns_problem.is_empty() {
             let remedy = format!(
                 "point its records to {}, or to a NAT or load balancer in front of them",
-                route::addresses(list)
+                addresses(list)
             );
             findings.push((host.clone(), Finding::warning("dns", &status.dns_problem, remedy)));
         }
@@ -29,7 +32,8 @@ pub(super) fn findings(list: &RouteList, now: Timestamp) -> Vec<NamedFinding> {
 }
 
 /// The problems of the proxies. If there is none, that is reported once, for the first host.
-pub(crate) fn of_proxies(list: &RouteList) -> Vec<NamedFinding> {
+#[must_use]
+pub fn of_proxies(list: &RouteList) -> Vec<NamedFinding> {
     let Some(first) = list.routes.first() else { return vec![] };
     if list.proxies.is_empty() {
         let remedy = "change it with `swarmctl update --route-constraint`, or the labels of a node";
@@ -71,13 +75,52 @@ fn check_certificate(status: &RouteStatus, now: Timestamp) -> Option<Finding> {
     };
     (is_late || has_failed).then(|| Finding {
         is_error: !has_certificate || status.not_after <= now,
-        ..Finding::warning("certificate", route::certificate(status, now), remedy)
+        ..Finding::warning("certificate", certificate(status, now), remedy)
     })
+}
+
+/// The addresses and hostnames of the nodes with a proxy, separated by commas.
+#[must_use]
+pub fn addresses(list: &RouteList) -> String {
+    let known = list
+        .proxies
+        .iter()
+        .filter_map(|proxy| Some(format!("{} ({})", proxy.addr?, proxy.hostname)));
+    known.collect::<Vec<_>>().join(", ")
+}
+
+/// Describes the state of a route's certificate. `not_after` is unset if it has none yet.
+#[must_use]
+pub fn certificate(status: &RouteStatus, now: Timestamp) -> String {
+    if status.route.tls == Tls::Off {
+        return "none".to_owned();
+    }
+    let time_until = |time: Timestamp| match time.since(now).as_secs() / SECS_PER_DAY {
+        days @ 2.. => format!("{days} days"),
+        _ => human::duration(time.since(now)).to_lowercase(),
+    };
+    let next_order_in = (status.next_order_at > now).then(|| time_until(status.next_order_at));
+    let problem = &status.certificate_problem;
+    let failure = (!problem.is_empty()).then(|| match &next_order_in {
+        Some(period) => format!("failed: {problem}; next attempt in {period}"),
+        None => format!("failed: {problem}"),
+    });
+    if !status.not_after.is_set() {
+        return failure.unwrap_or_else(|| "ordering".to_owned());
+    }
+    let validity = match next_order_in {
+        _ if status.not_after <= now => "expired".to_owned(),
+        Some(period) if failure.is_none() => format!("valid, renewal in {period}"),
+        Some(_) | None => format!("valid for {}", time_until(status.not_after)),
+    };
+    match failure {
+        Some(failure) => format!("{validity}, renewal {failure}"),
+        None => validity,
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::level;
     use super::*;
 
     #[test]
@@ -106,8 +149,9 @@ mod tests {
                 certificate_problem: problem.to_owned(),
                 dns_problem: String::new(),
             };
-            assert_eq!(route::certificate(&status, day(today)), expected_text);
+            assert_eq!(certificate(&status, day(today)), expected_text);
             let finding = check_certificate(&status, day(today));
+            let level = |finding: &Finding| if finding.is_error { "error" } else { "warning" };
             assert_eq!(finding.as_ref().map(level), expected_level, "{expected_text}");
         }
     }

@@ -7,10 +7,10 @@ use types::host_check::Finding;
 use types::image_copies::Holders;
 use types::{Node, Service};
 
-use super::NamedFinding;
+use crate::NamedFinding;
 
 /// The problems of services whose images no registry has, each with the name of its service.
-pub(super) fn check(services: &[Service], nodes: &[Node]) -> Vec<NamedFinding> {
+pub(crate) fn check(services: &[Service], nodes: &[Node]) -> Vec<NamedFinding> {
     let images = services.iter().filter_map(|service| service.spec.task.image_without_registry());
     let holders_by_digest = Holders::of_all(images, nodes);
     let findings = services.iter().filter_map(|service| {

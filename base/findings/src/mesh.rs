@@ -8,9 +8,9 @@ use types::network::ENCRYPTED_PORT;
 use types::network_check::NodeCheck;
 use types::{Node, NodeId};
 
-use super::NamedFinding;
+use crate::NamedFinding;
 
-pub(super) fn findings(checks: &[NodeCheck], nodes: &[NodeView]) -> Vec<NamedFinding> {
+pub(crate) fn findings(checks: &[NodeCheck], nodes: &[NodeView]) -> Vec<NamedFinding> {
     let mut findings = vec![];
     for (node, other) in pairs(checks, nodes, |host| &host.unreached) {
         let port = format!("{ENCRYPTED_PORT}/udp");

@@ -2,83 +2,92 @@
 
 use std::collections::BTreeMap;
 
-use proto::control::control_client::ControlClient;
-use proto::control::{JobView, ListServicesRequest, ListTasksRequest};
+pub use proto::control::JobView;
+use proto::convert::ServiceView;
+use syntax::natural;
 use types::feature_level::{RELEASE_LEVEL as TRIALS_LEVEL, supports};
 use types::host_check::Finding;
 use types::node::NodeState;
+use types::trial::TrialState;
 use types::update::UpdateState;
 use types::{Node, Service, Task, TaskState};
 
-use super::{NamedFinding, images, volumes};
-use crate::connection::connect::Connection;
-use crate::error::Error;
-use crate::output::natural;
+use crate::{NamedFinding, images, volumes};
+
+/// Whether the findings of a service depend on its tasks.
+#[must_use]
+pub fn needs_tasks(view: &ServiceView) -> bool {
+    lacks_tasks(view) || volumes::depends_on_node_volumes(&view.service)
+}
+
+fn lacks_tasks(view: &ServiceView) -> bool {
+    view.job.is_none() && view.running_tasks < view.desired_tasks
+}
 
 /// Returns the problems of services, each with its service name, then those of volumes by hostname.
-/// Without `all_tasks`, the tasks of a service are requested when they are needed.
-pub(super) async fn check(
-    connection: &Connection,
-    nodes: &[Node],
-    all_tasks: Option<&[Task]>,
-) -> Result<Vec<NamedFinding>, Error> {
-    let control = connection.control();
-    let list = control.list_services(ListServicesRequest::default()).await?;
-    let mut findings = vec![];
-    let mut services = vec![];
-    let mut services_with_volumes = vec![];
-    for view in list.into_views()? {
-        let service = view.service;
-        let task_finding = match &view.job {
-            Some(job) => failed_job(&service, job),
-            None if view.running_tasks < view.desired_tasks => {
-                let tasks = tasks_of(&control, &service, all_tasks).await?;
-                tasks.map(|tasks| {
-                    missing_tasks(&service, view.running_tasks, view.desired_tasks, &tasks)
-                })
-            }
-            None => None,
-        };
-        let service_findings = task_finding
-            .into_iter()
-            .chain(paused_update(&service))
-            .chain(scaling_problem(&service))
-            .chain(ignored_share(&service, nodes));
-        findings.extend(service_findings.map(|finding| (service.spec.name.clone(), finding)));
-        if volumes::depends_on_node_volumes(&service)
-            && let Some(tasks) = tasks_of(&control, &service, all_tasks).await?
-        {
-            let service = service.clone();
-            services_with_volumes.push(volumes::ServiceWithTasks { service, tasks });
-        }
-        services.push(service);
+pub(crate) fn findings(views: &[ServiceView], tasks: &[Task], nodes: &[Node]) -> Vec<NamedFinding> {
+    let mut tasks_by_service: BTreeMap<_, Vec<Task>> = views
+        .iter()
+        .filter(|view| needs_tasks(view))
+        .map(|view| (view.service.id, vec![]))
+        .collect();
+    for task in tasks {
+        tasks_by_service.entry(task.service_id).and_modify(|tasks| tasks.push(task.clone()));
     }
+    let mut findings = vec![];
+    let mut services_with_volumes = vec![];
+    for view in views {
+        let service = &view.service;
+        let tasks = tasks_by_service.remove(&service.id).unwrap_or_default();
+        let missing = lacks_tasks(view)
+            .then(|| missing_tasks(service, view.running_tasks, view.desired_tasks, &tasks));
+        let service_findings = missing
+            .into_iter()
+            .chain(view.job.as_ref().and_then(|job| failed_job(service, job)))
+            .chain(paused_update(service))
+            .chain(scaling_problem(service))
+            .chain(ignored_share(service, nodes));
+        findings.extend(service_findings.map(|finding| (service.spec.name.clone(), finding)));
+        if volumes::depends_on_node_volumes(service) {
+            services_with_volumes
+                .push(volumes::ServiceWithTasks { service: service.clone(), tasks });
+        }
+    }
+    let services: Vec<Service> = views.iter().map(|view| view.service.clone()).collect();
     findings.extend(images::check(&services, nodes));
     findings.sort_by(|(left, _), (right, _)| natural::order(left, right));
     for node in nodes {
         let volume_findings = volumes::check(node, nodes, &services_with_volumes).into_iter();
         findings.extend(volume_findings.map(|finding| (node.hostname(), finding)));
     }
-    Ok(findings)
+    findings
 }
 
-/// The tasks of a service; `None` if it was removed in the meantime.
-async fn tasks_of(
-    control: &ControlClient,
-    service: &Service,
-    all_tasks: Option<&[Task]>,
-) -> Result<Option<Vec<Task>>, Error> {
-    if let Some(all_tasks) = all_tasks {
-        return Ok(Some(
-            all_tasks.iter().filter(|task| task.service_id == service.id).cloned().collect(),
-        ));
-    }
-    let request =
-        ListTasksRequest { services: vec![service.id.to_string()], ..ListTasksRequest::default() };
-    match control.list_tasks(request).await {
-        Ok(list) => Ok(Some(list.into_tasks()?)),
-        Err(status) if status.code() == tonic::Code::NotFound => Ok(None),
-        Err(status) => Err(status.into()),
+/// The news of a release that needs a person: it waits for a promotion, is paused, or has failed and
+/// was rolled back. The name of the check contains the deployment and its step, so that the next
+/// release is news again.
+#[must_use]
+pub fn release(service: &Service) -> Option<Finding> {
+    let name = &service.spec.name;
+    let deployment = service.present_deployment();
+    let message = service.update_status.as_ref().map_or("", |status| &status.message);
+    let position = service.trial_position().unwrap_or_default();
+    let check = |state: &str| format!("deployment {} {state}", deployment.number);
+    if service.is_paused() {
+        let remedy = format!("see `swarmctl service ps {name}`");
+        Some(Finding::error(&check("is paused"), message, remedy))
+    } else if service.open_trial().is_some_and(|trial| trial.state == TrialState::Waiting) {
+        let remedy = format!("run `swarmctl service promote {name}`");
+        Some(Finding::warning(
+            &check(&format!("at {position}")),
+            "it waits for a promotion",
+            remedy,
+        ))
+    } else if deployment.is_automatic {
+        let remedy = format!("see `swarmctl service history {name}`");
+        Some(Finding::error(&check("is an automatic rollback"), message, remedy))
+    } else {
+        None
     }
 }
 

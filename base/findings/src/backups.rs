@@ -1,18 +1,17 @@
 //! Problems of scheduled backups, and volumes that have none.
 
-use types::backup::BackupView;
+use syntax::human;
+use types::backup::{BackupList, BackupView};
 use types::host_check::Finding;
 use types::{Node, Timestamp};
 
-use super::NamedFinding;
-use crate::commands::backup::ls::BackupList;
-use crate::output::human;
+use crate::NamedFinding;
 
 const CHECK: &str = "backup";
 /// With fewer managers, the loss of one also ends every lease.
 const FAILOVER_MANAGERS_MIN: usize = 3;
 
-pub(super) fn findings(list: &BackupList, nodes: &[Node], now: Timestamp) -> Vec<NamedFinding> {
+pub(crate) fn findings(list: &BackupList, nodes: &[Node], now: Timestamp) -> Vec<NamedFinding> {
     let managers = nodes.iter().filter(|node| node.manager_status.is_some()).count();
     let mut found = vec![];
     for view in &list.backups {

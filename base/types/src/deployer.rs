@@ -1,0 +1,210 @@
+//! Deployers: remote clients that deploy and read some stacks, and reach neither a node nor another
+//! stack. A *grant* allows one of them something that is refused by default.
+
+use serde::{Deserialize, Serialize};
+
+use crate::Labels;
+use crate::image::Reference;
+use crate::stack::STACK_LABEL;
+
+/// Marks the mounts of deployers and the volumes that they create. Managers do not store volumes,
+/// so each node checks with this label that a volume belongs to the stack that mounts it.
+pub const CONFINED_LABEL: &str = "swarm.confined";
+
+/// A container label with which `swarmctl stack plan` stands in for an image that is not built yet.
+pub const PENDING_BUILD_LABEL: &str = "swarm-pending-build";
+
+/// The registry in the names of built images, as in `localhost/shop/web`.
+const BUILT_DOMAIN: &str = "localhost";
+
+const MEMORY_BYTES_DEFAULT: u64 = 4 << 30;
+/// Limits for the stacks and for the grants of a client. All clients must fit into one Raft entry.
+const ENTRIES_MAX: usize = 20;
+const ENTRY_BYTES_MAX: usize = 100;
+
+/// The stacks of a deployer, and its grants.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Confinement {
+    /// Names, or prefixes with a final `*`.
+    pub stacks: Vec<String>,
+    /// As users write them, such as `exec` or `port=8080`.
+    pub grants: Vec<String>,
+}
+
+impl Confinement {
+    /// Fails with a message that names the invalid stack or grant.
+    pub fn check(&self) -> Result<(), String> {
+        if self.stacks.is_empty() {
+            return Err("a deployer needs a stack: add --stack NAME".to_owned());
+        }
+        let is_too_long = |list: &[String]| {
+            list.len() > ENTRIES_MAX || list.iter().any(|entry| entry.len() > ENTRY_BYTES_MAX)
+        };
+        if is_too_long(&self.stacks) || is_too_long(&self.grants) {
+            return Err(format!(
+                "use at most {ENTRIES_MAX} stacks and {ENTRIES_MAX} grants, each with at most \
+                 {ENTRY_BYTES_MAX} characters"
+            ));
+        }
+        for stack in &self.stacks {
+            let example = stack.strip_suffix('*').map(|prefix| format!("{prefix}1"));
+            if stack == "*" || !is_stack_name(example.as_ref().unwrap_or(stack)) {
+                return Err(format!(
+                    "invalid stack {stack:?}: use lowercase letters, digits and dashes, as in shop \
+                     or pr-*"
+                ));
+            }
+        }
+        self.grants.iter().try_for_each(|grant| {
+            check_grant(grant).map_err(|advice| format!("invalid grant {grant:?}: {advice}"))
+        })
+    }
+
+    #[must_use]
+    pub fn has_stack(&self, name: &str) -> bool {
+        let matches = |stack: &String| match stack.strip_suffix('*') {
+            Some(prefix) => name.starts_with(prefix),
+            None => name == stack,
+        };
+        is_stack_name(name) && self.stacks.iter().any(matches)
+    }
+
+    /// Whether an object with these labels belongs to one of the stacks. Its name does not count.
+    #[must_use]
+    pub fn owns(&self, labels: &Labels) -> bool {
+        labels.get(STACK_LABEL).is_some_and(|stack| self.has_stack(stack))
+    }
+
+    /// Whether it has exactly this grant.
+    #[must_use]
+    pub fn has(&self, grant: &str) -> bool {
+        self.grants.iter().any(|other| other == grant)
+    }
+
+    #[must_use]
+    pub fn allows_label(&self, key: &str) -> bool {
+        self.values("label").any(|prefix| key.starts_with(prefix))
+    }
+
+    /// Whether a grant `image=PREFIX` covers an image. A prefix consists of whole parts of the name,
+    /// so that `example.com` does not cover `example.com.evil.org/web`.
+    #[must_use]
+    pub fn allows_image(&self, image: &Reference) -> bool {
+        let names = [image.familiar_name(), format!("{}/{}", image.domain(), image.path())];
+        self.values("image").map(|prefix| prefix.trim_end_matches('/')).any(|prefix| {
+            let mut rests = names.iter().filter_map(|name| name.strip_prefix(prefix));
+            rests.any(|rest| rest.is_empty() || rest.starts_with('/'))
+        })
+    }
+
+    /// The stack for which an image with this name was built, if that is one of these stacks.
+    #[must_use]
+    pub fn stack_of_image<'a>(&self, image: &'a Reference) -> Option<&'a str> {
+        let (stack, _service) = image.path().split_once('/')?;
+        (image.domain() == BUILT_DOMAIN && self.has_stack(stack)).then_some(stack)
+    }
+
+    /// The most that the memory limits of all its tasks may add up to. It also limits a build.
+    #[must_use]
+    pub fn memory_bytes(&self) -> u64 {
+        let granted = self.values("memory").filter_map(|text| crate::size::bytes(text).ok());
+        granted.last().unwrap_or(MEMORY_BYTES_DEFAULT)
+    }
+
+    fn values<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a str> {
+        self.grants.iter().filter_map(move |grant| grant.strip_prefix(key)?.strip_prefix('='))
+    }
+}
+
+/// The name of the image that a deployer builds for a service of a compose file.
+#[must_use]
+pub fn built_image(stack: &str, service: &str) -> String {
+    format!("{BUILT_DOMAIN}/{stack}/{service}").to_lowercase()
+}
+
+/// The host of a registry, without its port and the brackets of an IPv6 address.
+#[must_use]
+pub fn registry_host(image: &Reference) -> &str {
+    match image.domain().strip_prefix('[') {
+        Some(ipv6) => ipv6.split(']').next().unwrap_or_default(),
+        None => image.domain().split(':').next().unwrap_or_default(),
+    }
+}
+
+/// A name has no `_`, so that the prefix `shop_` of its objects is not that of another deployer.
+fn is_stack_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    !name.is_empty() && name.bytes().all(is_allowed) && name.trim_matches('-') == name
+}
+
+/// Grants are compared as texts, so each has only one spelling.
+fn check_grant(grant: &str) -> Result<(), String> {
+    let require = |is_valid: bool, advice: &str| is_valid.then_some(()).ok_or(advice.to_owned());
+    let is_word = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
+    match grant.split_once('=') {
+        None if matches!(grant, "exec" | "managers") => Ok(()),
+        Some(("route", text)) => {
+            let (host, _path) = crate::route::host_and_path(text)?;
+            require(host == text, "use a host in lower case, without a path")
+        }
+        Some(("port", text)) => {
+            let is_port =
+                text.parse::<u16>().is_ok_and(|port| port > 0 && port.to_string() == text);
+            require(is_port, "use a number from 1 to 65535")
+        }
+        Some(("memory", text)) => require(crate::size::bytes(text)? > 0, "use a size such as 8g"),
+        Some(("network" | "secret" | "image" | "label", text)) => {
+            require(is_word(text) && !text.contains('*'), "use one word without *")
+        }
+        _ => Err("use exec, managers, route=HOST, port=NUMBER, network=NAME, secret=NAME, \
+                  image=PREFIX, label=PREFIX or memory=SIZE"
+            .to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn confinement(stacks: &str, grants: &str) -> Confinement {
+        let words = |text: &str| text.split_whitespace().map(str::to_owned).collect();
+        Confinement { stacks: words(stacks), grants: words(grants) }
+    }
+
+    #[test]
+    fn stacks_and_grants_have_one_spelling() {
+        let grants = "exec managers route=*.a.test port=80 network=a secret=B image=a/ memory=1g";
+        assert_eq!(confinement("shop pr-*", grants).check(), Ok(()));
+        for stacks in ["", "*", "Shop", "shop_x", "a*b", "-a", "a/b", &"a ".repeat(21)] {
+            assert!(confinement(stacks, "").check().is_err(), "{stacks}");
+        }
+        for grant in
+            "root exec=1 route=A.test route=a.test/x port=0 port=080 label= memory=0 image=*"
+                .split(' ')
+        {
+            assert!(confinement("shop", grant).check().unwrap_err().contains(grant), "{grant}");
+        }
+    }
+
+    #[test]
+    fn patterns_and_prefixes_match_only_what_they_name() {
+        let deployer = confinement("shop pr-*", "image=example.com image=redis");
+        let names = ["shop", "pr-1", "shop2", "Shop", "pr-1_x", "pr-", "pr"];
+        let own: Vec<_> = names.into_iter().filter(|name| deployer.has_stack(name)).collect();
+        assert_eq!(own, ["shop", "pr-1"]);
+        for (name, is_granted, stack) in [
+            ("example.com/a/b:1", true, None),
+            ("example.com.evil.org/a", false, None),
+            ("redis:8", true, None),
+            ("redis2", false, None),
+            ("localhost/pr-7/web", false, Some("pr-7")),
+            ("localhost/shop_x/web", false, None),
+            ("localhost:5000/shop/web", false, None),
+        ] {
+            let image = name.parse().unwrap();
+            assert_eq!(deployer.allows_image(&image), is_granted, "{name}");
+            assert_eq!(deployer.stack_of_image(&image), stack, "{name}");
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! `swarmctl route logs`. Each proxy keeps its own requests, so the command reads from all of them.
+
+use std::time::Duration;
+
+use clap::Args;
+use futures::StreamExt as _;
+use futures::future::join_all;
+use futures::stream::{self, LocalBoxStream};
+use proto::containers::{WatchRequestsRequest, WatchRequestsResponse};
+use tonic::Code;
+use types::Node;
+use types::route::{LoggedRequest, ProxyStatus, RouteList, host_and_path};
+
+use crate::connection::connect::Connection;
+use crate::error::Error;
+use crate::output;
+
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Show the latest requests to routes
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl route logs -f shop.example.com
+  swarmctl route logs --tail 20
+
+A line has the time in UTC, the node, the visitor, the method, the path, the status, the time until
+the response began, and the service. The status 499 means that the visitor did not wait for it.
+Each node keeps its last 4,096 requests, in memory and without queries.")]
+pub(crate) struct Logs {
+    /// Host of a route [default: all requests, with their hosts]
+    #[arg(value_name = "HOST")]
+    name: Option<String>,
+    /// Follow new requests
+    #[arg(short, long)]
+    follow: bool,
+    /// Number of earlier requests to show [default: all]
+    #[arg(short = 'n', long, value_name = "NUMBER")]
+    tail: Option<usize>,
+}
+
+/// A request, and the hostname of the node that has answered it.
+pub(crate) struct Entry {
+    pub(crate) node: String,
+    pub(crate) request: LoggedRequest,
+}
+
+/// New requests of a node, and the number of those that it has forgotten before they were read.
+pub(crate) struct Batch {
+    pub(crate) entries: Vec<Entry>,
+    missed: u64,
+}
+
+/// The requests of all proxies.
+pub(crate) struct Reading {
+    /// Oldest first.
+    pub(crate) earlier: Vec<Entry>,
+    pub(crate) later: LocalBoxStream<'static, Result<Batch, Error>>,
+    /// One for each node that cannot be read.
+    pub(crate) errors: Vec<Error>,
+}
+
+impl Logs {
+    pub(super) async fn run(self, connection: &Connection) -> Result<(), Error> {
+        let host = match &self.name {
+            Some(name) if name.contains('/') => {
+                return Err(Error::Usage(format!("invalid host {name:?}: omit the path")));
+            }
+            Some(name) => host_and_path(name).map_err(Error::Usage)?.0,
+            None => String::new(),
+        };
+        let print = |entries: &[Entry]| {
+            let mut page = String::new();
+            for entry in entries {
+                let time = entry.request.time.to_string();
+                let clock = time.get("2026-01-01T".len().."2026-01-01T12:00:00".len());
+                let line = format!("{} {}", clock.unwrap_or_default(), entry.describe(&host));
+                output::push_line(&mut page, line);
+            }
+            output::write(&page)
+        };
+        let Reading { earlier, mut later, errors } = read(connection, &host, self.follow).await?;
+        print(&earlier[earlier.len().saturating_sub(self.tail.unwrap_or(usize::MAX))..])?;
+        if !self.follow {
+            return Error::join(errors);
+        }
+        errors.iter().for_each(|error| output::note(format_args!("warning: {error}")));
+        while let Some(batch) = later.next().await {
+            match batch {
+                Ok(Batch { entries, missed }) => {
+                    if missed > 0 {
+                        output::note(format_args!(
+                            "{} missed",
+                            output::human::count(missed, "request")
+                        ));
+                    }
+                    print(&entries)?;
+                }
+                Err(error) => output::note(format_args!("warning: {error}")),
+            }
+        }
+        Err(Error::Failed("no node sends its requests: see `swarmctl node ls`".to_owned()))
+    }
+}
+
+impl Entry {
+    /// The line without its time. It names the host of the request unless that is `selected_host`.
+    /// The caller must escape it.
+    pub(crate) fn describe(&self, selected_host: &str) -> String {
+        let LoggedRequest { duration, client, method, host, path, status, service, .. } =
+            &self.request;
+        // A visitor must not add columns.
+        let shown_host =
+            if host == selected_host { String::new() } else { host.replace(' ', "%20") };
+        let service = if service.is_empty() { "-" } else { service };
+        let node = &self.node;
+        format!(
+            "{node} {client} {method} {shown_host}{path} {status} {}ms {service}",
+            duration.as_millis()
+        )
+    }
+}
+
+/// Reads the requests to a host from all nodes with a proxy; with an empty host, all requests.
+pub(crate) async fn read(
+    connection: &Connection,
+    host: &str,
+    follow: bool,
+) -> Result<Reading, Error> {
+    let RouteList { routes, proxies } = super::list(connection).await?;
+    let asked = LoggedRequest { host: host.to_owned(), ..LoggedRequest::default() };
+    if !routes.iter().any(|status| host.is_empty() || asked.is_for(&status.route.host)) {
+        let what = if host.is_empty() { "the swarm" } else { host };
+        return Err(Error::Failed(format!("{what} has no route: see `swarmctl route ls`")));
+    }
+    let mut nodes = crate::flags::node::nodes(connection).await?;
+    let targets = proxies.into_iter().map(|proxy| (take_id(&mut nodes, &proxy), proxy));
+    let opening = targets.map(async |(id, proxy)| {
+        let request = WatchRequestsRequest { host: host.to_owned(), follow };
+        let opened =
+            tokio::time::timeout(RESPONSE_TIMEOUT, open(connection, &id, &proxy.hostname, request));
+        let silent = |_| Error::Failed("it does not respond".to_owned());
+        opened.await.map_err(silent).flatten().map_err(|error| error.about(&proxy.hostname))
+    });
+    let mut earlier = vec![];
+    let mut streams = vec![];
+    let mut errors = vec![];
+    for opened in join_all(opening).await {
+        match opened {
+            Ok((first, stream)) => {
+                earlier.extend(first.entries);
+                streams.push(stream);
+            }
+            Err(error) => errors.push(error),
+        }
+    }
+    earlier.sort_by_key(|entry| entry.request.time);
+    Ok(Reading { earlier, later: stream::select_all(streams).boxed_local(), errors })
+}
+
+/// The ID of the node of a proxy. Machines from one image can have the same hostname.
+fn take_id(nodes: &mut Vec<Node>, proxy: &ProxyStatus) -> String {
+    let named = nodes.iter().enumerate().filter(|(_, node)| node.hostname() == proxy.hostname);
+    let found = named
+        .max_by_key(|(_, node)| (node.status.addr == proxy.addr, node.manager_status.is_some()));
+    let index = found.map(|(index, _)| index);
+    index.map_or_else(|| proxy.hostname.clone(), |index| nodes.swap_remove(index).id.to_string())
+}
+
+/// The requests that a node has kept, and its later ones.
+async fn open(
+    connection: &Connection,
+    id: &str,
+    node: &str,
+    request: WatchRequestsRequest,
+) -> Result<(Batch, LocalBoxStream<'static, Result<Batch, Error>>), Error> {
+    let mut responses = match connection.containers_of(id)?.watch_requests(request).await {
+        // A node denies the RPCs that it does not know to the manager.
+        Err(status)
+            if status.code() == Code::Unimplemented
+                || status.message().contains("a manager may not") =>
+        {
+            return Err(Error::Failed("it has an earlier version: upgrade it".to_owned()));
+        }
+        opened => opened?,
+    };
+    let first = to_batch(node, responses.message().await?.unwrap_or_default())?;
+    let node = node.to_owned();
+    let later = responses.map(move |response| {
+        to_batch(&node, response.map_err(|status| Error::from(status).about(&node))?)
+    });
+    Ok((first, later.boxed_local()))
+}
+
+fn to_batch(node: &str, response: WatchRequestsResponse) -> Result<Batch, Error> {
+    let entries = response
+        .requests
+        .into_iter()
+        .map(|request| Ok(Entry { node: node.to_owned(), request: request.try_into()? }));
+    Ok(Batch { entries: entries.collect::<Result<_, Error>>()?, missed: response.missed })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn proxies_with_one_hostname_are_read_from_their_own_nodes() {
+        let node = |last: u8| {
+            let mut node = types::testing::node(last.into());
+            node.description.get_or_insert_default().hostname = "vm".to_owned();
+            node.status.addr = Some([10, 0, 0, last].into());
+            node
+        };
+        let mut nodes = vec![node(1), node(2), node(3)];
+        for expected in [node(2), node(1)] {
+            let addr = expected.status.addr;
+            let proxy = ProxyStatus {
+                hostname: "vm".to_owned(),
+                addr,
+                is_down: false,
+                problem: String::new(),
+            };
+            assert_eq!(take_id(&mut nodes, &proxy), expected.id.to_string());
+        }
+    }
+}

@@ -1,0 +1,37 @@
+#!/bin/sh
+# Builds and deploys the stack in the current directory, and fails unless the new version runs.
+# DEPLOY_CONTEXT has the content of the file that `swarmctl client create --role deployer` has written.
+#
+#   deploy.sh release STACK
+#   deploy.sh preview NUMBER    the stack pr-NUMBER at the host pr-NUMBER.$PREVIEW_DOMAIN
+#   deploy.sh remove NUMBER
+set -eu
+usage="usage: deploy.sh release STACK | preview NUMBER | remove NUMBER"
+action=${1:?$usage}
+name=${2:?$usage}
+
+context=ci-$$
+printf '%s\n' "${DEPLOY_CONTEXT:?is not set}" | swarmctl context import "$context" - > /dev/null
+# The context has a private key, which must not stay on a shared runner.
+trap 'swarmctl context rm "$context" > /dev/null' EXIT
+trap 'exit 1' INT TERM
+
+deploy() {
+    swarmctl --context "$context" stack deploy --prune --wait --wait-timeout 20m "$1" && return
+    swarmctl --context "$context" stack ps --no-trunc "$1" || true
+    swarmctl --context "$context" stack logs --tail 20 "$1" || true
+    exit 1
+}
+
+case $action in
+    release) deploy "$name" ;;
+    preview)
+        export HOST="pr-$name.${PREVIEW_DOMAIN:?is not set}" REPLICAS=1 STEPS=""
+        deploy "pr-$name"
+        ;;
+    remove) swarmctl --context "$context" stack rm --wait "pr-$name" ;;
+    *)
+        echo "$usage" >&2
+        exit 2
+        ;;
+esac

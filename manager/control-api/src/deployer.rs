@@ -1,0 +1,263 @@
+//! Confines deployers to their stacks. For all other callers, these checks succeed at once.
+//!
+//! Reads need no check, because [`ControlApi::state`] lacks the services of others. A change is
+//! compared with the [allow-list](allow_list) three times:
+//!
+//! ```text
+//! request   before any registry is contacted, and before errors could describe others' objects
+//! stored    so a stack to which an operator has added privileges is closed to deployers
+//! planned   the result of a deployment or rollback, with the totals of all stacks of the deployer
+//! ```
+
+mod allow_list;
+
+use std::sync::Arc;
+
+use oci::Digest;
+use store::{Kind, State};
+use types::container_spec::MountKind;
+use types::deployer::{CONFINED_LABEL, Confinement};
+use types::feature_level::{DEPLOYER_LEVEL, supports};
+use types::image::{ImageName, Reference};
+use types::node::{Availability, NodeImage, NodeState};
+use types::service::{ServiceMode, Spelling};
+use types::stack::STACK_LABEL;
+use types::{Labels, Node, NodeRole, ServiceSpec, StackSpec};
+
+use self::allow_list::{AllowList, Stage};
+use crate::service::stack_services;
+use crate::{ContainerTarget, ControlApi, Error, key};
+
+/// The limit of each container for which a deployer sets none.
+const MEMORY_BYTES_DEFAULT: u64 = 512 << 20;
+const WORKERS_ONLY: &str = "node.role==worker";
+
+/// Limits for all stacks of a deployer together.
+const TASKS_MAX: u64 = 100;
+const PORTS_MAX: u64 = 100;
+const NETWORKS_MAX: u64 = 10;
+const CONTENTS_MAX: u64 = 100;
+
+impl ControlApi {
+    /// The stacks and grants of the caller, if it is a deployer.
+    pub fn confinement(&self) -> Option<&Confinement> {
+        self.deployer.as_deref()
+    }
+
+    /// The error is the same whether or not the stack exists.
+    pub(crate) fn check_own_stack(&self, name: &str) -> Result<(), Error> {
+        let Some(deployer) = &self.deployer else { return Ok(()) };
+        // The store ignores the case of names, so `shop` could find the history of `Shop`.
+        let is_other = self.store.state().stack_by_name(name).is_some_and(|old| old.name != name);
+        if deployer.has_stack(name) && !is_other {
+            return Ok(());
+        }
+        let own = deployer.stacks.join(", ");
+        Err(Error::Precondition(format!("this deployer cannot use stack {name}: it has {own}")))
+    }
+
+    /// Adds the settings that the services of a deployer must have, and checks its request.
+    pub(crate) fn confine_request(&self, spec: &mut StackSpec) -> Result<(), Error> {
+        let Some(deployer) = &self.deployer else { return Ok(()) };
+        self.check_own_stack(&spec.name)?;
+        for service in &mut spec.services {
+            add_limits(deployer, &spec.name, service);
+        }
+        let state = self.store.state();
+        let mut list = AllowList::new(deployer, &state, &spec.name, Stage::Request(spec));
+        spec.networks.iter().for_each(|network| list.check_network(network));
+        spec.secrets.iter().for_each(|secret| list.check_content(Kind::Secret, &secret.spec));
+        spec.configs.iter().for_each(|config| list.check_content(Kind::Config, &config.spec));
+        spec.services.iter().for_each(|service| list.check_service(service));
+        list.finish()
+    }
+
+    /// Fails if the stored stack is not the deployer's, or has something that it cannot use.
+    pub(crate) fn check_open_stack(&self, state: &State, name: &str) -> Result<(), Error> {
+        let Some(deployer) = &self.deployer else { return Ok(()) };
+        self.check_own_stack(name)?;
+        check_stack(deployer, state, name, Stage::Stored).map_err(|error| {
+            Error::Precondition(format!(
+                "only an operator can change stack {name}, because it has settings that this \
+                 deployer lacks:\n{error}"
+            ))
+        })
+    }
+
+    /// Checks the state that a change of a stack would produce.
+    pub(crate) fn check_planned_stack(&self, state: &State, name: &str) -> Result<(), Error> {
+        let Some(deployer) = &self.deployer else { return Ok(()) };
+        check_stack(deployer, state, name, Stage::Planned)?;
+        check_totals(deployer, state)
+    }
+
+    /// The container in which a deployer may execute a command.
+    pub fn find_own_container(&self, key: &str) -> Result<ContainerTarget, Error> {
+        let deployer = self.deployer.clone().unwrap_or_default();
+        if !deployer.has("exec") {
+            return Err(Error::Precondition("this deployer lacks the grant exec".to_owned()));
+        }
+        let target = self.find_container(key)?;
+        let state = self.store.state();
+        let missing = || key::not_found(Kind::Task, key);
+        let task = target.task.and_then(|id| state.task(id)).ok_or_else(missing)?;
+        let service = state.service(task.service_id).ok_or_else(missing)?;
+        let stack = service.spec.labels.get(STACK_LABEL).ok_or_else(missing)?;
+        // The task can have an earlier spec than its service.
+        let mut list = AllowList::new(&deployer, &state, stack, Stage::Stored);
+        list.check_service(&ServiceSpec { task: task.spec.clone(), ..service.spec.clone() });
+        list.finish().map(|()| target)
+    }
+
+    /// The node on which a deployer builds. Unless it has `requested` one, it is always the same,
+    /// so that its cache is reused.
+    pub fn find_build_node(&self, requested: Option<&str>) -> Result<ContainerTarget, Error> {
+        let deployer = self.deployer.clone().unwrap_or_default();
+        let requested = requested.map(|key| self.find_node(key)).transpose()?;
+        let is_eligible = |node: &&Arc<Node>| {
+            let is_worker = node.spec.role == NodeRole::Worker && node.manager_status.is_none();
+            (is_worker || deployer.has("managers"))
+                && supports(node, DEPLOYER_LEVEL)
+                && node.status.state == NodeState::Ready
+                && node.spec.availability == Availability::Active
+                && requested.as_ref().is_none_or(|target| target.node == node.id)
+        };
+        let rank =
+            |node: &&Arc<Node>| Digest::of(format!("{} {:?}", node.id, deployer.stacks).as_bytes());
+        let state = self.store.state();
+        let node = state.nodes().filter(is_eligible).min_by_key(rank).ok_or_else(|| {
+            let problem = "a deployer builds on an active worker with the current version, or with \
+                           the grant managers on any such node, and none was found";
+            Error::Precondition(problem.to_owned())
+        })?;
+        Ok(ContainerTarget { node: node.id, task: None })
+    }
+}
+
+/// Adds a memory limit, keeps the tasks off the managers, and marks the volumes.
+fn add_limits(deployer: &Confinement, stack: &str, spec: &mut ServiceSpec) {
+    // Docker's clients would show this text instead of the settings, and write it back.
+    spec.spelling = Spelling::default();
+    let task = Arc::make_mut(&mut spec.task);
+    if task.resources.limits.memory_bytes == 0 {
+        task.resources.limits.memory_bytes = MEMORY_BYTES_DEFAULT;
+    }
+    if !deployer.has("managers") && !task.placement.constraints.contains(&WORKERS_ONLY.into()) {
+        task.placement.constraints.push(WORKERS_ONLY.into());
+    }
+    for mount in task.container.mounts.iter_mut().filter(|mount| mount.kind == MountKind::Volume) {
+        mount.volume.labels.insert(STACK_LABEL.to_owned(), stack.to_owned());
+        mount.volume.labels.insert(CONFINED_LABEL.to_owned(), "true".to_owned());
+    }
+    // On a shared network, an alias such as `db` would receive the traffic of others.
+    for attachment in &mut task.networks {
+        if deployer.has(&format!("network={}", attachment.target)) {
+            attachment.aliases.clear();
+        }
+    }
+}
+
+fn check_stack(
+    deployer: &Confinement,
+    state: &State,
+    stack: &str,
+    stage: Stage<'_>,
+) -> Result<(), Error> {
+    let is_own = |labels: &Labels| labels.get(STACK_LABEL).is_some_and(|label| label == stack);
+    let mut list = AllowList::new(deployer, state, stack, stage);
+    for network in state.networks().filter(|network| is_own(&network.spec.labels)) {
+        list.check_network(&network.spec);
+    }
+    for secret in state.secrets().filter(|secret| is_own(&secret.spec.labels)) {
+        list.check_content(Kind::Secret, &secret.spec);
+    }
+    for config in state.configs().filter(|config| is_own(&config.spec.labels)) {
+        list.check_content(Kind::Config, &config.spec);
+    }
+    for service in stack_services(state, stack) {
+        list.check_service(&service.spec);
+        // A deployer can make an update fail, and so return to the version before it.
+        if let Some(fallback) = service.fallback().filter(|_| matches!(stage, Stage::Stored)) {
+            list.check_service(fallback);
+        }
+    }
+    list.finish()
+}
+
+fn check_totals(deployer: &Confinement, state: &State) -> Result<(), Error> {
+    let node_count = state.nodes().count() as u64;
+    let mut tasks = 0_u64;
+    let mut memory_bytes = 0_u64;
+    let mut ports = 0;
+    for service in state.services().filter(|service| deployer.owns(&service.spec.labels)) {
+        let spec = &service.spec;
+        let count = match spec.mode {
+            ServiceMode::Replicated { replicas } => {
+                replicas.max(spec.autoscale().map_or(0, |autoscale| autoscale.max))
+            }
+            ServiceMode::ReplicatedJob { total_completions, .. } => total_completions,
+            ServiceMode::Global {} | ServiceMode::GlobalJob {} => node_count,
+        };
+        // A service without tasks also takes addresses and ports.
+        tasks = tasks.saturating_add(count.max(1));
+        ports += spec.endpoint.ports.len();
+        let bytes = count.saturating_mul(spec.task.resources.limits.memory_bytes);
+        memory_bytes = memory_bytes.saturating_add(bytes);
+    }
+    let networks = state.networks().filter(|network| deployer.owns(&network.spec.labels)).count();
+    let contents = state.secrets().filter(|secret| deployer.owns(&secret.spec.labels)).count()
+        + state.configs().filter(|config| deployer.owns(&config.spec.labels)).count();
+    for (count, limit, what) in [
+        (tasks, TASKS_MAX, "tasks"),
+        (ports as u64, PORTS_MAX, "published ports"),
+        (networks as u64, NETWORKS_MAX, "networks"),
+        (contents as u64, CONTENTS_MAX, "secrets and configs"),
+    ] {
+        if count > limit {
+            return Err(Error::Precondition(format!(
+                "the stacks of this deployer would have {count} {what}, but the limit is {limit}"
+            )));
+        }
+    }
+    if memory_bytes > deployer.memory_bytes() {
+        let needed = memory_bytes.div_ceil(1 << 20);
+        return Err(Error::Precondition(format!(
+            "the memory limits of this deployer's tasks would add up to {needed} MiB, but it has \
+             {} MiB: lower deploy.resources.limits.memory, or the grant memory={needed}m would \
+             allow it",
+            deployer.memory_bytes() >> 20
+        )));
+    }
+    Ok(())
+}
+
+/// A node without its volumes, and with only the deployer's images, because a digest gives access
+/// to an image. `visible` is the state with only the deployer's services.
+pub(crate) fn visible_part(deployer: &Confinement, visible: &State, node: &Node) -> Arc<Node> {
+    let is_own_name = |name: &String| {
+        name.parse::<Reference>().is_ok_and(|name| deployer.stack_of_image(&name).is_some())
+    };
+    let is_used = |image: &NodeImage| {
+        visible.services().any(|service| match service.spec.task.container.image.value() {
+            Ok(ImageName::Reference(used)) => {
+                image.digests.iter().any(|digest| used.digest() == Some(digest))
+            }
+            Ok(ImageName::Id(_)) | Err(_) => false,
+        })
+    };
+    let mut node = node.clone();
+    if let Some(description) = &mut node.description {
+        description.images.retain_mut(|image| {
+            image.names.retain(is_own_name);
+            !image.names.is_empty() || is_used(image)
+        });
+        description.volumes.clear();
+        description.removed_volumes.clear();
+        description.missing_volumes.clear();
+        description.volume_moves.clear();
+    }
+    Arc::new(node)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,228 @@
+//! A notifier with a simulated receiver, stepped in virtual time.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use bytes::Bytes;
+use http::{Request, Response};
+use parking_lot::Mutex;
+use seal::Plain;
+use store::Action;
+use types::host_check::{Finding, HostCheck};
+use types::network_check::NodeCheck;
+use types::node::NodeState;
+use types::secret::ContentSpec;
+use types::update::{UpdateState, UpdateStatus};
+use types::{ClusterSpec, TaskState};
+
+use super::*;
+use crate::ClusterUpdate;
+use crate::testing::{Fixture, node_id};
+
+const TOKEN: &str = "token-of-the-webhook";
+
+#[derive(Default)]
+struct Receiver {
+    is_failing: Mutex<bool>,
+    attempts: Mutex<usize>,
+    messages: Mutex<Vec<String>>,
+}
+
+#[boxed::future]
+impl acme::Internet for Receiver {
+    async fn request(
+        &self,
+        request: Request<Bytes>,
+        _: Option<String>,
+    ) -> std::io::Result<Response<Bytes>> {
+        *self.attempts.lock() += 1;
+        if *self.is_failing.lock() {
+            return Ok(Response::builder()
+                .status(500)
+                .body(request.uri().to_string().into())
+                .unwrap());
+        }
+        let body: serde_json::Value = serde_json::from_slice(request.body()).unwrap();
+        self.messages.lock().push(body["text"].as_str().unwrap().to_owned());
+        Ok(Response::default())
+    }
+
+    async fn resolve(&self, _host: String) -> BTreeSet<IpAddr> {
+        BTreeSet::new()
+    }
+}
+
+struct Swarm {
+    fixture: Fixture,
+    receiver: Arc<Receiver>,
+    notifier: Notifier,
+    now: Timestamp,
+}
+
+impl Swarm {
+    async fn new() -> Self {
+        let mut fixture = Fixture::manager_with_workers(1).await;
+        let receiver = Arc::new(Receiver::default());
+        fixture.api = fixture.api.with_internet(receiver.clone());
+        let notifier = Notifier::new(&fixture.api, fixture.api.proposer.clone());
+        let now = fixture.api.system.now().plus(Duration::from_mins(2));
+        let swarm = Self { fixture, receiver, notifier, now };
+        swarm.add_secret("alerts", &format!("https://chat.test/{TOKEN}\n"), &[]).await;
+        swarm.select("alerts").await.unwrap();
+        assert!(swarm.receiver.messages.lock().pop().unwrap().contains("announced here"));
+        swarm
+    }
+
+    async fn add_secret(&self, name: &str, url: &str, label_keys: &[&str]) {
+        let api = &self.fixture.api;
+        let labels = label_keys.iter().map(|key| ((*key).to_owned(), "shop".to_owned())).collect();
+        let spec = ContentSpec { name: name.to_owned(), labels, ..ContentSpec::default() };
+        let sealed = api.seal_key().seal(name.as_bytes(), Plain::new(url.into())).unwrap();
+        api.create_secret(spec, Some(sealed)).await.unwrap();
+    }
+
+    async fn select(&self, secret: &str) -> Result<(), String> {
+        let cluster = self.fixture.api.cluster().unwrap();
+        let spec = ClusterSpec { notify_secret: Some(secret.to_owned()), ..cluster.spec };
+        let update =
+            ClusterUpdate { spec: Some((spec, cluster.meta.version)), ..Default::default() };
+        self.fixture.api.update_cluster(update).await.map(drop).map_err(|error| error.to_string())
+    }
+
+    fn replace_leader(&mut self) {
+        self.notifier = Notifier::new(&self.fixture.api, self.fixture.api.proposer.clone());
+    }
+
+    /// Lets time pass, and returns the new messages without their heading.
+    async fn run(&mut self, minutes: u64) -> Vec<String> {
+        let end = self.now.plus(Duration::from_mins(minutes));
+        while self.now < end {
+            if let Err(error) = self.notifier.step(self.now).await {
+                assert!(!error.to_string().contains(TOKEN), "{error}");
+            }
+            self.now = self.now.plus(Notifier::PERIOD);
+        }
+        let messages = std::mem::take(&mut *self.receiver.messages.lock());
+        messages.iter().map(|text| text.split_once('\n').unwrap().1.to_owned()).collect()
+    }
+
+    async fn pause_update(&self, name: &str) {
+        let mut service = Service::clone(&*self.fixture.add_service(name).await);
+        service.rollout = None;
+        service.update_status = Some(UpdateStatus {
+            state: UpdateState::Paused,
+            started_at: self.now,
+            completed_at: Timestamp::default(),
+            message: "<!here> @all\n\x1b[2J".to_owned(),
+        });
+        self.fixture.commit(Action::Update(service.into())).await;
+    }
+}
+
+#[tokio::test]
+async fn flapping_node_and_new_leaders_cause_one_message_and_its_return_another() {
+    let mut swarm = Swarm::new().await;
+    swarm.fixture.set_node_state("n2", NodeState::Down).await;
+    assert!(swarm.run(1).await.is_empty());
+    assert_eq!(swarm.run(2).await, ["error: n2: node: the node is down"]);
+    for _ in 0..5 {
+        for state in [NodeState::Ready, NodeState::Down] {
+            swarm.fixture.set_node_state("n2", state).await;
+            assert!(swarm.run(3).await.is_empty());
+        }
+        swarm.replace_leader();
+    }
+    swarm.fixture.set_node_state("n2", NodeState::Ready).await;
+    assert_eq!(swarm.run(60).await, ["resolved: n2: node"]);
+}
+
+#[tokio::test]
+async fn hundreds_of_failing_services_cause_one_message() {
+    let mut swarm = Swarm::new().await;
+    for number in 0..250 {
+        let service = swarm.fixture.add_service(&format!("web{number}")).await;
+        swarm.fixture.add_task(1, &service, "n2", TaskState::Failed).await;
+    }
+    let [message] = swarm.run(12).await.try_into().unwrap();
+    assert!(message.len() < 2000 && message.contains(" more: see"), "{message}");
+    let stored = swarm.fixture.api.stored_cluster().unwrap();
+    assert_eq!(stored.notifications.announced.len(), 201);
+    swarm.replace_leader();
+    assert!(swarm.run(20).await.is_empty());
+}
+
+#[tokio::test]
+async fn failing_receiver_loses_nothing_and_is_a_finding() {
+    let mut swarm = Swarm::new().await;
+    *swarm.receiver.is_failing.lock() = true;
+    swarm.fixture.set_node_state("n2", NodeState::Down).await;
+    swarm.run(10).await;
+    swarm.fixture.set_node_state("n2", NodeState::Ready).await;
+    swarm.run(110).await;
+    // The greeting, and attempts after 0, 1, 3, 7, 15, 31 and 63 minutes.
+    assert_eq!(*swarm.receiver.attempts.lock(), 8);
+    let view = swarm.fixture.api.cluster().unwrap();
+    assert!(view.notify_failure.contains("chat.test has responded with 500"));
+    assert!(!format!("{view:?}").contains(TOKEN));
+    *swarm.receiver.is_failing.lock() = false;
+    assert_eq!(swarm.run(60).await, ["error: n2: node: the node is down", "resolved: n2: node"]);
+    assert_eq!(swarm.fixture.api.cluster().unwrap().notify_failure, "");
+}
+
+#[tokio::test]
+async fn releases_are_announced_at_once_within_the_limits_of_all_leaders() {
+    let mut swarm = Swarm::new().await;
+    let mut messages = vec![];
+    for number in 0..30 {
+        swarm.pause_update(&format!("web{number}")).await;
+        swarm.replace_leader();
+        messages.extend(swarm.run(1).await);
+    }
+    assert_eq!(messages[0], r"release: web0: deployment 1 is paused: (!here> (at)all\n\u001b[2J");
+    assert_eq!(messages.len(), 19, "the greeting counts too");
+    messages.extend(swarm.run(31).await);
+    assert_eq!(messages.concat().matches("is paused").count(), 30);
+}
+
+#[tokio::test]
+async fn new_leader_keeps_findings_of_machines() {
+    let mut swarm = Swarm::new().await;
+    let host = HostCheck {
+        findings: vec![Finding::warning("disk", "it is full", "")],
+        ..Default::default()
+    };
+    *swarm.fixture.leader.checks.lock() = vec![NodeCheck {
+        node: node_id("n2"),
+        hostname: "n2".to_owned(),
+        problem: String::new(),
+        stale: vec![],
+        records: 0,
+        fingerprint: 0,
+        check: Default::default(),
+        host,
+    }];
+    assert!(swarm.run(9).await.is_empty());
+    assert_eq!(swarm.run(2).await, ["warning: n2: disk: it is full"]);
+    swarm.replace_leader();
+    assert!(swarm.run(20).await.is_empty());
+    swarm.fixture.leader.checks.lock().clear();
+    assert_eq!(swarm.run(20).await, ["resolved: n2: disk"]);
+}
+
+#[tokio::test]
+async fn wrong_receivers_are_refused_and_an_empty_name_disables() {
+    let mut swarm = Swarm::new().await;
+    swarm.add_secret("of-stack", "https://chat.test/", &[STACK_LABEL]).await;
+    swarm.add_secret("login", &format!("https://a:{TOKEN}@chat.test/"), &[]).await;
+    for (secret, expected) in
+        [("missing", "not found"), ("of-stack", "belongs to a stack"), ("login", "user:password@")]
+    {
+        let error = swarm.select(secret).await.unwrap_err();
+        assert!(error.contains(expected) && !error.contains(TOKEN), "{error}");
+    }
+    assert!(swarm.fixture.api.remove_secret("alerts").await.is_err());
+    swarm.select("").await.unwrap();
+    swarm.fixture.set_node_state("n2", NodeState::Down).await;
+    assert!(swarm.run(5).await.is_empty());
+    swarm.fixture.api.remove_secret("alerts").await.unwrap();
+}

@@ -1,0 +1,8 @@
+//! Notifications: [`Schedule`] decides which findings are announced and when, and [`Webhook`] sends
+//! the messages. The control API supplies the findings, and stores what the receiver knows.
+
+mod schedule;
+mod webhook;
+
+pub use schedule::{Message, Schedule, Source};
+pub use webhook::Webhook;

@@ -1,0 +1,200 @@
+//! Deployers with real builds, volumes and routes, and the access log.
+
+mod slow;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use harness::image::ImageRecipe;
+use harness::site::Site;
+use harness::{Finished, Lab, words};
+
+/// The image is built, the secret becomes a variable, and the volume's name also fits `shop_x`.
+const COMPOSE: &str = r#"
+services:
+  web:
+    build: .
+    command: [busybox, httpd, -f, -p, "8080", -h, /]
+    stop_signal: SIGKILL
+    volumes: ["${VOLUME:-data}:/data"]
+    secrets: [{source: key, x-env: KEY}]
+    deploy:
+      update_config: {monitor: 0s}
+      rollback_config: {monitor: 0s}
+      restart_policy: {condition: none}
+      labels: {swarm.route: "shop.test,port=8080,tls=off"}
+volumes: {data: {}, x_data: {}}
+secrets: {key: {file: key}}
+"#;
+
+/// The step shows what earlier builds have left in the cache mount.
+const DOCKERFILE: &str = r#"FROM busybox:1
+RUN --mount=type=cache,target=/cache ["busybox", "sh", "-c", "busybox ls /cache > /seen; echo > /cache/poison"]
+"#;
+
+/// A manager and a worker, which both have the image `busybox:1`.
+fn swarm() -> Option<Lab> {
+    let mut lab = harness::lab()?;
+    lab.form_swarm(1, 1).unwrap();
+    lab.load_image(&ImageRecipe::busybox()).unwrap();
+    Some(lab)
+}
+
+/// A user with the context of a deployer, and a directory for a project.
+struct Deployer<'a> {
+    lab: &'a Lab,
+    dir: PathBuf,
+    context: PathBuf,
+}
+
+impl<'a> Deployer<'a> {
+    fn create(lab: &'a Lab, name: &str, flags: &str) -> Self {
+        let dir = lab.dir().join(name);
+        fs::create_dir(&dir).unwrap();
+        let context = dir.with_extension("context");
+        let output = format!("--output {}", context.display());
+        lab.node(0).run(&format!("client create --role deployer {flags} {output} {name}"));
+        let deployer = Self { lab, dir, context };
+        deployer.run(&format!("context import {name} {}", deployer.context.display()));
+        deployer.run(&format!("context use {name}"));
+        deployer
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        fs::write(self.dir.join(name), text).unwrap();
+    }
+
+    /// A program on a machine outside of the swarm.
+    fn command(&self, program: &Path) -> Command {
+        let mut command = Command::new("nsenter");
+        command.arg(format!("--net={}", self.lab.hub().path())).arg(program).env_clear();
+        let programs = self.lab.programs().swarmctl.parent().unwrap().display();
+        command.env("PATH", format!("{programs}:/usr/bin:/bin"));
+        command.env("HOME", self.dir.with_extension("home")).current_dir(&self.dir);
+        command
+    }
+
+    fn finish(&self, line: &str) -> Finished {
+        Finished::run(self.command(&self.lab.programs().swarmctl).args(words(line)), "")
+    }
+
+    #[track_caller]
+    fn run(&self, line: &str) -> String {
+        let finished = self.finish(line);
+        assert_eq!(finished.code, 0, "{line}: {}", finished.text());
+        finished.output
+    }
+
+    #[track_caller]
+    fn refuses(&self, line: &str, expected: &str) {
+        let finished = self.finish(line);
+        assert!(
+            finished.code != 0 && finished.text().contains(expected),
+            "{line}: {}",
+            finished.text()
+        );
+    }
+}
+
+#[test]
+fn deployer_builds_and_runs_its_stack_and_reaches_no_other() {
+    let Some(lab) = swarm() else { return };
+    let manager = lab.node(0);
+    let flags = "--stack shop --allow route=shop.test --allow exec --allow image=busybox";
+    let shop = Deployer::create(&lab, "shop", flags);
+    shop.write("compose.yaml", COMPOSE);
+    shop.write("Dockerfile", DOCKERFILE);
+    shop.write("key", "first-value");
+    // The same step has already run on the worker, and has written to its cache mount.
+    lab.node(1).run(&format!("build -q -t private:1 {}", shop.dir.display()));
+    lab.node(1).run("volume create --label com.docker.stack.namespace=shop_x shop_x_data");
+
+    assert!(shop.run("stack plan").contains("localhost/shop/web (new build)"));
+    shop.run("stack deploy --wait -q");
+    assert!(shop.run("service ps shop_web").contains(" n2 "));
+    assert_eq!(shop.run("exec shop_web busybox cat /seen"), "");
+    // `exec` does not receive the variable, but the main process has it.
+    let variable = "exec shop_web busybox grep -ao KEY=[a-z-]* /proc/1/environ";
+    shop.write("key", "second-value");
+    shop.run("stack deploy --wait -q");
+    assert_eq!(shop.run(variable), "KEY=second-value\n");
+    shop.run("stack rollback --wait -q shop");
+    assert_eq!(shop.run(variable), "KEY=first-value\n");
+    for line in [
+        "stack ls",
+        "stack ps shop",
+        "stack services shop",
+        "stack history shop",
+        "stack logs shop",
+        "service ls",
+        "service inspect shop_web",
+        "service inspect --pretty shop_web",
+        "service logs shop_web",
+        "service history shop_web",
+        "route ls",
+        "node ls",
+    ] {
+        assert!(!shop.run(line).contains("-value"), "{line}");
+    }
+    check_access_log(&lab);
+    check_refusals(&shop);
+    shop.run("stack rm --wait shop");
+    manager.run("client rm shop");
+    assert_ne!(shop.finish("stack ls").code, 0);
+}
+
+fn check_access_log(lab: &Lab) {
+    let manager = lab.node(0);
+    let site = Site::http("shop.test");
+    harness::wait_ok("the route", || {
+        lab.outside(|| site.get(manager.address(), "/seen?token=1", &[]))
+    });
+    lab.outside(|| Site::http("other.test").request(manager.address(), "GET /\u{9b}2J", &[]))
+        .unwrap();
+    let line = manager.run("route logs --tail 1 SHOP.test");
+    let visitor = lab.outside_addresses()[0];
+    assert!(
+        line.contains(&format!(" n1 {visitor} GET /seen 200 ")) && line.ends_with("ms shop_web\n"),
+        "{line}"
+    );
+    let refused = manager.run("route logs --tail 1");
+    assert!(refused.contains("GET other.test/") && !refused.contains('\u{9b}'), "{refused}");
+    manager.refuses("route logs other.test", "has no route");
+    manager.refuses("route logs shop.test/a", "omit the path");
+}
+
+fn check_refusals(shop: &Deployer<'_>) {
+    for line in ["service rm shop_web", "secret ls", "config ls", "join-token worker", "route logs"]
+    {
+        shop.refuses(line, "a remote deployer may not call");
+    }
+    for (line, expected) in [
+        ("exec --privileged shop_web busybox true", "--privileged"),
+        ("stack deploy --no-build shop_x", "cannot use stack shop_x"),
+        ("build -t busybox:1 .", "localhost/STACK/NAME"),
+        ("build -t localhost/shop/a --network host .", "the network of the host"),
+        ("build -t localhost/shop/a --push .", "--push"),
+        ("build -t localhost/shop/a --cache-from private:1 .", "--cache-from"),
+        ("build -t localhost/shop/a --node n1 .", "the grant managers"),
+    ] {
+        shop.refuses(line, expected);
+    }
+    shop.lab.node(1).run("tag private:1 127.0.0.1:5000/private:1");
+    for (dockerfile, expected) in [
+        ("FROM 127.0.0.1:5000/private:1", "internal address"),
+        ("FROM scratch\nCOPY --from=127.0.0.1:5000/private:1 /seen /", "internal address"),
+        ("FROM scratch\nADD http://127.0.0.1:9/ /", "cannot let the node download"),
+    ] {
+        shop.write("Dockerfile", dockerfile);
+        shop.refuses("build -t localhost/shop/a .", expected);
+    }
+    shop.write("compose.yaml", &COMPOSE.replace("${VOLUME:-data}", "/etc"));
+    shop.refuses(
+        "stack deploy --no-build",
+        "services.web.volumes: a deployer cannot use bind mounts",
+    );
+    shop.write("compose.yaml", &COMPOSE.replace("${VOLUME:-data}", "x_data"));
+    shop.run("stack deploy --no-build");
+    shop.lab.node(0).wait_task_error("shop_web", "is not a plain volume of stack shop");
+}

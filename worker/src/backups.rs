@@ -239,16 +239,20 @@ impl Backups {
     /// Changes `result` only after a success.
     async fn save(&mut self, order: &BackupOrder, result: &mut BackupResult) -> Result<(), String> {
         let repository = &order.repository;
-        match self.restic.unlock(repository).await {
-            Err(restic::Error::Missing(_)) if order.may_create && result.snapshot.is_empty() => {
-                self.restic.create(repository).await?;
-            }
-            unlocked => unlocked?,
-        }
+        let may_create = order.may_create && result.snapshot.is_empty();
+        let is_missing = match self.restic.unlock(repository).await {
+            Err(restic::Error::Missing(_)) if may_create => true,
+            unlocked => unlocked.map(|()| false)?,
+        };
         if !order.command.trim().is_empty() {
             self.run_command(order).await?;
         }
-        let copy = Box::pin(self.copy(order)).await?;
+        // restic needs seconds to derive the key of a new repository, while the copy waits for the disk.
+        let restic = self.restic.clone();
+        let create = async { if is_missing { restic.create(repository).await } else { Ok(()) } };
+        let (created, copy) = tokio::join!(Box::pin(create), Box::pin(self.copy(order)));
+        created?;
+        let copy = copy?;
         let tags = Snapshot {
             slot: order.record.subject.slot,
             generation: order.generation,

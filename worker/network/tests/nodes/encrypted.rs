@@ -231,6 +231,6 @@ async fn rules_against_plaintext_end_with_the_last_tunnel() {
     processes.stop(0);
     let has_device = || lab.nodes[0].namespace.ip("-o link").contains(&format!("sw-t{VNI}"));
     until("the end of the device", async || !has_device()).await;
-    lab.daemon(0).reconcile_now().await.unwrap();
+    lab.daemon(0).verify().await.unwrap();
     assert!(!blocks_plaintext(&lab, VNI));
 }

@@ -3,7 +3,7 @@
 //! that replace no task, and those with the failure action `continue`. [`Working`] says whether the
 //! current spec (`Spec`), the `Previous` one or `Neither` is proven to work.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use store::{Action, Change, Object, Plan, PlanContext, Planner, State};
@@ -24,6 +24,8 @@ const DELAY_PER_TASK: Duration = Duration::from_micros(100);
 pub struct Results {
     /// The services without a result, and when to check them next.
     unfinished: BTreeMap<ServiceId, Check>,
+    /// The same services by the time of their next check, so that a plan only reads those that are due.
+    queue: BTreeSet<(Timestamp, ServiceId)>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -43,30 +45,35 @@ impl Check {
 }
 
 impl Results {
+    /// Replaces the check of a service; `None` ends its checks.
+    fn set(&mut self, id: ServiceId, check: Option<Check>) {
+        if let Some(at) = self.unfinished.remove(&id).and_then(|old| old.next_at()) {
+            self.queue.remove(&(at, id));
+        }
+        self.queue.extend(check.and_then(|check| check.next_at()).map(|at| (at, id)));
+        self.unfinished.extend(check.map(|check| (id, check)));
+    }
+
     fn track(&mut self, service: &Service) {
         let rollout = service.rollout();
         // Except for jobs, a result also needs the proof that the current spec works.
         let has_result = rollout.outcome == Outcome::Succeeded
             && (rollout.working == Working::Spec || service.job_status.is_some());
         // While a service changes, its rolling update or trial determines the result.
-        if has_result || service.is_changing() {
-            self.unfinished.remove(&service.id);
-        } else {
-            self.unfinished.entry(service.id).or_default().has_changed = true;
-        }
+        let needs_checks = !has_result && !service.is_changing();
+        let check = self.unfinished.get(&service.id).copied().unwrap_or_default();
+        self.set(service.id, needs_checks.then_some(Check { has_changed: true, ..check }));
     }
 }
 
 impl Planner for Results {
     fn observe(&mut self, change: &Change) {
         match change.object() {
-            Object::Service(service) if change.new.is_none() => {
-                self.unfinished.remove(&service.id);
-            }
+            Object::Service(service) if change.new.is_none() => self.set(service.id, None),
             Object::Service(service) => self.track(service),
             Object::Task(task) => {
-                if let Some(check) = self.unfinished.get_mut(&task.service_id) {
-                    check.has_changed = true;
+                if let Some(check) = self.unfinished.get(&task.service_id) {
+                    self.set(task.service_id, Some(Check { has_changed: true, ..*check }));
                 }
             }
             _ => {}
@@ -74,31 +81,30 @@ impl Planner for Results {
     }
 
     fn resync(&mut self, state: &State) {
-        self.unfinished.clear();
+        *self = Self::default();
         state.services().for_each(|service| self.track(service));
     }
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let mut plan = Plan::default();
         let mut actions = vec![];
-        for (id, check) in &mut self.unfinished {
-            let Some(service) = context.state.service(*id) else { continue };
-            if check.next_at().is_some_and(|at| at <= context.now) {
-                let (rollout, due) = judge(context.state, service, context.now);
-                let count = u32::try_from(context.state.tasks_count_of(*id)).unwrap_or(u32::MAX);
-                *check = Check {
-                    has_changed: false,
-                    earliest: context.now.plus(DELAY_PER_TASK * count),
-                    due,
-                };
-                if rollout != service.rollout() {
-                    let version = service.meta.version;
-                    actions.push(Action::Rollout { service: *id, version, rollout });
-                }
+        let due_now = self.queue.iter().take_while(|(at, _)| *at <= context.now);
+        for id in due_now.map(|(_, id)| *id).collect::<Vec<_>>() {
+            let Some(service) = context.state.service(id) else {
+                self.set(id, None);
+                continue;
+            };
+            let (rollout, due) = judge(context.state, service, context.now);
+            let count = u32::try_from(context.state.tasks_count_of(id)).unwrap_or(u32::MAX);
+            let earliest = context.now.plus(DELAY_PER_TASK * count);
+            self.set(id, Some(Check { has_changed: false, earliest, due }));
+            if rollout != service.rollout() {
+                let version = service.meta.version;
+                actions.push(Action::Rollout { service: id, version, rollout });
             }
-            if let Some(at) = check.next_at() {
-                plan.wake_at_latest(at);
-            }
+        }
+        if let Some((at, _)) = self.queue.first() {
+            plan.wake_at_latest(*at);
         }
         plan.add_independent(actions);
         plan

@@ -21,6 +21,7 @@ mod dirty;
 mod records;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use proto::dispatcher::assignment_change::Change;
 use store::State;
@@ -33,6 +34,10 @@ pub(crate) use records::SharedRecords;
 
 use self::records::Record;
 use crate::outgoing::EncodedChange;
+
+const TASKS_WITHOUT_PAUSE: u32 = 200;
+const PAUSE_PER_TASK: Duration = Duration::from_micros(500);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// A hash of an encoded record.
 type Fingerprint = u64;
@@ -66,6 +71,13 @@ pub(crate) struct SentEndpoints {
 impl SentEndpoints {
     pub(crate) fn own_networks(&self) -> &BTreeSet<NetworkId> {
         &self.own_networks
+    }
+
+    /// The time after a change of the table in which further ones are collected. A node derives its
+    /// networks from the whole table, so single changes would cost it the square of their number.
+    pub(crate) fn pause(&self) -> Duration {
+        let count = u32::try_from(self.tasks.len()).unwrap_or(u32::MAX);
+        PAUSE_PER_TASK.saturating_mul(count.saturating_sub(TASKS_WITHOUT_PAUSE)).min(PAUSE_MAX)
     }
 
     /// Forgets what was sent, and returns the complete table.

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use parking_lot::Mutex;
 use proto::dispatcher::ContainerPermission;
 use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use types::{NetworkId, NodeId, TaskId};
 
@@ -38,6 +39,22 @@ pub(crate) struct Dirty {
     pub(crate) holds: Vec<Hold>,
     /// Tasks of this node that no hold delays any longer, so that their stop can be sent.
     pub(crate) released: BTreeSet<TaskId>,
+}
+
+impl Dirty {
+    /// Whether only the endpoints of other nodes have changed, and no stop of a task waits for that.
+    fn can_wait(&self) -> bool {
+        let DirtyEndpoints { has_joined_or_left, settings, networks, .. } = &self.endpoints;
+        let has_requests = self.needs_notice
+            || self.needs_check
+            || self.needs_everything
+            || self.needs_probe
+            || !self.image_readers.is_empty()
+            || !self.permissions.is_empty();
+        let has_tasks =
+            !self.tasks.is_empty() || !self.holds.is_empty() || !self.released.is_empty();
+        !(has_requests || has_tasks || *has_joined_or_left || *settings) && networks.is_empty()
+    }
 }
 
 /// Mailbox of a session, which can also end the session.
@@ -114,15 +131,29 @@ impl Mailbox {
         self.own_networks.lock().clone()
     }
 
-    /// Waits for marks and returns all of them. Cancel safe.
-    pub(crate) async fn next(&self) -> Dirty {
+    /// Waits for marks and returns all of them. Those that [can wait](Dirty::can_wait) only end the
+    /// wait from `endpoints_at` on. Cancel safe.
+    pub(crate) async fn next(&self, endpoints_at: Instant) -> Dirty {
         loop {
-            let dirty = std::mem::take(&mut *self.dirty.lock());
-            if dirty != Dirty::default() {
-                return dirty;
+            let is_early = Instant::now() < endpoints_at;
+            let has_marks = {
+                let mut dirty = self.dirty.lock();
+                let has_marks = *dirty != Dirty::default();
+                if has_marks && !(is_early && dirty.can_wait()) {
+                    return std::mem::take(&mut dirty);
+                }
+                has_marks
+            };
+            tokio::select! {
+                () = self.wake.notified() => {}
+                () = tokio::time::sleep_until(endpoints_at), if has_marks => {}
             }
-            self.wake.notified().await;
         }
+    }
+
+    /// Returns the present marks, if any.
+    pub(crate) fn take(&self) -> Dirty {
+        std::mem::take(&mut self.dirty.lock())
     }
 
     /// Ends the session. The agent receives the `status` of the first call.
@@ -137,5 +168,25 @@ impl Mailbox {
         self.session_end.cancelled().await;
         let end_status = self.end_status.lock().clone();
         end_status.unwrap_or_else(|| tonic::Status::unavailable("the manager lost leadership"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_endpoints_of_other_nodes_wait() {
+        let mailbox = Mailbox::new(&CancellationToken::new());
+        let task = TaskId::from_number(1);
+        for (is_own, expected) in [(false, Duration::from_secs(1)), (true, Duration::ZERO)] {
+            mailbox.mark(|dirty| dirty.endpoints.tasks.extend([task]));
+            mailbox.mark(|dirty| dirty.tasks.extend(is_own.then_some(task)));
+            let start = Instant::now();
+            let dirty = mailbox.next(start + Duration::from_secs(1)).await;
+            assert_eq!((start.elapsed(), dirty.endpoints.tasks.len()), (expected, 1));
+        }
     }
 }

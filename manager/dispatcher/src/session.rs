@@ -86,6 +86,8 @@ pub(crate) struct Session {
     foreign_reports: u64,
     /// Time from which the next description is within the rate limit.
     next_description_at: Instant,
+    /// The end of [`SentEndpoints::pause`].
+    next_endpoints_at: Instant,
 }
 
 /// Reason for the end of a session.
@@ -136,6 +138,7 @@ impl Session {
             attaching: JoinSet::new(),
             events: None,
             foreign_reports: 0,
+            next_endpoints_at: Instant::now(),
             next_description_at: Instant::now(),
         }
     }
@@ -195,7 +198,7 @@ impl Session {
                     Ok(Some(message)) => self.handle_message(message).await,
                     Ok(None) | Err(_) => Err(End::ConnectionLost),
                 },
-                dirty = mailbox.next() => self.send_changes(dirty).await,
+                dirty = mailbox.next(self.next_endpoints_at) => self.send_changes(dirty).await,
                 released = self.stops.released() => {
                     self.send_changes(Dirty { released, ..Dirty::default() }).await
                 }
@@ -224,6 +227,8 @@ impl Session {
 
     /// Performs the next step of a check that a user has requested (see [`network_check`]).
     async fn continue_check(&mut self) -> Result<(), End> {
+        // Records that only wait for the end of a pause are not stale.
+        self.send_changes(self.mailbox.take()).await?;
         let state = self.leadership.store.state();
         let mut next = self.network_checks.evaluate(&self.endpoints, &state, self.node);
         if let Step::SendStale(stale) = next {
@@ -281,6 +286,9 @@ impl Session {
         } else {
             self.changed_endpoints(&state, dirty.endpoints)
         };
+        if !endpoint_changes.is_empty() {
+            self.next_endpoints_at = Instant::now() + self.endpoints.pause();
+        }
         let assignments = if dirty.needs_everything {
             let contents = self.contents.all_changes(&state);
             // This node has a session again, so stops no longer wait for it.

@@ -20,7 +20,7 @@ use crate::ended::Endpoint;
 use crate::inputs::NetworkInputs;
 use crate::local::LocalSubnets;
 use crate::sandbox::{InterfaceKind, Sandbox};
-use crate::state::LinkName;
+use crate::state::{LinkName, OVERLAY_PREFIX};
 
 /// Address of the embedded DNS server, as in Docker.
 const DNS_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11));
@@ -91,8 +91,7 @@ impl BalancerInputs {
 
     /// Virtual IPs for a container: services on its networks, and its DNS server.
     pub(crate) fn for_container(&self, sandbox: &Sandbox) -> Services {
-        let networks = sandbox.interfaces.iter().filter_map(|interface| interface.network);
-        let mut services: Services = networks
+        let mut services: Services = networks_with_peers(sandbox)
             .filter_map(|network| self.by_network.get(&network))
             .flatten()
             .map(|(frontend, target)| (*frontend, target.clone()))
@@ -129,6 +128,13 @@ impl BalancerInputs {
         }
         ports
     }
+}
+
+/// The networks on which a container reaches other tasks. That excludes the ingress network, whose
+/// rules would grow with the whole swarm.
+pub(crate) fn networks_with_peers(sandbox: &Sandbox) -> impl Iterator<Item = NetworkId> {
+    let interfaces = sandbox.interfaces.iter().filter(|interface| !interface.is_ingress);
+    interfaces.filter_map(|interface| interface.network)
 }
 
 /// The pairs of service and network with a serving task on a node that gossip considers alive.
@@ -238,6 +244,9 @@ pub(crate) fn node_bridges(
         let network = interface.network.and_then(|id| inputs.network(id));
         let is_local = network.is_none_or(|network| network.spec.driver == NetworkDriver::Bridge);
         let is_internal = network.is_some_and(|network| network.spec.internal);
+        if bridge.is_overlay() {
+            node_bridges.overlay_prefix = Some(OVERLAY_PREFIX.to_owned());
+        }
         // The node forwards nothing for overlay bridges: their containers use the outbound bridge.
         if !is_local || is_internal {
             internal.insert(bridge.to_string());

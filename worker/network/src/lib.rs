@@ -61,6 +61,7 @@ mod return_path;
 mod sandbox;
 mod saved_file;
 mod senders;
+mod shortcut;
 mod socket;
 mod state;
 mod verify_result;

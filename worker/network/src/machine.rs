@@ -102,6 +102,11 @@ impl KernelNetwork {
         Ok(index)
     }
 
+    /// The index of a link, as last observed or used.
+    pub(crate) fn known_index(&self, name: &LinkName) -> Option<u32> {
+        self.indices.get(name).copied()
+    }
+
     /// The name of a link, as last observed.
     pub(crate) fn name(&self, index: u32) -> Option<&LinkName> {
         self.indices.iter().find_map(|(name, known)| (*known == index).then_some(name))

@@ -20,6 +20,7 @@ use netlink_packet_route::neighbour::{
 use netlink_packet_route::route::{
     RouteAttribute, RouteHeader, RouteMessage, RouteMetric, RouteProtocol, RouteScope, RouteType,
 };
+use netlink_packet_route::tc::{TcAttribute, TcHandle, TcMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use types::network::Mac;
 
@@ -31,6 +32,10 @@ mod reverse_path;
 
 pub(crate) use return_path::route_replies;
 pub(crate) use reverse_path::{add_reverse_path, add_reverse_path_rule, delete_reverse_path_rule};
+
+/// Each connection of containers gets one of these source ports, which spreads them over queues and
+/// links. With all ports, each would also add two entries to the connection tracking of both nodes.
+const VXLAN_SOURCE_PORTS: (u16, u16) = (49_152, 49_408);
 
 /// Flags of a request that fails if the object exists, and of one that replaces the object.
 const CREATE: u16 = NLM_F_CREATE | NLM_F_EXCL;
@@ -70,6 +75,7 @@ pub(crate) fn add_link(name: &LinkName, kind: &LinkKind, parent: Option<u32>) ->
                     IpAddr::V6(local) => InfoVxlan::Local6(*local),
                 },
                 InfoVxlan::Learning(false), // All FDB entries come from the managers.
+                InfoVxlan::PortRange(VXLAN_SOURCE_PORTS),
             ];
             options.extend(parent.map(InfoVxlan::Link));
             (InfoKind::Vxlan, InfoData::Vxlan(options))
@@ -226,6 +232,21 @@ pub(crate) fn delete_link(name: &LinkName) -> Request {
     let mut message = LinkMessage::default();
     message.attributes = vec![LinkAttribute::IfName(name.as_str().to_owned())];
     Request { message: RouteNetlinkMessage::DelLink(message), flags: NO_FLAGS }
+}
+
+pub(crate) fn traffic_control(link: u32, parent: TcHandle, kind: &str) -> TcMessage {
+    let mut message = TcMessage::with_index(link.cast_signed());
+    message.header.parent = parent;
+    message.attributes.push(TcAttribute::Kind(kind.to_owned()));
+    message
+}
+
+/// Adds the queueing discipline `clsact`, which has hooks for filters in both directions.
+pub(crate) fn add_filter_hooks(link: u32) -> Request {
+    let mut hooks = traffic_control(link, TcHandle::CLSACT, "clsact");
+    hooks.header.handle.major = TcHandle::CLSACT.major;
+    let message = RouteNetlinkMessage::NewQueueDiscipline(hooks);
+    Request { message, flags: NLM_F_CREATE | NLM_F_EXCL }
 }
 
 pub(crate) fn add_address(index: u32, address: IpNet) -> Request {

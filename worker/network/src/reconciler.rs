@@ -42,6 +42,7 @@ use crate::published::StateSenders;
 use crate::records::Record;
 use crate::request::NetworkRequest;
 use crate::sandbox::Sandbox;
+use crate::shortcut::Shortcut;
 use crate::state::KernelState;
 use crate::{Error, Options};
 
@@ -95,6 +96,9 @@ pub(crate) struct Reconciler {
     /// The interfaces, addresses and ports of containers, and the node's own networks.
     reservations: Reservations,
     links: Links,
+    shortcut: Shortcut,
+    /// Whether links have been changed or read since the last update of the shortcut.
+    is_shortcut_outdated: bool,
     filter: PacketFilter,
     schedule: Schedule,
     /// Logs and counts repairs and failures.
@@ -136,6 +140,8 @@ impl Reconciler {
             inputs: None,
             published,
             assumed: None,
+            shortcut: Shortcut::default(),
+            is_shortcut_outdated: false,
             filter: PacketFilter::new(options.wireguard, tunnels, balancing),
             schedule: Schedule::new(options),
             journal: Journal::new(counters),
@@ -206,6 +212,11 @@ impl Reconciler {
             let is_pass_due = self.inputs.is_some() && self.schedule.is_pass_due();
             if !verifying.is_empty() || is_pass_due {
                 self.verify(verifying); // Runs a pass, even if no caller waits for its result.
+            }
+            if let Some(state) = &self.assumed
+                && std::mem::take(&mut self.is_shortcut_outdated)
+            {
+                self.shortcut.update(state, |name| self.links.kernel.known_index(name));
             }
             if self.filter.balancing.update_at().is_some_and(|due| due <= Instant::now()) {
                 self.repeat_publishing();
@@ -426,6 +437,7 @@ impl Reconciler {
         if changes.is_empty() {
             return Ok(Vec::new());
         }
+        self.is_shortcut_outdated = true;
         let rejections = self.links.apply(changes, running)?;
         self.ignore_notifications();
         for rejection in &rejections {

@@ -113,6 +113,11 @@ impl LinkName {
         number.parse().ok()
     }
 
+    /// Whether this is a name that [`Self::overlay`] returns. The outbound bridge has the same prefix.
+    pub(crate) fn is_overlay(&self) -> bool {
+        self.text.strip_prefix(OVERLAY_PREFIX).is_some_and(|rest| rest.len() == TAIL_LENGTH)
+    }
+
     /// Whether a bridge of ours is the outbound one or that of a node-local network.
     fn is_local_bridge(&self) -> bool {
         *self == Self::outbound() || self.text.starts_with("sw-b") || !self.has_our_prefix()
@@ -124,11 +129,12 @@ impl LinkName {
     }
 }
 
+/// With this many characters of an ID, the names of links fit into 15 bytes.
+const TAIL_LENGTH: usize = 10;
+
 /// The end of an ID, which varies more than its start.
 fn tail(id: &str) -> &str {
-    /// With this many characters, the names of links fit into 15 bytes.
-    const LENGTH: usize = 10;
-    &id[id.len() - LENGTH..]
+    &id[id.len() - TAIL_LENGTH..]
 }
 
 impl fmt::Display for LinkName {

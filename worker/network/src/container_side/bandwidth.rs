@@ -11,7 +11,7 @@ use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::InfoKind;
 use netlink_packet_route::tc::{
     TcAction, TcActionAttribute, TcActionMirror, TcActionMirrorOption, TcActionOption,
-    TcActionType, TcAttribute, TcFilterU32, TcFilterU32Option, TcHandle, TcMessage, TcMirror,
+    TcActionType, TcAttribute, TcFilterU32, TcFilterU32Option, TcHandle, TcMirror,
     TcMirrorActionType, TcOption, TcU32Key, TcU32Selector, TcU32SelectorFlags,
 };
 use types::bandwidth::{Bandwidth, RECEIVE_QUEUE, SEND_QUEUE};
@@ -76,7 +76,7 @@ fn add_queue(socket: &mut Socket, name: &str, rate: u64, mtu: u32) -> io::Result
     let index = observe::index_of(socket, &device)?;
     // Only avoids a link-local address, so errors, as on kernels without IPv6, are ignored.
     let _ = std::fs::write(format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6"), "1");
-    let mut bucket = tc_message(index, TcHandle::ROOT, "tbf");
+    let mut bucket = message::traffic_control(index, TcHandle::ROOT, "tbf");
     bucket.attributes.push(TcAttribute::Options(token_bucket(rate, mtu)));
     let add_bucket = create_request(RouteNetlinkMessage::NewQueueDiscipline(bucket));
     let set_up = message::set_link(index, Vec::new(), message::LinkState::Up);
@@ -105,13 +105,10 @@ fn token_bucket(rate: u64, mtu: u32) -> Vec<TcOption> {
 
 /// Sends all packets that pass the ingress or egress `hook` of an interface through a queue.
 fn redirect(socket: &mut Socket, interface: u32, hook: u16, queue: u32) -> io::Result<()> {
-    // The queueing discipline `clsact` provides both hooks. Its handle is fixed.
-    let mut hooks = tc_message(interface, TcHandle::CLSACT, "clsact");
-    hooks.header.handle.major = TcHandle::CLSACT.major;
-    execute_additions(socket, &[create_request(RouteNetlinkMessage::NewQueueDiscipline(hooks))])?;
+    execute_additions(socket, &[message::add_filter_hooks(interface)])?;
 
     let parent = TcHandle { minor: hook, ..TcHandle::CLSACT };
-    let mut filter = tc_message(interface, parent, TcFilterU32::KIND);
+    let mut filter = message::traffic_control(interface, parent, TcFilterU32::KIND);
     filter.header.info = FILTER_INFO;
     // The kernel would add a duplicate, so an earlier filter is deleted. A missing one is no error.
     let message = RouteNetlinkMessage::DelTrafficFilter(filter.clone());
@@ -137,13 +134,6 @@ fn redirect(socket: &mut Socket, interface: u32, hook: u16, queue: u32) -> io::R
         TcOption::U32(TcFilterU32Option::Action(vec![action])),
     ]));
     execute_additions(socket, &[create_request(RouteNetlinkMessage::NewTrafficFilter(filter))])
-}
-
-fn tc_message(link: u32, parent: TcHandle, kind: &str) -> TcMessage {
-    let mut message = TcMessage::with_index(link.cast_signed());
-    message.header.parent = parent;
-    message.attributes.push(TcAttribute::Kind(kind.to_owned()));
-    message
 }
 
 fn create_request(message: RouteNetlinkMessage) -> Request {

@@ -134,6 +134,18 @@ fn dns_queries_are_redirected_unless_only_on_the_ingress_network() {
 }
 
 #[test]
+fn containers_get_no_virtual_ips_of_the_ingress_network() {
+    let balancer = BalancerInputs::of(&service_on(&[(2, SERVING)]));
+    for is_ingress in [false, true] {
+        let mut sandbox = container(1, "10.0.1.5/24");
+        sandbox.interfaces[0].network = Some(NetworkId::from_number(1));
+        sandbox.interfaces[0].is_ingress = is_ingress;
+        let services = balancer.for_container(&sandbox);
+        assert_eq!(services.contains_key(&Frontend::address(VIP.parse().unwrap())), !is_ingress);
+    }
+}
+
+#[test]
 fn other_side_of_a_trial_takes_over_unless_it_has_no_share() {
     // The old version runs on node 2, and the candidate, with `share` percent of the connections,
     // on node 3. A dead node still gets the connections if no other task may serve.

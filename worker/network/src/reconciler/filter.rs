@@ -328,13 +328,12 @@ impl LoadBalancing {
         if !is_finished {
             self.repeat_containers_at.get_or_insert_with(Instant::now);
         }
-        let networks = sandbox.interfaces.iter().filter_map(|interface| interface.network);
         let rules = ContainerRules {
             balancer,
             attempted: balance,
             is_finished,
             return_path,
-            networks: networks.collect(),
+            networks: crate::filter::networks_with_peers(sandbox).collect(),
             to_reset,
         };
         self.containers.insert(sandbox.task, rules);

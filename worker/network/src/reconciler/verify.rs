@@ -39,6 +39,7 @@ impl Reconciler {
     pub(super) fn pass(&mut self) -> Result<PassOutcome, Error> {
         let start = Instant::now();
         let observed = self.links.observe()?;
+        self.is_shortcut_outdated = true;
         self.note_machine(&observed.machine);
         // There is no desired state before the first inputs. The clone ends the borrow of `self`.
         let Some(inputs) = &self.inputs.clone() else { return Ok(PassOutcome::default()) };

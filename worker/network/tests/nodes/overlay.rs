@@ -3,7 +3,8 @@
 use test_machine::has_namespaces;
 
 use crate::lab::{
-    Lab, Namespace, OUTSIDE_HOST, PUBLISHED_PORT, TARGET_PORT, Underlay, ip, ip_shows,
+    Lab, Namespace, OUTSIDE_HOST, PUBLISHED_PORT, TARGET_PORT, Underlay, eventually, ip, ip_shows,
+    our_links,
 };
 
 /// Connects two containers, and returns the source address that the receiver sees.
@@ -140,4 +141,49 @@ async fn virtual_ips_published_ports_and_outbound_connections_work() {
     lab.await_converged(0).await;
     let refused = call_virtual_ip(&lab);
     assert!(refused.is_err(), "{refused:?}");
+}
+
+#[tokio::test]
+async fn tcp_skips_the_bridge_while_the_daemon_runs() {
+    if !has_namespaces() || !test_machine::has_package("nft", "nftables") {
+        return;
+    }
+    let mut lab = Lab::with_nodes(2, Underlay::Ipv4);
+    let web = lab.add_overlay(&["10.0.1.0/24"]);
+    let client = lab.run_task(0, &[(web, "10.0.1.5/24")]).await;
+    let server = lab.run_task(1, &[(web, "10.0.1.6/24")]).await;
+    lab.await_all_converged().await;
+    let links = our_links(&lab.nodes[0].namespace);
+    let vxlan = links.iter().find(|name| name.starts_with("sw-x")).unwrap();
+    if !lab.nodes[0]
+        .namespace
+        .run("tc", &format!("filter show dev {vxlan} ingress"))
+        .contains("bpf")
+    {
+        return test_machine::skip("the kernel has no BPF for traffic control");
+    }
+    for node in &lab.nodes {
+        for command in [
+            "add table bridge test",
+            "add chain bridge test count { type filter hook forward priority 0 ; }",
+        ] {
+            node.namespace.run("nft", command);
+        }
+    }
+    let uses_bridges = |lab: &Lab| {
+        [0, 1].map(|node| {
+            let nft = |command| lab.nodes[node].namespace.run("nft", command);
+            nft("flush chain bridge test count");
+            nft("add rule bridge test count meta l4proto tcp counter");
+            assert_reaches(lab, client, server, "10.0.1.6");
+            !nft("list table bridge test").contains("packets 0 ")
+        })
+    };
+    assert_eq!(uses_bridges(&lab), [false, false]);
+    lab.stop_daemon(0);
+    // The kernel empties the slot of the program in the background.
+    eventually("the bridge to take over", || (uses_bridges(&lab) == [true, false]).then_some(()));
+    lab.start_daemon(0);
+    lab.send_table_and_converge().await;
+    eventually("the new shortcut", || (uses_bridges(&lab) == [false, false]).then_some(()));
 }

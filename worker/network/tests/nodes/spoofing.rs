@@ -9,8 +9,8 @@ use types::network::{Mac, endpoint_mac, node_mac};
 
 use crate::encrypted::TunnelProcesses;
 use crate::frames::{
-    ARP, Capture, ICMPV6, IPV4, IPV6, UDP, arp_reply, ethernet, fragment, mac_option, neighbor,
-    packet, send, udp,
+    ARP, Capture, ICMPV6, IPV4, IPV6, TCP, UDP, arp_reply, ethernet, fragment, mac_option,
+    neighbor, packet, send, udp,
 };
 use crate::lab::{ANY_ADDRESS, Lab, Namespace, OUTSIDE_HOST, Underlay, eventually};
 
@@ -87,6 +87,7 @@ fn honest_frames(own: Endpoint, to: Endpoint) -> Vec<NamedFrame> {
         ("bare solicitation", v6(own.ipv6, ICMPV6, &solicitation(&[]))),
         ("own advertisement", v6(own.ipv6, ICMPV6, &advertisement(&[&target]))),
         ("bare advertisement", v6(own.ipv6, ICMPV6, &advertisement(&[]))),
+        ("own TCP", frame(IPV4, packet(own.ipv4.into(), to.ipv4.into(), TCP, &[0; 20]))),
         ("own IPv6", v6(own.ipv6, UDP, &udp(ANY_PORT, ANY_PORT))),
         ("own IPv4", frame(IPV4, datagram)),
     ]
@@ -106,7 +107,14 @@ fn attacks_v4(own: Endpoint, other: Endpoint, to: Endpoint) -> Vec<NamedFrame> {
     let data = || udp(ANY_PORT, ANY_PORT);
     let honest = datagram(own.ipv4, data());
     let tagged = [&[0, 7][..], &IPV4, &honest].concat(); // The tag of VLAN 7.
+    // Honest TCP does not pass the bridge, so it has its own check.
+    let segment = |from: Ipv4Addr| packet(from.into(), to.ipv4.into(), TCP, &[0; 20]);
+    let tagged_segment = [&[0, 7][..], &IPV4, &segment(own.ipv4)].concat();
     vec![
+        ("TCP of other", frame(own.mac, IPV4, segment(other.ipv4))),
+        ("TCP as other", frame(other.mac, IPV4, segment(other.ipv4))),
+        ("TCP with MAC of other", frame(other.mac, IPV4, segment(own.ipv4))),
+        ("TCP in a VLAN", frame(own.mac, [0x81, 0x00], tagged_segment)),
         ("ARP for other", frame(own.mac, ARP, arp(own.mac, other.ipv4))),
         ("ARP of other", frame(own.mac, ARP, arp(other.mac, other.ipv4))),
         ("ARP to other", frame(own.mac, ARP, arp(other.mac, own.ipv4))),
@@ -265,7 +273,7 @@ async fn check_spoofing(is_encrypted: bool, is_internal: bool) {
     remove_source_rules(&mut lab, 1);
     let mut passing = all;
     if is_encrypted {
-        passing.retain(|name| !["ARP as other", "MAC of other", "IPv4 as other"].contains(name));
+        passing.retain(|name| !name.ends_with("as other") && !name.ends_with("MAC of other"));
     }
     assert_eq!(arriving(&lab, remote_position, &to_remote, &passing), passing);
 }

@@ -35,6 +35,8 @@ pub struct NodeBridges {
     pub outbound: Vec<Outbound>,
     /// Bridges from and to which the node forwards nothing.
     pub internal: Vec<String>,
+    /// The prefix of the bridges of overlay networks, if there are any.
+    pub overlay_prefix: Option<String>,
 }
 
 impl NodeBridges {
@@ -261,21 +263,22 @@ fn entering_bridge(name: &str) -> Expressions {
 }
 
 /// Rules before connection tracking: they drop packets from bridges to 127.0.0.0/8, and include
-/// [`untrack_bridged_ingress`].
+/// [`untrack_bridged_ingress`] and [`untrack_overlays`].
 ///
 /// With `route_localnet`, external packets to 127.0.0.1 would be accepted, although only the node
 /// itself may use this address. (Replies still have the node's address here; it is translated back
 /// later.)
 fn guard(layout: Layout, bridges: &NodeBridges) -> Vec<Expressions> {
-    let untrack_rule = untrack_bridged_ingress(bridges);
+    let untrack_rules =
+        untrack_bridged_ingress(bridges).into_iter().chain(untrack_overlays(bridges));
     if layout.family != Family::V4 {
-        return untrack_rule.into_iter().collect();
+        return untrack_rules.collect();
     }
     let to_loopback = bridges.translated_bridges().map(|name| {
         let loaded = layout.load_destination(arriving_on(name), SCRATCH);
         loaded_address_in(loaded, LOOPBACK).verdict(Verdict::Drop)
     });
-    to_loopback.chain(untrack_rule).collect()
+    to_loopback.chain(untrack_rules).collect()
 }
 
 /// Exempts packets between other nodes and tasks, which the ingress bridge only forwards, from
@@ -289,6 +292,17 @@ fn untrack_bridged_ingress(bridges: &NodeBridges) -> Option<Expressions> {
     let own_mac = bridges.ingress_mac();
     let bridged = arriving_on(ingress).payload_is_not(Header::Link, ETHERNET_DESTINATION, &own_mac);
     Some(bridged.untracked())
+}
+
+/// Exempts the packets within overlay networks from the node's connection tracking. Some packets of a
+/// connection can skip the bridge, so that a firewall would drop the others as invalid.
+fn untrack_overlays(bridges: &NodeBridges) -> Option<Expressions> {
+    let prefix = bridges.overlay_prefix.as_ref()?;
+    let rule = Expressions::default().meta_starts_with(Meta::InputName, prefix.as_bytes());
+    let others = bridges.translated_bridges().filter(|name| name.starts_with(prefix));
+    let except =
+        |rule: Expressions, name| rule.meta_lacks_prefix(Meta::InputName, &interface_name(name));
+    Some(others.fold(rule, except).untracked())
 }
 
 /// Containers only receive translated packets and replies.

@@ -139,6 +139,7 @@ fn nft_lists_the_rules_of_a_node() -> Result<()> {
             masquerades: true,
         }],
         internal: vec!["internal".to_owned()],
+        overlay_prefix: None,
     };
     NodeNat::open(namespace.fd(), SHUFFLE_SEED)?.replace(bridges, port_services)?;
     let tunnel_sender: TunnelSender = ([240, 0, 0, 2].into(), [2; 6]);

@@ -31,6 +31,7 @@ fn containers_have_outbound_access_only() -> Result<()> {
             isolated: true,
         }],
         internal: vec!["internal".to_owned()],
+        overlay_prefix: None,
         ..bridges(1)
     };
     mesh.nats[0].replace(node_bridges, ports)?;

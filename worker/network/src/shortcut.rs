@@ -1,0 +1,171 @@
+//! Lets TCP over IPv4 between the tasks of an overlay network skip its bridge, and with it the
+//! packet filter of the host.
+//!
+//! A BPF program on each port looks a frame up in a table: first its port and source addresses, then
+//! its destination. If it finds both, it sends the frame to the port of that destination. All other
+//! frames enter the bridge, where the source guard checks them. The shortcut is therefore optional:
+//! it only lasts as long as this process, and a kernel without BPF works without it.
+//!
+//! ```text
+//! key                                  value
+//! port, source IP, source MAC          bridge
+//! bridge, 0.0.0.0, destination MAC     port
+//! ```
+
+mod bpf;
+mod program;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
+use std::os::fd::{AsRawFd as _, OwnedFd};
+
+use netlink_packet_core::{DefaultNla, NLM_F_CREATE, NLM_F_REPLACE};
+use netlink_packet_route::RouteNetlinkMessage;
+use netlink_packet_route::tc::{TcAttribute, TcHandle, TcOption};
+use types::network::Mac;
+
+use crate::message;
+use crate::socket::{Request, Socket};
+use crate::state::{KernelState, LinkName};
+
+/// Each endpoint has two entries. Those beyond the limit use the bridge.
+const ENTRIES_MAX: u32 = 32_768;
+/// The priority 1 in the upper half, and the protocol IPv4 in network byte order in the lower half.
+/// Frames with a VLAN tag have another protocol.
+const FILTER_INFO: u32 = (1 << 16) | 0x0800_u16.to_be() as u32;
+/// Options of the filter, from `linux/pkt_cls.h`.
+const TCA_BPF_FD: u16 = 6;
+const TCA_BPF_FLAGS: u16 = 8;
+const TCA_BPF_FLAG_ACT_DIRECT: u32 = 1;
+
+/// The index of a link, an IPv4 address, a MAC address, and two zeros.
+type Key = [u8; 16];
+/// The values are indexes of links.
+type Entries = BTreeMap<Key, u32>;
+
+/// The shortcut of this node. Nothing is loaded before the first overlay network.
+#[derive(Default)]
+pub(crate) enum Shortcut {
+    #[default]
+    Unused,
+    Loaded(Loaded),
+    Unavailable,
+}
+
+pub(crate) struct Loaded {
+    table: bpf::Map,
+    /// The program on the ports. It only jumps to the real one in `_slot`.
+    entry_point: OwnedFd,
+    /// The kernel empties this when the process ends, so that no outdated table stays in use.
+    _slot: bpf::Map,
+    socket: Socket,
+    entries: Entries,
+    /// The ports that have received the program.
+    ports: BTreeSet<u32>,
+}
+
+impl Shortcut {
+    /// Follows the last applied state. An error is only logged, and ends the use of the shortcut.
+    pub(crate) fn update(&mut self, state: &KernelState, index: impl Fn(&LinkName) -> Option<u32>) {
+        if matches!(self, Self::Unavailable) {
+            return;
+        }
+        let (entries, ports) = desired(state, index);
+        let result = match self {
+            Self::Loaded(loaded) => loaded.apply(entries, ports),
+            _ if entries.is_empty() => Ok(()),
+            _ => Loaded::new().and_then(|mut loaded| {
+                loaded.apply(entries, ports).map(|()| *self = Self::Loaded(loaded))
+            }),
+        };
+        if let Err(error) = result {
+            tracing::info!(%error, "overlay networks work without BPF, which is slower");
+            *self = Self::Unavailable;
+        }
+    }
+}
+
+impl Loaded {
+    fn new() -> io::Result<Self> {
+        let table = bpf::Map::hash::<Key>(ENTRIES_MAX)?;
+        let slot = bpf::Map::for_one_program()?;
+        let forwarding = bpf::load(&program::forward(&table))?;
+        slot.insert(&0_u32.to_ne_bytes(), forwarding.as_raw_fd().cast_unsigned())?;
+        Ok(Self {
+            table,
+            entry_point: bpf::load(&program::jump_to(&slot))?,
+            _slot: slot,
+            socket: Socket::open()?,
+            entries: Entries::new(),
+            ports: BTreeSet::new(),
+        })
+    }
+
+    fn apply(&mut self, entries: Entries, ports: BTreeSet<u32>) -> io::Result<()> {
+        for key in self.entries.keys().filter(|key| !entries.contains_key(*key)) {
+            self.table.remove(key)?;
+        }
+        for (key, value) in
+            entries.iter().filter(|(key, value)| self.entries.get(*key) != Some(value))
+        {
+            self.table.insert(key, *value)?;
+        }
+        let requests: Vec<_> =
+            ports.difference(&self.ports).flat_map(|port| self.attach(*port)).collect();
+        // A port without the program only uses the bridge, so rejected requests are ignored.
+        self.socket.execute(&requests)?;
+        (self.entries, self.ports) = (entries, ports);
+        Ok(())
+    }
+
+    /// Adds the program to a port, or replaces that of an earlier process.
+    fn attach(&self, port: u32) -> [Request; 2] {
+        let hook = TcHandle { minor: TcHandle::MIN_INGRESS, ..TcHandle::CLSACT };
+        let mut filter = message::traffic_control(port, hook, "bpf");
+        filter.header.info = FILTER_INFO;
+        filter.header.handle.minor = 1;
+        let program = self.entry_point.as_raw_fd().cast_unsigned();
+        let options = [(TCA_BPF_FD, program), (TCA_BPF_FLAGS, TCA_BPF_FLAG_ACT_DIRECT)].map(
+            |(kind, value)| TcOption::Other(DefaultNla::new(kind, value.to_ne_bytes().into())),
+        );
+        filter.attributes.push(TcAttribute::Options(options.into()));
+        let message = RouteNetlinkMessage::NewTrafficFilter(filter);
+        [message::add_filter_hooks(port), Request { message, flags: NLM_F_CREATE | NLM_F_REPLACE }]
+    }
+}
+
+/// The table for the FDB and neighbor entries of overlay bridges, and the ports that it names.
+fn desired(
+    state: &KernelState,
+    index: impl Fn(&LinkName) -> Option<u32>,
+) -> (Entries, BTreeSet<u32>) {
+    let key = |link: u32, address: Ipv4Addr, mac: Mac| -> Key {
+        let bytes = [&link.to_ne_bytes()[..], &address.octets(), &mac, &[0; 2]].concat();
+        bytes.try_into().expect("the fields have the size of a key")
+    };
+    let mut entries = Entries::new();
+    let mut ports = BTreeSet::new();
+    for (name, link) in &state.links {
+        let bridge = link.port.as_ref().map(|port| &port.bridge).filter(|name| name.is_overlay());
+        let Some((port, bridge)) = bridge.and_then(|bridge| index(name).zip(index(bridge))) else {
+            continue;
+        };
+        ports.insert(port);
+        for (_, mac) in state.port_macs.range((name.clone(), [0; 6])..=(name.clone(), [u8::MAX; 6]))
+        {
+            entries.insert(key(bridge, Ipv4Addr::UNSPECIFIED, *mac), port);
+        }
+    }
+    for ((bridge, address), mac) in
+        state.neighbors.iter().filter(|((name, _), _)| name.is_overlay())
+    {
+        if let (IpAddr::V4(address), Some(bridge)) = (address, index(bridge))
+            && let Some(&port) = entries.get(&key(bridge, Ipv4Addr::UNSPECIFIED, *mac))
+        {
+            entries.insert(key(port, *address, *mac), bridge);
+        }
+    }
+    // Without some entries, more frames use the bridge.
+    (entries.into_iter().take(ENTRIES_MAX as usize).collect(), ports)
+}

@@ -1,0 +1,154 @@
+//! The two BPF programs of the shortcut, in the instruction set of RFC 9669.
+//!
+//! Functions take their arguments in the registers 1 to 5 and return in register 0. They keep the
+//! registers from 6. A program starts with its `struct __sk_buff` in register 1.
+
+use super::bpf::{Instruction, Map};
+
+// Registers.
+const RESULT: u8 = 0;
+const FIRST: u8 = 1;
+const SECOND: u8 = 2;
+const THIRD: u8 = 3;
+const PORT: u8 = 6;
+const FRAME: u8 = 7;
+const STACK: u8 = 10;
+
+// Operation codes. Loads and stores add a size to theirs.
+const LOAD: u8 = 0x61;
+const STORE: u8 = 0x63;
+const STORE_NUMBER: u8 = 0x62;
+const BYTES_4: u8 = 0x00;
+const BYTES_2: u8 = 0x08;
+const BYTES_1: u8 = 0x10;
+const LOAD_WIDE: u8 = 0x18;
+const ADD_NUMBER: u8 = 0x07;
+const MOVE: u8 = 0xbf;
+const MOVE_NUMBER: u8 = 0xb7;
+const IF_EQUAL: u8 = 0x1d;
+const IF_GREATER: u8 = 0x2d;
+const IF_EQUAL_NUMBER: u8 = 0x15;
+const IF_NOT_NUMBER: u8 = 0x55;
+const CALL: u8 = 0x85;
+const EXIT: u8 = 0x95;
+
+// Functions of the kernel.
+const MAP_LOOKUP_ELEM: i32 = 1;
+const TAIL_CALL: i32 = 12;
+const REDIRECT: i32 = 23;
+/// The result with which the frame continues to the bridge.
+const TC_ACT_UNSPEC: i32 = -1;
+
+// Offsets in `struct __sk_buff`.
+const SKB_IFINDEX: i16 = 40;
+const SKB_DATA: i16 = 76;
+const SKB_DATA_END: i16 = 80;
+
+// Offsets in an Ethernet frame with IPv4.
+const DESTINATION_MAC: i16 = 0;
+const SOURCE_MAC: i16 = 6;
+const PROTOCOL: i16 = 23;
+const SOURCE_IP: i16 = 26;
+const HEADERS_END: i32 = 34;
+const TCP: i32 = 6;
+
+// Offsets of the fields of a key on the stack.
+const KEY_LINK: i16 = -16;
+const KEY_IP: i16 = -12;
+const KEY_MAC: i16 = -8;
+
+/// Jumps to the program in `slot`, if there is one.
+pub(super) fn jump_to(slot: &Map) -> Vec<Instruction> {
+    let mut program = Program::default();
+    program.load_map(SECOND, slot);
+    program.add(MOVE_NUMBER, THIRD, 0, 0, 0);
+    program.add(CALL, 0, 0, 0, TAIL_CALL);
+    program.end_with_bridge()
+}
+
+/// Redirects a frame whose sender and destination are in the table.
+pub(super) fn forward(table: &Map) -> Vec<Instruction> {
+    let mut program = Program::default();
+    program.add(LOAD | BYTES_4, PORT, FIRST, SKB_IFINDEX, 0);
+    program.add(LOAD | BYTES_4, FRAME, FIRST, SKB_DATA, 0);
+    program.add(LOAD | BYTES_4, THIRD, FIRST, SKB_DATA_END, 0);
+    program.add(MOVE, SECOND, FRAME, 0, 0);
+    program.add(ADD_NUMBER, SECOND, 0, 0, HEADERS_END);
+    program.use_bridge(IF_GREATER, SECOND, THIRD, 0);
+    // Other protocols have further rules, such as that against DHCP servers.
+    program.add(LOAD | BYTES_1, FIRST, FRAME, PROTOCOL, 0);
+    program.use_bridge(IF_NOT_NUMBER, FIRST, 0, TCP);
+
+    program.add(STORE | BYTES_4, STACK, PORT, KEY_LINK, 0);
+    program.add(LOAD | BYTES_4, FIRST, FRAME, SOURCE_IP, 0);
+    program.add(STORE | BYTES_4, STACK, FIRST, KEY_IP, 0);
+    program.look_up(table, SOURCE_MAC);
+
+    program.add(STORE | BYTES_4, STACK, FIRST, KEY_LINK, 0);
+    program.add(STORE_NUMBER | BYTES_4, STACK, 0, KEY_IP, 0);
+    program.look_up(table, DESTINATION_MAC);
+
+    program.use_bridge(IF_EQUAL, FIRST, PORT, 0);
+    program.add(MOVE_NUMBER, SECOND, 0, 0, 0);
+    program.add(CALL, 0, 0, 0, REDIRECT);
+    program.add(EXIT, 0, 0, 0, 0);
+    program.end_with_bridge()
+}
+
+#[derive(Default)]
+struct Program {
+    instructions: Vec<Instruction>,
+    /// The positions of the jumps to the end that [`Self::end_with_bridge`] adds.
+    jumps: Vec<usize>,
+}
+
+impl Program {
+    fn add(&mut self, code: u8, target: u8, source: u8, offset: i16, number: i32) {
+        let registers = if cfg!(target_endian = "little") {
+            target | source << 4
+        } else {
+            target << 4 | source
+        };
+        let [o0, o1] = offset.to_ne_bytes();
+        let [n0, n1, n2, n3] = number.to_ne_bytes();
+        self.instructions.push([code, registers, o0, o1, n0, n1, n2, n3]);
+    }
+
+    fn load_map(&mut self, target: u8, map: &Map) {
+        const IS_DESCRIPTOR: u8 = 1;
+        self.add(LOAD_WIDE, target, IS_DESCRIPTOR, 0, map.descriptor());
+        self.add(0, 0, 0, 0, 0); // The upper half.
+    }
+
+    /// Leaves the frame to the bridge if the condition holds.
+    fn use_bridge(&mut self, condition: u8, left: u8, right: u8, number: i32) {
+        self.jumps.push(self.instructions.len());
+        self.add(condition, left, right, 0, number);
+    }
+
+    /// Completes the key with the MAC address at this offset, and loads its value into [`FIRST`].
+    fn look_up(&mut self, table: &Map, mac: i16) {
+        for offset in [0, 2, 4] {
+            self.add(LOAD | BYTES_2, FIRST, FRAME, mac + offset, 0);
+            self.add(STORE | BYTES_2, STACK, FIRST, KEY_MAC + offset, 0);
+        }
+        self.add(STORE_NUMBER | BYTES_2, STACK, 0, KEY_MAC + 6, 0);
+        self.load_map(FIRST, table);
+        self.add(MOVE, SECOND, STACK, 0, 0);
+        self.add(ADD_NUMBER, SECOND, 0, 0, KEY_LINK.into());
+        self.add(CALL, 0, 0, 0, MAP_LOOKUP_ELEM);
+        self.use_bridge(IF_EQUAL_NUMBER, RESULT, 0, 0);
+        self.add(LOAD | BYTES_4, FIRST, RESULT, 0, 0);
+    }
+
+    fn end_with_bridge(mut self) -> Vec<Instruction> {
+        let end = self.instructions.len();
+        for &jump in &self.jumps {
+            let distance = i16::try_from(end - jump - 1).expect("the programs are short");
+            self.instructions[jump][2..4].copy_from_slice(&distance.to_ne_bytes());
+        }
+        self.add(MOVE_NUMBER, RESULT, 0, 0, TC_ACT_UNSPEC);
+        self.add(EXIT, 0, 0, 0, 0);
+        self.instructions
+    }
+}

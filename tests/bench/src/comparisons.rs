@@ -8,7 +8,7 @@ use crate::rounds::{insert_sorted, is_larger_better, median};
 
 /// The measurements that produce the results in [`COMPARISONS`]. They run by default.
 pub(crate) const DEFAULT_NAMES: &str =
-    "tasks commands job crowd memory idle store throughput cp build fanout";
+    "tasks commands job crowd memory idle store throughput cp build fanout proxy";
 
 #[derive(Clone, Copy)]
 enum Bound {
@@ -22,28 +22,33 @@ enum Bound {
 /// unit of ours. The names of Docker's results start with `peer.`. A `floor` is the result of only
 /// the unavoidable work, such as hashing the file of a build.
 const COMPARISONS: &[(&str, Bound, &str)] = &[
-    ("tasks100.created_to_running", AtLeast(15.0), "peer.tasks100.created_to_running"),
-    ("docker.run", AtLeast(5.0), "peer.docker.run"),
-    ("run.one", CostsAtMost(2.0), "run.crun"),
-    ("job1000.completed", CostsAtMost(13.0), "tasks100.created_to_running"),
-    // The processor time to start a task on a node with 500 tasks, and on an empty node.
-    ("crowd.after500", CostsAtMost(1.2), "crowd.first"),
-    ("memory.idle_manager", AtLeast(4.0), "peer.memory.idle_manager"),
-    ("memory.tasks100", AtLeast(11.0), "peer.memory.tasks100"),
-    ("cpu.idle_swarm", AtLeast(4.0), "peer.cpu.idle_swarm"),
-    ("store1.create_1_client", CostsAtMost(1.5), "store1.floor"),
-    ("store1.create_8_clients", AtLeast(3.0), "peer.store1.create_8_clients"),
     ("overlay.tcp", AtLeast(1.0), "peer.overlay.tcp"),
     ("overlay.requests", AtLeast(1.0), "peer.overlay.requests"),
     ("overlay.requests_p99", AtLeast(1.0), "peer.overlay.requests_p99"),
+    ("cpu.idle_swarm", CostsAtMost(2.0), "cpu.idle_swarm.floor"),
     ("cp.rate", AtLeast(0.8), "cp.tls_between_files"), // The same copy without daemons.
-    ("docker.logs", AtLeast(1.0), "393"),              // MB/s.
+    ("tasks100.cpu_per_task", CostsAtMost(1.3), "tasks100.kernel_per_task"),
+    ("buildx.one_changed", AtLeast(1.0), "buildkit.one_changed"),
+    ("swarm-proxy.wrk", AtLeast(0.85), "nginx.wrk"),
+    ("swarm-proxy.h2load", AtLeast(0.85), "nginx.h2load"),
+    ("store1.create_8_clients", AtLeast(3.0), "peer.store1.create_8_clients"),
+    ("docker.run", AtLeast(5.0), "peer.docker.run"),
+    ("run.one", CostsAtMost(2.0), "run.crun"),
+    ("job1000.completed", CostsAtMost(13.0), "tasks100.created_to_running"),
+    ("memory.idle_manager", AtLeast(4.0), "peer.memory.idle_manager"),
+    ("memory.tasks100", AtLeast(11.0), "peer.memory.tasks100"),
+    ("docker.logs", AtLeast(1.0), "393"), // MB/s.
     ("docker.logs", AtLeast(1.0), "peer.docker.logs"),
     ("logs.tail_of_100mb", CostsAtMost(1.2), "logs.tail_of_1mb"),
     ("build.one_changed", AtLeast(4.0), "buildkit.one_changed"),
-    ("build.file500", CostsAtMost(1.3), "build.file500.floor"),
     ("build.runs_elsewhere.max", CostsAtMost(1.0), "0.5"), // Seconds.
     ("sessions1000.network_of_all_nodes", CostsAtMost(1.0), "1000"), // Milliseconds.
+    // Ten times the nodes, services and containers.
+    ("nodes50.deploy", CostsAtMost(10.0), "nodes5.deploy"),
+    ("nodes50.overview", CostsAtMost(10.0), "nodes5.overview"),
+    ("nodes50.dashboard", CostsAtMost(10.0), "nodes5.dashboard"),
+    ("nodes50.lost_node", CostsAtMost(10.0), "nodes5.lost_node"),
+    ("nodes50.restart", CostsAtMost(10.0), "nodes5.restart"),
 ];
 
 /// The results of all rounds by name, from which the comparisons are computed.

@@ -47,6 +47,7 @@ mod simulated;
 mod stacks;
 mod start;
 mod tasks;
+mod tenfold;
 mod throughput;
 mod tls;
 mod transfer;
@@ -84,7 +85,9 @@ const MEASUREMENTS: &[Measurement] = &[
     Measurement { name: "exec", peer: None, run: exec::measure_exec },
     Measurement { name: "volumes", peer: None, run: volumes::moves },
     Measurement { name: "releases", peer: None, run: releases::measure },
-    Measurement { name: "routes", peer: Some(routes::load::with_peers), run: routes::measure },
+    Measurement { name: "routes", peer: Some(routes::load::with_all), run: routes::measure },
+    Measurement { name: "proxy", peer: None, run: routes::load::with_nginx },
+    Measurement { name: "tenfold", peer: None, run: tenfold::measure },
     Measurement { name: "dashboard", peer: None, run: dashboard::all },
     Measurement { name: "events", peer: None, run: events::many_readers },
     Measurement { name: "docker", peer: Some(peer::service_list), run: docker::measure_api },

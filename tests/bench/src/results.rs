@@ -30,7 +30,6 @@ impl Target {
 }
 
 const TARGETS: &[Target] = &[
-    target("tasks100.cpu_per_task", 25.0),
     target("tasks100.removed", 1.0),
     target("heal.kill_to_running", 100.0),
     target("failover.killed", 1.0),
@@ -60,10 +59,8 @@ const TARGETS: &[Target] = &[
     target("routes.shadow_p99.overhead", 10.0).with_reference("routes.stable_p99"),
     target("swarm-proxy.wrk_to_caddy.wrk", 1.0),
     target("swarm-proxy.wrk_to_traefik.wrk", 1.0),
-    target("swarm-proxy.wrk_to_nginx.wrk", 0.7),
     target("swarm-proxy.h2load_to_caddy.h2load", 1.0),
     target("swarm-proxy.h2load_to_traefik.h2load", 1.0),
-    target("swarm-proxy.h2load_to_nginx.h2load", 0.7),
     target("dashboard.overview", 1.0),
     target("dashboard.change", 1.0),
     target("dashboard.manager_open.difference", 1.0).with_reference("dashboard.manager_closed"),

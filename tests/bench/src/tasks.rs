@@ -32,16 +32,22 @@ fn bursts(programs: &Programs, results: &mut Results, case: &str, networks: &[&s
     for count in [1_u32, 100] {
         let mut start_times = vec![];
         let mut cpu_ms_per_task = vec![];
+        let mut kernel_ms_per_task = vec![];
         let mut removal_times = vec![];
         for run in 0..RUNS {
             let name = format!("s{count}x{run}");
             let cpu_before = node.cpu_time()?;
+            let [kernel_before, user_before] = node.kernel_and_user_time()?;
             let start = Instant::now();
             client.create(on_networks(spec_with_replicas(&name, count.into()), networks))?;
             client.wait_running(&name, count.into())?;
             start_times.push(start.elapsed().as_secs_f64());
             let used = node.cpu_time()?.saturating_sub(cpu_before);
             cpu_ms_per_task.push(milliseconds(used) / f64::from(count));
+            let [kernel, user] = node.kernel_and_user_time()?;
+            let kernel = kernel.saturating_sub(kernel_before);
+            let kernel_share = kernel.div_duration_f64(kernel + user.saturating_sub(user_before));
+            kernel_ms_per_task.push(milliseconds(used) * kernel_share / f64::from(count));
 
             let start = Instant::now();
             client.remove(&name)?;
@@ -52,6 +58,7 @@ fn bursts(programs: &Programs, results: &mut Results, case: &str, networks: &[&s
         }
         results.add(&format!("{case}{count}.created_to_running"), "s", start_times);
         results.add(&format!("{case}{count}.cpu_per_task"), "ms", cpu_ms_per_task);
+        results.add(&format!("{case}{count}.kernel_per_task"), "ms", kernel_ms_per_task);
         results.add(&format!("{case}{count}.removed"), "s", removal_times);
     }
     Ok(())

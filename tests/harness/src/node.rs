@@ -330,7 +330,16 @@ impl Node {
 
     /// CPU time of all current and past processes of the node. Needs a host with cgroup v1.
     pub fn cpu_time(&self) -> Result<Duration> {
-        let path = format!("/sys/fs/cgroup/cpuacct/{}/cpuacct.usage", self.cgroup_parent);
+        self.cpu_counter("usage")
+    }
+
+    /// The two parts of [`Self::cpu_time`]. They are only sampled at clock ticks.
+    pub fn kernel_and_user_time(&self) -> Result<[Duration; 2]> {
+        Ok([self.cpu_counter("usage_sys")?, self.cpu_counter("usage_user")?])
+    }
+
+    fn cpu_counter(&self, name: &str) -> Result<Duration> {
+        let path = format!("/sys/fs/cgroup/cpuacct/{}/cpuacct.{name}", self.cgroup_parent);
         let text = std::fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
         Ok(Duration::from_nanos(text.trim().parse()?))
     }

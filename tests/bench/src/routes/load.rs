@@ -20,7 +20,7 @@ use crate::results::{Results, milliseconds};
 
 /// The name and the port of each proxy. Ours is the first, and the others are its *peers*.
 const PROXIES: [(&str, u16); 4] =
-    [("swarm-proxy", 443), ("caddy", 8441), ("traefik", 8442), ("nginx", 8443)];
+    [("swarm-proxy", 443), ("nginx", 8443), ("caddy", 8441), ("traefik", 8442)];
 const BACKEND_PORT: u16 = 9000;
 
 struct Performance {
@@ -31,7 +31,15 @@ struct Performance {
 type Tool = fn(&Node, &str) -> Result<Performance>;
 const TOOLS: [(&str, Tool); 2] = [("wrk", wrk), ("h2load", h2load)];
 
-pub(crate) fn with_peers(programs: &Programs, results: &mut Results) -> Result<()> {
+pub(crate) fn with_nginx(programs: &Programs, results: &mut Results) -> Result<()> {
+    compare(programs, &PROXIES[..2], results)
+}
+
+pub(crate) fn with_all(programs: &Programs, results: &mut Results) -> Result<()> {
+    compare(programs, &PROXIES, results)
+}
+
+fn compare(programs: &Programs, proxies: &[(&str, u16)], results: &mut Results) -> Result<()> {
     let mut lab = crate::swarm(programs, crate::SwarmSize { managers: 1, workers: 0 })?;
     let site = deploy(&lab)?;
     let manager = 0;
@@ -54,7 +62,7 @@ pub(crate) fn with_peers(programs: &Programs, results: &mut Results) -> Result<(
     std::fs::write(lab.node(client_index).own_etc()?.join("hosts"), format!("{address} {HOST}\n"))?;
 
     let mut samples = BTreeMap::<_, Vec<f64>>::new();
-    for (proxy, port) in PROXIES.repeat(RUNS) {
+    for (proxy, port) in proxies.repeat(RUNS) {
         lab.outside(|| wait_for(proxy, || Ok(Ok(TcpStream::connect((address, port))?))))?;
         let mut add = |name: &str, unit, value| {
             samples.entry((format!("{proxy}.{name}"), unit)).or_default().push(value)
@@ -69,7 +77,7 @@ pub(crate) fn with_peers(programs: &Programs, results: &mut Results) -> Result<(
     for ((name, unit), values) in samples {
         results.add(&name, unit, values);
     }
-    for (peer, _) in &PROXIES[1..] {
+    for (peer, _) in &proxies[1..] {
         for (tool, _) in TOOLS {
             results.add_ratio(&format!("swarm-proxy.{tool}"), &format!("{peer}.{tool}"));
         }

@@ -181,6 +181,8 @@ fn message(status: &tonic::Status) -> String {
         format!("{text}: use a client with the role operator, or run it on a manager")
     } else if is_transport_error {
         format!("lost the connection to the daemon: {text}")
+    } else if status.code() == tonic::Code::InvalidArgument {
+        report::changes::with_key(text)
     } else {
         text.to_owned()
     }

@@ -19,7 +19,9 @@ pub(crate) enum Page {
     /// The requests to a host.
     Route(String),
     Networks,
+    Network(String),
     Images,
+    Image(String),
     Volumes,
     /// Secrets and configs.
     Contents,
@@ -62,7 +64,9 @@ impl Page {
             ["routes"] => Self::Routes,
             ["routes", host] => Self::Route(host.to_owned()),
             ["networks"] => Self::Networks,
+            ["networks", name] => Self::Network(name.to_owned()),
             ["images"] => Self::Images,
+            ["images", name] => Self::Image(name.to_owned()),
             ["volumes"] => Self::Volumes,
             ["secrets"] => Self::Contents,
             ["events"] => Self::Events,

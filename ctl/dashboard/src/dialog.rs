@@ -24,7 +24,7 @@ pub(crate) fn form(
     let number = parameter(query, "number");
     // An action on a node has its ID as `name`, and the heading shows the hostname instead.
     let node_view = name.parse().ok().and_then(|id| swarm.nodes.get(&id));
-    let subject = node_view.map_or_else(|| name.clone(), |view| view.node.hostname());
+    let subject = node_view.map_or_else(|| name.clone(), |view| view.name.clone());
     let shows_subject = node_view.is_some() || !verb.creates();
     let has_input = verb.inputs().iter().all(|(flag, _)| !parameter(query, flag).is_empty());
     // `basis` is a fingerprint of the swarm, by which the server detects an outdated plan.

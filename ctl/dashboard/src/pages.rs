@@ -2,8 +2,10 @@
 
 mod charts;
 mod details;
+mod images;
 mod lists;
 mod machine;
+mod networks;
 mod overview;
 mod releases;
 mod settings;
@@ -157,8 +159,8 @@ fn menu_title(page: &Page) -> &'static str {
         Page::Nodes | Page::Node(_) => "Nodes",
         Page::Containers | Page::Container(_) => "Containers",
         Page::Routes | Page::Route(_) => "Routes",
-        Page::Networks => "Networks",
-        Page::Images => "Images",
+        Page::Networks | Page::Network(_) => "Networks",
+        Page::Images | Page::Image(_) => "Images",
         Page::Volumes => "Volumes",
         Page::Contents => "Secrets and configs",
         Page::Events => "Events",
@@ -173,9 +175,11 @@ fn title(view: &View<'_>) -> String {
         Page::Stack(name, _)
         | Page::Service(name, _)
         | Page::Container(name)
+        | Page::Network(name)
+        | Page::Image(name)
         | Page::Route(name) => name.clone(),
         Page::Node(id) => {
-            view.swarm.nodes.get(id).map_or_else(|| id.to_string(), |node| node.node.hostname())
+            view.swarm.nodes.get(id).map_or_else(|| id.to_string(), |node| node.name.clone())
         }
         page => menu_title(page).to_owned(),
     }
@@ -202,6 +206,8 @@ fn main_part(view: &View<'_>) -> Option<Markup> {
         Page::Service(name, tab) => Some(details::service(view, view.swarm.service(name)?, *tab)),
         Page::Node(id) => Some(details::node(view, view.swarm.nodes.get(id)?)),
         Page::Container(name) => machine::container(view, name),
+        Page::Network(name) => networks::page(view, name),
+        Page::Image(name) => images::page(view, name),
         Page::Route(host) => streams::requests(view, host),
         _ => list(view),
     }
@@ -211,13 +217,11 @@ fn main_part(view: &View<'_>) -> Option<Markup> {
 fn list(view: &View<'_>) -> Option<Markup> {
     let (table, hint, example) = match view.page {
         Page::Networks => (
-            lists::networks(view),
+            networks::list(view),
             "The services on a network reach each other by name.",
             "network create --driver overlay backend",
         ),
-        Page::Images => {
-            (machine::images(view), "The images of all nodes appear here.", "pull nginx")
-        }
+        Page::Images => (images::list(view), "The images of all nodes appear here.", "pull nginx"),
         Page::Stacks => (
             lists::stacks(view),
             "A stack is an application from a compose file.",
@@ -331,7 +335,7 @@ fn search_results(view: &View<'_>) -> Option<Markup> {
         ("Jobs", lists::jobs(view)),
         ("Nodes", lists::nodes(view)),
         ("Routes", lists::routes(view)),
-        ("Networks", lists::networks(view)),
+        ("Networks", networks::list(view)),
         ("Volumes", machine::volumes(view)),
         ("Secrets", lists::secrets(view)),
         ("Configs", lists::configs(view)),

@@ -45,8 +45,8 @@ pub(crate) fn link(kind: &str, name: &str) -> Markup {
 }
 
 pub(crate) fn node_link(node: Option<&NodeView>) -> Markup {
-    let Some(NodeView { node, .. }) = node else { return Markup::default() };
-    html! { a href={ "nodes/" (node.id) } { (node.hostname()) } }
+    let Some(NodeView { node, name, .. }) = node else { return Markup::default() };
+    html! { a href={ "nodes/" (node.id) } { (name) } }
 }
 
 pub(crate) fn ago(now: Timestamp, then: Timestamp) -> Markup {

@@ -121,14 +121,14 @@ impl<'a> View<'a> {
             Page::Container(name) => {
                 vec![Need::Machine(None), Need::Logs(LogSource::Container(format!("/{name}")))]
             }
-            Page::Images if !swarm.is_swarm() => vec![Need::Images(None)],
+            Page::Images | Page::Image(_) if !swarm.is_swarm() => vec![Need::Images(None)],
             _ if !swarm.is_swarm() => vec![Need::Machine(None)],
             Page::Route(host) if !swarm.is_reader => {
                 vec![Need::Logs(LogSource::Route(host.clone()))]
             }
             Page::Overview if !self.has_many_nodes() => vec![Need::Examination],
             Page::Containers | Page::Search => near.map(Need::Machine).collect(),
-            Page::Images => near.map(Need::Images).collect(),
+            Page::Images | Page::Image(_) => near.map(Need::Images).collect(),
             Page::Node(id) => {
                 ready.filter(|node| *node == Some(*id)).map(machine).map(Need::Machine).collect()
             }

@@ -1,13 +1,16 @@
 //! Plans, histories and settings with the keys of compose files. The managers describe a change
 //! with the paths of Docker's JSON, which programs keep receiving.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 use syntax::human;
 use types::change_plan::{FieldChange, ObjectEffect, ObjectPlan, differences};
 use types::deployment::DeploymentView;
 use types::id::SHORT_ID_LEN;
-use types::{Network, ServiceSpec};
+use types::{Event, Network, ServiceSpec};
 
+use crate::events::user_name;
 use crate::{quote, without_digest};
 
 /// Maximum number of objects or keys in a summary.
@@ -269,6 +272,39 @@ pub fn summary(view: &DeploymentView, is_service: bool) -> String {
     }
 }
 
+/// Adds to the `trial` of each deployment the users who have promoted it, from these audit events.
+pub fn add_promotions(views: &mut [DeploymentView], promotions: &[Event]) {
+    let mut rest = promotions;
+    for view in views.iter_mut().rev() {
+        let (earlier, own) =
+            rest.split_at(rest.partition_point(|event| event.time < view.created_at));
+        rest = earlier;
+        let users: BTreeSet<_> =
+            own.iter().map(|event| user_name(event.attribute("user")).to_owned()).collect();
+        if !users.is_empty() {
+            let separator = if view.trial.is_empty() { "" } else { ", " };
+            let users = abbreviated(users.into_iter().collect());
+            view.trial = format!("{}{separator}promoted by {users}", view.trial);
+        }
+    }
+}
+
+/// Replaces the path at the start of a manager's error, such as `ContainerSpec.Dir: …`, by its key.
+#[must_use]
+pub fn with_key(error: &str) -> String {
+    let (path, rest) = error.split_at(error.find(['[', ':']).unwrap_or_default());
+    let root = |path: &str| path.split('.').next().unwrap_or_default().to_owned();
+    let is_known = KEYS.iter().any(|(known, _)| root(known) == root(path))
+        || matches!(&*root(path), "Networks" | "TaskTemplate");
+    let key = match path {
+        "Data" => Some("content".to_owned()),
+        "Name" | "Labels" => Some(path.to_lowercase()),
+        _ if is_known && !path.contains(' ') => key("", path),
+        _ => None,
+    };
+    key.map_or_else(|| error.to_owned(), |key| key + rest)
+}
+
 /// The values of other keys than these can be long or secret.
 fn changed_keys(changes: &[Change]) -> String {
     let texts = changes.iter().map(|change| match change.key.as_str() {
@@ -399,5 +435,34 @@ mod tests {
         ] {
             assert_eq!(summary(&view(effect, restores), is_service), expected);
         }
+    }
+
+    #[test]
+    fn errors_name_keys() {
+        for (error, expected) in [
+            ("Data: is empty", "content: is empty"),
+            ("ContainerSpec.Env[2]: no name", "environment[2]: no name"),
+            ("Resources.Limits.MemoryBytes: low", "deploy.resources.limits.memory: low"),
+            ("Dockerfile: line 1", "Dockerfile: line 1"),
+            ("Mode of the file: 9", "Mode of the file: 9"),
+            ("no colon", "no colon"),
+        ] {
+            assert_eq!(with_key(error), expected);
+        }
+    }
+
+    #[test]
+    fn promotion_belongs_to_the_deployment_before_it() {
+        use types::{EventKind, Timestamp};
+        let mut views = [(10, ""), (20, ""), (30, "step 2/2: 50%")].map(|(time, trial)| {
+            let created_at = Timestamp(time);
+            DeploymentView { created_at, trial: trial.to_owned(), ..DeploymentView::default() }
+        });
+        let promotions = [(21, "user 0"), (22, "user 0"), (31, "client ci")].map(|(time, user)| {
+            Event::local(Timestamp(time), EventKind::Audit, "update", "id").with("user", user)
+        });
+        add_promotions(&mut views, &promotions);
+        let expected = ["", "promoted by root", "step 2/2: 50%, promoted by client ci"];
+        assert_eq!(views.map(|view| view.trial), expected);
     }
 }

@@ -254,8 +254,9 @@ fn change(event: &Event, name: &str) -> String {
         .filter(|path| !path.is_empty())
         .filter_map(|path| key(kind, path));
     let keys = abbreviated(keys.collect());
+    let values = values(event);
     match (get("request"), event.action.as_str()) {
-        _ if !get("restores").is_empty() => format!("rolled back {object}"),
+        _ if !get("restores").is_empty() => format!("rolled back {object}{values}"),
         ("RollbackStack", "update") => format!("rolled back {object}"),
         ("DeployStack", _) if kind == "stack" => format!("deployed {object}"),
         ("Promote", _) => format!("promoted {object}"),
@@ -265,11 +266,21 @@ fn change(event: &Event, name: &str) -> String {
         _ if !volumes.is_empty() => format!("moved volume {volumes}"),
         _ if !get("abandoned").is_empty() => format!("abandoned volume {}", get("abandoned")),
         (_, "update") if keys == "restarts" => format!("restarted {object}"),
-        (_, "update") if keys == "deploy.replicas" => format!("scaled {object}"),
-        (_, "update") if !keys.is_empty() => format!("changed {keys} of {object}"),
-        _ if kind == "cluster" => request(event, ""),
+        (_, "update") if keys == "deploy.replicas" => format!("scaled {object}{values}"),
+        (_, "update") if !keys.is_empty() => format!("changed {keys} of {object}{values}"),
+        _ if kind == "cluster" => request(event, name),
         (_, action) => format!("{} {object}", past(action)),
     }
+}
+
+/// The old and new values in an entry of the audit log, such as ` (web:1 → web:2)`, or nothing.
+fn values(event: &Event) -> String {
+    let pairs = ["image", "replicas", "availability", "role"].into_iter().filter_map(|name| {
+        let [old, new] = ["old", "new"].map(|side| event.attribute(&format!("{name}.{side}")));
+        (!new.is_empty()).then(|| image_change(old, new).join(" → "))
+    });
+    let pairs: Vec<_> = pairs.collect();
+    if pairs.is_empty() { String::new() } else { format!(" ({})", pairs.join(", ")) }
 }
 
 /// Describes a request by its name: an RPC such as `CreateJoinToken`, or a call of Docker's API such
@@ -311,6 +322,8 @@ audit update | type=service;name=web;changed=Mode.Replicated.Replicas;user=user 
 audit update | type=service;name=web;request=Promote;user=client ci | Notable client ci promoted service web
 audit update | type=node;name=n2;changed=Availability | Notable root changed availability of node n2
 audit update | type=cluster;request=MoveVolume;moved=data:abc | Notable root moved volume data
+audit update | type=service;name=web;changed=Mode.Replicated.Replicas;replicas.old=1;replicas.new=3 | Notable root scaled service web (1 → 3)
+audit update | type=cluster;name=ci;request=CreateClient | Notable root created client ci
 audit update | type=cluster;request=CreateJoinToken | Notable root created join token
 audit update | type=stack;name=shop;request=DeployStack | Notable root deployed stack shop
 audit remove | type=secret;name=key | Notable root removed secret key

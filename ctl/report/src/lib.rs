@@ -3,6 +3,7 @@
 
 pub mod changes;
 pub mod events;
+pub mod nodes;
 mod problems;
 pub mod services;
 mod snapshot;

@@ -43,6 +43,8 @@ pub struct Snapshot {
 
 pub struct NodeView {
     pub node: Node,
+    /// See [`crate::nodes::names`].
+    pub name: String,
     pub is_leader: bool,
     /// Whether the node runs the proxy that serves the routes of the swarm.
     pub has_proxy: bool,

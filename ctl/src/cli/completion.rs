@@ -49,6 +49,7 @@ fn with_name_completion(command: clap::Command) -> clap::Command {
             let value_name = argument.get_value_names().and_then(<[_]>::first);
             let kinds = match (argument.get_id().as_str(), value_name) {
                 ("context", _) => "context".to_owned(),
+                ("name", Some(name)) if name == "HOST" => "route".to_owned(),
                 (_, Some(name)) => name.to_lowercase(),
                 (id, None) => id.to_owned(),
             };
@@ -83,6 +84,7 @@ mod tests {
             (&["service", "create"], "name", false),
             (&["container", "rm"], "containers", true),
             (&["stack", "ps"], "name", true),
+            (&["route", "logs"], "name", true),
             (&["exec"], "task", true),
             (&["logs"], "keys", true),
             (&["volume", "move"], "name", true),

@@ -9,7 +9,7 @@ use types::similar::similar;
 use crate::error::Error;
 
 /// Each kind of object, with the commands that list its names.
-const KINDS: [(&str, &[&str]); 13] = [
+const KINDS: [(&str, &[&str]); 14] = [
     ("config", &["config ls --format={{.Name}}"]),
     ("container", &["container ls --all --format={{.Names}}"]),
     ("context", &["context ls --format={{.Name}}"]),
@@ -18,6 +18,7 @@ const KINDS: [(&str, &[&str]); 13] = [
     ("network", &["network ls --format={{.Name}}"]),
     ("node", &["node ls --format={{.Hostname}}"]),
     ("plugin", &["plugin ls --format={{.Name}}"]),
+    ("route", &["route ls --quiet"]),
     ("secret", &["secret ls --format={{.Name}}"]),
     ("service", &["service ls --format={{.Name}}"]),
     ("stack", &["stack ls --format={{.Name}}"]),
@@ -38,6 +39,10 @@ pub(super) fn list(kind: &str, line: &[String]) -> BTreeSet<String> {
     let commands =
         KINDS.iter().filter(|(known, _)| *known == kind).flat_map(|(_, commands)| *commands);
     let mut names: BTreeSet<String> = commands.flat_map(|command| run(command, line)).collect();
+    if kind == "route" {
+        // Commands take the host of a route without its path.
+        return names.iter().filter_map(|name| name.split('/').next()).map(str::to_owned).collect();
+    }
     let services = if kind == "task" { run("service ls --quiet", line) } else { vec![] };
     if !services.is_empty() {
         let format = "{{.Name}}\\t{{.CurrentState}}";

@@ -3,6 +3,7 @@
 use clap::Args;
 use proto::control::ListDeploymentsRequest;
 use proto::control::list_deployments_request::Of;
+use proto::events::WatchRequest;
 use tonic::Code;
 use types::Timestamp;
 use types::deployment::{DeploymentView, Outcome};
@@ -42,13 +43,16 @@ impl HistoryFlags {
 
     pub(crate) async fn run(&self, connection: &Connection, subject: Of) -> Result<(), Error> {
         let is_service = matches!(subject, Of::Service(_));
-        let views = deployments(connection, subject).await?;
+        let views = with_promotions(connection, subject).await?;
         let format = self.format.as_ref();
         let Some(number) = self.diff else {
             let mut rows = deployment_rows(&views, is_service, Timestamp::now());
             if is_for_people(format) {
                 for (row, view) in rows.iter_mut().zip(&views) {
                     row["User"] = report::events::user_name(&view.user).into();
+                    if row["Result"] == "unfinished" {
+                        row["Result"] = "replaced".into();
+                    }
                 }
             }
             return print_rows(&COLUMNS, rows, format);
@@ -88,6 +92,35 @@ pub(crate) async fn deployments(
         response => response?,
     };
     Ok(response.deployments.into_iter().map(DeploymentView::try_from).collect::<Result<_, _>>()?)
+}
+
+/// The last deployments, with the users who have promoted them. Only the audit log knows these.
+pub(crate) async fn with_promotions(
+    connection: &Connection,
+    subject: Of,
+) -> Result<Vec<DeploymentView>, Error> {
+    let mut views = deployments(connection, subject.clone()).await?;
+    // Deployments only have users for those who may read the audit log.
+    let Some(first) = views.iter().find(|view| !view.user.is_empty()) else { return Ok(views) };
+    let request = WatchRequest {
+        filters: vec!["type=audit".to_owned(), "label=request=Promote".to_owned()],
+        since: first.created_at.0,
+        until: Timestamp::now().0,
+        ..WatchRequest::default()
+    };
+    let mut promotions = vec![];
+    let mut batches = connection.events().watch_audit(request).await?;
+    while let Some(batch) = batches.message().await? {
+        for event in &batch.events {
+            promotions.push(proto::convert::decode_event(event)?);
+        }
+    }
+    promotions.retain(|event| match &subject {
+        Of::Service(key) => event.attribute("name") == key || event.id.starts_with(key),
+        Of::Stack(name) => event.attribute("stack") == name,
+    });
+    report::changes::add_promotions(&mut views, &promotions);
+    Ok(views)
 }
 
 fn deployment_rows(views: &[DeploymentView], is_service: bool, now: Timestamp) -> Vec<Row> {

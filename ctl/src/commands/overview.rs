@@ -157,7 +157,7 @@ fn nodes(swarm: &Snapshot) -> String {
             availability => format!("{}, {availability}", node.status.summary()),
         };
         let tasks = task_counts.get(&Some(node.id)).unwrap_or(&0).to_string();
-        [node.hostname(), state, view.role(), tasks, node.engine_version().to_owned()]
+        [view.name.clone(), state, view.role(), tasks, node.engine_version().to_owned()]
     });
     short_table(["NODE", "STATE", "ROLE", "TASKS", "VERSION"], &rows.collect::<Vec<_>>(), "node ls")
 }

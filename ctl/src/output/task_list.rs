@@ -62,9 +62,9 @@ impl TaskListOptions {
             filters: checked(&self.list.filters, filter::TASK)?,
         };
         let tasks = connection.control().list_tasks(request).await?.into_tasks()?;
-        let nodes = Nodes::fetch(connection).await?;
-        let trials = trials(connection).await?;
         let is_for_people = is_for_people(self.list.format.as_ref());
+        let nodes = Nodes::fetch(connection, is_for_people).await?;
+        let trials = trials(connection).await?;
         let rows =
             self.rows(tasks, &Context { nodes, trials, now: Timestamp::now(), is_for_people });
         self.list.print(&COLUMNS, rows)
@@ -211,9 +211,13 @@ fn ports(task: &Task) -> String {
 struct Nodes(BTreeMap<NodeId, (String, NodeStatus)>);
 
 impl Nodes {
-    async fn fetch(connection: &Connection) -> Result<Self, Error> {
-        let nodes = node::nodes(connection).await?.into_iter();
-        Ok(Self(nodes.map(|node| (node.id, (node.hostname(), node.status))).collect()))
+    async fn fetch(connection: &Connection, is_for_people: bool) -> Result<Self, Error> {
+        let nodes = node::nodes(connection).await?;
+        let mut names = report::nodes::names(nodes.iter().filter(|_| is_for_people));
+        let entries = nodes.into_iter().map(|node| {
+            (node.id, (names.remove(&node.id).unwrap_or_else(|| node.hostname()), node.status))
+        });
+        Ok(Self(entries.collect()))
     }
 
     /// The hostname of a node, or the ID if the node was removed.

@@ -122,7 +122,7 @@ fn errors_have_message_and_exit_code() {
     };
     for (line, message) in [
         ("service create -d --name web web:1", "name conflicts with an existing object"),
-        ("service create -d --name w!b web:1", "Name: \"w!b\" must be valid as a DNS name"),
+        ("service create -d --name w!b web:1", "name: \"w!b\" must be valid as a DNS name"),
         ("service create -d --name w Web", "not a valid repository/tag"),
         ("service create -d --constraint a=b web:1", "expected == or !="),
         ("service create -d --limit-memory 1k web:1", "invalid memory value 1024"),

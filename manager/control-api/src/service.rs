@@ -22,8 +22,8 @@ use crate::{ControlApi, Error, ImageOptions, JobView, content, key, names, netwo
 
 pub(crate) use promote::stack_services;
 pub use rebalance::{PlannedMove, RebalancePlan};
-pub(crate) use update::check_change;
 pub use update::{UpdateService, UpdateTo};
+pub(crate) use update::{check_change, trial_warning};
 pub use watch::{ServiceProgress, ServiceWatch, TaskProgress};
 
 /// Maximum number of retries with another random name, if the first one is in use.

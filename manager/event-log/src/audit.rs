@@ -1,8 +1,11 @@
 //! Audit events of changes: which user has changed which fields.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
 use serde_json::Value;
 use store::{Change, Object};
+use types::stack::STACK_LABEL;
 use types::{Author, Cluster, Event, EventKind, Timestamp};
 
 use crate::changes::action_of;
@@ -10,8 +13,8 @@ use crate::changes::action_of;
 /// Maximum number of fields or volumes that one attribute of an event lists.
 const LISTED_MAX: usize = 20;
 
-/// The audit event of a change that a user has requested. It contains names of fields, but no
-/// values: an environment variable can be a password.
+/// The audit event of a change that a user has requested. It contains names of fields, but only
+/// the values of [`public_values`]: an environment variable can be a password.
 pub(crate) fn audit_event(change: &Change, author: &Author, now: Timestamp) -> Event {
     let object = change.object();
     let changed = match (&change.old, &change.new) {
@@ -25,14 +28,54 @@ pub(crate) fn audit_event(change: &Change, author: &Author, now: Timestamp) -> E
         (Some(old), Some(new)) => changed_fields(&spec(old), &spec(new)),
         _ => vec![],
     };
-    Event::of_cluster(now, EventKind::Audit, action_of(change), object.id().text())
+    let stack = object.as_service().and_then(|service| service.spec.labels.get(STACK_LABEL));
+    let mut event = Event::of_cluster(now, EventKind::Audit, action_of(change), object.id().text());
+    if let (Some(old), Some(new)) = (&change.old, &change.new) {
+        let pairs = public_values(old).into_iter().zip(public_values(new));
+        for ((name, old), (_, new)) in pairs.filter(|(old, new)| old != new) {
+            event = event.with(&format!("{name}.old"), old).with(&format!("{name}.new"), new);
+        }
+    }
+    event
         .with("type", object.id().kind())
-        .with("name", name(object))
+        .with("name", changed_access(change).unwrap_or_else(|| name(object)))
+        .with("stack", stack.cloned().unwrap_or_default())
         .with("changed", changed.join(", "))
         .with("restores", restored_deployment(change).unwrap_or_default())
         .with("abandoned", abandoned_volumes(change).join(", "))
         .with("moved", moved_volumes(change).join(", "))
         .by(author)
+}
+
+/// The settings of an object that cannot be secret, with their names.
+fn public_values(object: &Object) -> Vec<(&'static str, String)> {
+    match object {
+        Object::Service(service) => {
+            let replicas = service.spec.mode.replicas().map(|count| count.to_string());
+            let image = service.spec.task.container.image.to_string();
+            vec![("image", image), ("replicas", replicas.unwrap_or_default())]
+        }
+        Object::Node(node) => vec![
+            ("availability", node.spec.availability.to_string()),
+            ("role", node.spec.role.to_string()),
+        ],
+        _ => vec![],
+    }
+}
+
+/// The name of the client, join token or registry that a change adds or removes.
+fn changed_access(change: &Change) -> Option<String> {
+    let names = |Cluster { access, .. }: &Cluster| {
+        let clients = access.clients.values().map(|client| ("client", client.name.clone()));
+        let tokens = access.join_tokens.keys().map(|name| ("token", name.clone()));
+        let registries = access.registries.keys().map(|name| ("registry", name.clone()));
+        clients.chain(tokens).chain(registries).collect::<BTreeSet<_>>()
+    };
+    let (old, new) = cluster_update(change)?;
+    let old = names(old);
+    let new = names(new);
+    // The creation of one can also remove others that have expired.
+    new.difference(&old).chain(old.difference(&new)).next().map(|(_, name)| name.clone())
 }
 
 /// The number of the deployment to which a service returns, if the change is a rollback.
@@ -133,12 +176,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_not_recorded() {
+    fn only_public_values_are_recorded() {
         let old = Service::new(ServiceId::from_number(1), ServiceSpec::default());
         let mut new = old.clone();
         new.spec.name = "web".to_owned();
         let task = Arc::make_mut(&mut new.spec.task);
         task.container.env = vec!["PASSWORD=hunter2".to_owned()];
+        new.spec.mode = types::service::ServiceMode::Replicated { replicas: 7 };
         let change = Change { old: Some(old.into()), new: Some(new.into()) };
         let author = Author {
             user: "client ci".to_owned(),
@@ -147,8 +191,10 @@ mod tests {
             request: "UpdateService".to_owned(),
         };
         let text = audit_event(&change, &author, Timestamp(1)).to_string();
-        let expected = "certificate=\"c1\" changed=\"Name, TaskTemplate.ContainerSpec.Env\" \
-            name=\"web\" origin=\"192.0.2.1:5\" request=\"UpdateService\" type=\"service\" \
+        let expected = "certificate=\"c1\" changed=\"Name, TaskTemplate.ContainerSpec.Env, \
+            Mode.Replicated.Replicas\" \
+            name=\"web\" origin=\"192.0.2.1:5\" replicas.new=\"7\" replicas.old=\"1\" \
+            request=\"UpdateService\" type=\"service\" \
             user=\"client ci\"";
         assert!(text.ends_with(expected), "{text}");
     }

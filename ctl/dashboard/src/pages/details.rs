@@ -128,9 +128,10 @@ fn history(view: &View<'_>, name: &str, rollback: Verb) -> Markup {
                         Outcome::Failed if record.is_rejected => (badge(Tone::Bad, "rolled back")),
                         Outcome::Failed => (badge(Tone::Bad, "failed")),
                         Outcome::Unfinished if newer_count == 0 => (badge(Tone::Busy, "in progress")),
-                        Outcome::Unfinished => (badge(Tone::Quiet, "unfinished")),
+                        Outcome::Unfinished => (badge(Tone::Quiet, "replaced")),
                     }
                     span { (report::changes::summary(record, rollback == Verb::RollBack)) }
+                    @if !record.trial.is_empty() { span { "(" (record.trial) ")" } }
                     span.note { (report::events::user_name(&record.user)) }
                     (ago(view.now, record.created_at))
                 }
@@ -167,7 +168,7 @@ pub(super) fn node(view: &View<'_>, node_view: &NodeView) -> Markup {
     ]);
     html! {
         header {
-            h1 { (name) (states::node(node_view)) }
+            h1 { (node_view.name) (states::node(node_view)) }
             @if node.spec.availability != Availability::Active { (node_button(Verb::Activate)) }
             @if node.spec.availability != Availability::Drain { (node_button(Verb::Drain)) }
         }

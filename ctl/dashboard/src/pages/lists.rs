@@ -1,7 +1,7 @@
 //! Tables of the objects that the page and the user's filter text select. A table without rows is
 //! `None`. `view.feeds.matches` applies the filter to texts, and `view.shows` also to labels.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 
 use maud::{Markup, html};
 use report::{NodeView, ServiceView, Snapshot};
@@ -218,33 +218,6 @@ pub(super) fn backups(view: &View<'_>) -> Option<Markup> {
             td { @if record.has_snapshot() { (ago(view.now, record.result.saved_at)) } @else { "never" } }
             td.wide { (badge(tone, record.state())) " " (record.result.error) }
             td { @if backup.is_running { (button(view.swarm, Verb::BackUp, &backup.service)) } }
-        } }
-    })
-}
-
-pub(super) fn networks(view: &View<'_>) -> Option<Markup> {
-    let networks = view.swarm.networks.iter().filter(|network| {
-        view.shows(&[&network.spec.name, &network.id.to_string()], &network.spec.labels)
-    });
-    table(&["Name", "Subnets", "Options", "Used by", "Labels"], networks, |network| {
-        let tasks = view.swarm.tasks.iter().filter(|task| {
-            task.attachments.iter().any(|attachment| attachment.network == network.id)
-        });
-        let users: BTreeSet<_> = tasks.map(|task| &task.service_name).collect();
-        let spec = &network.spec;
-        let options = [
-            ("carries published ports", spec.ingress),
-            ("encrypted", spec.encrypted),
-            ("internal", spec.internal),
-            ("attachable", spec.attachable),
-        ]
-        .into_iter();
-        html! { tr {
-            td { b { (network.spec.name) } }
-            td.list { @for subnet in &network.subnets { span { (subnet.subnet) } } }
-            td { (options.filter(|(_, is_set)| *is_set).map(|(name, _)| name).collect::<Vec<_>>().join(", ")) }
-            td.wide.list { @for name in users { (link("services", name)) } }
-            td.wide { (labels(&network.spec.labels)) }
         } }
     })
 }

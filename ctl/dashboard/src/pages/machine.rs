@@ -1,15 +1,13 @@
-//! The containers that belong to no service, the images and the volumes: tables, and the page of a container.
+//! The containers that belong to no service, and the volumes: tables, and the page of a container.
 //! In `view.feeds.machines`, the key `None` is the machine of the daemon. A function returns
 //! `None` if its table has no rows, or if its container does not exist.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 
 use maud::{Markup, html};
-use proto::daemon::ImageSummary;
 use proto::local::{Container, State};
-use types::id::short_id;
+use types::Timestamp;
 use types::volume::can_name;
-use types::{NodeId, Timestamp};
 
 use super::{charts, states, streams};
 use crate::parts::{Tone, ago, badge, facts, image, labels, link, node_link, table, terminal_link};
@@ -89,44 +87,6 @@ pub(super) fn container(view: &View<'_>, name: &str) -> Option<Markup> {
         (charts::resources(view))
         h2 { "Logs" }
         (streams::logs(view))
-    })
-}
-
-/// An image by its name: the first copy that a node has reported, all its nodes, and its services.
-#[derive(Default)]
-struct ImageRow<'a> {
-    copy: Option<&'a ImageSummary>,
-    nodes: BTreeSet<Option<NodeId>>,
-    services: BTreeSet<&'a str>,
-}
-
-pub(super) fn images(view: &View<'_>) -> Option<Markup> {
-    let swarm = view.swarm;
-    let mut rows = BTreeMap::<&str, ImageRow<'_>>::new();
-    for (node, copies) in &view.feeds.images {
-        for copy in copies {
-            let tags = copy.names.iter().map(|name| report::without_digest(name));
-            let id = short_id(copy.id.trim_start_matches("sha256:"));
-            for name in tags.chain(copy.names.is_empty().then_some(id)) {
-                let row = rows.entry(name).or_default();
-                row.copy.get_or_insert(copy);
-                row.nodes.insert(node.or(swarm.own_node));
-            }
-        }
-    }
-    for task in swarm.tasks.iter().filter(|task| task.is_runnable()) {
-        let name = report::without_digest(&task.spec.container.image);
-        rows.entry(name).or_default().services.insert(&task.service_name);
-    }
-    rows.retain(|name, _| view.feeds.matches([*name]));
-    table(&["Name", "Size", "Created", "Nodes", "Used by"], rows, |(name, row)| {
-        html! { tr {
-            td { b { (name) } }
-            td { @if let Some(copy) = row.copy { (syntax::human::size(copy.size_bytes)) } }
-            td { @if let Some(copy) = row.copy { (ago(view.now, Timestamp(copy.created))) } }
-            td.wide.list { @for id in row.nodes.iter().flatten() { (node_link(swarm.nodes.get(id))) } }
-            td.wide.list { @for service in row.services { (link("services", service)) } }
-        } }
     })
 }
 

@@ -116,14 +116,35 @@ impl Image {
         let mut result = containers.create(request.clone()).await;
         let is_not_found = result.as_ref().is_err_and(|status| status.code() == Code::NotFound);
         // `NotFound` can also mean another object, so retry only if the image was pulled.
-        if is_not_found && self.pull_if_missing().await? {
-            result = containers.create(request).await;
+        if is_not_found {
+            match self.pull_if_missing().await {
+                Ok(true) => result = containers.create(request).await,
+                Ok(false) => {}
+                Err(error) => return Err(self.with_holder(connection, error).await),
+            }
         }
         let created = result?;
         for warning in &created.warnings {
             output::note(format_args!("warning: {warning}"));
         }
         Ok(created)
+    }
+
+    /// Adds a node that has the image to the error of a registry. Only managers know the nodes.
+    async fn with_holder(&self, connection: &Connection, error: Error) -> Error {
+        let Ok(name) = self.name.parse::<types::image::Reference>() else { return error };
+        let name = name.with_default_tag().canonical();
+        let nodes = crate::flags::node::nodes(connection).await.unwrap_or_default();
+        let holder = nodes.iter().find(|node| {
+            let mut images = node.description.iter().flat_map(|description| &description.images);
+            images.any(|image| image.names.contains(&name))
+        });
+        let Some(holder) = holder else { return error };
+        Error::Failed(format!(
+            "{error}; node {} has this image, but only services receive images from other nodes: \
+             run the container there, or use `swarmctl service create`",
+            holder.hostname()
+        ))
     }
 
     pub(crate) async fn pull_if_always(&self) -> Result<(), Error> {

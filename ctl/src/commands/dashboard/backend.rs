@@ -196,7 +196,7 @@ impl Backend for Client {
     }
 
     fn history(&self, owner: Of) -> Call<'_, Vec<DeploymentView>> {
-        self.call(async move |connection| history::deployments(&connection, owner).await)
+        self.call(async move |connection| history::with_promotions(&connection, owner).await)
     }
 
     fn statistics(

@@ -87,9 +87,11 @@ async fn add_objects(connection: &Connection, snapshot: &mut Snapshot) -> Result
     for view in services {
         snapshot.services.push(Box::pin(service_view(connection, view)).await?);
     }
+    let mut names = report::nodes::names(nodes.iter().map(|view| &view.node));
     for convert::NodeView { node, is_leader, .. } in nodes {
         let has_proxy = route_list.proxies.iter().any(|proxy| proxy.addr == node.status.addr);
-        snapshot.nodes.insert(node.id, NodeView { node, is_leader, has_proxy });
+        let name = names.remove(&node.id).unwrap_or_default();
+        snapshot.nodes.insert(node.id, NodeView { node, name, is_leader, has_proxy });
     }
     for status in route_list.routes {
         let certificate = findings::routes::certificate(&status, Timestamp::now());

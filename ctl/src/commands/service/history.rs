@@ -13,7 +13,8 @@ use crate::error::Error;
   swarmctl service history web
   swarmctl service history --diff 3 web
 
-RESULT stays `unfinished` if a rollback or another update replaced a deployment in progress.")]
+RESULT is `replaced`, and `unfinished` in a pipe, if the next deployment began before this one had a
+result. That needs running tasks for the time of `--update-monitor`.")]
 pub(crate) struct History {
     /// Name, ID or unique ID prefix
     service: String,

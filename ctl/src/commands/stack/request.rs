@@ -170,6 +170,7 @@ pub(super) fn plan_or_problems(
 
 fn with_position(project: &Project, reported: &ObjectProblem) -> String {
     let ObjectProblem { kind, name, field, value, problem } = reported;
+    let problem = report::changes::with_key(problem);
     match Object::named(kind).and_then(|object| project.origin(object, name, field, value)) {
         Some(origin) => format!("{origin}: {problem}"),
         None => format!("{kind} {name}: {problem}"),

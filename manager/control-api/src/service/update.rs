@@ -122,6 +122,7 @@ impl ControlApi {
         let changed = self.with_new_spec(&state, stored, spec)?;
         let mut warnings = validate::warnings(&changed.spec);
         warnings.extend(image_warning);
+        warnings.extend(trial_warning(stored, &changed));
         // The user has changed the number of replicas, but that of the autoscaler was kept.
         if requested_mode != stored.spec.mode && requested_mode != changed.spec.mode {
             warnings.push(format!(
@@ -163,6 +164,21 @@ impl ControlApi {
         changed.job_status = stored.updated_job(&changed.spec, self.system.now());
         Ok(changed)
     }
+}
+
+/// Describes the effect on a canary or blue-green deployment in progress. Scaling has none.
+pub(crate) fn trial_warning(stored: &Service, changed: &Service) -> Option<String> {
+    let old = stored.open_trial()?;
+    let effect = match changed.open_trial() {
+        Some(new) if new.withdrawn_version != old.withdrawn_version => {
+            "this change stops its new tasks, and begins again at step 1"
+        }
+        Some(_) if changed.spec == stored.spec => "it continues unchanged",
+        Some(_) => return None,
+        None => "this change ends it",
+    };
+    let position = stored.trial_position()?;
+    Some(format!("a release of service {} is in progress ({position}): {effect}", stored.spec.name))
 }
 
 /// Returns the stored service before an update to `new`. If its deployment has no result yet, but a

@@ -144,6 +144,7 @@ fn deploy_service(
     {
         changed.registry_auth = seal_credentials(inputs.vault.key()?, stored.id, json.clone())?;
     }
+    draft.changes.warnings.extend(crate::service::trial_warning(&stored, &changed));
     let is_unchanged = changed.spec == stored.spec
         && changed.scaling == stored.scaling
         && changed.registry_auth == stored.registry_auth;

@@ -188,7 +188,9 @@ fn visit_every_page(start_browser: fn(&Lab) -> Option<Browser>) {
         ("events", "solo"),
         ("audit", "root deployed stack shop"),
         ("networks", "shop_default"),
+        ("networks/shop_default", "shop_db.1"),
         ("images", "web:2"),
+        ("images/web%3A2", "Copies"),
         ("routes/shop.localhost", "Requests to"),
         ("search?q=SHOP", "shop_default"),
     ] {

@@ -82,8 +82,30 @@ fn lists_fit_the_terminal_and_explain_a_canary_a_crash_and_a_lost_node() {
 
     manager.run("service update -q --no-resolve-image --image web:2 --update-steps 25% shop_web");
     check_canary(manager);
+    let plan = in_directory("stack plan --resolve-image never --format {{.Warnings}}");
+    assert!(
+        plan.contains("shop_web is in progress (step 1/1: 25%): this change ends it"),
+        "{plan}"
+    );
     check_crash(manager);
     check_no_row_wraps(manager);
+
+    manager.run("service promote -q shop_web");
+    for line in ["service history shop_web", "stack history shop"] {
+        assert!(manager.run(line).contains("(promoted by root)"), "{line}");
+    }
+    manager.refuses("secret create empty /dev/null", "error: content: must be larger than 0");
+    manager.run(&format!("client create --role reader -o {}/ada ada", lab.dir().display()));
+    assert_shows(
+        manager,
+        "events --since 1h --until 0s -f type=audit",
+        &["root created client ada"],
+    );
+    lab.node(1).run("tag web:1 localhost:1/only:1");
+    wait_until("the name of the node with the image", || {
+        let error = manager.try_run("create localhost:1/only:1").unwrap_err().to_string();
+        Ok(error.contains("node n2 has this image"))
+    });
 
     lab.node_mut(1).power_off();
     let manager = lab.node(0);
@@ -108,7 +130,7 @@ fn check_canary(manager: &Node) {
     assert_shows(
         manager,
         "events --since 1h --until 0s -f type=audit",
-        &["root deployed stack shop"],
+        &["root deployed stack shop", "of service shop_web (web:1"],
     );
     // Programs keep receiving Docker's cells.
     assert!(manager.run("service ls").contains("2/2 (trial step 1/1: 25%)"));
@@ -116,7 +138,11 @@ fn check_canary(manager: &Node) {
         let inspected = manager.run(&format!("container inspect -f {{{{.Config.Image}}}} {name}"));
         assert!(inspected.starts_with(image), "{name}: {inspected}");
     }
-    for (line, expected) in [("stack ps s", "shop"), ("exec shop_web.1.", "shop_web.1.candidate")] {
+    for (line, expected) in [
+        ("stack ps s", "shop"),
+        ("route logs s", "shop.example.com"),
+        ("exec shop_web.1.", "shop_web.1.candidate"),
+    ] {
         // The shell passes its line, which starts with the program and the address of the daemon.
         let typed = manager.ctl_command(&words(line));
         let mut completion = Command::new(typed.get_program());

@@ -29,6 +29,13 @@ pub enum PullError {
     LookupTimeout,
     #[error("node {node} cannot provide the image: {reason}")]
     Node { node: NodeId, reason: String },
+    /// The download from a node that has the image has failed, and the registry is no substitute.
+    #[error("{from_node}; the registry does not provide it either")]
+    NoSource {
+        from_node: String,
+        #[source]
+        source: Box<PullError>,
+    },
     /// An image was built or loaded on `nodes` and never pushed, and none of them provides it.
     #[error(
         "no node can provide image {name}, which was on {}: start one of them, or build or load the \
@@ -53,6 +60,16 @@ impl PullError {
         Self::Lost { name: name.to_string(), nodes, source: Box::new(self) }
     }
 
+    /// Puts the error of a node that has the image, if any, before the error of the registry.
+    pub(crate) fn after(self, from_node: Option<String>) -> Self {
+        match (self, from_node) {
+            (error @ Self::Registry(_), Some(from_node)) => {
+                Self::NoSource { from_node, source: Box::new(error) }
+            }
+            (error, _) => error,
+        }
+    }
+
     /// Whether the received data was rejected, as opposed to a failure of the transfer or the disk.
     pub(crate) fn is_wrong_content(&self) -> bool {
         match self {
@@ -66,6 +83,7 @@ impl PullError {
             | Self::Stalled
             | Self::LookupTimeout
             | Self::Node { .. }
+            | Self::NoSource { .. }
             | Self::Lost { .. } => false,
         }
     }
@@ -79,6 +97,7 @@ impl PullError {
             | Self::NoPlugin { .. }
             | Self::Stalled
             | Self::Node { .. }
+            | Self::NoSource { .. }
             | Self::Lost { .. } => false,
         }
     }

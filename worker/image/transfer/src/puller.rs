@@ -236,6 +236,7 @@ impl ImagePuller {
     ) -> Result<ImageId, PullError> {
         let sources = self.sources().await;
         let mut failed = BTreeSet::new();
+        let mut from_node = None;
         loop {
             match sources.select(task.id, &failed).await {
                 ImageSource::Node { id, addr } => match self.pull_from_node(name, id, addr).await {
@@ -244,6 +245,7 @@ impl ImagePuller {
                         let error = with_causes(&error);
                         tracing::info!(image = %name, %error, "failed to download image, trying another source");
                         failed.insert(id);
+                        from_node = Some(error.to_string());
                     }
                 },
                 ImageSource::Registry { credentials: json, lost_on } => {
@@ -260,7 +262,8 @@ impl ImagePuller {
                         sources.abandon(task.id);
                     }
                     // `lost_on` lists the nodes that had the only copies of the image, if any.
-                    return pulled.map_err(|error| error.with_lost_copies(name, lost_on));
+                    return pulled
+                        .map_err(|error| error.with_lost_copies(name, lost_on).after(from_node));
                 }
             }
         }

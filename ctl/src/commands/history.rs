@@ -16,6 +16,9 @@ use crate::output::format::{
 };
 use crate::output::{self, change_plan, human};
 
+/// Limits the wait for the audit log, which lasts longer if this machine's clock is ahead.
+const AUDIT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
+
 const COLUMNS: [Column; 6] = [
     shown("Number", "NUMBER"),
     shown("CreatedSince", "CREATED"),
@@ -43,7 +46,10 @@ impl HistoryFlags {
 
     pub(crate) async fn run(&self, connection: &Connection, subject: Of) -> Result<(), Error> {
         let is_service = matches!(subject, Of::Service(_));
-        let views = with_promotions(connection, subject).await?;
+        let views = match self.diff {
+            Some(_) => deployments(connection, subject).await?,
+            None => with_promotions(connection, subject).await?,
+        };
         let format = self.format.as_ref();
         let Some(number) = self.diff else {
             let mut rows = deployment_rows(&views, is_service, Timestamp::now());
@@ -109,14 +115,21 @@ pub(crate) async fn with_promotions(
         ..WatchRequest::default()
     };
     let mut promotions = vec![];
-    let mut batches = connection.events().watch_audit(request).await?;
-    while let Some(batch) = batches.message().await? {
-        for event in &batch.events {
-            promotions.push(proto::convert::decode_event(event)?);
+    let reading = async {
+        let mut batches = connection.events().watch_audit(request).await?;
+        while let Some(batch) = batches.message().await? {
+            for event in &batch.events {
+                promotions.push(proto::convert::decode_event(event)?);
+            }
         }
-    }
+        Ok::<_, Error>(())
+    };
+    // The history is also useful without promotions, so an unreadable audit log is no error.
+    drop(tokio::time::timeout(AUDIT_TIMEOUT, reading).await);
+    // The subject can be an ID, but the changes of a service have its name.
+    let service = views.iter().find_map(|view| view.changes.objects.first());
     promotions.retain(|event| match &subject {
-        Of::Service(key) => event.attribute("name") == key || event.id.starts_with(key),
+        Of::Service(_) => service.is_some_and(|service| event.attribute("name") == service.name),
         Of::Stack(name) => event.attribute("stack") == name,
     });
     report::changes::add_promotions(&mut views, &promotions);

@@ -13,8 +13,8 @@ use crate::error::Error;
   swarmctl service history web
   swarmctl service history --diff 3 web
 
-RESULT is `replaced`, and `unfinished` in a pipe, if the next deployment began before this one had a
-result. That needs running tasks for the time of `--update-monitor`.")]
+A deployment succeeds when its tasks have run for the time of `--update-monitor`. If another one
+begins earlier, RESULT is `replaced` on a terminal, and `unfinished` in a pipe.")]
 pub(crate) struct History {
     /// Name, ID or unique ID prefix
     service: String,

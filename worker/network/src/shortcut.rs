@@ -9,7 +9,7 @@
 //! ```text
 //! key                                  value
 //! port, source IP, source MAC          bridge
-//! bridge, 0.0.0.0, destination MAC     port
+//! bridge, 0.0.0.0, destination MAC     port, with the bit `TO_PEER` for a container
 //! ```
 
 mod bpf;
@@ -25,9 +25,10 @@ use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::tc::{TcAttribute, TcHandle, TcOption};
 use types::network::Mac;
 
+use self::program::TO_PEER;
 use crate::message;
 use crate::socket::{Request, Socket};
-use crate::state::{KernelState, LinkName};
+use crate::state::{KernelState, LinkKind, LinkName};
 
 /// Each endpoint has two entries. Those beyond the limit use the bridge.
 const ENTRIES_MAX: u32 = 32_768;
@@ -38,6 +39,9 @@ const FILTER_INFO: u32 = (1 << 16) | 0x0800_u16.to_be() as u32;
 const TCA_BPF_FD: u16 = 6;
 const TCA_BPF_FLAGS: u16 = 8;
 const TCA_BPF_FLAG_ACT_DIRECT: u32 = 1;
+
+/// Before this version of Linux, frames that skip a veth are missing in the container's statistics.
+const TO_PEER_SINCE: (u32, u32) = (6, 7);
 
 /// The index of a link, an IPv4 address, a MAC address, and two zeros.
 type Key = [u8; 16];
@@ -146,15 +150,17 @@ fn desired(
     };
     let mut entries = Entries::new();
     let mut ports = BTreeSet::new();
+    let skips_veths = !host_check::is_kernel_older(TO_PEER_SINCE);
     for (name, link) in &state.links {
         let bridge = link.port.as_ref().map(|port| &port.bridge).filter(|name| name.is_overlay());
         let Some((port, bridge)) = bridge.and_then(|bridge| index(name).zip(index(bridge))) else {
             continue;
         };
         ports.insert(port);
+        let flag = if skips_veths && link.kind == LinkKind::Veth { TO_PEER } else { 0 };
         for (_, mac) in state.port_macs.range((name.clone(), [0; 6])..=(name.clone(), [u8::MAX; 6]))
         {
-            entries.insert(key(bridge, Ipv4Addr::UNSPECIFIED, *mac), port);
+            entries.insert(key(bridge, Ipv4Addr::UNSPECIFIED, *mac), port | flag);
         }
     }
     for ((bridge, address), mac) in
@@ -163,7 +169,7 @@ fn desired(
         if let (IpAddr::V4(address), Some(bridge)) = (address, index(bridge))
             && let Some(&port) = entries.get(&key(bridge, Ipv4Addr::UNSPECIFIED, *mac))
         {
-            entries.insert(key(port, *address, *mac), bridge);
+            entries.insert(key(port & !TO_PEER, *address, *mac), bridge);
         }
     }
     // Without some entries, more frames use the bridge.

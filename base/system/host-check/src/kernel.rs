@@ -79,6 +79,12 @@ pub(crate) fn is_older(release: &str, version: (u32, u32)) -> bool {
     (major, minor) < version
 }
 
+/// Whether the running kernel is older than this major and minor version.
+#[must_use]
+pub fn is_kernel_older(version: (u32, u32)) -> bool {
+    is_older(&rustix::system::uname().release().to_string_lossy(), version)
+}
+
 fn check_version(release: &str) -> Option<Finding> {
     let remedy = "install a newer kernel; Debian 12 and Ubuntu 24.04 have one";
     let (major, minor) = VERSION_MIN;

@@ -9,8 +9,8 @@ use std::net::IpAddr;
 
 use crate::backend_chain::{BackendChain, MatchKey};
 use crate::expression::{
-    Connection, Expressions, Header, Meta, Register, STATE_NEW, TCP, Verdict, address_bytes,
-    arriving_on,
+    Connection, Expressions, Header, Meta, Register, STATE_ESTABLISHED, STATE_NEW,
+    STATUS_CONFIRMED, TCP, Verdict, address_bytes, arriving_on,
 };
 use crate::probe;
 use crate::service::{Backend, Frontend, Service};
@@ -187,7 +187,13 @@ impl Layout {
             self.look_up(UNSERVED_ADDRESSES, MatchKey::Address)
         };
         let by_port = self.look_up(UNSERVED_PORTS, MatchKey::Port);
-        vec![only_if_new(by_port), only_if_new(by_other_key)]
+        // Most packets end here. VXLAN packets get no replies, so their flows stay new on a node.
+        let (field, bit) = match kind {
+            NamespaceKind::Node => (Connection::Status, STATUS_CONFIRMED),
+            NamespaceKind::Task => (Connection::State, STATE_ESTABLISHED),
+        };
+        let accepted = Expressions::default().connection_has(field, bit);
+        vec![accepted.verdict(Verdict::Accept), only_if_new(by_port), only_if_new(by_other_key)]
     }
 
     /// Adds everything that does not depend on services: the empty maps, the rejecting chain, and

@@ -92,6 +92,8 @@ pub(crate) const DIRECTION_ORIGINAL: u8 = 0;
 
 /// Bit of [`Connection::Status`]: the destination was translated.
 pub(crate) const STATUS_TRANSLATED: u32 = 1 << 5;
+/// The first packet of the connection has passed all rules.
+pub(crate) const STATUS_CONFIRMED: u32 = 1 << 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict<'a> {

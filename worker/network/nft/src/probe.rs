@@ -36,8 +36,13 @@ pub(crate) struct Probe {
 
 /// Exempts probes from connection tracking, which would otherwise see new connections in them.
 pub(crate) fn untracked() -> Expressions {
-    let tcp = Expressions::default().protocol_is(TCP);
-    tcp.payload_is(Header::Transport, SIGNATURE_OFFSET, &SIGNATURE).untracked()
+    // Every outgoing packet meets this rule. The kernel compares up to four bytes without a call.
+    let (number, flags) = SIGNATURE.split_at(4);
+    Expressions::default()
+        .payload_is(Header::Transport, SIGNATURE_OFFSET, number)
+        .payload_is(Header::Transport, SIGNATURE_OFFSET + 4, flags)
+        .protocol_is(TCP)
+        .untracked()
 }
 
 /// Sockets for probes. They stay in the namespace in which they were opened.

@@ -12,6 +12,8 @@ const SECOND: u8 = 2;
 const THIRD: u8 = 3;
 const PORT: u8 = 6;
 const FRAME: u8 = 7;
+const CONTEXT: u8 = 8;
+const TARGET: u8 = 9;
 const STACK: u8 = 10;
 
 // Operation codes. Loads and stores add a size to theirs.
@@ -23,10 +25,12 @@ const BYTES_2: u8 = 0x08;
 const BYTES_1: u8 = 0x10;
 const LOAD_WIDE: u8 = 0x18;
 const ADD_NUMBER: u8 = 0x07;
+const AND_NUMBER: u8 = 0x57;
 const MOVE: u8 = 0xbf;
 const MOVE_NUMBER: u8 = 0xb7;
 const IF_EQUAL: u8 = 0x1d;
 const IF_GREATER: u8 = 0x2d;
+const IF_DIFFERENT: u8 = 0x5d;
 const IF_EQUAL_NUMBER: u8 = 0x15;
 const IF_NOT_NUMBER: u8 = 0x55;
 const CALL: u8 = 0x85;
@@ -36,8 +40,14 @@ const EXIT: u8 = 0x95;
 const MAP_LOOKUP_ELEM: i32 = 1;
 const TAIL_CALL: i32 = 12;
 const REDIRECT: i32 = 23;
+const SKB_CHANGE_TYPE: i32 = 32;
+const REDIRECT_PEER: i32 = 155;
+const PACKET_HOST: i32 = 0;
 /// The result with which the frame continues to the bridge.
 const TC_ACT_UNSPEC: i32 = -1;
+
+/// In the value of a destination, this bit sends the frame to the other end of the port's veth.
+pub(super) const TO_PEER: u32 = 1 << 31;
 
 // Offsets in `struct __sk_buff`.
 const SKB_IFINDEX: i16 = 40;
@@ -57,6 +67,9 @@ const KEY_LINK: i16 = -16;
 const KEY_IP: i16 = -12;
 const KEY_MAC: i16 = -8;
 
+/// The number of instructions that [`Program::redirect`] adds.
+const REDIRECT_LENGTH: i16 = 4;
+
 /// Jumps to the program in `slot`, if there is one.
 pub(super) fn jump_to(slot: &Map) -> Vec<Instruction> {
     let mut program = Program::default();
@@ -69,6 +82,7 @@ pub(super) fn jump_to(slot: &Map) -> Vec<Instruction> {
 /// Redirects a frame whose sender and destination are in the table.
 pub(super) fn forward(table: &Map) -> Vec<Instruction> {
     let mut program = Program::default();
+    program.add(MOVE, CONTEXT, FIRST, 0, 0);
     program.add(LOAD | BYTES_4, PORT, FIRST, SKB_IFINDEX, 0);
     program.add(LOAD | BYTES_4, FRAME, FIRST, SKB_DATA, 0);
     program.add(LOAD | BYTES_4, THIRD, FIRST, SKB_DATA_END, 0);
@@ -88,10 +102,16 @@ pub(super) fn forward(table: &Map) -> Vec<Instruction> {
     program.add(STORE_NUMBER | BYTES_4, STACK, 0, KEY_IP, 0);
     program.look_up(table, DESTINATION_MAC);
 
-    program.use_bridge(IF_EQUAL, FIRST, PORT, 0);
-    program.add(MOVE_NUMBER, SECOND, 0, 0, 0);
-    program.add(CALL, 0, 0, 0, REDIRECT);
-    program.add(EXIT, 0, 0, 0, 0);
+    program.add(MOVE, TARGET, FIRST, 0, 0);
+    program.add(AND_NUMBER, TARGET, 0, 0, (!TO_PEER).cast_signed());
+    program.use_bridge(IF_EQUAL, TARGET, PORT, 0);
+    program.add(IF_DIFFERENT, TARGET, FIRST, REDIRECT_LENGTH, 0);
+    program.redirect(REDIRECT);
+    // The frame has arrived on a link with another MAC address, and the container would ignore it.
+    program.add(MOVE, FIRST, CONTEXT, 0, 0);
+    program.add(MOVE_NUMBER, SECOND, 0, 0, PACKET_HOST);
+    program.add(CALL, 0, 0, 0, SKB_CHANGE_TYPE);
+    program.redirect(REDIRECT_PEER);
     program.end_with_bridge()
 }
 
@@ -139,6 +159,14 @@ impl Program {
         self.add(CALL, 0, 0, 0, MAP_LOOKUP_ELEM);
         self.use_bridge(IF_EQUAL_NUMBER, RESULT, 0, 0);
         self.add(LOAD | BYTES_4, FIRST, RESULT, 0, 0);
+    }
+
+    /// Ends the program by sending the frame to the link in [`TARGET`], with this kernel function.
+    fn redirect(&mut self, function: i32) {
+        self.add(MOVE, FIRST, TARGET, 0, 0);
+        self.add(MOVE_NUMBER, SECOND, 0, 0, 0);
+        self.add(CALL, 0, 0, 0, function);
+        self.add(EXIT, 0, 0, 0, 0);
     }
 
     fn end_with_bridge(mut self) -> Vec<Instruction> {

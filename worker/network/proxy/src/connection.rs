@@ -16,6 +16,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
 use crate::answer::{Peer, answer};
+use crate::batch::Batched;
 use crate::clients::Admission;
 use crate::link::{BUFFER_BYTES_MAX, WINDOW_BYTES, set_options};
 use crate::state::State;
@@ -140,6 +141,9 @@ async fn handshake(
     let (_, session) = stream.get_ref();
     let name = session.server_name();
     peer.server_name = name.map(|name| name.trim_end_matches('.').to_owned());
+    if session.alpn_protocol() == Some(b"h2") {
+        return Some((peer, Box::pin(Batched::new(stream))));
+    }
     Some((peer, Box::pin(stream)))
 }
 

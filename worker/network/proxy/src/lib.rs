@@ -9,6 +9,7 @@ mod access_log;
 mod activity;
 mod answer;
 mod balancer;
+mod batch;
 mod body;
 mod clients;
 mod connection;

@@ -24,8 +24,10 @@ use crate::assignments::ApplyMode;
 /// messages with later changes. Protobuf reads concatenated messages as one.
 const FILE: &str = "networks";
 
-/// Delay for collecting changes before the file is rewritten.
+/// Delay for collecting changes that could not be appended, before the file is rewritten.
 const SAVE_DELAY: Duration = Duration::from_secs(1);
+/// Delay of the compaction after an appended change. It costs as much as the whole table.
+const COMPACTION_DELAY: Duration = Duration::from_secs(60);
 
 /// The current table, with its file and its subscribers.
 pub(crate) struct EndpointStore {
@@ -89,7 +91,8 @@ impl EndpointStore {
             }
         }
         if !is_complete {
-            self.save_at.get_or_insert_with(|| Instant::now() + SAVE_DELAY);
+            let due = Instant::now() + if self.can_append { COMPACTION_DELAY } else { SAVE_DELAY };
+            self.save_at = Some(self.save_at.map_or(due, |earlier| earlier.min(due)));
         } else if self.table != previous || !self.can_append {
             self.write();
         }

@@ -39,7 +39,7 @@ use crate::health_log::HealthLog;
 use crate::local_options::LocalOptions;
 use crate::plan;
 use crate::problem::Problem;
-use crate::readiness::Ports;
+use crate::readiness::{Ports, Sockets};
 use crate::records::Record;
 use crate::resources::{Resource, pull_images};
 use crate::shared::Shared;
@@ -176,17 +176,18 @@ impl Controller for ContainerController {
         let readiness = self.inner.readiness().await;
         let target = self.inner.check_target(&container);
         let ready = async {
+            let sockets = &mut Sockets::of(container.pid());
             match readiness {
                 Readiness::Healthy(probe) => {
                     probe.until_healthy(target).await?;
                     let endpoints = self.inner.shared.networks.endpoints();
                     // It must also listen on the ports of its routes. Exposed ports do not matter.
                     let ports = Ports::new(&self.inner.task(), &endpoints, &[]);
-                    ports.wait_for_routes(container.pid(), target.problem).await
+                    ports.wait_for_routes(sockets, target.problem).await
                 }
                 Readiness::Listening(ports) => {
-                    ports.wait_for_routes(container.pid(), target.problem).await?;
-                    ports.wait_until_ready(container.pid(), target.problem).await;
+                    ports.wait_for_routes(sockets, target.problem).await?;
+                    ports.wait_until_ready(sockets, target.problem).await;
                     Ok(())
                 }
             }

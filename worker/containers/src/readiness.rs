@@ -93,12 +93,15 @@ impl Ports {
     /// Waits until a container with routes listens. A task that a deployment starts has a listen
     /// timeout: it needs the ports of all routes, and fails when the timeout has passed. For other
     /// tasks one port is enough, so that a wrong route does not take down the other routes.
-    pub(crate) async fn wait_for_routes(&self, pid: i32, problem: &Problem) -> Result<(), String> {
+    pub(crate) async fn wait_for_routes(
+        &self,
+        sockets: &mut Sockets,
+        problem: &Problem,
+    ) -> Result<(), String> {
         if self.routed.is_empty() {
             return Ok(());
         }
         let started = Instant::now();
-        let mut sockets = Sockets::of(pid);
         let is_any_enough = self.listen_timeout.is_none();
         loop {
             let open = sockets.listening().await;
@@ -122,13 +125,12 @@ impl Ports {
         }
     }
 
-    /// Waits until the container of process `pid` listens on all ports, or a timeout has passed.
-    pub(crate) async fn wait_until_ready(&self, pid: i32, problem: &Problem) {
+    /// Waits until the container listens on all ports, or a timeout has passed.
+    pub(crate) async fn wait_until_ready(&self, sockets: &mut Sockets, problem: &Problem) {
         let started = Instant::now();
-        let mut sockets = Sockets::of(pid);
         let mut deadline = started + LISTEN_TIMEOUT;
         while !self.awaited.is_empty() {
-            let closed_count = self.closed_count(&mut sockets).await;
+            let closed_count = self.closed_count(sockets).await;
             if closed_count < self.awaited.len() {
                 deadline = deadline.min(Instant::now() + OTHER_PORTS_TIMEOUT);
             } else if started.elapsed() >= REPORTED_AFTER {
@@ -140,7 +142,7 @@ impl Ports {
             tokio::time::sleep(check_interval(started.elapsed())).await;
         }
         // The task now counts as ready. If its clients reach no program, users still see why.
-        if !self.listens_on_no_published_port(&mut sockets).await {
+        if !self.listens_on_no_published_port(sockets).await {
             problem.clear();
         }
     }
@@ -208,7 +210,7 @@ fn not_listening_message(closed: &BTreeSet<(Protocol, u16)>) -> String {
 }
 
 /// The sockets of a container.
-struct Sockets {
+pub(crate) struct Sockets {
     /// `/proc/PID/net`
     net: PathBuf,
     /// The result of [`socket_counts`] when `open` was last read, and the time of that read.
@@ -217,7 +219,7 @@ struct Sockets {
 }
 
 impl Sockets {
-    fn of(pid: i32) -> Self {
+    pub(crate) fn of(pid: i32) -> Self {
         Self {
             net: Path::new("/proc").join(pid.to_string()).join("net"),
             last_read: None,
@@ -298,7 +300,7 @@ mod tests {
             };
             let problem = Problem::default();
             let mut seen = problem.subscribe();
-            ports.wait_until_ready(own_pid, &problem).await;
+            ports.wait_until_ready(&mut Sockets::of(own_pid), &problem).await;
             assert!(seen.has_changed().unwrap(), "it is visible while the task waits");
             assert_eq!(*seen.borrow_and_update(), expected);
         }
@@ -328,7 +330,8 @@ mod tests {
             };
             let ports = Ports::new(&task, &EndpointTable::default(), &[]);
             let problem = Problem::default();
-            let waiting = ports.wait_for_routes(own_pid, &problem);
+            let mut sockets = Sockets::of(own_pid);
+            let waiting = ports.wait_for_routes(&mut sockets, &problem);
             let result = tokio::time::timeout(2 * timeout, waiting).await;
             // The advice depends on the other sockets of this machine.
             let without_advice = |error: String| error.split(';').next().unwrap().to_owned();

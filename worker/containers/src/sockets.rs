@@ -16,10 +16,15 @@ pub fn listening(proc_net_dir: &Path, protocol: Protocol) -> Vec<SocketAddr> {
         // SCTP has no table in this format.
         Protocol::Sctp => return vec![],
     };
-    let table_names = [protocol.to_string(), format!("{protocol}6")];
-    // A table is missing if the process has exited, or for IPv6 if the node has none.
-    let tables = table_names
-        .map(|name| std::fs::read_to_string(proc_net_dir.join(name)).unwrap_or_default());
+    // A file is missing if the process has exited, or for IPv6 if the node has none.
+    let read = |name: &str| std::fs::read_to_string(proc_net_dir.join(name)).unwrap_or_default();
+    let tables = ["", "6"].map(|family| {
+        let name = format!("{protocol}{family}");
+        // An empty table takes as long to read as any other.
+        let no_sockets = format!("{}: inuse 0", name.to_uppercase());
+        let is_empty = read(&format!("sockstat{family}")).contains(&no_sockets);
+        if is_empty { String::new() } else { read(&name) }
+    });
     tables.iter().flat_map(|table| local_addresses(table, state)).collect()
 }
 

@@ -65,6 +65,8 @@ fn generate(directory: &Path) -> Result<()> {
         .service_generator(Box::new(services::Generator))
         // Ordered maps in all messages (`.`), because messages are compared by their bytes.
         .btree_map(["."])
+        // The content of `cp` is not copied once more when it is decoded.
+        .bytes([".swarm.containers.v1.WriteFilesRequest.data"])
         .out_dir(directory)
         .include_file("packages.rs")
         .compile_fds(descriptors)?;

@@ -190,7 +190,7 @@ pub mod write_files_request {
         #[prost(message, tag = "1")]
         Options(super::WriteFilesOptions),
         #[prost(bytes, tag = "2")]
-        Data(::prost::alloc::vec::Vec<u8>),
+        Data(::prost::bytes::Bytes),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

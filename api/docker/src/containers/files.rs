@@ -151,12 +151,12 @@ pub(crate) async fn write(request: Request) -> Answer {
             let broken = |error| Error::invalid(format!("failed to read the body: {error}"));
             let Some(data) = part.map_err(late)?.map_err(broken)? else {
                 if is_empty {
-                    drop(sender.send(Part::Data(EMPTY_ARCHIVE.to_vec())).await);
+                    drop(sender.send(Part::Data(EMPTY_ARCHIVE.to_vec().into())).await);
                 }
                 return Ok(());
             };
             is_empty &= data.is_empty();
-            drop(sender.send(Part::Data(data.into())).await);
+            drop(sender.send(Part::Data(data)).await);
         }
     };
     // The extra `Ok` keeps a failed write from canceling the draining.

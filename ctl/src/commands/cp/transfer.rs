@@ -130,7 +130,7 @@ async fn write_to_container(
     chunks: ChunkReceiver,
 ) -> Result<(), Error> {
     let message = |part| WriteFilesRequest { part: Some(part) };
-    let data = ReceiverStream::new(chunks.receiver).map(Part::Data);
+    let data = ReceiverStream::new(chunks.receiver).map(|chunk| Part::Data(chunk.into()));
     let parts = tokio_stream::once(Part::Options(options)).chain(data);
     client.write_files(parts.map(message)).await?;
     Ok(())

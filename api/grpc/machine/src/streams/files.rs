@@ -3,7 +3,6 @@
 use std::io::{self, Read, Write as _};
 
 use background::blocking;
-use bytes::Bytes;
 use proto::containers::write_files_request::Part;
 use proto::containers::{
     Change, ChangeKind, GetFileResponse, ListChangesResponse, ReadFilesRequest, ReadFilesResponse,
@@ -131,9 +130,7 @@ async fn forward_archive(
     let receiving = async move {
         loop {
             let chunk = match requests.message().await {
-                Ok(Some(WriteFilesRequest { part: Some(Part::Data(data)) })) => {
-                    Ok(Bytes::from(data))
-                }
+                Ok(Some(WriteFilesRequest { part: Some(Part::Data(data)) })) => Ok(data),
                 Ok(Some(_)) => continue,
                 Ok(None) => return,
                 Err(status) => Err(io::Error::other(status.to_string())),

@@ -1,14 +1,14 @@
 //! Image builds, from the start of the command to its end.
 
 use std::fs::{self, File};
-use std::io::{self, BufReader, Read as _};
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use harness::{Lab, Programs, TIMEOUT, run};
-use sha2::{Digest as _, Sha256};
+use oci::Hasher;
 
 use crate::images::seconds_after_sync;
 use crate::results::Results;
@@ -127,11 +127,14 @@ fn time_build(mut command: Command, context: &Path) -> Result<f64> {
 
 fn time_hash(path: &Path) -> Result<f64> {
     let file = File::open(path)?;
-    let mut hasher = Sha256::new();
     rustix::fs::syncfs(&file)?;
     seconds_after_sync(|| {
-        io::copy(&mut BufReader::with_capacity(HASH_BUFFER_BYTES, &file), &mut hasher)?;
-        std::hint::black_box(hasher.finalize_reset());
+        let mut hasher = Hasher::default();
+        let mut buffer = vec![0; HASH_BUFFER_BYTES];
+        while let count @ 1.. = (&file).read(&mut buffer)? {
+            hasher.update(&buffer[..count]);
+        }
+        std::hint::black_box(hasher.finish());
         Ok(())
     })
 }

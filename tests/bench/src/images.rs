@@ -12,8 +12,8 @@ use flate2::read::GzDecoder;
 use harness::registry::{LabRegistry, Settings};
 use harness::{Lab, LabOptions, Node, Programs, image::write_layers, wait_for};
 use image::{ImageStore, ImportChanges};
+use oci::{Digest, Hasher};
 use parking_lot::Mutex;
-use sha2::{Digest as _, Sha256};
 
 use crate::results::{Results, measure_seconds};
 
@@ -146,7 +146,7 @@ fn create_layers(dir: &Path, count: usize, bytes: u64) -> Result<Vec<PathBuf>> {
     collect_files(Path::new("/usr/lib"), &mut files)?;
     collect_files(Path::new("/usr/share"), &mut files)?;
     // A fixed order, which mixes large and small files.
-    files.sort_by_key(|(path, _)| Sha256::digest(path.as_os_str().as_encoded_bytes()).to_vec());
+    files.sort_by_key(|(path, _)| Digest::of(path.as_os_str().as_encoded_bytes()));
     let mut files = files.into_iter();
     (0..count)
         .map(|number| {
@@ -202,16 +202,16 @@ fn unpack_without_store(layers: &[PathBuf], dir: &Path) -> Result<()> {
 /// Unpacks and hashes the gzip file that `write_layers` has left beside a layer.
 fn unpack_layer(layer: &Path, layer_dir: &Path) -> Result<()> {
     let file = BufReader::new(File::open(harness::image::packed(layer))?);
-    let mut reader = HashingReader { inner: GzDecoder::new(file), hasher: Sha256::new() };
+    let mut reader = HashingReader { inner: GzDecoder::new(file), hasher: Hasher::default() };
     tar::Archive::new(&mut reader).unpack(layer_dir)?;
     io::copy(&mut reader, &mut io::sink())?; // The hash also covers the padding of the archive.
-    std::hint::black_box(reader.hasher.finalize());
+    std::hint::black_box(reader.hasher.finish());
     Ok(())
 }
 
 struct HashingReader<R> {
     inner: R,
-    hasher: Sha256,
+    hasher: Hasher,
 }
 
 impl<R: io::Read> io::Read for HashingReader<R> {

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 use types::id::short_id;
 
 use crate::printable;
@@ -24,7 +24,9 @@ pub struct Digest([u8; 32]);
 impl Digest {
     #[must_use]
     pub fn of(bytes: &[u8]) -> Self {
-        Self(Sha256::digest(bytes).into())
+        let mut hasher = Hasher::default();
+        hasher.update(bytes);
+        hasher.finish().0
     }
 
     /// The digest of a task ID. Its hexadecimal digits are the container's ID in Docker's API.
@@ -144,10 +146,17 @@ impl FromStr for ImageId {
 }
 
 /// Computes the digest and the size of data that arrives in several parts.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct Hasher {
-    hasher: Sha256,
+    /// On processors without SHA instructions, ring is twice as fast as the crate `sha2`.
+    hasher: Context,
     size: u64,
+}
+
+impl Default for Hasher {
+    fn default() -> Self {
+        Self { hasher: Context::new(&SHA256), size: 0 }
+    }
 }
 
 impl Hasher {
@@ -159,7 +168,8 @@ impl Hasher {
     /// The digest and the size of all data.
     #[must_use]
     pub fn finish(self) -> (Digest, u64) {
-        (Digest(self.hasher.finalize().into()), self.size)
+        let bytes = self.hasher.finish().as_ref().try_into().expect("SHA-256 has 32 bytes");
+        (Digest(bytes), self.size)
     }
 }
 

@@ -146,16 +146,14 @@ fn applications() -> [Application; 10] {
 /// fails, returns `None` and prints why the test is skipped.
 pub fn download<T>(cargo_tmpdir: &Path, fetch: impl FnOnce(&Debian) -> Result<T>) -> Option<T> {
     let dir = cargo_tmpdir.join("debian");
-    match Debian::open(&dir).and_then(|debian| fetch(&debian)) {
-        Ok(packages) => Some(packages),
-        Err(error) => {
-            // The last line of apt-get is the summary.
-            let message = format!("{error:#}");
-            let reason = message.lines().last().unwrap_or_default();
-            test_machine::missing(&format!("cannot download Debian packages: {reason}"));
-            None
-        }
-    }
+    Debian::open(&dir).and_then(|debian| fetch(&debian)).inspect_err(report_failed_download).ok()
+}
+
+pub(crate) fn report_failed_download(error: &anyhow::Error) {
+    // The last line of apt-get is the summary.
+    let message = format!("{error:#}");
+    let reason = message.lines().last().unwrap_or_default();
+    test_machine::missing(&format!("cannot download Debian packages: {reason}"));
 }
 
 /// The downloaded package files of the base layer, and those of each application.

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 
+use crate::applications::report_failed_download;
 use crate::authority::Authority;
 use crate::clients::Client;
 use crate::fleet::Fleet;
@@ -64,6 +65,7 @@ impl Playground {
             && Authority::is_installed()
             && has_package("sshd", "openssh-server")
             && has_package("script", "bsdutils")
+            && images::directory().inspect_err(report_failed_download).is_ok()
     }
 
     /// Boots the machines in a lab without nodes. Their daemons run, but are in no swarm.

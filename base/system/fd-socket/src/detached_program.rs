@@ -1,6 +1,5 @@
 //! Starts programs whose processes outlive the daemon.
 
-use std::fmt::Write as _;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
@@ -8,12 +7,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use sha2::{Digest, Sha256};
-
 use crate::SealedProgram;
-
-/// Number of bytes of the SHA-256 of a program that identify its release.
-const RELEASE_BYTES: usize = 8;
 
 /// A program whose processes detach themselves from the daemon with [`crate::detach`].
 #[derive(Debug)]
@@ -29,15 +23,13 @@ impl DetachedProgram {
     /// file. Blocks for a few milliseconds.
     pub fn load(name: &'static str, path: &Path) -> io::Result<Self> {
         let sealed_copy = SealedProgram::copy(name, path)?;
-        let digest = Sha256::digest(std::fs::read(sealed_copy.path())?);
-        let mut release = String::new();
-        for byte in &digest[..RELEASE_BYTES] {
-            write!(release, "{byte:02x}").expect("writing to a string cannot fail");
-        }
+        let content = std::fs::read(sealed_copy.path())?;
+        // Only root can install programs, so a checksum is enough. SHA-256 would delay each start.
+        let release = format!("{:08x}{:08x}", content.len(), crc32fast::hash(&content));
         Ok(Self { name, sealed_copy, release })
     }
 
-    /// The start of the SHA-256 of the program, in hex. A running process that reports another
+    /// The size and the checksum of the program, in hex. A running process that reports another
     /// value was started from another release.
     pub fn release(&self) -> &str {
         &self.release

@@ -122,8 +122,7 @@ impl Modules {
             || self
                 .symbols
                 .get_or_init(|| read_or_empty("/proc/kallsyms"))
-                .split_whitespace()
-                .any(|name| name == symbol)
+                .contains(&format!(" {symbol}\n"))
     }
 }
 

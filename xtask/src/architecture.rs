@@ -212,7 +212,7 @@ const ALLOWED_EXTERNAL: &[(&str, &[&str])] = &[
         ],
     ),
     // This crate and the following parsers and formats do no I/O.
-    ("swarm-oci", &["serde", "serde_json", "sha2", "thiserror"]),
+    ("swarm-oci", &["ring", "serde", "serde_json", "thiserror"]),
     ("swarm-syntax", &["serde_json"]),
     ("swarm-selection", &["regex-lite", "thiserror"]),
     ("swarm-docker-wire", &["base64", "ipnet", "serde", "serde_json", "thiserror"]),

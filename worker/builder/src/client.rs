@@ -66,8 +66,8 @@ pub trait Client: Send + Sync + 'static {
 
 #[derive(Clone, Debug, Default)]
 pub struct Listing {
-    /// Identifies the directory, so that the next build of it only transfers changed files. Empty
-    /// if the context is not a directory.
+    /// Builds with the same origin share a copy of their files, in which only changed files are
+    /// replaced. Empty if the context is not a directory.
     pub origin: String,
     /// Time before the files were read, in nanoseconds since the epoch.
     pub listed_at_ns: u64,

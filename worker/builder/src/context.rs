@@ -35,6 +35,8 @@ use crate::sync::{self, Changes, Index};
 
 /// Maximum number of builds of the same context at a time.
 const COPIES_MAX: usize = 64;
+/// Size up to which a transferred file waits in memory, because the copy may have it already.
+const COMPARED_BYTES_MAX: usize = 1 << 20;
 /// Names of the directory with the files of a copy, and of the index and the lock next to it.
 const FILES: &str = "files";
 const INDEX: &str = "index.json";
@@ -242,7 +244,8 @@ impl LockedCopy {
                 }
                 FileKind::File { .. } => {
                     let chunks = chunks.as_mut().ok_or_else(too_few_files)?;
-                    Some(receive_file(&path, number, file, chunks)?)
+                    let previous = changes.previous_digests.get(&number).copied();
+                    Some(receive_file(&path, number, file, chunks, previous)?)
                 }
             };
             let copied = sync::entry(file, digest, listing.listed_at_ns);
@@ -285,26 +288,44 @@ fn too_few_files() -> Error {
     Error::Client("it sent too few files".to_owned())
 }
 
-/// Writes a file, and returns the digest of its content.
+/// Writes a file, and returns the digest of its content. `previous` is the digest of the file that
+/// is at `path`, which stays if it is small and has not changed.
 fn receive_file(
     path: &Path,
     number: u32,
     listed: &ContextFile,
     chunks: &mut FileChunks,
+    previous: Option<Digest>,
 ) -> Result<Digest, Error> {
     let failed = |error| Error::file("write", path, error);
-    let mut file = File::create_new(path).map_err(failed)?;
     let mut hasher = Hasher::default();
-    loop {
+    let mut is_complete = false;
+    let mut receive = |hasher: &mut Hasher| -> Result<_, Error> {
         let chunk = chunks.blocking_recv().ok_or_else(too_few_files)?.map_err(Error::Client)?;
         if chunk.file != number {
             return Err(Error::Client("it sent the files in another order".to_owned()));
         }
-        file.write_all(&chunk.data).map_err(failed)?;
         hasher.update(&chunk.data);
-        if chunk.is_last {
-            break;
+        Ok((chunk.data, chunk.is_last))
+    };
+    let mut start = Vec::new();
+    if let Some(previous) = previous {
+        while !is_complete && start.len() <= COMPARED_BYTES_MAX {
+            let (data, is_last) = receive(&mut hasher)?;
+            start.extend_from_slice(&data);
+            is_complete = is_last;
         }
+        if is_complete && hasher.clone().finish().0 == previous {
+            return Ok(previous);
+        }
+        remove_tree(path).map_err(failed)?;
+    }
+    let mut file = File::create_new(path).map_err(failed)?;
+    file.write_all(&start).map_err(failed)?;
+    while !is_complete {
+        let (data, is_last) = receive(&mut hasher)?;
+        file.write_all(&data).map_err(failed)?;
+        is_complete = is_last;
     }
     set_attributes(&file, listed).map_err(failed)?;
     let (digest, _size) = hasher.finish();
@@ -314,4 +335,44 @@ fn receive_file(
 fn set_attributes(file: &File, listed: &ContextFile) -> std::io::Result<()> {
     file.set_permissions(Permissions::from_mode(listed.mode))?;
     file.set_modified(UNIX_EPOCH + Duration::from_nanos(listed.modified_ns))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+
+    use super::*;
+    use crate::client::FileChunk;
+
+    #[test]
+    fn transferred_file_is_only_replaced_if_it_differs_or_is_large() {
+        let large = "x".repeat(2 * COMPARED_BYTES_MAX);
+        for (old, new, is_kept) in
+            [("ab", "ab", true), ("ab", "ac", false), (&large, &large, false)]
+        {
+            let dir = tempfile::tempdir().unwrap();
+            let path = dir.path().join("file");
+            std::fs::write(&path, old).unwrap();
+            let old_file = File::open(&path).unwrap();
+            let (sender, mut chunks) = tokio::sync::mpsc::channel(3);
+            let (first, second) = new.split_at(new.len() / 2);
+            for part in [first, second, ""] {
+                let data = part.to_owned().into();
+                sender.try_send(Ok(FileChunk { file: 0, data, is_last: part.is_empty() })).unwrap();
+            }
+            let listed = ContextFile {
+                path: "file".to_owned(),
+                kind: FileKind::File { size: new.len() as u64 },
+                mode: 0o644,
+                modified_ns: 1,
+                changed_ns: 0,
+                inode: 0,
+            };
+            let previous = Some(Digest::of(old.as_bytes()));
+            let digest = receive_file(&path, 0, &listed, &mut chunks, previous).unwrap();
+            assert_eq!(digest, Digest::of(new.as_bytes()));
+            assert!(std::fs::read_to_string(&path).unwrap() == new);
+            assert_eq!(old_file.metadata().unwrap().nlink() == 1, is_kept);
+        }
+    }
 }

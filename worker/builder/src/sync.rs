@@ -35,6 +35,9 @@ pub(crate) struct Changes {
     pub(crate) removed: Vec<String>,
     /// Positions of new and changed files in the listing.
     pub(crate) changed: Vec<u32>,
+    /// The previous digests of those files in `changed` of which only the content can differ, by
+    /// position. They are not in `removed`, because comparing is faster than replacing.
+    pub(crate) previous_digests: BTreeMap<u32, Digest>,
 }
 
 /// Compares a listing with a copy. Afterwards, `copy` only contains the unchanged files.
@@ -50,6 +53,9 @@ pub(crate) fn compare(copy: &mut Index, listing: &Listing) -> Changes {
             // A changed directory is not removed, because its files can be the same.
             Some((_, old))
                 if old.file.kind == FileKind::Directory && file.kind == old.file.kind => {}
+            Some((_, CopiedFile { file: old, digest: Some(digest), .. })) if old == *file => {
+                changes.previous_digests.insert(position, digest);
+            }
             Some(_) => changes.removed.push(file.path.clone()),
             None => {}
         }

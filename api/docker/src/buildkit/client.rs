@@ -71,7 +71,8 @@ impl Client for Caller {
         let headers: Vec<_> = excluded.chain(followed).collect();
         let (directory, files) = Directory::list(session, directory_name, &headers).await?;
         self.state.lock().listed.insert(context.to_owned(), directory);
-        Ok(Listing { files, ..Listing::default() })
+        // All clients share an origin, because the builder compares the content of their files.
+        Ok(Listing { files, origin: format!("BuildKit {context}"), ..Listing::default() })
     }
 
     async fn read(

@@ -80,6 +80,11 @@ fn check_contexts_and_outputs(docker: &Docker, node: &Node) {
     docker.sh("rm app/files/öl; diff -r --no-dereference app/files out >&2").unwrap();
     assert_eq!(docker.sh("stat -c %a out/hard").unwrap(), "4750\n");
     assert_eq!(docker.sh("tar xOf out.tar 'd.e/ä b'").unwrap(), "a\n");
+    // The node keeps its copy of the files, but not of those that changed with equal size and time.
+    let change_content = "for file in app/files/d/1 app/files/d/2 app/files/d/large; do
+        touch -r $file time; printf changed | dd of=$file conv=notrunc; touch -r time $file; done";
+    docker.sh(change_content).unwrap();
+    docker.sh("docker build -q -o new app; diff -r --no-dereference app/files new >&2").unwrap();
 
     write_dockerfile(docker, "FROM busybox\nCOPY f /");
     let build_from_stdin =

@@ -26,8 +26,9 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// ([`DialOptions::is_bulk`]). Without the buffer, TLS reads 4 KiB at a time.
 pub const BULK_BYTES: u32 = 128 << 10;
 
-/// Limit of the encrypted bytes that wait for the socket.
-const UNSENT_BYTES_MAX: usize = 2 * BULK_BYTES as usize;
+/// Limit of the encrypted bytes that wait for the socket of such a connection, so that a whole frame
+/// leaves in one system call. Other connections keep the smaller default, which delays pings less.
+const BULK_UNSENT_BYTES_MAX: usize = 2 * BULK_BYTES as usize;
 
 type Stream = TlsStream<BufReader<TcpStream>>;
 
@@ -273,8 +274,11 @@ impl Connector {
         };
         let server_name = ServerName::try_from(dns_name).expect("roles and IDs are DNS labels");
         let stream = TlsConnector::from(config)
-            // A whole frame of HTTP/2 leaves in one system call.
-            .connect_with(server_name, buffered, |tls| tls.set_buffer_limit(Some(UNSENT_BYTES_MAX)))
+            .connect_with(server_name, buffered, |tls| {
+                if self.options.is_bulk {
+                    tls.set_buffer_limit(Some(BULK_UNSENT_BYTES_MAX));
+                }
+            })
             .await
             .map_err(|source| Error::Handshake { addr: addr(), source })?;
         if let Some((expected, cluster_id)) = expected_peer {

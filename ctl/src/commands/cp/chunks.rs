@@ -7,8 +7,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::mpsc;
 
 const QUEUED_CHUNKS_MAX: usize = 4;
-/// More than all chunks that are in queues and buffers at one time.
-const KEPT_BYTES: usize = 8 << 20;
 
 /// A shared counter of the bytes sent so far, for the progress display.
 #[derive(Clone, Debug, Default)]
@@ -40,9 +38,6 @@ pub(super) struct ChunkReceiver {
 }
 
 pub(super) fn channel() -> (ChunkSender, ChunkReceiver) {
-    // glibc keeps freed memory up to twice the largest block that it has freed. Without this block,
-    // it would return each chunk to the kernel, which then clears new pages for the next one.
-    drop(std::hint::black_box(Vec::<u8>::with_capacity(KEPT_BYTES)));
     let (sender, receiver) = mpsc::channel(QUEUED_CHUNKS_MAX);
     let counter = ByteCounter::default();
     let rest = io::Cursor::default();

@@ -1,4 +1,4 @@
-//! The datapath program: `swarm-datapath --socket PATH --release DIGEST`. Only the daemon starts
+//! The datapath program: `swarm-datapath --socket PATH --release CHECKSUM`. Only the daemon starts
 //! it.
 
 use std::process::ExitCode;

@@ -45,7 +45,7 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(20);
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Options {
     socket: PathBuf,
-    /// Digest of the executable, by which a daemon recognizes a process of another release.
+    /// Checksum of the executable, by which a daemon recognizes a process of another release.
     release: String,
     /// Whether to take over from a running process.
     takes_over: bool,

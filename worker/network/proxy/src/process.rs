@@ -58,7 +58,7 @@ const STALE_AFTER: Duration = Duration::from_secs(2);
 
 struct Process {
     state: &'static State,
-    /// Digest of this program, by which the daemon sees whether it must be replaced.
+    /// Checksum of this program, by which the daemon sees whether it must be replaced.
     release: String,
     tls: TlsAcceptor,
     listeners: Vec<OwnedFd>,

@@ -123,7 +123,7 @@ pub struct Hello {
     /// Version of this protocol, see [`crate::PROTOCOL`].
     #[prost(uint32, tag = "1")]
     pub protocol: u32,
-    /// Digest of the datapath program: a daemon sends the installed one, a process its own.
+    /// Checksum of the datapath program: a daemon sends the installed one, a process its own.
     #[prost(string, tag = "2")]
     pub release: String,
 }

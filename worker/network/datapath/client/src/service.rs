@@ -488,7 +488,7 @@ async fn receive(channel: &mut Option<Channel>) -> io::Result<Response> {
     }
 }
 
-/// Sends `Hello` and waits for the response. Also returns the release (digest) of the process.
+/// Sends `Hello` and waits for the response. Also returns the release (checksum) of the process.
 async fn handshake(
     stream: std::os::unix::net::UnixStream,
     program: &DetachedProgram,

@@ -29,7 +29,7 @@ pub(super) struct ProcessState {
     gossip: RefCell<Option<Gossip>>,
     encryption: Encryption,
     gossip_tasks: TaskTracker,
-    /// Digest of the executable, by which a daemon recognizes a process of another release.
+    /// Checksum of the executable, by which a daemon recognizes a process of another release.
     release: String,
     /// Liveness of the other nodes, which gossip updates.
     peers: watch::Sender<PeerStates>,

@@ -66,7 +66,7 @@ impl Machine {
         self.dir.path().join("datapath.sock")
     }
 
-    /// Copies the program and appends text, which changes its digest and so makes it a new release.
+    /// Copies the program and appends text, which changes its checksum and so its release.
     pub(crate) fn write_release(&self, name: &str) -> PathBuf {
         let program = self.dir.path().join(name);
         std::fs::copy(PROGRAM, &program).unwrap();

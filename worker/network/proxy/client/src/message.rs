@@ -65,7 +65,7 @@ pub struct Listeners {
 /// Confirms that a request was applied.
 #[derive(Clone, PartialEq, Message)]
 pub struct Response {
-    /// Digest of the program's file, which identifies its release.
+    /// Checksum of the program's file, which identifies its release.
     #[prost(string, tag = "1")]
     pub release: String,
     /// Errors since the previous response.

@@ -30,7 +30,7 @@ pub(crate) struct Process {
     channel: Channel,
     /// Missing if it cannot be opened, for example for a process in another PID namespace.
     pidfd: Option<OwnedFd>,
-    /// Digest of its program; empty before its first response.
+    /// Checksum of its program; empty before its first response.
     pub(crate) release: String,
     sent: Desired,
     /// The ports that were last sent to it, each with whether it is for TLS.

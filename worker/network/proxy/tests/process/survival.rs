@@ -96,7 +96,7 @@ async fn stopped_process_is_replaced() {
 async fn upgrade_under_load_fails_no_request() {
     let mut node = node!();
     let new_program = node.dir.path().join("next");
-    // An appended byte changes the digest of the program, which makes it another release.
+    // An appended byte changes the checksum of the program, which makes it another release.
     std::fs::write(&new_program, [std::fs::read(PROGRAM).unwrap(), vec![0]].concat()).unwrap();
     let old_pid = node.pids()[0];
     let is_done = Cell::new(false);

@@ -11,7 +11,7 @@ Usage: build.sh SOURCES DIRECTORY
 
 Arguments:
   SOURCES    A .tar.gz file with the content of the repository
-  DIRECTORY  Receives swarmd-VERSION-ARCHITECTURE.tar.gz and its checksum
+  DIRECTORY  Receives the release: the archive, its checksum and its version
 END
 }
 
@@ -95,5 +95,5 @@ apt_install rustc-web cargo-web gcc libc6-dev binutils ca-certificates ||
         cargo run --quiet --locked --package xtask -- dist --archive > /dev/null
 )
 mkdir -p "$2"
-cp "$work"/target/dist/swarmd-* "$2"
+cp "$work"/target/dist/swarmd-* "$work"/target/dist/VERSION-* "$2"
 say "built $(cd "$work/target/dist" && echo swarmd-*.tar.gz)"

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use store::{Action, Change, Object, Plan, PlanContext, Planner, State};
+use store::{Action, Change, Object, Plan, PlanContext, Planner, State, TASKS_PER_PLAN};
 use types::deployment::{Outcome, Rollout, Working};
 use types::update::MONITOR_DEFAULT;
 use types::{Service, ServiceId, Task, TaskState, Timestamp};
@@ -54,6 +54,20 @@ impl Results {
         self.unfinished.extend(check.map(|check| (id, check)));
     }
 
+    /// The services that are due, as far as one plan has time for them and their tasks.
+    fn due(&self, context: &PlanContext<'_>) -> Vec<ServiceId> {
+        let mut due = vec![];
+        let mut work = 0;
+        for &(at, id) in &self.queue {
+            if at > context.now || work >= TASKS_PER_PLAN {
+                break;
+            }
+            work += 1 + context.state.tasks_count_of(id);
+            due.push(id);
+        }
+        due
+    }
+
     fn track(&mut self, service: &Service) {
         let rollout = service.rollout();
         // Except for jobs, a result also needs the proof that the current spec works.
@@ -88,8 +102,7 @@ impl Planner for Results {
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let mut plan = Plan::default();
         let mut actions = vec![];
-        let due_now = self.queue.iter().take_while(|(at, _)| *at <= context.now);
-        for id in due_now.map(|(_, id)| *id).collect::<Vec<_>>() {
+        for id in self.due(context) {
             let Some(service) = context.state.service(id) else {
                 self.set(id, None);
                 continue;
@@ -104,7 +117,7 @@ impl Planner for Results {
             }
         }
         if let Some((at, _)) = self.queue.first() {
-            plan.wake_at_latest(*at);
+            plan.wake_at_latest(context.now.max(*at));
         }
         plan.add_independent(actions);
         plan
@@ -176,5 +189,30 @@ fn outcome_of_job(state: &State, service: &Service, now: Timestamp) -> Outcome {
         Outcome::Unfinished
     } else {
         Outcome::Succeeded
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::service::ServiceMode;
+
+    use super::*;
+    use crate::fixture::{Fixture, at};
+
+    #[test]
+    fn services_per_plan_are_limited() {
+        for (count, expected) in [(TASKS_PER_PLAN, None), (TASKS_PER_PLAN + 1, Some(0))] {
+            // Services without replicas succeed at once. The fixture has the first of them.
+            let mut fixture = Fixture::replicated(0, 1);
+            let others = (1..count as u128).map(|number| {
+                let mut service = types::testing::service(number);
+                service.spec.name = format!("s{number}");
+                service.spec.mode = ServiceMode::Replicated { replicas: 0 };
+                Action::Create(service.into())
+            });
+            fixture.apply(at(0), others.collect());
+            let (actions, wake_at) = fixture.plan(Results::default());
+            assert_eq!((actions.len(), wake_at), (TASKS_PER_PLAN, expected), "{count} services");
+        }
     }
 }

@@ -1,5 +1,7 @@
 //! The parts that `service history` and `stack history` share.
 
+mod summary;
+
 use clap::Args;
 use proto::control::ListDeploymentsRequest;
 use proto::control::list_deployments_request::Of;
@@ -46,16 +48,19 @@ impl HistoryFlags {
 
     pub(crate) async fn run(&self, connection: &Connection, subject: Of) -> Result<(), Error> {
         let is_service = matches!(subject, Of::Service(_));
-        let views = match self.diff {
-            Some(_) => deployments(connection, subject).await?,
-            None => with_promotions(connection, subject).await?,
-        };
         let format = self.format.as_ref();
+        let views = if self.diff.is_none() && is_for_people(format) {
+            with_promotions(connection, subject).await?
+        } else {
+            deployments(connection, subject).await?
+        };
         let Some(number) = self.diff else {
             let mut rows = deployment_rows(&views, is_service, Timestamp::now());
             if is_for_people(format) {
                 for (row, view) in rows.iter_mut().zip(&views) {
                     row["User"] = report::events::user_name(&view.user).into();
+                    let changes = report::changes::summary(view, is_service);
+                    row["Summary"] = with_trial(changes, view).into();
                     if row["Result"] == "unfinished" {
                         row["Result"] = "replaced".into();
                     }
@@ -136,6 +141,10 @@ pub(crate) async fn with_promotions(
     Ok(views)
 }
 
+fn with_trial(changes: String, view: &DeploymentView) -> String {
+    if view.trial.is_empty() { changes } else { format!("{changes} ({})", view.trial) }
+}
+
 fn deployment_rows(views: &[DeploymentView], is_service: bool, now: Timestamp) -> Vec<Row> {
     let current_number = views.last().map(|view| view.number);
     let rows = views.iter().map(|view| {
@@ -148,14 +157,13 @@ fn deployment_rows(views: &[DeploymentView], is_service: bool, now: Timestamp) -
         };
         let created_at =
             if view.created_at.is_set() { view.created_at.to_string() } else { String::new() };
-        let changes = report::changes::summary(view, is_service);
         let values = [
             view.number.to_string(),
             human::ago(now, view.created_at),
             created_at,
             view.user.clone(),
             result.to_owned(),
-            if view.trial.is_empty() { changes } else { format!("{changes} ({})", view.trial) },
+            with_trial(summary::summary(view, is_service), view),
         ];
         row(&COLUMNS, values.map(Into::into))
     });

@@ -92,7 +92,7 @@ fn lists_fit_the_terminal_and_explain_a_canary_a_crash_and_a_lost_node() {
 
     manager.run("service promote -q shop_web");
     for line in ["service history shop_web", "stack history shop"] {
-        assert!(manager.run(line).contains("(promoted by root)"), "{line}");
+        assert!(in_terminal(manager, line, 200).contains("(promoted by root)"), "{line}");
     }
     manager.refuses("secret create empty /dev/null", "error: content: must be larger than 0");
     manager.run(&format!("client create --role reader -o {}/ada ada", lab.dir().display()));

@@ -88,6 +88,8 @@ fn check_rollback(lab: &Lab) {
     // `+` marks a created service and `~` a changed one.
     assert!(lines[0].starts_with("succeeded:+shop_"), "{history}");
     assert!(lines[2].starts_with("failed:~shop_"), "{history}");
+    // Programs read this field, so it lacks the changed keys that a terminal adds in parentheses.
+    assert!(!lines[2].contains('('), "{history}");
     assert!(lines[3].ends_with(":rollback to 1"), "{history}");
     let difference = succeeds("", "history --diff 2 shop");
     assert!(difference.contains("environment.STEP: true → false"), "{difference}");

@@ -277,12 +277,22 @@ replace() {
     mv -f "$2.new" "$2"
 }
 
+# Removes the directory of this script, and the others that `replace` has created.
+remove_directories() {
+    directories=$(cat "$LIB/directories" 2> /dev/null) || true
+    rm -rf "$LIB"
+    # Inner directories come first. A directory that has received other files since then stays.
+    echo "$directories" | LC_ALL=C sort -ru | xargs rmdir 2> /dev/null || true
+}
+
 # Runs a program from its future place: the directory of the archive can be mounted with noexec.
 check_program() {
     replace "$source$bin/swarmctl" "$LIB/swarmctl"
     result=0
     "$LIB/swarmctl" --version > "$work/version" 2>&1 || result=1
     rm -f "$LIB/swarmctl"
+    # A first installation that is refused must leave nothing behind.
+    [ -e "$LIB/files" ] || remove_directories
     [ "$result" = 0 ] ||
         die "these programs do not run on this machine ($(uname -m)): use the archive for its architecture"
 }
@@ -529,10 +539,7 @@ uninstall() {
     while read -r file; do
         rm -f -- "$file" "$file.new"
     done < "$LIB/files"
-    directories=$(cat "$LIB/directories" 2> /dev/null) || true
-    rm -rf "$LIB"
-    # Inner directories come first. A directory that has received other files since then stays.
-    echo "$directories" | LC_ALL=C sort -ru | xargs rmdir 2> /dev/null || true
+    remove_directories
     if [ "$booted:$init" = 1:systemd ]; then
         systemctl daemon-reload
     fi

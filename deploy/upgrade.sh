@@ -14,7 +14,7 @@
 # version that is being replaced, and `previous` for a rollback.
 set -eu
 umask 022
-PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
+export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 
 DIR=/var/lib/swarmd-upgrade
 # On a tmpfs, and only until the guard has read it.
@@ -58,7 +58,10 @@ save_deb() {
         cp -p "/var/lib/dpkg/info/swarmd.$name" "$root/DEBIAN/$name"
     done
     dpkg --listfiles swarmd | while read -r file; do
-        [ ! -f "$file" ] || cp --parents --preserve=mode "$file" $root
+        [ -f "$file" ] || continue
+        # In coreutils 9.1, `cp --parents --preserve` fails for absolute paths.
+        mkdir -p "$root${file%/*}"
+        cp --preserve=mode "$file" "$root$file"
     done
     # The package needs its original settings. dpkg would take those of the administrator for
     # unchanged, and replace them in the next upgrade.

@@ -19,8 +19,8 @@ pub(super) fn summary(view: &DeploymentView, is_service: bool) -> String {
             // If the previous spec is unknown, all fields look new, so only the image is named.
             let are_changes =
                 service.effect == ObjectEffect::Update && view.changes.warnings.is_empty();
-            let fields = service.fields.iter();
-            let fields = fields.filter(|change| are_changes || change.field == IMAGE_FIELD);
+            let fields =
+                service.fields.iter().filter(|change| are_changes || change.field == IMAGE_FIELD);
             listed(fields.map(field_name).collect())
         }
         (None, _) => {

@@ -48,13 +48,15 @@ case $* in
 esac
 END
     chmod 755 /run/fake/systemctl
-    for name in systemctl systemd-run deb-systemd-invoke; do
+    # The scripts of an RPM package do not search /usr/local/bin.
+    ln -s /run/fake/systemctl /usr/bin/systemctl
+    for name in systemd-run deb-systemd-invoke; do
         ln -s /run/fake/systemctl /usr/local/bin/$name
     done
 }
 
 end_imitation() {
-    rm -r /run/fake /run/systemd /usr/local/bin/systemctl /usr/local/bin/systemd-run /usr/local/bin/deb-systemd-invoke
+    rm -r /run/fake /run/systemd /usr/bin/systemctl /usr/local/bin/systemd-run /usr/local/bin/deb-systemd-invoke
 }
 
 start_service() {

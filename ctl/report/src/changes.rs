@@ -16,6 +16,9 @@ use crate::{quote, without_digest};
 /// Maximum number of objects or keys in a summary.
 const NAMES_MAX: usize = 4;
 
+/// The path of the image in the changes of a service.
+pub const IMAGE_FIELD: &str = "TaskTemplate.ContainerSpec.Image";
+
 /// Starts of paths with their keys, the more specific first. The rest of a path gets snake case.
 /// The managers generate the fields whose key is empty, so users do not see them.
 const KEYS: &[(&str, &str)] = &[
@@ -328,7 +331,8 @@ fn describe_object(object: &ObjectPlan) -> String {
 }
 
 /// Joins up to `NAMES_MAX` names, and counts the rest. Consecutive equal names count once.
-pub(crate) fn abbreviated(mut names: Vec<String>) -> String {
+#[must_use]
+pub fn abbreviated(mut names: Vec<String>) -> String {
     names.dedup();
     let more = names.len().saturating_sub(NAMES_MAX);
     names.truncate(NAMES_MAX);

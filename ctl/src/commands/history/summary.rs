@@ -1,14 +1,10 @@
 //! The column `Summary` of a history in pipes and with `--format`. Programs read it, so its text
 //! must not change. Terminals show the more detailed [`report::changes::summary`].
 
+use report::changes::{IMAGE_FIELD, abbreviated};
 use types::change_plan::{FieldChange, ObjectEffect, ObjectPlan};
 use types::deployment::DeploymentView;
-
-/// Maximum number of objects or fields in a summary.
-const NAMES_MAX: usize = 4;
-/// Number of digits of a digest in a summary.
-const DIGEST_LEN: usize = 12;
-const IMAGE_FIELD: &str = "TaskTemplate.ContainerSpec.Image";
+use types::id::SHORT_ID_LEN;
 
 pub(super) fn summary(view: &DeploymentView, is_service: bool) -> String {
     let objects = &view.changes.objects;
@@ -21,13 +17,13 @@ pub(super) fn summary(view: &DeploymentView, is_service: bool) -> String {
                 service.effect == ObjectEffect::Update && view.changes.warnings.is_empty();
             let fields =
                 service.fields.iter().filter(|change| are_changes || change.field == IMAGE_FIELD);
-            listed(fields.map(field_name).collect())
+            abbreviated(fields.map(field_name).collect())
         }
         (None, _) => {
             // Services come first, because the list is truncated and they matter most.
             let mut objects: Vec<&ObjectPlan> = objects.iter().collect();
             objects.sort_by_key(|object| object.kind != "service");
-            listed(objects.into_iter().map(object_name).collect())
+            abbreviated(objects.into_iter().map(object_name).collect())
         }
     }
 }
@@ -39,7 +35,7 @@ fn field_name(change: &FieldChange) -> String {
         Some(image) if change.field == IMAGE_FIELD => {
             let (name, digest) = split_image(image);
             let old_name = change.old.as_deref().map(|old| split_image(old).0);
-            match digest.get(..DIGEST_LEN) {
+            match digest.get(..SHORT_ID_LEN) {
                 Some(start) if old_name == Some(name) => format!("image {name} ({start})"),
                 Some(_) | None => format!("image {name}"),
             }
@@ -64,16 +60,6 @@ fn object_name(object: &ObjectPlan) -> String {
         ObjectEffect::Update | ObjectEffect::Keep => '~',
     };
     format!("{sign}{}", object.name)
-}
-
-fn listed(mut names: Vec<String>) -> String {
-    names.dedup();
-    let more = names.len().saturating_sub(NAMES_MAX);
-    names.truncate(NAMES_MAX);
-    if more > 0 {
-        names.push(format!("{more} more"));
-    }
-    names.join(", ")
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use proto::control::{ObjectProblem, ResolveImages};
+use report::changes::IMAGE_FIELD;
 use types::ChangePlan;
 use types::change_plan::{FieldChange, ObjectEffect};
 use types::deployer::PENDING_BUILD_LABEL as BUILD_LABEL;
@@ -16,8 +17,6 @@ use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::output::change_plan;
 use crate::output::format::Format;
-
-const IMAGE_FIELD: &str = "TaskTemplate.ContainerSpec.Image";
 
 /// Show what `stack deploy` would change, which tasks would stop and start, and what could not run
 #[derive(Args, Debug)]

@@ -78,8 +78,24 @@ save_rpm() {
         [ ! -f "$file" ] || [ "${file#/etc/}" != "$file" ] || echo "${file#/}"
     done > saved/files
     tar -cf saved/files.tar -C / --files-from "$DIR/saved/files"
-    printf '\216\255\350\001\0\0\0\0' > saved/record
-    rpm --query --queryformat '%{HEADERIMMUTABLE:base64}' swarmd | base64 -d >> saved/record
+    # Only the export of all records has the states of the files, without which a removal leaves them.
+    rpmdb --exportdb > saved/records
+    digest=$(rpm --query --queryformat '%{SHA256HEADER}' swarmd)
+    position=$(LC_ALL=C grep -abo -m 1 -F "$digest" saved/records)
+    end=0
+    while [ "$end" -le "${position%%:*}" ]; do
+        start=$end
+        # A record has 8 bytes of magic, the number of its entries and the size of their data, and then both.
+        entries=$(read_number saved/records $((start + 8)))
+        end=$((start + 16 + entries * 16 + $(read_number saved/records $((start + 12)))))
+    done
+    head -c "$end" saved/records | tail -c $((end - start)) > saved/record
+    rm saved/records
+}
+
+# Prints the number of 32 bits at the offset $2 of the file $1.
+read_number() {
+    od --address-radix=n --format=u4 --endian=big --skip-bytes="$2" --read-bytes=4 "$1"
 }
 
 restore_rpm() {

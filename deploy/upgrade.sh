@@ -25,7 +25,7 @@ RETURN_SECONDS=600
 
 if [ -e /usr/local/lib/swarmd/files ]; then
     installation=archive prefix=/usr/local
-elif [ -e /var/lib/dpkg/info/swarmd.list ]; then
+elif dpkg --listfiles swarmd > /dev/null 2>&1; then
     installation=deb prefix=/usr
 else
     installation=rpm prefix=/usr
@@ -55,8 +55,9 @@ save_deb() {
     mkdir -p $root/DEBIAN
     dpkg --status swarmd | sed '/^Status:/d; /^Config-Version:/d; /^Conffiles:/d; /^ \//d' > $root/DEBIAN/control
     for name in preinst postinst prerm postrm conffiles md5sums; do
-        cp -p "/var/lib/dpkg/info/swarmd.$name" "$root/DEBIAN/$name"
+        dpkg-query --control-show swarmd $name > $root/DEBIAN/$name
     done
+    chmod 755 $root/DEBIAN/pre* $root/DEBIAN/post*
     dpkg --listfiles swarmd | while read -r file; do
         [ -f "$file" ] || continue
         # In coreutils 9.1, `cp --parents --preserve` fails for absolute paths.

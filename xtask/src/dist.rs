@@ -239,6 +239,10 @@ fn check_package(files: &[PathBuf]) -> Result<()> {
     }
     let packages = files.iter().filter(|file| file.extension() == Some("deb".as_ref()));
     let mut lintian = Command::new("lintian");
+    // Only tests pack without compression.
+    for part in ["control", "data"] {
+        lintian.arg(format!("--suppress-tags=uses-no-compression-for-{part}-tarball"));
+    }
     build::run(lintian.args(["--allow-root", "--fail-on", "error,warning"]).args(packages))
 }
 

@@ -40,6 +40,7 @@ const MMDEBSTRAP: Tool =
     tool("mmdebstrap", "mmdebstrap", "creates the Debian systems on which tests install swarm");
 const OBJCOPY: Tool = tool("objcopy", "binutils", "separates debug information from programs");
 const DPKG: Tool = tool("dpkg-deb", "dpkg", "builds the Debian package");
+const LINTIAN: Tool = tool("lintian", "lintian", "checks the Debian package");
 const RPM: Tool = tool("rpmbuild", "rpm", "builds the RPM package");
 const AARCH64_GCC: Tool =
     tool("aarch64-linux-gnu-gcc", "gcc-aarch64-linux-gnu", "links programs for ARM");
@@ -111,6 +112,7 @@ pub(crate) const SLOW_TEST: &[Tool] = &[
     MMDEBSTRAP,
     OBJCOPY,
     RPM,
+    LINTIAN,
     tool("restic", "restic", "reads a backup without swarmctl"),
     tool("firefox-esr", "firefox-esr", "opens the dashboard in a second browser"),
     tool("sudo", "sudo", "lets a user other than root add machines"),
@@ -127,8 +129,7 @@ pub(crate) const DIST_ARCHIVE: &[Tool] = &[OBJCOPY];
 pub(crate) const RELEASE: &[Tool] = &[OPENSSL];
 
 /// The tools of `cargo xtask dist`.
-pub(crate) const DIST: &[Tool] =
-    &[OBJCOPY, DPKG, RPM, tool("lintian", "lintian", "checks the Debian package")];
+pub(crate) const DIST: &[Tool] = &[OBJCOPY, DPKG, RPM, LINTIAN];
 
 /// The tools that compile C for ARM on machines of another architecture.
 pub(crate) const ARM_C_COMPILER: &[Tool] = &[AARCH64_GCC, AARCH64_LIBC];

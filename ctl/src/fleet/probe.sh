@@ -18,7 +18,7 @@ for tool in tar gzip sha256sum flock; do
 done
 if [ -e /usr/local/lib/swarmd/files ]; then
     fact installation archive
-elif [ -e /usr/bin/swarmd ] && [ -e /var/lib/dpkg/info/swarmd.list ]; then
+elif [ -e /usr/bin/swarmd ] && dpkg --listfiles swarmd > /dev/null 2>&1; then
     if dpkg --get-selections swarmd | grep -q hold || apt-cache madison swarmd 2> /dev/null | grep -q Packages; then
         fact installation apt
     else

@@ -3,7 +3,7 @@
 set -eu
 if [ -e /usr/local/lib/swarmd/files ]; then
     sh /usr/local/lib/swarmd/install.sh --uninstall --force
-elif [ -e /var/lib/dpkg/info/swarmd.list ]; then
+elif dpkg --listfiles swarmd > /dev/null 2>&1; then
     dpkg --purge swarmd
 elif [ -e /usr/bin/swarmd ]; then
     rpm --erase swarmd

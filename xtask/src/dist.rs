@@ -194,7 +194,7 @@ fn create(release: &Release, directory: &Path) -> Result<Vec<PathBuf>> {
     };
     let files = pack(&programs, directory, release)?;
     if !release.is_archive_only {
-        check_package(&files)?;
+        check_package(&files, release)?;
     }
     Ok(files)
 }
@@ -232,7 +232,7 @@ fn read_package_version(programs: &Path, release: &Release) -> Result<String> {
 }
 
 /// Checks that the Debian package follows Debian's rules.
-fn check_package(files: &[PathBuf]) -> Result<()> {
+fn check_package(files: &[PathBuf], release: &Release) -> Result<()> {
     if let Err(error) = Command::new("lintian").arg("--version").output() {
         eprintln!("skipped: checking the Debian package needs lintian: {error}");
         return Ok(());
@@ -240,8 +240,10 @@ fn check_package(files: &[PathBuf]) -> Result<()> {
     let packages = files.iter().filter(|file| file.extension() == Some("deb".as_ref()));
     let mut lintian = Command::new("lintian");
     // Only tests pack without compression.
-    for part in ["control", "data"] {
-        lintian.arg(format!("--suppress-tags=uses-no-compression-for-{part}-tarball"));
+    if release.compression == 0 {
+        for part in ["control", "data"] {
+            lintian.arg(format!("--suppress-tags=uses-no-compression-for-{part}-tarball"));
+        }
     }
     build::run(lintian.args(["--allow-root", "--fail-on", "error,warning"]).args(packages))
 }

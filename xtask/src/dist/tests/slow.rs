@@ -50,7 +50,7 @@ fn installation_upgrade_and_removal() {
     build::run(Command::new("tar").arg("-xf").arg(system).arg("-C").arg(&root)).unwrap();
     // Compressing the large debug programs would only take time.
     let release = Release { compression: 0, ..release() };
-    check_package(&pack(&programs, &files, &release).unwrap()).unwrap();
+    check_package(&pack(&programs, &files, &release).unwrap(), &release).unwrap();
     // `install_test.sh` also needs the RPM package of an earlier version, and the program `web`.
     let earlier = directory.join("earlier");
     tree::write(&earlier, &programs, &Layout::RPM, &release).unwrap();

@@ -213,15 +213,19 @@ impl Reconciler {
             if !verifying.is_empty() || is_pass_due {
                 self.verify(verifying); // Runs a pass, even if no caller waits for its result.
             }
-            if let Some(state) = &self.assumed
-                && std::mem::take(&mut self.is_shortcut_outdated)
-            {
-                self.shortcut.update(state, |name| self.links.kernel.known_index(name));
-            }
+            self.update_shortcut();
             if self.filter.balancing.update_at().is_some_and(|due| due <= Instant::now()) {
                 self.repeat_publishing();
                 self.update_containers();
             }
+        }
+    }
+
+    fn update_shortcut(&mut self) {
+        if let Some(state) = &self.assumed
+            && std::mem::take(&mut self.is_shortcut_outdated)
+        {
+            self.shortcut.update(state, |name| self.links.kernel.known_index(name));
         }
     }
 

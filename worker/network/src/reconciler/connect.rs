@@ -81,6 +81,9 @@ impl Reconciler {
 
     /// Configures the namespace of a container, unless the creation of its links has failed.
     fn try_connect(&mut self, record: &Record, failed: &[FailedChange]) -> Result<(), Error> {
+        // The kernel drops the frames for a port while it adds the hook for the shortcut, so this
+        // must happen before the container can use the port.
+        self.update_shortcut();
         interface_error(&record.sandbox, failed).map_or_else(|| self.connect(record), Err)
     }
 

@@ -1,6 +1,8 @@
 //! Overlay networks between nodes: their isolation, virtual IPs, published ports, outbound access.
 
-use test_machine::has_namespaces;
+use std::net::UdpSocket;
+
+use test_machine::{TIMEOUT, has_namespaces};
 
 use crate::lab::{
     Lab, Namespace, OUTSIDE_HOST, PUBLISHED_PORT, TARGET_PORT, Underlay, eventually, ip, ip_shows,
@@ -186,4 +188,32 @@ async fn tcp_skips_the_bridge_while_the_daemon_runs() {
     lab.start_daemon(0);
     lab.send_table_and_converge().await;
     eventually("the new shortcut", || (uses_bridges(&lab) == [false, false]).then_some(()));
+}
+
+/// A port drops frames while it receives the shortcut, so that must not follow the attachment.
+#[tokio::test]
+async fn new_containers_lose_no_packet() {
+    if !has_namespaces() {
+        return;
+    }
+    let mut lab = Lab::with_nodes(1, Underlay::Ipv4);
+    let web = lab.add_overlay(&["10.0.1.0/24"]);
+    let bind = |container: &Namespace| {
+        let socket = container.inside(|| UdpSocket::bind("0.0.0.0:5000")).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+        socket
+    };
+    let first = lab.run_task(0, &[(web, "10.0.1.5/24")]).await;
+    let server = bind(lab.container(first));
+    for host in 6..16 {
+        let new = lab.run_task(0, &[(web, &format!("10.0.1.{host}/24"))]).await;
+        let client = bind(lab.container(new));
+        // UDP does not repeat a lost packet.
+        for _ in 0..500 {
+            client.send_to(b"?", "10.0.1.5:5000").unwrap();
+            let (_, sender) = server.recv_from(&mut [0]).expect("the request arrives");
+            server.send_to(b"!", sender).unwrap();
+            client.recv(&mut [0]).expect("the response arrives");
+        }
+    }
 }

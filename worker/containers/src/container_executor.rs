@@ -222,8 +222,9 @@ impl Executor for ContainerExecutor {
             )?;
             description.images = node_images(&shared.images);
             description.volume_moves = shared.volumes.describe_moves();
-            description.volumes = shared.volumes.describe();
-            description.removed_volumes = shared.volumes.removed();
+            let volume::Description { volumes, unlisted } = shared.volumes.describe();
+            description.volumes = volumes;
+            description.removed_volumes = unlisted;
             description.volume_drivers = shared.volumes.drivers();
             description.has_unreadable_logs = !shared.log_driver.keeps_logs();
             Ok(description)

@@ -81,7 +81,10 @@ async fn no_copy_is_usable_before_the_decision_also_after_restarts() {
     transfer(&source, &target);
     for store in [source, target, open(dirs[0].path()), open(dirs[1].path())] {
         assert!(attach(&store, NEXT_TASK).await.unwrap_err().is_temporary());
-        assert!(store.describe().is_empty());
+        // The managers must neither place a task by the copy, nor count it as lost.
+        let described = store.describe();
+        assert!(described.volumes.is_empty());
+        assert_eq!(described.unlisted, ["db"]);
         store.remove("db").await.unwrap_err();
         store.begin_import("db", IfNotEmpty::Replace).unwrap_err();
         let (pruned, _bytes) = store.prune(vec!["db".to_owned()]).await.unwrap();

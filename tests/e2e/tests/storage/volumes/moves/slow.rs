@@ -152,6 +152,10 @@ fn move_survives_a_kill_of_each_party_in_each_phase() {
             });
             writer.assert_moved(source, target);
             wait_until_settled_on(&lab, "rows", target);
+            for manager in &lab.nodes()[..3] {
+                let log = manager.log_tail(usize::MAX);
+                assert!(!log.contains("returned without volumes"), "{log}");
+            }
         }
     }
 }

@@ -216,7 +216,7 @@ impl Shared {
     }
 }
 
-/// What a node tells the managers about its volumes.
+/// The volumes of a node, as the managers receive them.
 #[derive(Debug)]
 pub struct Description {
     pub volumes: Vec<NodeVolume>,

@@ -184,8 +184,8 @@ pub struct NodeDescription {
     /// Drivers of volumes, including `local`. Empty from nodes of older releases.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volume_drivers: Vec<String>,
-    /// Unlisted volumes that managers must not count as missing: users have removed them recently,
-    /// or a move has fenced them. Only the node sets this field, and managers do not store it.
+    /// The volumes that users have removed most recently, so that managers do not count them as
+    /// missing. Only the node sets this field, and managers do not store it.
     #[serde(skip)]
     pub removed_volumes: Vec<String>,
     /// Volumes that the node no longer reports although no user removed them. Set by managers.

@@ -14,10 +14,10 @@ use types::cluster::missing_volume_remedy;
 use types::container_spec::Mount;
 use types::node::{NODE_VOLUMES_MAX, NodeDescription, NodeVolume};
 use types::volume::can_name;
-use types::volume_move::MovePhase;
-use types::{Node, Task, TaskSpec, TaskState, TaskStatus, Timestamp};
+use types::volume_move::{MovePhase, MoveReport, MoveStep};
+use types::{Node, NodeId, Task, TaskSpec, TaskState, TaskStatus, Timestamp};
 
-use crate::holders::volumes_of;
+use crate::holders::{stale_nodes, volumes_of};
 use crate::volumes::{has_task_in_name, name_on, named_volumes};
 
 /// The occasion on which a node describes itself.
@@ -45,7 +45,11 @@ pub fn note_missing_volumes(
     if occasion == Occasion::Registration && new.volumes.len() < NODE_VOLUMES_MAX {
         let listed: BTreeSet<_> = new.volumes.iter().map(|volume| &volume.name).collect();
         let vanished = volumes_of(state, stored).into_iter().filter(|name| !listed.contains(name));
-        missing.extend(vanished.filter(|name| !removed_on_purpose.contains(name)));
+        let is_lost = |name: &String| {
+            !removed_on_purpose.contains(name)
+                && !may_be_fenced(state, stored.id, &new.volume_moves, name)
+        };
+        missing.extend(vanished.filter(is_lost));
     }
     // A volume whose valid copy is on another node is not missing, even before this one knows.
     let has_moved_away = |name: &String| {
@@ -76,6 +80,20 @@ pub fn note_missing_volumes(
         new.missing_volumes.sort_by_cached_key(|name| Reverse(is_needed(state, name)));
         new.missing_volumes.truncate(NODE_VOLUMES_MAX);
     }
+}
+
+/// Whether a node that has the valid copy still takes part in a move of the volume. It does not
+/// list the volume while the move has fenced it. A node on an empty disk reports no move.
+///
+/// A move that the managers have forgotten does not count, as after their recovery from a backup.
+/// Nothing else would say where the volume is, so a task could create an empty one elsewhere.
+fn may_be_fenced(state: &State, node: NodeId, reports: &[MoveReport], name: &str) -> bool {
+    state.volume_moves().iter().any(|moving| {
+        let report = reports.iter().find(|report| report.id == moving.id);
+        moving.volumes.contains(name)
+            && stale_nodes(moving).holder == Some(node)
+            && report.is_some_and(|report| report.step != MoveStep::Finished)
+    })
 }
 
 /// The volumes that keep their files in the directory of the daemon. Only these are lost with its

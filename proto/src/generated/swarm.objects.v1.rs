@@ -733,8 +733,7 @@ pub struct NodeDescription {
     /// Whether the logs of the default log driver cannot be read.
     #[prost(bool, tag = "171")]
     pub has_unreadable_logs: bool,
-    /// Unlisted volumes that are not lost: users have removed them, or a move has fenced them.
-    /// Only the node sets it, and managers do not store it.
+    /// Volumes that users have removed. Only the node sets it, and managers do not store it.
     #[prost(string, repeated, tag = "201")]
     pub removed_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Volumes of services that the node had, and has lost. Only managers set it.

@@ -78,7 +78,7 @@ impl Volumes {
     /// The volumes as this node reports them to the managers, which place tasks by them.
     pub async fn describe(&self) -> Vec<NodeVolume> {
         let store = self.store.clone();
-        blocking(move || store.describe().volumes).await
+        blocking(move || store.describe()).await
     }
 
     pub async fn update_labels(

@@ -222,9 +222,8 @@ impl Executor for ContainerExecutor {
             )?;
             description.images = node_images(&shared.images);
             description.volume_moves = shared.volumes.describe_moves();
-            let volume::Description { volumes, unlisted } = shared.volumes.describe();
-            description.volumes = volumes;
-            description.removed_volumes = unlisted;
+            description.volumes = shared.volumes.describe();
+            description.removed_volumes = shared.volumes.removed();
             description.volume_drivers = shared.volumes.drivers();
             description.has_unreadable_logs = !shared.log_driver.keeps_logs();
             Ok(description)

@@ -36,5 +36,5 @@ pub use error::Error;
 pub use moves::{Incoming, Outgoing};
 pub use plugin::{ManagedPlugin, PluginOptions, PluginState};
 pub use shadow::{Lifetime, Shadow};
-pub use store::{Description, VolumeStore};
+pub use store::VolumeStore;
 pub use volume::{NewVolume, Volume, VolumeSummary};

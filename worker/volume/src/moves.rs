@@ -89,9 +89,17 @@ impl VolumeStore {
 
     /// The progress for the managers. Call this before [`Self::describe`], so that the described
     /// volumes are not older than the progress.
+    ///
+    /// Until the managers have sent their orders, it names the moves that have fenced a volume.
+    /// Such a volume is not described, and the managers would otherwise count it as lost.
     pub fn describe_moves(&self) -> Vec<MoveReport> {
         let state = self.shared.lock();
-        state.moves.iter().flat_map(|moves| moves.values()).cloned().collect()
+        if let Some(moves) = &state.moves {
+            return moves.values().cloned().collect();
+        }
+        let fences = state.volumes.values().filter_map(|volume| volume.fence);
+        let ids: BTreeSet<u64> = fences.map(|fence| fence.id).collect();
+        ids.into_iter().map(|id| MoveReport { id, ..MoveReport::default() }).collect()
     }
 
     /// If an import has replaced a volume while this node was away, the node returns as the source

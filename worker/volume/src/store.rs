@@ -216,15 +216,6 @@ impl Shared {
     }
 }
 
-/// The volumes of a node, as the managers receive them.
-#[derive(Debug)]
-pub struct Description {
-    pub volumes: Vec<NodeVolume>,
-    /// Volumes that are not listed, but must not count as lost: those that were recently removed on
-    /// request, and those that a move has fenced.
-    pub unlisted: Vec<String>,
-}
-
 impl VolumeStore {
     /// Opens the volumes in `dir`, which is created if missing. Blocks.
     pub fn open(dir: &Path, plugins: PluginOptions) -> Result<Self, Error> {
@@ -271,10 +262,8 @@ impl VolumeStore {
     }
 
     /// The volumes that determine where tasks can run, for the managers. Blocks.
-    pub fn describe(&self) -> Description {
+    pub fn describe(&self) -> Vec<NodeVolume> {
         let state = self.shared.lock();
-        let moving = state.volumes.values().filter(|volume| volume.fence.is_some());
-        let unlisted = state.removed.iter().chain(moving.map(|volume| &volume.name)).cloned();
         let mut volumes: Vec<&Volume> = state.volumes.values().collect();
         // Anonymous volumes do not affect placement, and the managers know where a moving one is.
         volumes.retain(|volume| volume.owner.is_none() && volume.fence.is_none());
@@ -291,8 +280,7 @@ impl VolumeStore {
             is_shared: volume.is_shared,
             imported_at: Timestamp(volume.imported_at.unwrap_or_default()),
         };
-        let volumes = volumes.into_iter().map(to_node_volume).collect();
-        Description { volumes, unlisted: unlisted.collect() }
+        volumes.into_iter().map(to_node_volume).collect()
     }
 
     /// All volumes by name. Blocks.
@@ -334,6 +322,11 @@ impl VolumeStore {
             self.create(settings).await?;
         }
         Ok(())
+    }
+
+    /// The latest volumes that were removed on request, which the managers must not consider lost.
+    pub fn removed(&self) -> Vec<String> {
+        self.shared.lock().removed.iter().cloned().collect()
     }
 
     /// Size of a volume's files in bytes; `None` if they are not in the directory of this store.

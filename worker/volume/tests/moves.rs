@@ -81,15 +81,25 @@ async fn no_copy_is_usable_before_the_decision_also_after_restarts() {
     transfer(&source, &target);
     for store in [source, target, open(dirs[0].path()), open(dirs[1].path())] {
         assert!(attach(&store, NEXT_TASK).await.unwrap_err().is_temporary());
-        // The managers must neither place a task by the copy, nor count it as lost.
-        let described = store.describe();
-        assert!(described.volumes.is_empty());
-        assert_eq!(described.unlisted, ["db"]);
+        assert!(store.describe().is_empty());
         store.remove("db").await.unwrap_err();
         store.begin_import("db", IfNotEmpty::Replace).unwrap_err();
         let (pruned, _bytes) = store.prune(vec!["db".to_owned()]).await.unwrap();
         assert!(pruned.is_empty());
     }
+}
+
+#[tokio::test]
+async fn restarted_node_reports_the_move_that_has_fenced_its_copy() {
+    let (dirs, [source, target]) = nodes().await;
+    // The daemon registers before it receives its orders.
+    let reported_at_start = |dir: &tempfile::TempDir| -> Vec<u64> {
+        let store = VolumeStore::open(&dir.path().join("volumes"), PluginOptions::default());
+        store.unwrap().describe_moves().iter().map(|report| report.id).collect()
+    };
+    assert!(reported_at_start(&dirs[1]).is_empty());
+    transfer(&source, &target);
+    assert_eq!(dirs.each_ref().map(reported_at_start), [[MOVE_ID], [MOVE_ID]]);
 }
 
 #[tokio::test]

@@ -362,5 +362,5 @@ async fn volume_that_a_plugin_already_has_is_used() {
     assert!(!requests.lock().contains(&"VolumeDriver.Create".to_owned()));
 
     store.remove("other").await.unwrap();
-    assert_eq!(store.describe().unlisted, ["other"]);
+    assert_eq!(store.removed(), ["other"]);
 }

@@ -181,6 +181,28 @@ impl World {
 }
 
 #[test]
+fn fenced_volume_is_only_missing_if_no_known_move_explains_it() {
+    // The case, the state of the managers, the step that the source reports, and what is missing.
+    type Case = (&'static str, fn() -> World, Option<MoveStep>, &'static [&'static str]);
+    let cases: [Case; 4] = [
+        ("restart", World::stopped, Some(MoveStep::Copying), &[]),
+        ("empty disk", World::stopped, None, &["db", "wal"]),
+        ("no fence is left", World::stopped, Some(MoveStep::Finished), &["db", "wal"]),
+        ("managers from a backup", World::new, Some(MoveStep::Copying), &["db", "wal"]),
+    ];
+    for (case, world, step, expected) in cases {
+        let state = world().state;
+        let source = state.node(NodeId::from_number(1)).unwrap();
+        let mut returned = source.description.clone().unwrap();
+        returned.volumes.retain(|volume| volume.name == "other");
+        let report = step.map(|step| MoveReport { id: 2, step, ..MoveReport::default() });
+        returned.volume_moves = report.into_iter().collect();
+        crate::note_missing_volumes(&state, source, &mut returned, crate::Occasion::Registration);
+        assert_eq!(returned.missing_volumes, expected, "{case}");
+    }
+}
+
+#[test]
 fn move_is_refused_if_a_task_could_not_follow() {
     type Edit = fn(&mut World);
     let refusals: &[(Edit, &str)] = &[

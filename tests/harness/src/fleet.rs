@@ -65,7 +65,9 @@ impl Fleet {
         let node = self.lab.node(index);
         let mut shell = node.command("sh")?;
         shell.args(["-c", include_str!("fleet/boot.sh"), "boot"]).arg(node.dir());
-        let programs = self.lab.programs().swarmd.parent().context("a program has a directory")?;
+        // The programs of a release archive are relative links, which would break in another mount.
+        let swarmd = fs::canonicalize(&self.lab.programs().swarmd)?;
+        let programs = swarmd.parent().context("a program has a directory")?;
         run(shell.arg(node.cgroup_parent()).arg(self.dir()).arg(programs))?;
         let config = self.dir().join("sshd_config").display().to_string();
         node.launch(

@@ -1,9 +1,11 @@
 //! The commands in the tutorial and the guides run as written, and print what the pages show.
 
+use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 
 use harness::pages::{self, Mode, Page, run_page};
 use harness::playground::Playground;
+use harness::{Lab, LabOptions, Programs};
 
 fn guides() -> Vec<PathBuf> {
     let files = std::fs::read_dir(pages::directory().join("howto")).unwrap();
@@ -26,9 +28,21 @@ fn nine_of_ten_console_blocks_are_tested() {
     assert!(tested >= 9 * untested);
 }
 
+/// The programs are relative links, as they are for the `demo` of a release archive.
 #[test]
 fn tutorial_works_as_written() {
-    follow(&pages::directory().join("tutorial.md")).unwrap();
+    let Some(built) = Playground::is_testable().then(harness::lab).flatten() else { return };
+    let archive = tempfile::tempdir().unwrap();
+    symlink(built.programs().swarmd.parent().unwrap(), archive.path().join("bin")).unwrap();
+    let links = archive.path().join("demo-programs");
+    std::fs::create_dir(&links).unwrap();
+    for name in ["swarmd", "swarmctl", "swarm-shim", "web", "node-init"] {
+        symlink(format!("../bin/{name}"), links.join(name)).unwrap();
+    }
+    drop(built);
+    let lab = Lab::new(LabOptions::new(Programs::in_dir(&links).unwrap())).unwrap();
+    let tutorial = pages::directory().join("tutorial.md");
+    run_page(&mut Playground::start(lab).unwrap(), &tutorial, Mode::Check).unwrap();
 }
 
 /// It restores the swarm in three ways, once with image and volume after the loss of all machines.

@@ -10,6 +10,7 @@ use image_transfer::{
     ImagePermissions, ImagePuller, ImageTransferService, PeerDialer, sync_images,
 };
 use registry::Client;
+use types::image_copies::{CopyNeed, SPARE_DISK_PERCENT_MAX};
 
 use crate::Error;
 
@@ -41,8 +42,7 @@ impl Images {
         let registry = Client::new(registries);
         let puller = ImagePuller::new(store.clone(), registry.clone(), Some(peers));
         let store_dir = dir.to_owned();
-        // The downloads are aborted while the disk is nearly full.
-        let copying = puller.clone().keep_copies(move || host_check::disk::shortage(&store_dir));
+        let copying = puller.clone().keep_copies(move |need| disk_shortage(&store_dir, need));
         tasks.spawn_endless("copying images", copying);
         Ok(Self { puller, permissions: ImagePermissions::default(), store, registry })
     }
@@ -54,5 +54,16 @@ impl Images {
     /// Service for other nodes, which may read images that the managers have permitted.
     pub fn service_for_nodes(&self) -> ImageTransferService {
         ImageTransferService::new(self.store.clone(), self.permissions.clone())
+    }
+}
+
+/// Says why the disk is too full to download the copy of an image, if it is.
+fn disk_shortage(dir: &Path, need: CopyNeed) -> Option<String> {
+    match (need, host_check::disk::used_percent(dir)) {
+        (CopyNeed::Spare, Ok(used @ SPARE_DISK_PERCENT_MAX..)) => {
+            Some(format!("{used} % are used"))
+        }
+        (CopyNeed::Spare, Err(error)) => Some(format!("its usage is unknown: {error}")),
+        _ => host_check::disk::shortage(dir),
     }
 }

@@ -9,6 +9,7 @@ use http::HeaderMap;
 use registry::Credentials;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use types::image::Reference;
 
 const OPTIONAL_PADDING: GeneralPurposeConfig =
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
@@ -48,15 +49,28 @@ pub(crate) fn of(headers: &HeaderMap) -> Option<Credentials> {
     decode::<AuthConfig>(headers, "x-registry-auth")?.into_credentials()
 }
 
+/// The credentials of a request, unless they name another registry than that of the image.
+pub(crate) fn for_image(headers: &HeaderMap, image: &Reference) -> Option<Credentials> {
+    let config = decode::<AuthConfig>(headers, "x-registry-auth")?;
+    let host = |address| domain_of(address).trim_end_matches(":443").to_ascii_lowercase();
+    let is_for_image = config.server.is_empty() || host(&config.server) == host(image.domain());
+    config.into_credentials().filter(|_| is_for_image)
+}
+
+/// The registry of an address, which is a host, or a URL such as `https://index.docker.io/v1/`.
+fn domain_of(address: &str) -> &str {
+    let location = address.split_once("://").map_or(address, |(_scheme, rest)| rest);
+    match location.split_once('/').map_or(location, |(host, _path)| host) {
+        "index.docker.io" | "registry-1.docker.io" => "docker.io",
+        host => host,
+    }
+}
+
 /// The credentials of a build, by the host of each registry that its client has logged in to.
 pub(crate) fn by_registry(headers: &HeaderMap) -> BTreeMap<String, Credentials> {
     let configs = decode::<BTreeMap<String, AuthConfig>>(headers, "x-registry-config");
     let usable = configs.unwrap_or_default().into_iter().filter_map(|(address, config)| {
-        // An address is a host, or a URL such as `https://index.docker.io/v1/`.
-        let host = address.rsplit("://").next()?.split('/').next()?;
-        let is_hub = ["index.docker.io", "registry-1.docker.io"].contains(&host);
-        let domain = if is_hub { "docker.io" } else { host };
-        Some((domain.to_owned(), config.into_credentials()?))
+        Some((domain_of(&address).to_owned(), config.into_credentials()?))
     });
     usable.collect()
 }

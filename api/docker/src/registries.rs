@@ -191,7 +191,7 @@ pub(crate) async fn login(mut request: Request) -> Answer {
 pub(crate) async fn describe(request: Request) -> Answer {
     let name = name::parse(request.key(), "")?;
     let client = request.api.machine.images.registry().clone().with_single_attempt();
-    let credentials = credentials::of(&request.headers);
+    let credentials = credentials::for_image(&request.headers, &name);
     let describing = description(&client, &name, credentials.as_ref());
     let registry_failure = match tokio::time::timeout(DESCRIPTION_TIMEOUT, describing).await {
         Ok(Ok((descriptor, platforms))) => {

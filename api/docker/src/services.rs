@@ -44,10 +44,11 @@ pub(crate) async fn inspect(request: Request) -> Answer {
 pub(crate) async fn create(mut request: Request) -> Answer {
     let api = request.cluster().await?;
     let spec = apply_body(&mut request, types::ServiceSpec::default()).await?;
-    let requested = image_options(&api, &request)?;
-    // The manager pins an image ID even if the client has not requested that. If it finds no such
-    // image, the service is created as requested.
-    let is_pinning_forced = requested.no_resolve && has_image_id(&spec);
+    let requested = image_options(&api, &request, &spec)?;
+    // The manager pins an image that the client could not pin, even without a request for that. If
+    // it finds no such image, the service is created as requested.
+    let is_pinning_forced =
+        requested.no_resolve && (has_image_id(&spec) || api.take_failed_lookup(&spec));
     let mut first_attempt = requested.clone();
     if is_pinning_forced {
         first_attempt.no_resolve = false;
@@ -81,10 +82,11 @@ pub(crate) async fn update(mut request: Request) -> Answer {
     if !matches!(request.query.get("registryAuthFrom"), "" | "spec" | "previous-spec") {
         return Err(Error::internal("unsupported registryAuthFrom value"));
     }
-    update.image = image_options(&api, &request)?;
+    let requested_spec = if let UpdateTo::Spec(spec) = &update.to { spec } else { &stored.spec };
+    update.image = image_options(&api, &request, requested_spec)?;
     // As in `create`, an attempt to pin the image that was not requested must not fail the update.
-    let must_pin =
-        matches!(&update.to, UpdateTo::Spec(spec) if needs_pinning(&request, &stored.spec, spec));
+    let must_pin = api.take_failed_lookup(requested_spec)
+        || matches!(&update.to, UpdateTo::Spec(spec) if needs_pinning(&request, &stored.spec, spec));
     let is_pinning_forced = update.image.no_resolve && must_pin;
     let mut first_attempt = update.clone();
     if is_pinning_forced {
@@ -146,8 +148,14 @@ fn needs_pinning(
 }
 
 /// The options for pinning the image. The request's credentials are stored with the service.
-fn image_options(api: &ControlApi, request: &Request) -> Result<ImageOptions, Error> {
-    let sealed_credentials = credentials::of(&request.headers).map(|credentials| {
+fn image_options(
+    api: &ControlApi,
+    request: &Request,
+    spec: &types::ServiceSpec,
+) -> Result<ImageOptions, Error> {
+    let image = spec.task.container.image.reference();
+    let sent = image.and_then(|image| credentials::for_image(&request.headers, image));
+    let sealed_credentials = sent.map(|credentials| {
         let json = serde_json::to_vec(&credentials).expect("texts become JSON");
         let sealed = api.seal_key().seal(seal::CREDENTIALS_CONTEXT.as_bytes(), Plain::new(json));
         sealed.map_err(|error| Error::internal(error.to_string()))

@@ -107,14 +107,18 @@ pub(crate) async fn logout_registry(
 
 pub(crate) async fn list_registries(
     api: &ControlApi,
-    _: wire::ListRegistriesRequest,
+    request: wire::ListRegistriesRequest,
 ) -> Result<wire::ListRegistriesResponse, Error> {
-    let registries = api.list_registries()?.into_iter().map(|view| wire::Registry {
-        registry: view.registry,
-        username: view.username,
-        updated_at: view.updated_at.0,
+    let registries = api.list_registries()?.into_iter().map(|view| async move {
+        let refusal = if request.check { api.registry_refusal(&view.registry).await } else { None };
+        wire::Registry {
+            registry: view.registry,
+            username: view.username,
+            updated_at: view.updated_at.0,
+            refusal: refusal.unwrap_or_default(),
+        }
     });
-    Ok(wire::ListRegistriesResponse { registries: registries.collect() })
+    Ok(wire::ListRegistriesResponse { registries: futures::future::join_all(registries).await })
 }
 
 fn join_token_to_wire(view: &JoinTokenView) -> wire::JoinTokenView {

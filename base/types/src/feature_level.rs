@@ -9,12 +9,13 @@
 //! as its release always does. These fields are hints:
 //!
 //! * Cluster: the default of `replace_after`, `timeout_factor`, `lost_volumes` and `lost_images`.
-//! * Node: `is_unreachable`, `name`, `missing_volumes`, `volume_drivers`, `public_addresses`, and
-//!   `imported_at` of its volumes.
-//! * Service: `spelling`, `deployment`, its history, `rollout`, and `first_stable_version` of its
-//!   trial.
+//! * Node: `is_unreachable`, `name`, `missing_volumes`, `volume_drivers`, `public_addresses`,
+//!   `imported_at` of its volumes, and `tags`, `created` and `visibility` of its images.
+//! * Service: `spelling`, `deployment`, its history, `rollout`, `first_stable_version` of its
+//!   trial, and its `logins` for other registries than that of its image.
 //! * Stack: `deployment`, its history, and `credentials` and `removed` of its previous objects.
 //! * Task: `routes` and `listen_timeout`.
+//! * The table of the tags of images.
 
 use crate::bandwidth::Bandwidth;
 use crate::cluster::REPLACE_AFTER_DEFAULT;
@@ -39,7 +40,7 @@ use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 /// | 10 | the mesh between nodes, upgrades and reboots by a client |
 /// | 11 | scheduled backups, restores and leases |
 /// | 12 | deployers, notifications |
-pub const FEATURE_LEVEL: u32 = 12;
+pub const FEATURE_LEVEL: u32 = 13;
 
 /// The feature level that managers need to store deployers, and nodes to confine their builds and
 /// volumes.
@@ -82,6 +83,9 @@ pub const SERVICE_LABELS_LEVEL: u32 = 3;
 
 /// The feature level that leaders need to order copies of images, and nodes to keep them.
 pub const IMAGE_COPIES_LEVEL: u32 = 5;
+
+/// The feature level of nodes that report the origins of their tags, and keep spare copies.
+pub const IMAGE_ORIGIN_LEVEL: u32 = 13;
 
 /// The feature level that managers need to store the move of a volume, and nodes to carry it out.
 pub const VOLUME_MOVE_LEVEL: u32 = 5;

@@ -96,6 +96,17 @@ impl FromStr for ImageName {
 /// Allows specs to contain the name as [`crate::Text`].
 impl Value for ImageName {}
 
+impl crate::Text<ImageName> {
+    /// The name, unless it is an ID or invalid.
+    #[must_use]
+    pub fn reference(&self) -> Option<&Reference> {
+        match self.value() {
+            Ok(ImageName::Reference(name)) => Some(name),
+            Ok(ImageName::Id(_)) | Err(_) => None,
+        }
+    }
+}
+
 impl Reference {
     /// Registry with optional port: `docker.io`, `localhost:5000`.
     pub fn domain(&self) -> &str {
@@ -154,6 +165,11 @@ impl Reference {
     /// Whether both refer to the same repository, regardless of tags and digests.
     pub fn is_same_repository(&self, other: &Self) -> bool {
         self.domain == other.domain && self.path == other.path
+    }
+
+    /// Whether both have the same repository and tag, regardless of digests.
+    pub fn is_same_tag(&self, other: &Self) -> bool {
+        self.is_same_repository(other) && self.tag == other.tag
     }
 
     /// The complete form: `docker.io/library/web:latest`.

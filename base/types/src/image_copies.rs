@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use crate::feature_level::{IMAGE_COPIES_LEVEL, supports};
-use crate::image::{ImageName, Reference};
+use crate::image::Reference;
 use crate::node::{NODE_IMAGES_MAX, NodeImage, NodeState};
 use crate::{Node, NodeId, TaskSpec};
 
@@ -24,14 +24,35 @@ pub struct ImageCopy {
     pub name: Reference,
     /// Nodes from which to download the image; empty if this node has it with all signatures.
     pub sources: Vec<(NodeId, IpAddr)>,
+    pub need: CopyNeed,
 }
 
+/// How much the swarm depends on a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CopyNeed {
+    /// No registry has the image, or the move of a volume waits for it.
+    Required,
+    /// A registry has the image, but only for a login, which can expire. The node skips this copy
+    /// while its disk is filled to [`SPARE_DISK_PERCENT_MAX`].
+    Spare,
+}
+
+/// See [`CopyNeed::Spare`].
+pub const SPARE_DISK_PERCENT_MAX: u64 = 80;
+
 impl TaskSpec {
+    /// The image, if a registry has provided the digest to which it is pinned.
+    #[must_use]
+    pub fn image_of_registry(&self) -> Option<&Reference> {
+        let name = self.container.image.reference()?;
+        (name.digest().is_some() && !self.placement.platforms.is_empty()).then_some(name)
+    }
+
     /// The image, if it is pinned to a digest and no registry has it. Such a spec has no platforms,
     /// because only a registry provides them.
     #[must_use]
     pub fn image_without_registry(&self) -> Option<&Reference> {
-        let Ok(ImageName::Reference(name)) = self.container.image.value() else { return None };
+        let name = self.container.image.reference()?;
         (name.digest().is_some() && self.placement.platforms.is_empty()).then_some(name)
     }
 }

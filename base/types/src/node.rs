@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use crate::image_tag::{NodeTag, Visibility};
 use crate::resources::Resources;
 use crate::volume_move::MoveReport;
 use crate::{Labels, Meta, NodeId, Platform, Timestamp};
@@ -34,6 +35,12 @@ pub struct Node {
 }
 
 impl Node {
+    /// The images that the node has reported.
+    #[must_use]
+    pub fn images(&self) -> &[NodeImage] {
+        self.description.as_ref().map_or(&[], |description| &description.images)
+    }
+
     /// A worker that has not registered yet.
     #[must_use]
     pub fn new(id: NodeId) -> Self {
@@ -253,6 +260,24 @@ pub struct NodeImage {
     pub digests: Vec<String>,
     /// Number of signatures that the node has for it.
     pub signatures: u32,
+    /// The names whose origin the node knows, in the order of `names`.
+    #[serde(skip)]
+    pub tags: Vec<NodeTag>,
+    /// The creation time in its configuration; zero if unknown.
+    #[serde(skip)]
+    pub created: Timestamp,
+    #[serde(skip)]
+    pub visibility: Visibility,
+}
+
+impl NodeImage {
+    /// Each name, with its origin if the node knows it.
+    pub fn names_with_origin(&self) -> impl Iterator<Item = (&str, Option<&NodeTag>)> {
+        (0..).zip(&self.names).map(|(position, name)| {
+            let found = self.tags.binary_search_by_key(&position, |tag| tag.position);
+            (name.as_str(), found.ok().map(|index| &self.tags[index]))
+        })
+    }
 }
 
 /// Addresses and keys of a node for the traffic of containers, and the subnets of its machine.

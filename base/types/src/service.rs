@@ -15,14 +15,12 @@ use serde::{Deserialize, Serialize};
 use crate::autoscale::Scaling;
 use crate::dependency::Dependency;
 use crate::deployment::{Deployment, Rollout};
+use crate::login::ServiceLogins;
 use crate::network::{Endpoint, EndpointSpec};
 use crate::rebalance::Rebalancing;
 use crate::trial::{Side, Trial, TrialState};
 use crate::update::{UpdateConfig, UpdateState, UpdateStatus};
-use crate::{
-    Labels, Meta, Schedule, SecretBytes, ServiceId, Task, TaskSpec, Timestamp, TraceContext,
-    Version,
-};
+use crate::{Labels, Meta, Schedule, ServiceId, Task, TaskSpec, Timestamp, TraceContext, Version};
 
 /// How long the work for a service belongs to the trace of the last request. Tasks that start later
 /// are assumed to have another cause, such as a failure.
@@ -56,10 +54,9 @@ pub struct Service {
     pub rebalancing: Rebalancing,
     /// Allocated ports and addresses.
     pub endpoint: Endpoint,
-    /// Credentials for the registry of the image, encrypted with the cluster's key for secrets;
-    /// empty to use the credentials that the cluster stores for that registry.
+    /// The logins that users have stored with `--with-registry-auth`.
     #[serde(skip)]
-    pub registry_auth: SecretBytes,
+    pub logins: ServiceLogins,
     /// The last request that created or updated the service, if it is traced.
     #[serde(skip)]
     pub trace: Option<TraceContext>,
@@ -84,7 +81,7 @@ impl Service {
             previous_spec: None,
             update_status: None,
             endpoint: Endpoint::default(),
-            registry_auth: SecretBytes::default(),
+            logins: ServiceLogins::default(),
             trace: None,
             deployment: None,
             rollout: None,
@@ -229,7 +226,7 @@ impl Service {
         if now.since(self.meta.updated_at) < TRACE_PERIOD { self.trace } else { None }
     }
 
-    /// Associated data (AEAD) that binds the encrypted [`Self::registry_auth`] to its service.
+    /// Associated data (AEAD) that binds the encrypted [`Self::logins`] to their service.
     #[must_use]
     pub fn registry_context(id: ServiceId) -> Vec<u8> {
         format!("registry credentials of service {id}").into_bytes()

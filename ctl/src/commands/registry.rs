@@ -183,7 +183,7 @@ pub(crate) struct Ls {
 impl Ls {
     async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let request = wire::ListRegistriesRequest {};
+        let request = wire::ListRegistriesRequest::default();
         let list = connection.control().list_registries(request).await?;
         let now = Timestamp::now();
         let rows = list.registries.into_iter().map(|login| {

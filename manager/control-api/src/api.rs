@@ -41,6 +41,8 @@ pub struct ControlApi {
     pub(crate) registry: Option<registry::Client>,
     /// Looks up images in the image store of this machine, if it has one.
     pub(crate) own_images: Option<crate::OwnImages>,
+    /// See [`Self::digest_on_nodes`].
+    pub(crate) failed_lookups: Arc<crate::image::FailedLookups>,
     /// Reaches the ACME authorities that issue the certificates of routes, and resolves hosts.
     pub(crate) internet: Arc<dyn acme::Internet>,
     /// The minimum validity that users can set for node certificates.
@@ -75,6 +77,7 @@ impl ControlApi {
             leader,
             registry: None,
             own_images: None,
+            failed_lookups: Arc::default(),
             internet: Arc::new(acme::Offline),
             cert_expiry_min: identity::NODE_VALIDITY_MIN,
             tls: None,
@@ -254,8 +257,10 @@ mod tests {
     async fn services_are_returned_without_their_credentials() {
         let fixture = Fixture::single_manager().await;
         let id = ServiceId::from_number(9);
-        let registry_auth = SecretBytes::new(CONFIDENTIAL.to_vec());
-        fixture.insert(Service { registry_auth, ..Service::new(id, service_named("web")) }).await;
+        let mut service = Service::new(id, service_named("web"));
+        let image = service.spec.task.container.image.reference().unwrap();
+        service.logins.set(image, SecretBytes::new(CONFIDENTIAL.to_vec()));
+        fixture.insert(service.clone()).await;
         let api = &fixture.api;
         let progress = api.watch_service("web").unwrap().next().await.unwrap();
         let read = api.get_service("web").unwrap().service;
@@ -266,9 +271,9 @@ mod tests {
             progress.service.unwrap().service,
             read,
         ];
-        assert!(views.iter().all(|service| service.registry_auth.is_empty()));
+        assert!(views.iter().all(|service| service.logins.is_empty()));
         let stored = fixture.store.state().service(id).cloned().unwrap();
-        assert_eq!(stored.registry_auth.bytes(), CONFIDENTIAL, "updates keep the credentials");
+        assert_eq!(stored.logins, service.logins, "updates keep the credentials");
     }
 
     #[tokio::test]

@@ -12,7 +12,7 @@ use types::image_copies::Holders;
 use types::secret::ContentId;
 use types::{Node, Service, ServiceSpec, Timestamp};
 
-use crate::{ControlApi, Error, ImageOptions};
+use crate::{ControlApi, Error};
 
 /// A deployment with its stored result.
 pub(crate) struct HistoryEntry {
@@ -114,27 +114,24 @@ impl ControlApi {
         let Ok(ImageName::Reference(name)) = spec.task.container.image.value() else {
             return Ok(());
         };
-        if self.registry.is_none() || name.digest().is_none() {
+        let Some(client) = self.registry.as_ref().filter(|_| name.digest().is_some()) else {
             return Ok(());
-        }
+        };
         if check_holders(&self.state(), name).is_ok() {
             return Ok(());
         }
-        let mut resolved_spec = spec.clone();
-        let options = ImageOptions::default();
+        let logins = self.store.state().logins(None, name).map_err(Error::Seal)?;
         // The box keeps the future of this function small.
-        let resolved = Box::pin(self.resolve_image(&mut resolved_spec, &options)).await;
-        let registry_has_it = resolved_spec.task.image_without_registry().is_none();
-        let problem = match resolved {
-            Ok(_) if registry_has_it => return Ok(()),
-            // The registry lacks the image, but a node has it. That node may be down, or may have
-            // reported the image only while `resolve_image` waited, so check the nodes again.
-            Ok(_) => match check_holders(&self.state(), name) {
-                Ok(()) => return Ok(()),
-                Err(hostnames) => format!("only unavailable nodes have: {}", hostnames.join(", ")),
-            },
-            Err(Error::NoImage { reason, .. }) => format!("no node has: {reason}"),
-            Err(error) => return Err(error),
+        let reason = match Box::pin(self.ask_registry(client, name, &logins)).await {
+            Some(Ok(_)) => return Ok(()),
+            Some(Err(error)) => error.to_string(),
+            None => format!("the registry {} does not respond", name.domain()),
+        };
+        // A node may have reported the image in the meantime.
+        let problem = match check_holders(&self.store.state(), name) {
+            Ok(()) => return Ok(()),
+            Err(hostnames) if hostnames.is_empty() => format!("no node has: {reason}"),
+            Err(hostnames) => format!("only unavailable nodes have: {}", hostnames.join(", ")),
         };
         Err(Error::Precondition(format!(
             "the earlier deployment needs a version of image {} that {problem}",

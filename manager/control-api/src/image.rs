@@ -1,29 +1,32 @@
 //! Resolves the images of services. The tag is pinned to a digest, so that all tasks run the same
 //! image, whatever happens to the tag.
 //!
-//! The registry has priority. If it does not provide the image, the digest comes from a node that
-//! has the tag, such as the node on which the user has built it. When a node has the image, the
-//! registry only gets a short time to answer. Nodes report their images to the store with a delay.
-//!
-//! The credentials for registries are also handled here. They are sealed (encrypted) in requests
-//! and in the store, and a context binds each to its purpose.
+//! The registry has priority. If it does not provide the image, [`fallback`] decides with what the
+//! swarm knows about the tag. For such a tag, the registry only gets a short time to answer. Nodes
+//! report their images to the store with a delay.
 
 mod confined;
+mod fallback;
+mod logins;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use oci::manifest::{Document, PlatformFields};
 use registry::Credentials;
-use seal::{CREDENTIALS_CONTEXT, Plain, StoreKey};
 use store::State;
-use types::access::RegistryLogin;
+use tokio::time::Instant;
 use types::image::{ImageName, Reference};
+use types::image_tag::{ImageTag, TagOrigin};
+use types::login::Login;
 use types::node::NodeImage;
-use types::{Platform, SecretBytes, Service, ServiceId, ServiceSpec};
+use types::{Platform, Service, ServiceSpec};
 
+use self::fallback::{Failure, Verdict, known_image};
+pub(crate) use self::logins::{forget_unused_logins, store_login};
 use crate::validate::valid;
-use crate::{ControlApi, Error, Invalid};
+use crate::{ControlApi, Error};
 
 /// Time limit for the registry.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -36,11 +39,16 @@ const CONNECT_TIMEOUT_SHORT: Duration = Duration::from_secs(1);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for this node to report that a name refers to another image.
 const OWN_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time within which a client sends the service whose image it has failed to pin.
+const FAILED_LOOKUP_KEPT_FOR: Duration = Duration::from_secs(30);
 /// The repository under which an image without a name is pinned. It belongs to no public registry.
 const UNNAMED_REPOSITORY: &str = "localhost/unnamed";
 
 /// Returns the ID of the image with this name in the image store of this machine.
 pub type OwnImages = Arc<dyn Fn(&Reference) -> Option<String> + Send + Sync>;
+
+/// The names that clients have failed to pin, with the time of each failure.
+pub(crate) type FailedLookups = parking_lot::Mutex<BTreeMap<Reference, Instant>>;
 
 /// How the image of a service is resolved.
 #[derive(Clone, Debug, Default)]
@@ -48,14 +56,14 @@ pub struct ImageOptions {
     /// Keep the tag. Each node then resolves it.
     pub no_resolve: bool,
     /// Credentials for the registry as JSON, sealed with [`ControlApi::seal_key`] for
-    /// [`CREDENTIALS_CONTEXT`].
+    /// [`seal::CREDENTIALS_CONTEXT`].
     pub credentials: Option<Vec<u8>>,
     /// Store the credentials with the service, so that its nodes can use them.
     pub store_credentials: bool,
 }
 
 /// An image in a registry or on a node.
-struct Resolved {
+pub(crate) struct Resolved {
     digest: String,
     /// Platforms that the image supports; empty if unknown.
     platforms: Vec<Platform>,
@@ -63,10 +71,13 @@ struct Resolved {
 
 impl ControlApi {
     /// Pins the image of a spec to a digest, and sets its platforms. Returns a warning if the
-    /// registry does not respond. A manager without containers has no client and keeps the tag.
+    /// registry may have a newer image. `stored` is the service that the spec updates.
+    ///
+    /// A manager without containers has no client and keeps the tag.
     pub(crate) async fn resolve_image(
         &self,
         spec: &mut ServiceSpec,
+        stored: Option<&Service>,
         options: &ImageOptions,
     ) -> Result<Option<String>, Error> {
         if options.no_resolve {
@@ -81,54 +92,92 @@ impl ControlApi {
             }
         };
         self.await_own_report(&name).await;
-        let credentials = self.registry_credentials(&name, options).await?;
-        let credentials = credentials.as_ref();
-        let query_with_retries = Box::pin(resolve_in_registry(client, &name, credentials));
-        let started = tokio::time::Instant::now();
-        let answer = tokio::select! {
-            biased;
-            // A node has the image, or reports it during the wait. The registry then only gets one
-            // short attempt to provide a newer one.
-            _ = self.wait_until_found(|state| self.find_on_nodes(state, &name)) => {
-                let single_attempt = client.clone().with_single_attempt();
-                let client = single_attempt.with_connect_timeout(CONNECT_TIMEOUT_SHORT);
-                let query = Box::pin(resolve_in_registry(&client, &name, credentials));
-                tokio::time::timeout(REGISTRY_TIMEOUT_SHORT, query).await
-            }
-            answer = tokio::time::timeout(REGISTRY_TIMEOUT, query_with_retries) => answer,
-        };
-        // An image from the nodes deserves a warning if the registry may have a newer one. No
-        // warning is needed if the registry lacks the image, denies access or refuses at once.
-        let is_slow = started.elapsed() >= CONNECT_TIMEOUT_SHORT;
-        let (reason, needs_warning) = match answer {
-            Ok(Ok(resolved)) => {
+        let logins = self.logins(&name, stored, options)?;
+        let (failure, reason) = match self.ask_registry(client, &name, &logins).await {
+            Some(Ok(resolved)) => {
                 pin(spec, name, resolved);
                 return Ok(None);
             }
-            Ok(Err(error)) => {
-                let refuses_at_once = error.is_unavailable() && !is_slow;
-                let is_expected = error.is_not_found() || error.is_denied() || refuses_at_once;
-                (error.to_string(), !is_expected)
-            }
-            Err(_timeout) => (format!("the registry {} does not respond", name.domain()), true),
+            Some(Err(error)) => (Failure::of(&error), error.to_string()),
+            None => (Failure::Other, format!("the registry {} does not respond", name.domain())),
         };
-        let Some(resolved) = self.await_report(|state| self.find_on_nodes(state, &name)).await
-        else {
+        let Some(known) = self.await_report(|state| known_image(state, &name, stored)).await else {
             return Err(Error::NoImage { image: name.to_string(), reason });
         };
-        let warning = needs_warning.then(|| {
-            format!("using image {name} of the nodes, because the registry provides none: {reason}")
-        });
-        pin(spec, name, resolved);
+        let warning = match fallback::verdict(&self.store.state(), &name, &known, failure) {
+            Verdict::Use => None,
+            Verdict::Warn => Some(format!(
+                "using image {} as the swarm knows it ({:.19}), without the confirmation of its \
+                 registry: {reason}",
+                name.clone().without_digest(),
+                known.digest
+            )),
+            Verdict::Refuse => {
+                return Err(Error::Registry(format!("cannot look up image {name}: {reason}")));
+            }
+            Verdict::Lost => {
+                let reason = format!("{reason}; its latest version was {:.19}", known.digest);
+                return Err(Error::NoImage { image: name.to_string(), reason });
+            }
+        };
+        let ImageTag { digest, platforms, .. } = known;
+        pin(spec, name, Resolved { digest, platforms });
         Ok(warning)
     }
 
-    /// The digest of an image that a node has, for clients that pin images themselves.
+    /// Returns `None` if the registry does not answer in time.
+    pub(crate) async fn ask_registry(
+        &self,
+        client: &registry::Client,
+        name: &Reference,
+        logins: &[Login],
+    ) -> Option<Result<Resolved, registry::Error>> {
+        let query_with_retries = Box::pin(resolve_in_registry(client, name, logins));
+        let answer = tokio::select! {
+            biased;
+            // The swarm has the image, or a node reports it during the wait. The registry then only
+            // gets one attempt to provide a newer one.
+            known = self.wait_until_found(|state| known_image(state, name, None)) => {
+                // A registry that has provided the tag before is probably reachable, but may be slow.
+                let (connect_timeout, timeout) = if known.origin == TagOrigin::Resolved {
+                    (REGISTRY_TIMEOUT_SHORT, REGISTRY_TIMEOUT / 2)
+                } else {
+                    (CONNECT_TIMEOUT_SHORT, REGISTRY_TIMEOUT_SHORT)
+                };
+                let single_attempt = client.clone().with_single_attempt();
+                let client = single_attempt.with_connect_timeout(connect_timeout);
+                let query = Box::pin(resolve_in_registry(&client, name, logins));
+                tokio::time::timeout(timeout, query).await
+            }
+            answer = tokio::time::timeout(REGISTRY_TIMEOUT, query_with_retries) => answer,
+        };
+        answer.ok()
+    }
+
+    /// The digest of an image that was built or loaded in the swarm, for a client that pins images
+    /// itself and has got no answer from the registry.
+    ///
+    /// Other tags need a warning or an error, which such a lookup cannot carry. So it fails, the
+    /// client sends the bare tag, and [`Self::take_failed_lookup`] says that it must be pinned.
     pub async fn digest_on_nodes(&self, name: Reference) -> Option<String> {
         let name = name.with_default_tag();
         self.await_own_report(&name).await;
-        let found = self.await_report(|state| self.find_on_nodes(state, &name)).await;
-        found.map(|image| image.digest)
+        let known = self.await_report(|state| known_image(state, &name, None)).await?;
+        let verdict = fallback::verdict(&self.store.state(), &name, &known, Failure::Other);
+        if verdict == Verdict::Use || name.digest().is_some() {
+            return Some(known.digest);
+        }
+        let mut failed = self.failed_lookups.lock();
+        failed.retain(|_, time| time.elapsed() < FAILED_LOOKUP_KEPT_FOR);
+        failed.insert(name, Instant::now());
+        None
+    }
+
+    /// Whether a client has just tried in vain to pin the image of this spec.
+    pub fn take_failed_lookup(&self, spec: &ServiceSpec) -> bool {
+        let Some(name) = spec.task.container.image.reference() else { return false };
+        let failed_at = self.failed_lookups.lock().remove(&name.clone().with_default_tag());
+        failed_at.is_some_and(|time| time.elapsed() < FAILED_LOOKUP_KEPT_FOR)
     }
 
     /// Replaces an image ID by a name and digest of the image, so that nodes without the image can
@@ -149,35 +198,14 @@ impl ControlApi {
         Ok(())
     }
 
-    /// Finds an image that a node has. One tag can mean different images on different nodes,
-    /// because each keeps the image of its last task. This node has priority, because its user may
-    /// just have built the image.
-    fn find_on_nodes(&self, state: &State, name: &Reference) -> Option<Resolved> {
-        let canonical = name.clone().without_digest().canonical();
-        let is_requested = |image: &&NodeImage| match name.digest() {
-            Some(digest) => image.digests.iter().any(|known| known == digest),
-            None => image.names.contains(&canonical),
-        };
-        let image_here = self.reported_here(state).iter().find(is_requested);
-        let image = image_here.or_else(|| node_images(state).find(is_requested))?;
-        let digest = name.digest().or(image.digests.first().map(String::as_str))?;
-        Some(Resolved { digest: digest.to_owned(), platforms: vec![] })
-    }
-
-    /// The images that this node has reported.
-    fn reported_here<'a>(&self, state: &'a State) -> &'a [NodeImage] {
-        let this_node = state.node(self.membership.self_id());
-        let description = this_node.and_then(|node| node.description.as_ref());
-        description.map(|description| description.images.as_slice()).unwrap_or_default()
-    }
-
     /// Waits until this node has reported the image to which the tag now refers in its image store.
     /// Otherwise an update right after a build would pin the previous image.
     async fn await_own_report(&self, name: &Reference) {
         let Some(own_images) = &self.own_images else { return };
         let canonical = name.canonical();
         let current_report = self.wait_until_found(|state| {
-            let images = self.reported_here(state);
+            let this_node = state.node(self.membership.self_id());
+            let images = this_node.map_or(&[][..], |node| node.images());
             let reported = images.iter().find(|image| image.names.contains(&canonical));
             let is_outdated =
                 reported.is_some_and(|reported| own_images(name).as_ref() != Some(&reported.id));
@@ -204,55 +232,6 @@ impl ControlApi {
             watch.next().await;
         }
     }
-
-    /// The credentials in the request, or else the cluster's. Malformed stored ones count as none.
-    async fn registry_credentials(
-        &self,
-        name: &Reference,
-        options: &ImageOptions,
-    ) -> Result<Option<Credentials>, Error> {
-        if let Some(sealed) = &options.credentials {
-            return self.open_credentials(sealed).map(Some);
-        }
-        let cluster = self.stored_cluster()?;
-        let Some(login) = cluster.access.registries.get(name.domain()) else { return Ok(None) };
-        let context = RegistryLogin::context(name.domain());
-        let key = self.store_key().await?;
-        let json = key.open(&context, login.credentials.bytes()).map_err(Error::Seal)?;
-        Ok(serde_json::from_slice(&json).ok())
-    }
-
-    /// Opens credentials that a user has sent.
-    pub(crate) fn open_credentials(&self, sealed: &[u8]) -> Result<Credentials, Error> {
-        let json = self.open_from_user(CREDENTIALS_CONTEXT, sealed)?;
-        serde_json::from_slice(&json)
-            .map_err(|_| Invalid::new("RegistryAuth", "the credentials are malformed").into())
-    }
-
-    /// The credentials of the request for the store, if they are to be stored.
-    pub(crate) async fn credentials_for_store(
-        &self,
-        service: ServiceId,
-        options: &ImageOptions,
-    ) -> Result<Option<SecretBytes>, Error> {
-        if !options.store_credentials {
-            return Ok(None);
-        }
-        let Some(sealed) = &options.credentials else { return Ok(None) };
-        let json = self.open_from_user(CREDENTIALS_CONTEXT, sealed)?;
-        let key = self.store_key().await?;
-        seal_credentials(&key, service, json).map(Some)
-    }
-}
-
-/// Encrypts the credentials of a service for the store.
-pub(crate) fn seal_credentials(
-    key: &StoreKey,
-    service: ServiceId,
-    json: Plain,
-) -> Result<SecretBytes, Error> {
-    let sealed = key.seal(&Service::registry_context(service), json);
-    sealed.map(SecretBytes::new).map_err(Error::Seal)
 }
 
 /// Sets the image of a spec to `name` with the resolved digest, and limits it to its platforms.
@@ -267,12 +246,22 @@ fn pin(spec: &mut ServiceSpec, name: Reference, resolved: Resolved) {
 
 /// The images of all nodes.
 fn node_images(state: &State) -> impl Iterator<Item = &NodeImage> {
-    let descriptions = state.nodes().filter_map(|node| node.description.as_ref());
-    descriptions.flat_map(|description| &description.images)
+    state.nodes().flat_map(|node| node.images())
 }
 
 /// Reads digest and platforms of an image from its registry.
 async fn resolve_in_registry(
+    client: &registry::Client,
+    name: &Reference,
+    logins: &[Login],
+) -> Result<Resolved, registry::Error> {
+    let attempt = |credentials: Option<Credentials>| async move {
+        resolve_with(client, name, credentials.as_ref()).await
+    };
+    registry::try_logins(name, logins, attempt).await
+}
+
+async fn resolve_with(
     client: &registry::Client,
     name: &Reference,
     credentials: Option<&Credentials>,
@@ -341,7 +330,7 @@ mod tests {
             id: digest.to_owned(),
             names: vec![name.to_owned()],
             digests: vec![digest.to_owned()],
-            signatures: 0,
+            ..NodeImage::default()
         };
         Node {
             description: Some(NodeDescription {
@@ -351,23 +340,6 @@ mod tests {
             status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
             ..Node::new(NodeId::from_number(number))
         }
-    }
-
-    #[tokio::test]
-    async fn a_tag_means_the_image_of_this_manager() {
-        // The fixture has no nodes, because the test adds its own.
-        let fixture = Fixture::with_managers_and_workers(0, 0).await;
-        let name: Reference = "registry.example/web:1".parse().unwrap();
-        let digest = |number: u128| format!("sha256:{number:064}");
-        // This manager is node 1, so node 0 comes before it in the state.
-        let this_node = fixture.api.membership.self_id();
-        for number in 0..3 {
-            let node = node_with(number, &name.canonical(), &digest(number));
-            assert_eq!(node.id == this_node, number == 1);
-            fixture.insert(node).await;
-        }
-        let found = fixture.api.find_on_nodes(&fixture.api.state(), &name).unwrap();
-        assert_eq!(found.digest, digest(1));
     }
 
     /// The registry accepts connections but never responds, and a node reports the image late.

@@ -1,5 +1,7 @@
 //! Credentials for registries that all nodes use.
 
+use std::time::Duration;
+
 use types::access::RegistryLogin;
 use types::{SecretBytes, Timestamp};
 
@@ -7,6 +9,8 @@ use crate::{ControlApi, Error, Invalid};
 
 /// Maximum number of registries. They are in the cluster object, which each change rewrites.
 const REGISTRIES_MAX: usize = 64;
+/// Time limit for trying a stored login, for which `swarmctl doctor` waits.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Stored credentials, for listings.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,6 +23,18 @@ pub struct RegistryView {
 }
 
 impl ControlApi {
+    /// Tries the swarm's login for a registry, and returns the error if the registry refuses it.
+    /// A registry that cannot be reached refuses nothing.
+    pub async fn registry_refusal(&self, registry: &str) -> Option<String> {
+        let client = self.registry.clone()?.with_single_attempt();
+        let sample_image = format!("{registry}/image").parse().ok()?;
+        let login = self.state().logins(None, &sample_image).ok()?.pop()?;
+        let credentials = serde_json::from_slice(login.json_for(&sample_image)?).ok()?;
+        let attempt = Box::pin(client.login(registry, &credentials));
+        let error = tokio::time::timeout(CHECK_TIMEOUT, attempt).await.ok()?.err()?;
+        error.is_denied().then(|| error.to_string())
+    }
+
     /// Stores credentials for all nodes. `sealed` is their JSON, which the user has encrypted with
     /// [`ControlApi::seal_key`]. A manager that runs containers first tries them at the registry.
     pub async fn login_registry(&self, registry: &str, sealed: &[u8]) -> Result<(), Error> {

@@ -13,10 +13,11 @@ use std::sync::Arc;
 use store::{Action, Kind, Object, ObjectId, State};
 use types::feature_level::required_level;
 use types::filter::{self, Filter, Filters};
+use types::login::ServiceLogins;
 use types::node::NodeState;
 use types::service::{JobStatus, ServiceMode};
 use types::trial::Side;
-use types::{SecretBytes, Service, ServiceId, ServiceSpec, Task, TaskState, Timestamp};
+use types::{Service, ServiceId, ServiceSpec, Task, TaskState, Timestamp};
 
 use crate::{ControlApi, Error, ImageOptions, JobView, content, key, names, network, validate};
 
@@ -67,8 +68,10 @@ impl ControlApi {
     pub async fn create_service_with(
         &self,
         mut spec: ServiceSpec,
-        image_options: ImageOptions,
+        mut image_options: ImageOptions,
     ) -> Result<ServiceChanged, Error> {
+        // An image ID names no registry, so the login is not for the name that replaces the ID.
+        image_options.store_credentials &= spec.task.container.image.reference().is_some();
         let is_unnamed = spec.name.is_empty();
         self.generate_missing_name(&mut spec);
         let warnings = self.check_new(&mut spec, &image_options).await?;
@@ -106,7 +109,7 @@ impl ControlApi {
         let replaced = None;
         settings::check(&self.state(), replaced, &with_placeholder_id)?;
         self.check_feature_level(required_level(spec))?;
-        let image_warning = self.resolve_image(spec, image_options).await?;
+        let image_warning = self.resolve_image(spec, None, image_options).await?;
         let mut warnings = validate::warnings(spec);
         warnings.extend(image_warning);
         warnings.extend(crate::route::check::plaintext_warning(&self.state(), spec));
@@ -147,9 +150,7 @@ impl ControlApi {
     ) -> Result<Arc<Service>, Error> {
         let mut service = self.new_service(&self.state(), spec.clone())?;
         let id = service.id;
-        if let Some(credentials) = self.credentials_for_store(id, image_options).await? {
-            service.registry_auth = credentials;
-        }
+        self.store_requested_login(&mut service, spec, image_options).await?;
         self.propose(vec![Action::Create(Object::from(service))]).await?;
         self.stored_service(id)
     }
@@ -200,11 +201,11 @@ fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Error> {
 pub(crate) fn redacted(service: &Arc<Service>) -> Arc<Service> {
     let deployment = service.deployment.as_ref();
     let has_user = deployment.is_some_and(|deployment| !deployment.user.is_empty());
-    if service.registry_auth.is_empty() && !has_user {
+    if service.logins.is_empty() && !has_user {
         return service.clone();
     }
     let mut shown = Service::clone(service);
-    shown.registry_auth = SecretBytes::default();
+    shown.logins = ServiceLogins::default();
     if let Some(deployment) = &mut shown.deployment {
         deployment.user.clear();
     }

@@ -6,7 +6,9 @@
 //! leader selects the same nodes. A *holder* has an image now; a *keeper* must have it.
 //!
 //! The target of a volume move also gets the images of the tasks that follow the volumes, even if a
-//! registry has these images.
+//! registry has these images. So does one further node if an image needs a login: see [`spares`].
+
+mod spares;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +18,7 @@ use std::net::IpAddr;
 use store::State;
 use types::feature_level::{IMAGE_COPIES_LEVEL, supports};
 use types::image_copies::{
-    COPIES, Holders, ImageCopy, NODE_COPIES_MAX, has_same_platform, is_available,
+    COPIES, CopyNeed, Holders, ImageCopy, NODE_COPIES_MAX, has_same_platform, is_available,
 };
 use types::node::{Availability, NodeState};
 use types::volume_move::MovePhase;
@@ -59,8 +61,11 @@ impl CopyPlan {
             let is_overdue = |node: &Node| overdue.contains(&(node.id, digest.to_owned()));
             let keepers = candidates.keepers(digest, &holders, is_overdue);
             for node in keepers.into_values() {
-                let copy =
-                    ImageCopy { name: pinned.clone(), sources: sources_for(state, &holders, node) };
+                let copy = ImageCopy {
+                    name: pinned.clone(),
+                    sources: sources_for(state, &holders, node),
+                    need: CopyNeed::Required,
+                };
                 let copies = plan.copies.entry(node.id).or_default();
                 copies.push(copy);
                 if copies.len() == NODE_COPIES_MAX {
@@ -77,6 +82,7 @@ impl CopyPlan {
             }
             plan.hostnames.insert(digest.to_owned(), remembered);
         }
+        plan.add_spares(state, &candidates, overdue);
         plan.add_moves(state);
         plan
     }
@@ -94,7 +100,7 @@ impl CopyPlan {
                 let sources = sources_for(state, &holders, target);
                 let copies = self.copies.entry(moving.to).or_default();
                 copies.retain(|copy| copy.name.digest() != name.digest());
-                copies.insert(0, ImageCopy { name, sources });
+                copies.insert(0, ImageCopy { name, sources, need: CopyNeed::Required });
             }
         }
     }

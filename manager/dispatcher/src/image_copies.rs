@@ -55,7 +55,7 @@ impl CopyPlanner {
         let previous = leadership.copy_plan();
         let slow = self.missing_since.iter().filter(|(_, since)| since.elapsed() >= OVERDUE_AFTER);
         let overdue: BTreeSet<CopyKey> = slow.map(|(key, _)| key.clone()).collect();
-        let image_count = state.images_without_registry().count();
+        let image_count = state.images_without_registry().count() + state.services().count();
         let make_plan = || Arc::new(CopyPlan::new(&state, &previous, &overdue));
         // With many images, planning leaves the async thread, which Raft also needs.
         let plan = without_delaying_raft(image_count, make_plan);

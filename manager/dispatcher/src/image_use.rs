@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use oci::Digest;
 use store::State;
 use types::image::ImageName;
-use types::image_copies::ImageCopy;
+use types::image_copies::{CopyNeed, ImageCopy};
 use types::node::{NodeImage, NodeState};
 use types::{NodeId, Text};
 
@@ -28,7 +28,8 @@ pub(crate) fn removable(
     }
     let position_of = |name: &Text<ImageName>| positions.get(identifier_of(name).as_str()).copied();
     let mut is_needed = vec![false; images.len()];
-    for digest in copies.iter().filter_map(|copy| copy.name.digest()) {
+    let required = copies.iter().filter(|copy| copy.need == CopyNeed::Required);
+    for digest in required.filter_map(|copy| copy.name.digest()) {
         if let Some(&position) = positions.get(digest) {
             is_needed[position] = true;
         }

@@ -5,13 +5,15 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use proto::dispatcher as wire;
-use seal::{SealKey, StoreKey};
+use seal::SealKey;
 use store::State;
 use tokio::time::Instant;
 use types::access::RegistryLogin;
-use types::image::{ImageName, Reference};
+use types::container_spec::MountKind;
+use types::image::Reference;
+use types::login::{Login, LoginOwner};
 use types::node::{NODE_IMAGES_MAX, NodeImage, NodeState};
-use types::{NodeId, SecretBytes, Service, Task};
+use types::{NodeId, NodeRole, Task, TaskId};
 
 use crate::image_sources::Source;
 use crate::image_use;
@@ -32,22 +34,34 @@ impl Leadership {
         seal_key: Option<&SealKey>,
     ) -> Option<wire::ImageSource> {
         let state = self.store.state();
-        let task = state.task(request.task_id.parse().ok()?)?;
-        if task.node_id != Some(node) {
-            return None;
-        }
+        let id = request.task_id.parse().ok()?;
+        let task = state.task(id).map(AsRef::as_ref).filter(|task| task.node_id == Some(node));
         let mut response =
             wire::ImageSource { task_id: request.task_id.clone(), ..wire::ImageSource::default() };
-        if !request.unused_images.is_empty() {
+        if task.is_some() && !request.unused_images.is_empty() {
             let unused = request.unused_images.iter().take(NODE_IMAGES_MAX);
-            let images: Vec<NodeImage> = unused.cloned().map(Into::into).collect();
+            let images: Vec<NodeImage> =
+                unused.cloned().map(TryInto::try_into).collect::<Result<_, _>>().ok()?;
             let plan = self.copy_plan();
             let copies_to_keep = plan.copies_of(node);
             response.removable_images = image_use::removable(&state, node, &images, copies_to_keep);
             return Some(response);
         }
-        let Ok(ImageName::Reference(image)) = task.spec.container.image.value() else {
-            return None;
+        let other_image = request.other_image.parse::<Reference>().ok();
+        let image = match &other_image {
+            None => task?.spec.container.image.reference()?,
+            Some(other) if is_needed(&state, node, task, other) => other,
+            // The node can still try the registry without a login.
+            Some(_) => return Some(response),
+        };
+        let service = task.and_then(|task| state.service(task.service_id)).map(AsRef::as_ref);
+        let add_logins = |response: &mut wire::ImageSource, seal_key| {
+            let logins = state.logins(service, image);
+            let sealed =
+                logins.and_then(|logins| seal_logins(response, &logins, image, id, seal_key));
+            if let Err(error) = sealed {
+                tracing::error!(%image, %error, "failed to read registry credentials");
+            }
         };
         if request.is_abandoned {
             if let Some(digest) = image.digest() {
@@ -59,7 +73,7 @@ impl Leadership {
             if let Some(digest) = image.digest() {
                 response.holders = self.signature_sources(&state, digest, node);
             }
-            response.credentials = credentials(&state, task, image, seal_key?).unwrap_or_default();
+            add_logins(&mut response, seal_key?);
             return Some(response);
         }
         // An invalid ID names no source, so it can be ignored.
@@ -73,9 +87,10 @@ impl Leadership {
             response.addr = holder.addr;
             return Some(response);
         }
-        response.credentials = credentials(&state, task, image, seal_key?).unwrap_or_default();
+        add_logins(&mut response, seal_key?);
         // If no registry has the image either, the node learns where it used to be.
-        if let Some(digest) = task.spec.image_without_registry().and_then(Reference::digest) {
+        let without_registry = task.and_then(|task| task.spec.image_without_registry());
+        if let Some(digest) = image.digest().filter(|_| without_registry == Some(image)) {
             response.lost_on = self.former_holders(&state, digest);
         }
         Some(response)
@@ -160,35 +175,43 @@ fn holders<'a>(state: &'a State, digest: &'a str) -> impl Iterator<Item = (NodeI
     })
 }
 
-/// Credentials for the registry of an image, encrypted for the node: those of the service, or those
-/// of the cluster. `None` if there are none, or the cluster has no valid key to decrypt them.
-fn credentials(
-    state: &State,
-    task: &Task,
+/// Whether a node needs an image that is not that of a task: for a mount, or to run restic.
+fn is_needed(state: &State, node: NodeId, task: Option<&Task>, image: &Reference) -> bool {
+    let is_image =
+        |text: &str| text.parse().is_ok_and(|name: Reference| name.with_default_tag() == *image);
+    if let Some(task) = task {
+        let mut mounts = task.spec.container.mounts.iter();
+        return mounts.any(|mount| mount.kind == MountKind::Image && is_image(&mount.source));
+    }
+    // A manager tries the image of `backup setup` before that is stored. It has all logins anyway.
+    if state.node(node).is_some_and(|node| node.spec.role == NodeRole::Manager) {
+        return true;
+    }
+    let mut moves = state.volume_moves().iter();
+    let runs_restic = moves.any(|moving| moving.to == node && moving.restore.is_some())
+        || !scheduler::backups::orders(state, node).is_empty();
+    runs_restic && state.backups().is_some_and(|backups| is_image(&backups.image))
+}
+
+/// Adds the logins for an image to a response, encrypted for the node.
+fn seal_logins(
+    response: &mut wire::ImageSource,
+    logins: &[Login],
     image: &Reference,
+    task: TaskId,
     seal_key: &SealKey,
-) -> Option<Vec<u8>> {
-    let cluster = state.cluster()?;
-    // During a trial, the credentials of the service belong to the registry of its candidates, and
-    // must not be sent to another registry from which a stable task pulls.
-    let is_for_same_registry = |service: &Service| {
-        let new_image = service.spec.task.container.image.value();
-        service.trial.is_none()
-            || matches!(new_image, Ok(ImageName::Reference(new)) if new.domain() == image.domain())
-    };
-    let service = state.service(task.service_id).filter(|service| is_for_same_registry(service));
-    let auth = service.map(|service| &service.registry_auth);
-    let (stored, context): (&SecretBytes, _) = match auth.filter(|stored| !stored.is_empty()) {
-        Some(stored) => (stored, Service::registry_context(task.service_id)),
-        None => {
-            let login = cluster.access.registries.get(image.domain())?;
-            (&login.credentials, RegistryLogin::context(image.domain()))
+) -> Result<(), seal::Error> {
+    response.image = image.canonical();
+    for login in logins {
+        let Some(json) = login.json_for(image) else { continue };
+        let sealed = seal_key.seal(&RegistryLogin::task_context(task), json.to_vec().into())?;
+        if response.credentials.is_empty() {
+            response.credentials.clone_from(&sealed);
         }
-    };
-    let store_key = StoreKey::try_from(cluster.content_key.bytes()).ok()?;
-    store_key
-        .open(&context, stored.bytes())
-        .and_then(|plain| seal_key.seal(&RegistryLogin::task_context(task.id), plain))
-        .inspect_err(|error| tracing::error!(%image, %error, "failed to read registry credentials"))
-        .ok()
+        match login.owner {
+            LoginOwner::User | LoginOwner::Service => response.service_login = sealed,
+            LoginOwner::Swarm => response.swarm_login = sealed,
+        }
+    }
+    Ok(())
 }

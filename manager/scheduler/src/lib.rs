@@ -29,6 +29,7 @@ mod volumes;
 mod fixture;
 
 pub use backup_watch::BackupWatch;
+pub use filter::is_eligible;
 pub use missing::{Occasion, note_missing_volumes, reject_without_volumes};
 pub use moves::{
     MoveRequest, RestoreRequest, VolumeMover, cancel_move, movable_volumes, plan_move, plan_restore,

@@ -16,6 +16,8 @@ mod cores;
 mod dependencies;
 mod earlier;
 mod history;
+mod image_tags;
+mod logins;
 mod move_images;
 mod named;
 mod object;

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use types::container_spec::{Mount, MountKind};
 use types::image::{ImageName, Reference};
 use types::image_copies::has_same_platform;
-use types::node::NodeImage;
 use types::volume::can_name;
 use types::volume_move::VolumeMove;
 use types::{Node, Service};
@@ -41,7 +40,7 @@ fn copy_name(service: &Service, source: &Node, target: &Node) -> Option<Referenc
         return None;
     };
     if let Some(digest) = name.digest() {
-        let mut source_digests = images(source).flat_map(|image| &image.digests);
+        let mut source_digests = source.images().iter().flat_map(|image| &image.digests);
         let without_tag = name.clone().with_digest(digest).ok()?;
         return source_digests.any(|known| known.as_str() == digest).then_some(without_tag);
     }
@@ -49,13 +48,9 @@ fn copy_name(service: &Service, source: &Node, target: &Node) -> Option<Referenc
     // image with the tag, the task uses that image, and nothing is copied.
     let tagged = name.clone().with_default_tag();
     let full_name = tagged.canonical();
-    if images(target).any(|image| image.names.contains(&full_name)) {
+    if target.images().iter().any(|image| image.names.contains(&full_name)) {
         return None;
     }
-    let image = images(source).find(|image| image.names.contains(&full_name))?;
+    let image = source.images().iter().find(|image| image.names.contains(&full_name))?;
     tagged.pinned_to(image.digests.first()?).ok()
-}
-
-fn images(node: &Node) -> impl Iterator<Item = &NodeImage> {
-    node.description.iter().flat_map(|description| &description.images)
 }

@@ -1,5 +1,6 @@
 //! Conversions of nodes.
 
+use types::image_tag::{ImageTag, NodeTag, TagOrigin, Visibility};
 use types::node::{
     Availability, ManagerStatus, NodeCertificate, NodeDescription, NodeImage, NodeNetwork,
     NodeState, NodeStatus, NodeVolume, TlsInfo,
@@ -11,6 +12,8 @@ use super::message::{enums, messages, plain_messages};
 use crate::objects;
 
 enums! {
+    TagOrigin = objects::TagOrigin { Unknown, Local, Pulled, Resolved }
+    Visibility = objects::Visibility { Unknown, Public, Private }
     NodeRole = objects::NodeRole { Worker, Manager }
     Availability = objects::Availability { Active, Pause, Drain }
     NodeState = objects::NodeState { Unknown, Down, Ready, Disconnected }
@@ -33,6 +36,11 @@ messages! {
     default NodeNetwork = objects::NodeNetwork {
         data_path, wireguard_keys, machine_subnets, proxy_problem, public_addresses,
     }
+    default NodeImage = objects::NodeImage {
+        names, digests, id, signatures, tags, created, visibility,
+    }
+    default NodeTag = objects::NodeTag { position, origin, tagged_at }
+    default ImageTag = objects::ImageTag { digest, origin, platforms, tagged_at }
     default NodeVolume = objects::NodeVolume { name, is_shared, imported_at }
     default TlsInfo = objects::TlsInfo {
         trust_root_digest, cert_issuer_subject, cert_issuer_public_key,
@@ -41,8 +49,7 @@ messages! {
     default Resources = objects::Resources { nano_cpus, memory_bytes, generic }
 }
 
-// These have the same field types on both sides, so decoding cannot fail.
+// This has the same field types on both sides, so decoding cannot fail.
 plain_messages! {
-    NodeImage = objects::NodeImage { names, digests, id, signatures }
     ManagerStatus = objects::ManagerStatus { raft_id, addr }
 }

@@ -917,7 +917,11 @@ pub struct LogoutRegistryRequest {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LogoutRegistryResponse {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListRegistriesRequest {}
+pub struct ListRegistriesRequest {
+    /// Try each login at its registry.
+    #[prost(bool, tag = "1")]
+    pub check: bool,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListRegistriesResponse {
     #[prost(message, repeated, tag = "1")]
@@ -931,6 +935,9 @@ pub struct Registry {
     pub username: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
     pub updated_at: u64,
+    /// With `check`, the error if the registry refuses the login.
+    #[prost(string, tag = "4")]
+    pub refusal: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetSealKeyRequest {}

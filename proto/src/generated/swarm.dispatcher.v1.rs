@@ -141,6 +141,10 @@ pub struct ImageRequest {
     /// The node has the image, but no trusted signature. The response has credentials and `holders`.
     #[prost(bool, tag = "5")]
     pub needs_signatures: bool,
+    /// Another image than that of the task: one that it mounts, or that of restic. For restic,
+    /// `task_id` is random, and only identifies the response.
+    #[prost(string, tag = "6")]
+    pub other_image: ::prost::alloc::string::String,
 }
 /// All peers of this node that gossip considers dead.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -261,7 +265,7 @@ pub struct ImageSource {
     pub node_id: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub addr: ::prost::alloc::string::String,
-    /// Credentials for the registry, encrypted with the key from Register. Can be empty.
+    /// The first of the two logins below that exists. Releases before 0.4.0 only have this field.
     #[prost(bytes = "vec", tag = "4")]
     pub credentials: ::prost::alloc::vec::Vec<u8>,
     /// Positions in `unused_images` of the images that no task and no service needs.
@@ -273,6 +277,14 @@ pub struct ImageSource {
     /// Hostnames of the nodes that had an image without a registry, if none of them can provide it.
     #[prost(string, repeated, tag = "7")]
     pub lost_on: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Logins for the registry of the image, encrypted with the key from Register. Each can be empty.
+    #[prost(bytes = "vec", tag = "8")]
+    pub service_login: ::prost::alloc::vec::Vec<u8>,
+    #[prost(bytes = "vec", tag = "9")]
+    pub swarm_login: ::prost::alloc::vec::Vec<u8>,
+    /// The image to which these logins belong.
+    #[prost(string, tag = "10")]
+    pub image: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ImageHolder {
@@ -700,6 +712,9 @@ pub struct ImageCopy {
     /// Nodes with the image, if this node lacks it or some of its signatures.
     #[prost(message, repeated, tag = "2")]
     pub sources: ::prost::alloc::vec::Vec<ImageHolder>,
+    /// A registry has the image too, so the node only downloads it while its disk has much room.
+    #[prost(bool, tag = "3")]
+    pub is_spare: bool,
 }
 /// The agent's record of a task, from which it resumes without managers.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -25,10 +25,15 @@ pub struct Service {
     pub update_status: ::core::option::Option<UpdateStatus>,
     #[prost(message, optional, tag = "80")]
     pub endpoint: ::core::option::Option<Endpoint>,
-    /// Credentials for the registry of its image, encrypted with the content key of the cluster. Never
-    /// part of a response.
+    /// The one of `logins` for the registry of its image. Releases before 0.4.0 only have this field.
     #[prost(bytes = "vec", tag = "90")]
     pub registry_auth: ::prost::alloc::vec::Vec<u8>,
+    /// Credentials by registry, encrypted with the content key of the cluster. Never part of a response.
+    #[prost(btree_map = "string, bytes", tag = "91")]
+    pub logins: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::vec::Vec<u8>,
+    >,
     /// IDs of the trace (16 bytes) and the span (8 bytes) of the last request that changed it. Empty if
     /// the request is not traced.
     #[prost(bytes = "vec", tag = "180")]
@@ -756,7 +761,7 @@ pub struct NodeVolume {
     pub imported_at: u64,
 }
 /// An image on a node.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeImage {
     #[prost(string, repeated, tag = "1")]
     pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -768,6 +773,35 @@ pub struct NodeImage {
     /// Number of signatures.
     #[prost(uint32, tag = "4")]
     pub signatures: u32,
+    /// The names whose origin the node knows, in the order of `names`.
+    #[prost(message, repeated, tag = "5")]
+    pub tags: ::prost::alloc::vec::Vec<NodeTag>,
+    #[prost(uint64, tag = "6")]
+    pub created: u64,
+    #[prost(enumeration = "Visibility", tag = "7")]
+    pub visibility: i32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeTag {
+    /// Position among the names of the image.
+    #[prost(uint32, tag = "1")]
+    pub position: u32,
+    #[prost(enumeration = "TagOrigin", tag = "2")]
+    pub origin: i32,
+    #[prost(uint64, tag = "3")]
+    pub tagged_at: u64,
+}
+/// The image that a tag means in the swarm.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ImageTag {
+    #[prost(string, tag = "1")]
+    pub digest: ::prost::alloc::string::String,
+    #[prost(enumeration = "TagOrigin", tag = "2")]
+    pub origin: i32,
+    #[prost(message, repeated, tag = "3")]
+    pub platforms: ::prost::alloc::vec::Vec<Platform>,
+    #[prost(uint64, tag = "4")]
+    pub tagged_at: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeNetwork {
@@ -2295,6 +2329,68 @@ impl Availability {
             "AVAILABILITY_ACTIVE" => Some(Self::Active),
             "AVAILABILITY_PAUSE" => Some(Self::Pause),
             "AVAILABILITY_DRAIN" => Some(Self::Drain),
+            _ => None,
+        }
+    }
+}
+/// Whether the registry of an image has provided it without a login.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Visibility {
+    Unknown = 0,
+    Public = 1,
+    Private = 2,
+}
+impl Visibility {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unknown => "VISIBILITY_UNKNOWN",
+            Self::Public => "VISIBILITY_PUBLIC",
+            Self::Private => "VISIBILITY_PRIVATE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "VISIBILITY_UNKNOWN" => Some(Self::Unknown),
+            "VISIBILITY_PUBLIC" => Some(Self::Public),
+            "VISIBILITY_PRIVATE" => Some(Self::Private),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum TagOrigin {
+    Unknown = 0,
+    Local = 1,
+    Pulled = 2,
+    Resolved = 3,
+}
+impl TagOrigin {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unknown => "TAG_ORIGIN_UNKNOWN",
+            Self::Local => "TAG_ORIGIN_LOCAL",
+            Self::Pulled => "TAG_ORIGIN_PULLED",
+            Self::Resolved => "TAG_ORIGIN_RESOLVED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "TAG_ORIGIN_UNKNOWN" => Some(Self::Unknown),
+            "TAG_ORIGIN_LOCAL" => Some(Self::Local),
+            "TAG_ORIGIN_PULLED" => Some(Self::Pulled),
+            "TAG_ORIGIN_RESOLVED" => Some(Self::Resolved),
             _ => None,
         }
     }

@@ -238,6 +238,12 @@ pub struct Snapshot {
     pub feature_level: u32,
     #[prost(message, repeated, tag = "260")]
     pub histories: ::prost::alloc::vec::Vec<History>,
+    /// By complete name, such as `docker.io/library/web:1`.
+    #[prost(btree_map = "string, message", tag = "300")]
+    pub image_tags: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        super::super::objects::v1::ImageTag,
+    >,
 }
 /// The earlier deployments of a service or stack, oldest first.
 #[derive(Clone, PartialEq, ::prost::Message)]

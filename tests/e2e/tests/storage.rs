@@ -9,6 +9,7 @@ mod deletion;
 mod dockerfiles;
 mod image_copies;
 mod images;
+mod logins;
 mod node_commands;
 mod plugins;
 mod pulls;

@@ -24,10 +24,31 @@ const PASSWORD: &str = "secret";
 /// [`USER`] and [`PASSWORD`], as `htpasswd -B` writes them.
 const HTPASSWD: &str = "alice:$2b$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW\n";
 
+/// The name of a registry, and its only user.
+#[derive(Clone, Copy)]
+pub struct Account {
+    dns_name: &'static str,
+    user: &'static str,
+    password: &'static str,
+    htpasswd: &'static str,
+}
+
+impl Account {
+    pub const ALICE: Self =
+        Self { dns_name: DNS_NAME, user: USER, password: PASSWORD, htpasswd: HTPASSWD };
+    pub const BOB: Self = Self {
+        dns_name: "other-registry.test",
+        user: "bob",
+        password: "other-secret",
+        htpasswd: "bob:$2b$04$abcdefghijklmnopqrstuuZmUGu3q/UDnsna30Ge.rhp8Dd9ibIc.\n",
+    };
+}
+
 /// A running registry. It ends with [`Self::stop`] or with the lab.
 pub struct DockerRegistry {
     node_index: usize,
-    password_file: PathBuf,
+    dir: PathBuf,
+    account: Account,
 }
 
 impl DockerRegistry {
@@ -41,17 +62,21 @@ impl DockerRegistry {
 
     /// Adds a node to the lab, starts the registry on it, and makes the earlier nodes trust it.
     pub fn start(lab: &mut Lab, package: &Path) -> Result<Self> {
+        Self::start_with(lab, package, Account::ALICE)
+    }
+
+    pub fn start_with(lab: &mut Lab, package: &Path, account: Account) -> Result<Self> {
         let node_index = lab.add_node()?;
         let node = lab.node(node_index);
         let dir = node.dir().to_owned();
         run(Command::new("dpkg-deb").arg("-x").args([package, &dir]))?;
         let authority = Authority::new();
-        let identity = authority.issue(&[DNS_NAME]);
+        let identity = authority.issue(&[account.dns_name]);
         let files = [
             ("certificate.pem", identity.certificate.as_str()),
             ("key.pem", &identity.key),
-            ("htpasswd", HTPASSWD),
-            ("password", PASSWORD),
+            ("htpasswd", account.htpasswd),
+            ("password", account.password),
         ];
         for (name, content) in files {
             fs::write(dir.join(name), content)?;
@@ -77,15 +102,34 @@ impl DockerRegistry {
             Ok(true)
         })?;
         for client in &lab.nodes()[..node_index] {
-            trust_registry(client, address, &authority.pem())?;
+            trust_registry(client, account.dns_name, address, &authority.pem())?;
         }
-        Ok(Self { node_index, password_file: dir.join("password") })
+        Ok(Self { node_index, dir, account })
+    }
+
+    /// The registry in image names.
+    pub fn host(&self) -> String {
+        format!("{}:{PORT}", self.account.dns_name)
+    }
+
+    /// Accepts only the user of `account` from now on, so that all earlier logins have expired.
+    pub fn replace_user(&mut self, account: Account) -> Result<()> {
+        self.account = Account { dns_name: self.account.dns_name, ..account };
+        fs::write(self.dir.join("password"), account.password)?;
+        Ok(fs::write(self.dir.join("htpasswd"), account.htpasswd)?)
+    }
+
+    /// The lines of its log about requests with a user or a password that is not its own.
+    pub fn refused_logins(&self, lab: &Lab) -> Vec<String> {
+        let log = lab.node(self.node_index).log_tail(usize::MAX);
+        let refusals = log.lines().filter(|line| line.contains("error authenticating user"));
+        refusals.map(str::to_owned).collect()
     }
 
     /// Runs a command such as `docker login`, after adding the registry, its user and the password.
     pub fn login(&self, command: &mut Command) -> Result<()> {
-        let args = ["--username", USER, "--password-stdin", HOST];
-        run(command.args(args).stdin(File::open(&self.password_file)?)).map(drop)
+        let args = ["--username", self.account.user, "--password-stdin", &self.host()];
+        run(command.args(args).stdin(File::open(self.dir.join("password"))?)).map(drop)
     }
 
     /// Powers off the node of the registry.
@@ -95,11 +139,13 @@ impl DockerRegistry {
 }
 
 /// Writes the address and the CA of the registry to a private copy of the node's `/etc`.
-fn trust_registry(node: &Node, registry: SocketAddr, ca: &str) -> Result<()> {
+fn trust_registry(node: &Node, name: &str, registry: SocketAddr, ca: &str) -> Result<()> {
     let etc = node.own_etc()?;
-    let hosts = format!("127.0.0.1 localhost\n{} {DNS_NAME}\n", registry.ip());
+    let present = fs::read_to_string(etc.join("hosts")).unwrap_or_default();
+    let others: Vec<&str> = present.lines().filter(|line| line.ends_with(DNS_NAME)).collect();
+    let hosts = format!("127.0.0.1 localhost\n{} {name}\n{}\n", registry.ip(), others.join("\n"));
     fs::write(etc.join("hosts"), hosts)?;
-    let dir = etc.join("docker/certs.d").join(HOST);
+    let dir = etc.join("docker/certs.d").join(format!("{name}:{PORT}"));
     fs::create_dir_all(&dir)?;
     Ok(fs::write(dir.join("ca.crt"), ca)?)
 }

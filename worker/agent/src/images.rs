@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use executor::{Contents, ImageSource, ImageSources, SignatureSources};
+use executor::{Contents, ImageSource, ImageSources, SignatureSources, WantedImage};
 use proto::dispatcher as wire;
-use seal::Plain;
 use tokio::sync::{mpsc, oneshot, watch};
-use types::image_copies::ImageCopy;
+use types::image_copies::{CopyNeed, ImageCopy};
+use types::login::{Login, LoginOwner};
 use types::node::NodeImage;
 use types::trust::TrustedKey;
 use types::{NodeId, TaskId};
@@ -19,6 +19,8 @@ use crate::NodeNotice;
 const REQUESTS_MAX: usize = 256;
 /// Time limit for a response. After it, as without managers, a node downloads from the registry.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time limit for the managers to confirm new tags. Builds must also work without managers.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The executor's end of the channel: [`ImageSources`] that send their requests to the session.
 #[derive(Clone)]
@@ -32,8 +34,8 @@ pub(crate) struct SessionSources {
 enum Request {
     /// Any request that expects a response. `wire::ImageSource` is the response to all of them.
     Query { message: wire::ImageRequest, task: TaskId, reply: oneshot::Sender<wire::ImageSource> },
-    /// Reports that the download for this task has failed or was given up.
-    Abandon(TaskId),
+    /// Reports that a download has failed or was given up.
+    Abandon(wire::ImageRequest),
 }
 
 /// The session's end of the channel: queued requests, and sent ones that wait for a response.
@@ -61,7 +63,12 @@ pub(crate) fn channel(
 /// Decodes the images that the managers want on this node. Skips invalid entries.
 pub(crate) fn decode_copies(copies: &[wire::ImageCopy]) -> Vec<ImageCopy> {
     let valid = copies.iter().filter_map(|copy| {
-        Some(ImageCopy { name: copy.name.parse().ok()?, sources: decode_holders(&copy.sources) })
+        let need = if copy.is_spare { CopyNeed::Spare } else { CopyNeed::Required };
+        Some(ImageCopy {
+            need,
+            name: copy.name.parse().ok()?,
+            sources: decode_holders(&copy.sources),
+        })
     });
     valid.collect()
 }
@@ -74,16 +81,25 @@ fn decode_holders(holders: &[wire::ImageHolder]) -> Vec<(NodeId, IpAddr)> {
     valid.collect()
 }
 
+fn request_for(image: &WantedImage<'_>) -> wire::ImageRequest {
+    let other_image = match image {
+        WantedImage::OfTask(..) => String::new(),
+        WantedImage::Other(_, name) => name.canonical(),
+    };
+    let task_id = image.task().to_string();
+    wire::ImageRequest { task_id, other_image, ..wire::ImageRequest::default() }
+}
+
 #[boxed::future]
 impl ImageSources for SessionSources {
-    async fn select(&self, task: TaskId, failed: &BTreeSet<NodeId>) -> ImageSource {
+    async fn select(&self, image: &WantedImage<'_>, failed: &BTreeSet<NodeId>) -> ImageSource {
         let request = wire::ImageRequest {
             failed_node_ids: failed.iter().map(ToString::to_string).collect(),
-            ..wire::ImageRequest::default()
+            ..request_for(image)
         };
-        match self.request(task, request).await {
-            Some(source) => self.decode_source(task, source),
-            None => ImageSource::Registry { credentials: None, lost_on: vec![] },
+        match self.request(image.task(), request).await {
+            Some(source) => self.decode_source(image, source),
+            None => ImageSource::Registry { logins: vec![], lost_on: vec![] },
         }
     }
 
@@ -97,9 +113,10 @@ impl ImageSources for SessionSources {
         response.removable_images.into_iter().map(|position| position as usize).collect()
     }
 
-    fn abandon(&self, task: TaskId) {
+    fn abandon(&self, image: &WantedImage<'_>) {
+        let message = wire::ImageRequest { is_abandoned: true, ..request_for(image) };
         // If the queue is full, the managers only notice the failed download when it times out.
-        drop(self.requests.try_send(Request::Abandon(task)));
+        drop(self.requests.try_send(Request::Abandon(message)));
     }
 
     async fn trusted_keys(&self) -> Vec<TrustedKey> {
@@ -113,14 +130,30 @@ impl ImageSources for SessionSources {
         std::future::pending().await
     }
 
-    async fn signature_sources(&self, task: TaskId) -> SignatureSources {
-        let request =
-            wire::ImageRequest { needs_signatures: true, ..wire::ImageRequest::default() };
+    async fn signature_sources(&self, image: &WantedImage<'_>) -> SignatureSources {
+        let request = wire::ImageRequest { needs_signatures: true, ..request_for(image) };
         // Without a response, only the registry remains, and without credentials.
-        let response = self.request(task, request).await.unwrap_or_default();
+        let response = self.request(image.task(), request).await.unwrap_or_default();
         SignatureSources {
             nodes: decode_holders(&response.holders),
-            credentials: self.decrypt_credentials(task, &response.credentials),
+            logins: self.decrypt_logins(image, &response),
+        }
+    }
+
+    async fn await_stored(&self, images: &[NodeImage]) {
+        let is_confirmed = |notice: &NodeNotice| {
+            images.iter().all(|image| {
+                let mut stored = notice.node.images().iter();
+                stored.any(|known| known.id == image.id && known.tags == image.tags)
+            })
+        };
+        let mut notices = self.notices.clone();
+        let confirmed = notices.wait_for(|latest| latest.as_ref().is_none_or(is_confirmed));
+        // The queue closes when the node leaves the swarm. After a timeout, the managers get the
+        // tags with the next session.
+        tokio::select! {
+            () = self.requests.closed() => {}
+            _ = tokio::time::timeout(CONFIRMATION_TIMEOUT, confirmed) => {}
         }
     }
 }
@@ -142,22 +175,35 @@ impl SessionSources {
     }
 
     /// Decodes a response. One that names no valid node selects the registry.
-    fn decode_source(&self, task: TaskId, source: wire::ImageSource) -> ImageSource {
+    fn decode_source(&self, image: &WantedImage<'_>, source: wire::ImageSource) -> ImageSource {
         if let (Ok(id), Ok(addr)) = (source.node_id.parse(), source.addr.parse()) {
             return ImageSource::Node { id, addr };
         }
-        let credentials = self.decrypt_credentials(task, &source.credentials);
-        ImageSource::Registry { credentials, lost_on: source.lost_on }
+        ImageSource::Registry {
+            logins: self.decrypt_logins(image, &source),
+            lost_on: source.lost_on,
+        }
     }
 
-    fn decrypt_credentials(&self, task: TaskId, sealed: &[u8]) -> Option<Plain> {
-        if sealed.is_empty() {
-            return None;
+    /// The logins in a response. They belong to the image that it names, because it can be the late
+    /// response to another request for the same task.
+    fn decrypt_logins(&self, wanted: &WantedImage<'_>, source: &wire::ImageSource) -> Vec<Login> {
+        let (image, of_service) = match (source.image.parse(), wanted) {
+            (Ok(image), _) => (image, &source.service_login),
+            // A leader before 0.4.0 names no image, and always sends the login for that of the task.
+            (Err(_), WantedImage::OfTask(..)) => (wanted.name().clone(), &source.credentials),
+            (Err(_), WantedImage::Other(..)) => return vec![],
+        };
+        let task = wanted.task();
+        let mut logins = vec![];
+        let sent = [(LoginOwner::Service, of_service), (LoginOwner::Swarm, &source.swarm_login)];
+        for (owner, sealed) in sent.into_iter().filter(|(_, sealed)| !sealed.is_empty()) {
+            match self.contents.open_credentials(task, sealed) {
+                Ok(json) => logins.push(Login::new(owner, &image, &json)),
+                Err(error) => tracing::warn!(%task, %error, "failed to decrypt credentials"),
+            }
         }
-        let opened = self.contents.open_credentials(task, sealed);
-        opened
-            .inspect_err(|error| tracing::warn!(%task, %error, "failed to decrypt credentials"))
-            .ok()
+        logins
     }
 }
 
@@ -171,11 +217,7 @@ impl ImageRequests {
                 self.waiting.insert(task, SentRequest { message: message.clone(), reply });
                 message
             }
-            Some(Request::Abandon(task)) => wire::ImageRequest {
-                task_id: task.to_string(),
-                is_abandoned: true,
-                ..wire::ImageRequest::default()
-            },
+            Some(Request::Abandon(message)) => message,
             // The executor has dropped its end.
             None => std::future::pending().await,
         }
@@ -206,7 +248,9 @@ mod tests {
         let task = TaskId::from_number(7);
         let node = NodeId::from_number(1);
         let failed = BTreeSet::new();
-        let select = sources.select(task, &failed);
+        let name = "web:1".parse().unwrap();
+        let image = WantedImage::OfTask(task, &name);
+        let select = sources.select(&image, &failed);
         let respond = async {
             let message = requests.next().await;
             assert_eq!(requests.waiting(), std::slice::from_ref(&message));
@@ -226,8 +270,10 @@ mod tests {
     async fn requests_without_managers_have_safe_results() {
         let (sources, _requests) = channel(Contents::new(), watch::channel(None).1);
         let failed = BTreeSet::new();
-        let source = sources.select(TaskId::from_number(7), &failed);
-        assert!(matches!(source.await, ImageSource::Registry { credentials: None, .. }));
+        let name = "web:1".parse().unwrap();
+        let image = WantedImage::OfTask(TaskId::from_number(7), &name);
+        let source = sources.select(&image, &failed);
+        assert!(matches!(source.await, ImageSource::Registry { logins, .. } if logins.is_empty()));
         let unused = [NodeImage::default()];
         let removable = sources.removable(TaskId::from_number(7), &unused).await;
         assert!(removable.is_empty(), "an image is kept unless the leader permits its removal");

@@ -42,6 +42,7 @@ pub struct Containers {
     /// The files in which the agent records the tasks that are assigned to this node.
     records: Files,
     events: Journal,
+    puller: image_transfer::ImagePuller,
     /// Running `docker commit`s, which unpause their container even if the client disconnects.
     commits: TaskTracker,
     /// The latest resource usage of all containers, which clients share.
@@ -55,6 +56,7 @@ impl Containers {
             parts: parts.containers.clone(),
             records: parts.records.clone(),
             events: parts.events.clone(),
+            puller: parts.puller.clone(),
             commits: TaskTracker::new(),
             latest_measurement: Arc::default(),
             process_read_permits: ReadPermits::default(),

@@ -149,7 +149,10 @@ impl Images {
 
     /// Gives an image another name.
     pub async fn tag(&self, key: String, name: Reference) -> Result<(), Error> {
-        self.with_store(move |store| store.tag(&key, name)).await
+        let id = self.resolve(&key)?;
+        self.with_store(move |store| store.tag(&key, name)).await?;
+        self.puller.announce(&[id]).await;
+        Ok(())
     }
 
     /// Removes a name, and the image with its last one. `force` permits several names or users.

@@ -65,6 +65,9 @@ impl Builder {
         if let Err(error) = blocking(move || resources.step_cache.save()).await {
             tracing::warn!(error = failure::chain(&error), "failed to save the build cache");
         }
+        if let Ok(Built { image: Some(id), .. }) = &built {
+            self.resources.puller.announce(&[*id]).await;
+        }
         built
     }
 

@@ -3,18 +3,42 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use seal::Plain;
+use types::image::Reference;
+use types::login::Login;
 use types::node::NodeImage;
 use types::trust::TrustedKey;
 use types::{NodeId, TaskId};
+
+/// An image that a node needs.
+#[derive(Clone, Copy, Debug)]
+pub enum WantedImage<'a> {
+    /// The image of the container of a task.
+    OfTask(TaskId, &'a Reference),
+    /// An image that a task mounts, or that of restic, which has a random ID instead of a task.
+    Other(TaskId, &'a Reference),
+}
+
+impl<'a> WantedImage<'a> {
+    #[must_use]
+    pub fn task(self) -> TaskId {
+        let (Self::OfTask(task, _) | Self::Other(task, _)) = self;
+        task
+    }
+
+    #[must_use]
+    pub fn name(self) -> &'a Reference {
+        let (Self::OfTask(_, name) | Self::Other(_, name)) = self;
+        name
+    }
+}
 
 /// Where a node downloads an image from.
 #[derive(Clone, Debug)]
 pub enum ImageSource {
     /// The registry in the image's name.
     Registry {
-        /// The user's login for the registry, as decrypted JSON.
-        credentials: Option<Plain>,
+        /// The logins to try, in order.
+        logins: Vec<Login>,
         /// For an image that came from no registry: the hostnames of the nodes that once had it.
         lost_on: Vec<String>,
     },
@@ -27,26 +51,30 @@ pub enum ImageSource {
 pub struct SignatureSources {
     /// Other nodes with the image.
     pub nodes: Vec<(NodeId, IpAddr)>,
-    /// The user's login for the registry, as decrypted JSON.
-    pub credentials: Option<Plain>,
+    /// The logins to try, in order.
+    pub logins: Vec<Login>,
 }
 
 /// A node's requests to the managers about images: their sources, signatures and removal.
 #[boxed::future]
 pub trait ImageSources: Send + Sync + 'static {
-    /// Selects a source for the image of a task, other than the nodes that have failed to send it.
-    async fn select(&self, task: TaskId, failed_nodes: &BTreeSet<NodeId>) -> ImageSource;
+    /// Selects a source for an image, other than the nodes that have failed to send it.
+    async fn select(&self, image: &WantedImage<'_>, failed_nodes: &BTreeSet<NodeId>)
+    -> ImageSource;
 
     /// Indexes of the `images` that the node can remove to make room for a task, because the
     /// cluster does not need them on this node. Empty if the managers do not respond.
     async fn removable(&self, task: TaskId, images: &[NodeImage]) -> Vec<usize>;
 
     /// Reports that a download has failed, so that no other node waits for it.
-    fn abandon(&self, task: TaskId);
+    fn abandon(&self, image: &WantedImage<'_>);
 
     /// The keys that verify the signatures of images. Waits until the managers have sent them once.
     async fn trusted_keys(&self) -> Vec<TrustedKey>;
 
-    /// Returns the sources of signatures for the image of a task.
-    async fn signature_sources(&self, task: TaskId) -> SignatureSources;
+    /// Returns the sources of signatures for an image.
+    async fn signature_sources(&self, image: &WantedImage<'_>) -> SignatureSources;
+
+    /// Waits until the managers have stored the tags of these images, but only for a moment.
+    async fn await_stored(&self, images: &[NodeImage]);
 }

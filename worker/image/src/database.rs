@@ -13,10 +13,11 @@ use oci::{Digest, ImageId};
 use serde::{Deserialize, Serialize};
 use types::Timestamp;
 use types::image::Reference;
+use types::image_tag::{NodeTag, TagOrigin, Visibility};
 
 pub use self::remove::Removed;
 use crate::Error;
-use crate::record::{ImageRecord, LayerRecord};
+use crate::record::{ImageRecord, LayerRecord, TagRecord};
 use crate::unsynced::Unsynced;
 
 /// File name of the database in the store's directory.
@@ -190,8 +191,8 @@ impl Database {
         records.map(|record| record.bytes).sum()
     }
 
-    /// Adds an image, or new names and digests of an existing one.
-    pub(crate) fn add(&mut self, id: ImageId, record: ImageRecord, names: &[Reference]) {
+    /// Adds an image, or new digests of an existing one.
+    pub(crate) fn add(&mut self, id: ImageId, record: ImageRecord) {
         // A new image starts without digests, because the loop below adds them without duplicates.
         let image = self
             .images
@@ -202,17 +203,42 @@ impl Database {
                 image.digests.push(digest);
             }
         }
-        for name in names {
-            self.tag(id, name.clone());
+        if record.visibility != Visibility::Unknown {
+            image.visibility = record.visibility;
         }
     }
 
     /// Gives an image a name, and records the time. An image that had this name before loses it.
-    pub(crate) fn tag(&mut self, id: ImageId, name: Reference) {
-        let is_new = self.names.insert(name, id) != Some(id);
-        if is_new && let Some(image) = self.images.get_mut(&id) {
-            image.tagged_at = Some(Timestamp::now());
+    pub(crate) fn tag(&mut self, id: ImageId, name: Reference, origin: TagOrigin) {
+        let key = name.canonical();
+        let previous = self.names.insert(name, id);
+        let is_new = previous != Some(id);
+        // A user who repeats a build on this node makes its image the latest of the swarm again.
+        if !is_new && origin != TagOrigin::Local {
+            return;
         }
+        if let Some(image) = previous.and_then(|previous| self.images.get_mut(&previous)) {
+            image.origins.remove(&key);
+        }
+        let Some(image) = self.images.get_mut(&id) else { return };
+        let tagged_at = Timestamp::now();
+        if is_new {
+            // The origins that are only inferred must keep their time.
+            for (name, _) in self.names.iter().filter(|(_, named)| **named == id) {
+                image.origins.extend(image.origin_of(name).map(|tag| (name.canonical(), tag)));
+            }
+            image.tagged_at = Some(tagged_at);
+        }
+        image.origins.insert(key, TagRecord { origin, tagged_at });
+    }
+
+    /// The known origins of the `names` of an image.
+    pub(crate) fn origins(image: &ImageRecord, names: &[Reference]) -> Vec<NodeTag> {
+        let known = (0..).zip(names).filter_map(|(position, name)| {
+            let TagRecord { origin, tagged_at } = image.origin_of(name)?;
+            Some(NodeTag { position, origin, tagged_at })
+        });
+        known.collect()
     }
 
     /// Records that the repository of `name` has an image with this digest, unless the image was

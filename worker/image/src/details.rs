@@ -4,6 +4,7 @@ use oci::{Digest, ImageId};
 use serde::{Serialize, Serializer};
 use types::Timestamp;
 use types::image::Reference;
+use types::image_tag::{NodeTag, Visibility};
 
 use crate::config::ImageConfig;
 
@@ -11,6 +12,9 @@ use crate::config::ImageConfig;
 pub struct ImageSummary {
     pub id: ImageId,
     pub names: Vec<Reference>,
+    /// The origins of the names, as far as they are known.
+    pub tags: Vec<NodeTag>,
+    pub visibility: Visibility,
     /// Digests of the indexes and manifests that refer to it, outermost first.
     pub digests: Vec<Digest>,
     /// `REPOSITORY@DIGEST` of its pulls and pushes.

@@ -7,6 +7,7 @@ use std::io::ErrorKind;
 
 use oci::{Digest, ImageId};
 use types::image::Reference;
+use types::image_tag::TagOrigin;
 
 use crate::{Error, ImageStore};
 
@@ -53,7 +54,16 @@ impl ImageStore {
         if name.tag().is_none() || !self.is_untagged_copy(id) {
             return Ok(());
         }
-        self.tag(&id.to_string(), name.clone().without_digest())
+        self.tag_as(&id.to_string(), name.clone().without_digest(), TagOrigin::Resolved)
+    }
+
+    /// Whether the tag of `name` belongs to an image that a user has built or loaded on this node.
+    pub fn is_local_tag(&self, name: &Reference) -> bool {
+        let tag = name.clone().without_digest();
+        let state = self.dir.state();
+        let image = state.database.names.get(&tag).and_then(|id| state.database.images.get(id));
+        let record = image.and_then(|image| image.origin_of(&tag));
+        record.is_some_and(|record| record.origin == TagOrigin::Local)
     }
 
     /// Whether an image was pulled, which records a repo digest, and has never had a tag. One that

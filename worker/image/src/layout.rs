@@ -6,6 +6,7 @@ use oci::manifest::{self, Descriptor, Document, Index, Kind, Manifest};
 use oci::{Digest, ImageId, printable};
 use types::Platform;
 use types::image::Reference;
+use types::image_tag::Visibility;
 
 use crate::Error;
 use crate::config::{ConfigDocument, null_as_default};
@@ -29,6 +30,7 @@ pub(crate) struct NewImage {
     pub(crate) names: Vec<Reference>,
     /// The reference under which a registry or another node has provided it.
     pub(crate) pulled_as: Option<Reference>,
+    pub(crate) visibility: Visibility,
     /// If it is committed from a container, the image of that container.
     pub(crate) parent: Option<ImageId>,
 }
@@ -36,7 +38,16 @@ pub(crate) struct NewImage {
 impl NewImage {
     fn new(id: ImageId, config: Vec<u8>, document: ConfigDocument) -> Self {
         let manifests = Vec::new();
-        Self { id, config, document, manifests, names: Vec::new(), pulled_as: None, parent: None }
+        Self {
+            id,
+            config,
+            document,
+            manifests,
+            names: Vec::new(),
+            pulled_as: None,
+            visibility: Visibility::Unknown,
+            parent: None,
+        }
     }
 
     /// An image that this node creates, still without names.

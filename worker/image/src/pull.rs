@@ -22,6 +22,7 @@ use oci::manifest::{Descriptor, Document, Manifest};
 use oci::{Digest, ImageId};
 use parking_lot::Mutex;
 use types::image::Reference;
+use types::image_tag::Visibility;
 
 use crate::documents::{Documents, NO_MEDIA_TYPE, verified_manifest};
 use crate::layout::{self, NewImage};
@@ -185,6 +186,13 @@ impl ImageStore {
 }
 
 impl Pull {
+    /// Records with the image whether its registry demands a login.
+    #[must_use]
+    pub fn with_visibility(mut self, visibility: Visibility) -> Self {
+        self.image.visibility = visibility;
+        self
+    }
+
     /// The layers to receive. Pins the image's other layers that are in the store.
     pub fn missing(&self) -> Vec<MissingLayer> {
         let mut pins = self.pins.lock();

@@ -1,10 +1,13 @@
 //! Records of images, layers and their archives in the database.
 
+use std::collections::BTreeMap;
+
 use oci::manifest::Descriptor;
 use oci::{Digest, ImageId};
 use serde::{Deserialize, Serialize};
 use types::Timestamp;
 use types::image::{Reference, ReferenceError};
+use types::image_tag::{TagOrigin, Visibility};
 use types::trust::Signature;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -32,9 +35,32 @@ pub(crate) struct ImageRecord {
     /// Time at which it last received a name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) tagged_at: Option<Timestamp>,
+    /// The origins of its names, by their canonical form. A name that a task has left has
+    /// [`TagOrigin::Resolved`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) origins: BTreeMap<String, TagRecord>,
+    #[serde(default)]
+    pub(crate) visibility: Visibility,
+}
+
+/// How and when an image has received one of its names.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct TagRecord {
+    pub(crate) origin: TagOrigin,
+    pub(crate) tagged_at: Timestamp,
 }
 
 impl ImageRecord {
+    /// The origin of one of its names. Releases before 0.4.0 have recorded none, but a name must be
+    /// local if the image was never transferred under its repository.
+    pub(crate) fn origin_of(&self, name: &Reference) -> Option<TagRecord> {
+        self.origins.get(&name.canonical()).copied().or_else(|| {
+            let is_local = !self.repo_digests().any(|known| known.is_same_repository(name));
+            let tagged_at = self.tagged_at.unwrap_or(self.created);
+            is_local.then_some(TagRecord { origin: TagOrigin::Local, tagged_at })
+        })
+    }
+
     pub(crate) fn repo_digests(&self) -> impl Iterator<Item = &Reference> {
         self.repo_digests.iter().flatten().map(|RepoDigest(reference)| reference)
     }

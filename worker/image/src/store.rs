@@ -12,6 +12,7 @@ use parking_lot::MutexGuard;
 use tokio::sync::watch;
 use types::docker_names::TASK_LABEL_PREFIX;
 use types::image::Reference;
+use types::image_tag::TagOrigin;
 use types::{Event, EventKind, Timestamp};
 
 use crate::Error;
@@ -208,9 +209,12 @@ impl ImageStore {
         let mut images: Vec<ImageSummary> = database
             .images
             .iter()
-            .map(|(&id, image)| ImageSummary {
+            .map(|(&id, image)| (id, image, database.names_of(id)))
+            .map(|(id, image, names)| ImageSummary {
                 id,
-                names: database.names_of(id),
+                tags: Database::origins(image, &names),
+                names,
+                visibility: image.visibility,
                 digests: image.digests.clone(),
                 repo_digests: image.repo_digests().cloned().collect(),
                 signatures: image.signatures.len(),
@@ -330,11 +334,20 @@ impl ImageStore {
     /// See [`ImageStore::resolve`]. Also if `name` contains a digest, or the file system returns an
     /// error.
     pub fn tag(&self, name_or_id: &str, name: Reference) -> Result<(), Error> {
+        self.tag_as(name_or_id, name, TagOrigin::Local)
+    }
+
+    pub(crate) fn tag_as(
+        &self,
+        name_or_id: &str,
+        name: Reference,
+        origin: TagOrigin,
+    ) -> Result<(), Error> {
         let name = checked_tag(name)?;
         let mut state = self.dir.state();
         let mut database = state.database.clone();
         let id = database.find(name_or_id)?.id();
-        database.tag(id, name.clone());
+        database.tag(id, name.clone(), origin);
         self.dir.publish(&mut state, database)?;
         drop(state);
         self.report("tag", id, name);

@@ -1,7 +1,7 @@
 //! The directory of the store. Adds and removes layers and documents (configurations, manifests and
 //! indexes) consistently with the database. The file of a document is called a blob.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
@@ -12,6 +12,7 @@ use oci::manifest::{self, Descriptor, Manifest};
 use oci::{Digest, ImageId};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
+use types::image_tag::TagOrigin;
 
 use crate::Error;
 use crate::config::ConfigDocument;
@@ -385,10 +386,20 @@ fn add_image(database: &mut Database, image: &mut NewImage) {
         repo_digests: Some(vec![]),
         parent: image.parent,
         tagged_at: None,
+        origins: BTreeMap::new(),
+        visibility: image.visibility,
     };
     // An image is pulled by the digest of its outermost index, or else of its manifest.
     let outermost = record.digests.first().copied();
-    database.add(image.id, record, &image.names);
+    database.add(image.id, record);
+    let origin = match &image.pulled_as {
+        None => TagOrigin::Local,
+        Some(name) if name.digest().is_none() => TagOrigin::Pulled,
+        Some(_) => TagOrigin::Resolved,
+    };
+    for name in &image.names {
+        database.tag(image.id, name.clone(), origin);
+    }
     if let (Some(name), Some(digest)) = (&image.pulled_as, outermost) {
         database.add_repo_digest(image.id, name, digest);
     }

@@ -5,7 +5,6 @@
 //! credential is on a disk or in a command line.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use background::blocking;
@@ -167,7 +166,7 @@ impl Containers {
             self.images.touch(&id);
             return Ok((reference, id));
         }
-        let pulled = Box::pin(self.puller.pull(&reference, None, Arc::new(|_progress| {}))).await;
+        let pulled = self.puller.pull_for_backups(&reference).await;
         let id = pulled
             .map_err(|error| Error::Failed(format!("failed to pull {name}: {}", chain(&error))))?;
         Ok((reference, id))

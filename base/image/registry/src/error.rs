@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use http::StatusCode;
 
 use oci::{Digest, InvalidDigest, manifest};
+use types::login::LoginOwner;
 
 /// A request to a registry failed. `subject` is the name of the image, or the word `login` or
 /// `search`. If the registry has refused the request, `reason` is the explanation in its response.
@@ -24,6 +25,13 @@ pub enum Error {
     /// The registry refuses the user name, password or token.
     #[error("registry {registry} refused the credentials for {subject}: {reason}")]
     InvalidCredentials { subject: String, registry: String, reason: String },
+    /// The registry refuses each of these logins, and does not provide the image without one.
+    #[error(
+        "registry {registry} refused {} for {subject}: {reason}: if the name is right, {}",
+        owners.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and "),
+        owners.iter().map(|owner| owner.remedy(registry)).collect::<Vec<_>>().join(", or ")
+    )]
+    LoginsRefused { subject: String, registry: String, owners: Vec<LoginOwner>, reason: String },
     /// The registry sent an unexpected status. 429 means that its rate limit is exceeded.
     #[error("registry {registry} responded to the request for {subject} with {status}: {reason}")]
     Status { subject: String, registry: String, status: StatusCode, reason: String },
@@ -78,7 +86,14 @@ impl Error {
 
     /// Whether the registry refuses access or the credentials.
     pub fn is_denied(&self) -> bool {
-        matches!(self.without_mirrors(), Self::Denied { .. } | Self::InvalidCredentials { .. })
+        matches!(
+            self.without_mirrors(),
+            Self::Denied { .. } | Self::InvalidCredentials { .. } | Self::LoginsRefused { .. }
+        )
+    }
+
+    pub(crate) fn is_rate_limit(&self) -> bool {
+        matches!(self.without_mirrors(), Self::Status { status: StatusCode::TOO_MANY_REQUESTS, .. })
     }
 
     /// Whether the registry is unreachable, overloaded or limits requests. Such an error says

@@ -7,6 +7,7 @@ mod client;
 mod credentials;
 mod docker_config;
 mod error;
+mod logins;
 
 // Only the fuzz targets use this.
 #[doc(hidden)]
@@ -17,3 +18,4 @@ pub use client::{
 pub use credentials::Credentials;
 pub use docker_config::{ConfigError, DockerConfig};
 pub use error::Error;
+pub use logins::try_logins;

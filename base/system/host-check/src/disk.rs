@@ -19,6 +19,13 @@ pub fn shortage(dir: &Path) -> Option<String> {
     shortage_of(&rustix::fs::statvfs(dir).ok()?)
 }
 
+/// The used percentage of the file system of `dir`, as `df` counts it: without the reserve of root.
+pub fn used_percent(dir: &Path) -> std::io::Result<u64> {
+    let stat = rustix::fs::statvfs(dir)?;
+    let used = stat.f_blocks.saturating_sub(stat.f_bfree);
+    Ok(used.saturating_mul(100) / used.saturating_add(stat.f_bavail).max(1))
+}
+
 fn shortage_of(stat: &StatVfs) -> Option<String> {
     let free_bytes = stat.f_bavail * stat.f_frsize;
     let total_bytes = stat.f_blocks * stat.f_frsize;

@@ -2,10 +2,12 @@
 
 use findings::{NamedFinding, Objects};
 use proto::control::{
-    GetClusterRequest, ListNodesRequest, ListServicesRequest, ListTasksRequest,
-    VerifyNetworksRequest,
+    GetClusterRequest, ListNodesRequest, ListRegistriesRequest, ListServicesRequest,
+    ListTasksRequest, VerifyNetworksRequest,
 };
 use proto::convert::{NodeView, ServiceView};
+use types::host_check::Finding;
+use types::login::LoginOwner;
 use types::network_check::NodeCheck;
 use types::{NodeId, Task, Timestamp};
 
@@ -26,8 +28,11 @@ pub(super) async fn check(connection: &Connection) -> Result<(usize, Vec<NamedFi
         backups: &backup::ls::list(connection).await?,
         notify_failure: &notify_failure(connection).await?,
     };
-    let found =
-        [findings::nodes::findings(&checks, &nodes), objects.of_workloads(Timestamp::now())];
+    let found = [
+        findings::nodes::findings(&checks, &nodes),
+        objects.of_workloads(Timestamp::now()),
+        refused_logins(connection).await?,
+    ];
     Ok((nodes.len(), found.concat()))
 }
 
@@ -35,6 +40,18 @@ pub(super) async fn check(connection: &Connection) -> Result<(usize, Vec<NamedFi
 async fn notify_failure(connection: &Connection) -> Result<String, Error> {
     let response = connection.control().get_cluster(GetClusterRequest {}).await?;
     Ok(response.cluster.unwrap_or_default().notify_failure)
+}
+
+/// The logins of the swarm that their registries refuse.
+async fn refused_logins(connection: &Connection) -> Result<Vec<NamedFinding>, Error> {
+    let list = connection.control().list_registries(ListRegistriesRequest { check: true }).await?;
+    let refused = list.registries.into_iter().filter(|login| !login.refusal.is_empty());
+    let findings = refused.map(|login| {
+        let problem = format!("the login of the swarm no longer works: {}", login.refusal);
+        let remedy = LoginOwner::Swarm.remedy(&login.registry);
+        (login.registry, Finding::warning("registry", problem, remedy))
+    });
+    Ok(findings.collect())
 }
 
 async fn needed_tasks(connection: &Connection, views: &[ServiceView]) -> Result<Vec<Task>, Error> {

@@ -61,7 +61,13 @@ impl DeployFlags {
         if host.role()? == Some(ClientRole::Deployer) {
             let stack = project.name.clone();
             project.rename_built_images(|service| {
-                (!no_build || !service.names_image).then(|| built_image(&stack, &service.name))
+                let mut name = built_image(&stack, &service.name);
+                // The tag stays, so that lists and histories show which version runs.
+                let requested = service.spec.task.container.image.reference();
+                if let Some(tag) = requested.and_then(|image| image.tag()) {
+                    name = format!("{name}:{tag}");
+                }
+                (!no_build || !service.names_image).then_some(name)
             });
         }
         Ok(project)

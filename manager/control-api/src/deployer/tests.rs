@@ -311,8 +311,11 @@ async fn stored_logins_do_not_follow_a_service_to_another_registry() {
             ..DeployStack::default()
         };
         fixture.api.deploy_stack(request).await.unwrap();
-        let has_login =
-            || !fixture.store.state().service_by_name("shop_web").unwrap().registry_auth.is_empty();
+        let has_login = || {
+            let state = fixture.store.state();
+            let service = state.service_by_name("shop_web").unwrap();
+            state.has_login(service, service.spec.task.container.image.reference().unwrap())
+        };
         assert!(has_login());
         let is_refused = if rolls_back {
             api.roll_back_stack("shop", Some(1), NO_DRY_RUN).await.is_err()

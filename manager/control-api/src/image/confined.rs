@@ -2,14 +2,18 @@
 //! nodes, the cluster's logins and registries in the cluster's network would all provide.
 
 use store::State;
-use types::ServiceSpec;
 use types::deployer::{Confinement, registry_host};
+use types::feature_level::{IMAGE_ORIGIN_LEVEL, supports};
 use types::image::{ImageName, Reference};
+use types::image_tag::TagOrigin;
+use types::login::Login;
 use types::node::is_public;
+use types::{Service, ServiceSpec};
 
+use super::fallback::is_on_a_node;
 use super::{
-    ImageOptions, OWN_REPORT_TIMEOUT, REGISTRY_TIMEOUT, REPORT_TIMEOUT, Resolved, node_images, pin,
-    resolve_in_registry,
+    ImageOptions, OWN_REPORT_TIMEOUT, REGISTRY_TIMEOUT, REPORT_TIMEOUT, Resolved, known_image,
+    node_images, pin, resolve_in_registry,
 };
 use crate::validate::valid;
 use crate::{ControlApi, Error};
@@ -21,6 +25,7 @@ impl ControlApi {
         &self,
         deployer: &Confinement,
         spec: &mut ServiceSpec,
+        stored: Option<&Service>,
         mut options: ImageOptions,
     ) -> Result<Option<String>, Error> {
         let name = match valid("ContainerSpec.Image", spec.task.container.image.value())? {
@@ -36,24 +41,56 @@ impl ControlApi {
             return Ok(None);
         }
         if !deployer.allows_image(&name) {
-            let (name, resolved) = self.resolve_in_public_registry(name, &options).await?;
-            pin(spec, name, resolved);
+            let logins = Vec::from_iter(self.login_of_user(&name, &options)?);
+            let resolved = self.resolve_in_public_registry(&name, &options, &logins).await?;
+            let shown = self.name_for_spec(name, &resolved.digest, stored, &logins).await?;
+            pin(spec, shown, resolved);
             return Ok(None);
         }
-        // Nodes find an image by its digest alone, whatever name precedes it. A tag beside the
-        // digest is dropped, because a download would move it to that image.
         if let Some(digest) = name.digest() {
-            let untagged = format!("{}@{digest}", name.familiar_name());
-            std::sync::Arc::make_mut(&mut spec.task).container.image = untagged.into();
+            let logins = self.logins(&name, stored, &options)?;
+            let shown = self.name_for_spec(name.clone(), digest, stored, &logins).await?;
+            std::sync::Arc::make_mut(&mut spec.task).container.image = shown.to_string().into();
         }
         options.no_resolve &= name.digest().is_none();
-        let warning = self.resolve_image(spec, &options).await?;
+        let warning = self.resolve_image(spec, stored, &options).await?;
         match spec.task.image_without_registry() {
             Some(pinned) if self.digest_under_name(&self.store.state(), pinned).is_none() => {
                 Err(no_image(&name, "its registry does not provide it"))
             }
             Some(_) | None => Ok(warning),
         }
+    }
+
+    /// The name under which a service gets an image. Lists should show its tag, but a download gives
+    /// the image this tag on the node, where others may use it. So the tag is dropped if it may
+    /// belong to an image that was built in the swarm, or if the registry does not confirm it.
+    async fn name_for_spec(
+        &self,
+        name: Reference,
+        digest: &str,
+        stored: Option<&Service>,
+        logins: &[Login],
+    ) -> Result<Reference, Error> {
+        let untagged = valid("ContainerSpec.Image", name.clone().with_digest(digest))?;
+        // Only adding or dropping the tag would replace the tasks for nothing.
+        if let Some(present) =
+            stored.and_then(|service| service.spec.task.container.image.reference())
+            && present.digest() == Some(digest)
+            && (*present == untagged || present.is_same_tag(&name))
+        {
+            return Ok(present.clone());
+        }
+        let tag = name.clone().without_digest();
+        if name.tag().is_none() || may_be_local(&self.store.state(), &tag) {
+            return Ok(untagged);
+        }
+        if name.digest().is_none() {
+            return Ok(name);
+        }
+        let Some(client) = &self.registry else { return Ok(untagged) };
+        let current = self.ask_registry(client, &tag, logins).await.and_then(Result::ok);
+        Ok(if current.is_some_and(|current| current.digest == digest) { name } else { untagged })
     }
 
     async fn await_built(&self, name: &Reference) -> Result<String, Error> {
@@ -68,7 +105,9 @@ impl ControlApi {
     /// deployer's services already uses.
     fn digest_under_name(&self, state: &State, name: &Reference) -> Option<String> {
         let Some(digest) = name.digest() else {
-            return self.find_on_nodes(state, name).map(|found| found.digest);
+            return known_image(state, name, None)
+                .map(|found| found.digest)
+                .filter(|digest| is_on_a_node(state, digest));
         };
         let has_name = |text: &String| {
             text.parse::<Reference>().is_ok_and(|other| other.is_same_repository(name))
@@ -82,16 +121,19 @@ impl ControlApi {
                 matches!(image, Ok(ImageName::Reference(used)) if used.digest() == Some(digest))
             })
         };
-        (is_on_node || is_used()).then(|| digest.to_owned())
+        let is_tagged = state
+            .image_tag(name)
+            .is_some_and(|tag| tag.origin == TagOrigin::Local && tag.digest == digest);
+        (is_on_node || is_tagged || is_used()).then(|| digest.to_owned())
     }
 
-    /// Asks the registry with only the credentials of the request. The returned name has no tag,
-    /// because a download would move that tag on the node, where others may use it.
+    /// Asks the registry with only the login of the request.
     async fn resolve_in_public_registry(
         &self,
-        name: Reference,
+        name: &Reference,
         options: &ImageOptions,
-    ) -> Result<(Reference, Resolved), Error> {
+        logins: &[Login],
+    ) -> Result<Resolved, Error> {
         let refused = |reason: &str| {
             Error::Precondition(format!(
                 "a deployer cannot use image {name}, because {reason}: the grant image={} would \
@@ -102,22 +144,34 @@ impl ControlApi {
         if options.no_resolve {
             return Err(refused("it is not resolved"));
         }
-        let host = registry_host(&name);
+        let host = registry_host(name);
         let addresses = self.internet.resolve(host.to_owned()).await;
         if !addresses.into_iter().chain(host.parse().ok()).all(is_public) {
             return Err(refused("its registry has an internal address"));
         }
         let client = self.registry.as_ref().ok_or_else(|| refused("no registry can be asked"))?;
-        let sealed = options.credentials.as_ref();
-        let credentials = sealed.map(|sealed| self.open_credentials(sealed)).transpose()?;
-        let query = Box::pin(resolve_in_registry(client, &name, credentials.as_ref()));
-        let resolved = tokio::time::timeout(REGISTRY_TIMEOUT, query)
-            .await
-            .map_err(|_| refused("its registry does not respond"))?
-            .map_err(|error| refused(&format!("its registry does not provide it ({error})")))?;
-        let untagged = name.clone().with_digest(&resolved.digest);
-        Ok((valid("ContainerSpec.Image", untagged)?, resolved))
+        let query = Box::pin(resolve_in_registry(client, name, logins));
+        match tokio::time::timeout(REGISTRY_TIMEOUT, query).await {
+            Ok(Ok(resolved)) => Ok(resolved),
+            Ok(Err(error @ registry::Error::LoginsRefused { .. })) => {
+                Err(Error::Registry(format!("cannot look up image {name}: {error}")))
+            }
+            Ok(Err(error)) => {
+                let problem = refused(&format!("its registry does not provide it ({error})"));
+                Err(if error.is_denied() { Error::Registry(problem.to_string()) } else { problem })
+            }
+            Err(_timeout) => Err(refused("its registry does not respond")),
+        }
     }
+}
+
+/// Whether a tag names an image that was built or loaded, or is on a node that would not say so.
+fn may_be_local(state: &State, tag: &Reference) -> bool {
+    let origin = state.image_tag(tag).map(|known| known.origin);
+    let canonical = tag.canonical();
+    let older_nodes = state.nodes().filter(|node| !supports(node, IMAGE_ORIGIN_LEVEL));
+    matches!(origin, Some(TagOrigin::Local | TagOrigin::Unknown))
+        || older_nodes.flat_map(|node| node.images()).any(|image| image.names.contains(&canonical))
 }
 
 fn no_image(name: &Reference, reason: &str) -> Error {

@@ -47,8 +47,8 @@ impl ControlApi {
         let spec = earlier.spec().ok_or_else(|| too_large_error(earlier))?;
         check_references(state, &spec)?;
         let is_present_image = spec.task.container.image == service.spec.task.container.image;
-        // Only the nodes use the service's credentials, so a manager cannot look up such an image.
-        let needs_credentials = !service.registry_auth.is_empty();
+        // The check does not use the logins of the service, so it would fail for a private image.
+        let needs_credentials = !service.logins.is_empty();
         if !is_present_image && !needs_credentials {
             self.check_earlier_image(&spec).await?;
         }

@@ -58,10 +58,13 @@ impl ControlApi {
     pub async fn update_service(&self, update: UpdateService) -> Result<ServiceChanged, Error> {
         let (mut changed, warnings) = self.changed_service(&update).await?;
         self.raise_level_for_spec(&changed.spec).await?;
-        // Without new credentials in the request, the service keeps its stored ones.
-        if let Some(credentials) = self.credentials_for_store(update.id, &update.image).await? {
-            changed.registry_auth = credentials;
+        // The client of a rollback selects its login for the present image, not for the target.
+        if let UpdateTo::Spec(requested) = &update.to {
+            self.store_requested_login(&mut changed, requested, &update.image).await?;
+        } else if let Some(present) = self.state().service(update.id) {
+            self.store_requested_login(&mut changed, &present.spec, &update.image).await?;
         }
+        crate::image::forget_unused_logins(&self.store.state(), &mut changed);
         self.propose(self.update_actions(changed)).await?;
         Ok(ServiceChanged { service: self.stored_service(update.id)?, warnings })
     }
@@ -116,7 +119,7 @@ impl ControlApi {
         let image_warning = if spec.task.container.image == stored.spec.task.container.image {
             None
         } else {
-            self.resolve_image(&mut spec, &update.image).await?
+            self.resolve_image(&mut spec, Some(stored), &update.image).await?
         };
         let requested_mode = spec.mode;
         let changed = self.with_new_spec(&state, stored, spec)?;

@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use seal::Plain;
 use store::{Kind, Object, State};
 use types::change_plan::FieldChange;
 use types::{ConfigId, Network, NetworkSpec, SecretId, Service, ServiceId, ServiceSpec};
 
 use super::draft::Draft;
 use super::inputs::{Inputs, ServiceInput, UNKNOWN_FIELD, problem_of};
-use crate::image::seal_credentials;
+use crate::image::{forget_unused_logins, store_login};
 use crate::plan::fields;
 use crate::{Error, ObjectProblem, network, validate};
 
@@ -123,8 +122,7 @@ fn deploy_service(
     let Some(stored) = stored else {
         let mut service = draft.api.new_service(&draft.state, spec)?;
         if let Some(json) = &input.credentials {
-            service.registry_auth =
-                seal_credentials(inputs.vault.key()?, service.id, json.clone())?;
+            store_login(inputs.vault.key()?, &mut service, &input.spec, json.clone())?;
         }
         return draft.create(service.into());
     };
@@ -138,20 +136,18 @@ fn deploy_service(
         // restarted service is used directly. If it is a job, the restart repeats it.
         changed = Service { job_status: stored.updated_job(&present.spec, draft.now), ..present };
     }
-    super::restore::drop_login_of_other_registry(draft, &stored, &mut changed);
-    if let Some(json) = &input.credentials
-        && (changed.registry_auth.is_empty() || !has_same_credentials(inputs, &stored, json)?)
-    {
-        changed.registry_auth = seal_credentials(inputs.vault.key()?, stored.id, json.clone())?;
+    if let Some(json) = &input.credentials {
+        store_login(inputs.vault.key()?, &mut changed, &input.spec, json.clone())?;
     }
     draft.changes.warnings.extend(crate::service::trial_warning(&stored, &changed));
     let is_unchanged = changed.spec == stored.spec
         && changed.scaling == stored.scaling
-        && changed.registry_auth == stored.registry_auth;
+        && changed.logins == stored.logins;
     if is_unchanged && !has_paused_update(&stored) {
         draft.keep(&stored.into());
         return Ok(());
     }
+    forget_unused_logins(&draft.state, &mut changed);
     // A change of only the placement does not restart dependent services.
     if !changed.spec.task.is_same_work(&stored.spec.task) {
         draft.replaced_services.insert(stored.spec.name.clone());
@@ -163,15 +159,6 @@ fn deploy_service(
 /// trial (canary deployment) does not count, because only a promotion resumes it.
 pub(super) fn has_paused_update(service: &Service) -> bool {
     service.trial.is_none() && service.is_paused()
-}
-
-fn has_same_credentials(inputs: &Inputs, service: &Service, json: &Plain) -> Result<bool, Error> {
-    if service.registry_auth.is_empty() {
-        return Ok(false);
-    }
-    let context = Service::registry_context(service.id);
-    let stored_json = inputs.vault.key()?.open(&context, service.registry_auth.bytes());
-    Ok(stored_json.map_err(Error::Seal)? == *json)
 }
 
 /// The problem of a service, with the field that causes it.

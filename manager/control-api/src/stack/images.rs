@@ -51,11 +51,16 @@ impl ImageChoice {
 }
 
 impl ControlApi {
-    /// Determines the images of all services. Each image is resolved once.
+    /// Determines the images of all services. Services share a lookup if they request the same
+    /// image and have the same one now, which a failed lookup keeps.
     pub(super) async fn resolve_images(&self, request: &DeployStack) -> ResolvedImages {
         let state = self.state();
         let services = &request.spec.services;
-        let image_of = |spec: &ServiceSpec| spec.task.container.image.to_string();
+        let image_of = |spec: &ServiceSpec| {
+            let stored = state.service_by_name(&spec.name);
+            let present = stored.map(|stored| stored.spec.task.container.image.clone());
+            (spec.task.container.image.clone(), present)
+        };
         // The label holds the image as the compose files name it, before it is pinned to a digest.
         let is_unchanged = |spec: &ServiceSpec| {
             let stored = state.service_by_name(&spec.name);
@@ -93,7 +98,8 @@ impl ControlApi {
                     warnings.extend(warning.clone());
                     choice = ImageChoice::Resolved(task.clone());
                 }
-                Some(Err(error)) if is_unchanged(spec) => {
+                // A refused login would hide every later version, so it is no mere warning.
+                Some(Err(error)) if is_unchanged(spec) && !matches!(error, Error::Registry(_)) => {
                     warnings.push(format!("service {} keeps its image: {error}", spec.name));
                 }
                 // The deployment fails, but the service is still planned to find other problems.
@@ -121,14 +127,17 @@ impl ControlApi {
         let options = ImageOptions {
             no_resolve: request.images == ResolveImages::Never,
             credentials: request.sealed_credentials_for(spec).map(<[u8]>::to_vec),
-            ..ImageOptions::default()
+            store_credentials: request.store_credentials,
         };
+        let state = self.state();
+        let stored = state.service_by_name(&spec.name).map(AsRef::as_ref);
         let warning = match &self.deployer {
             // A plan starts nothing, and its images may not be built yet.
             Some(deployer) if !(request.dry_run && options.no_resolve) => {
-                Box::pin(self.resolve_confined_image(deployer, &mut only_image, options)).await?
+                Box::pin(self.resolve_confined_image(deployer, &mut only_image, stored, options))
+                    .await?
             }
-            Some(_) | None => self.resolve_image(&mut only_image, &options).await?,
+            Some(_) | None => self.resolve_image(&mut only_image, stored, &options).await?,
         };
         Ok((only_image.task, warning))
     }

@@ -67,12 +67,14 @@ impl Draft<'_> {
                     }
                     Object::Config(config) => objects.configs.push(config.without_data()),
                     Object::Service(service) => {
-                        objects.services.push(self.deployed_spec(&service).clone());
-                        if !service.registry_auth.is_empty() {
+                        let spec = self.deployed_spec(&service);
+                        objects.services.push(spec.clone());
+                        let image = spec.task.container.image.reference();
+                        if let Some(sealed) = image.and_then(|image| service.logins.get(image)) {
                             objects.credentials.push(ServiceCredentials {
                                 service_name: service.spec.name.clone(),
                                 service_id: service.id,
-                                sealed: service.registry_auth.clone(),
+                                sealed: sealed.clone(),
                             });
                         }
                     }

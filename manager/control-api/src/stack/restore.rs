@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use seal::StoreKey;
 use store::{Kind, Object, State};
-use types::image::ImageName;
 use types::secret::Content;
 use types::service::JobStatus;
 use types::stack::ServiceCredentials;
-use types::{Meta, Network, SecretBytes, Service, ServiceId, ServiceSpec};
+use types::{Meta, Network, Service, ServiceId, ServiceSpec};
 
 use super::deploy::has_paused_update;
 use super::draft::{Draft, positions_of};
@@ -16,7 +15,7 @@ use super::target::{lacks_data, select};
 use crate::Error;
 use crate::content::ContentKind;
 use crate::history::{check_references, rolled_back};
-use crate::image::seal_credentials;
+use crate::image::store_login;
 use crate::service::check_change;
 
 /// Adds the changes to the draft that restore a deployment, by default the latest working one.
@@ -113,9 +112,7 @@ fn restore_service(
         let mut service = Service::new(id, spec.clone());
         service.job_status =
             spec.mode.is_job().then(|| JobStatus::new(spec.schedule.as_ref(), draft.now));
-        if let Some(credentials) = credentials {
-            service.registry_auth = reseal(&draft.state, credentials, id)?;
-        }
+        restore_login(&draft.state, &mut service, spec, credentials)?;
         return draft.create(service.into());
     };
     draft.check_ownership(&stored.spec.labels)?;
@@ -126,43 +123,24 @@ fn restore_service(
         return Ok(());
     }
     draft.changes.warnings.extend(warnings);
-    // The earlier credentials are only restored if the registry changes back. For the same
-    // registry, the newer credentials are more likely to be valid.
-    if let Some(credentials) = credentials
-        && registry_domain(spec) != registry_domain(&stored.spec)
-    {
-        restored.registry_auth = reseal(&draft.state, credentials, stored.id)?;
-    }
-    drop_login_of_other_registry(draft, &stored, &mut restored);
+    restore_login(&draft.state, &mut restored, spec, credentials)?;
     draft.update(restored.into())
 }
 
-/// Nodes send the stored login of a service to the registry of its image. So a deployer that
-/// changes the registry would receive the login of an operator.
-pub(super) fn drop_login_of_other_registry(
-    draft: &Draft<'_>,
-    stored: &Service,
-    changed: &mut Service,
-) {
-    if draft.api.confinement().is_some()
-        && changed.registry_auth == stored.registry_auth
-        && registry_domain(&changed.spec) != registry_domain(&stored.spec)
-    {
-        changed.registry_auth = types::SecretBytes::default();
-    }
-}
-
-fn registry_domain(spec: &ServiceSpec) -> Option<String> {
-    match spec.task.container.image.value() {
-        Ok(ImageName::Reference(name)) => Some(name.domain().to_owned()),
-        Ok(ImageName::Id(_)) | Err(_) => None,
-    }
-}
-
-/// Encrypts credentials again for the service `id`, because the encryption binds them to an ID.
-fn reseal(state: &State, old: &ServiceCredentials, id: ServiceId) -> Result<SecretBytes, Error> {
+/// Returns the login of an earlier spec to a service, unless that has one for the same registry,
+/// which is newer and more likely to be valid.
+fn restore_login(
+    state: &State,
+    service: &mut Service,
+    spec: &ServiceSpec,
+    earlier: Option<&ServiceCredentials>,
+) -> Result<(), Error> {
+    let present = spec.task.container.image.reference().and_then(|image| service.logins.get(image));
+    let (None, Some(earlier)) = (present, earlier) else { return Ok(()) };
+    // The encryption binds a login to the ID of its service, which may have changed.
     let cluster = state.cluster().ok_or(Error::NotReady)?;
     let key = StoreKey::try_from(cluster.content_key.bytes()).map_err(Error::Seal)?;
-    let context = Service::registry_context(old.service_id);
-    seal_credentials(&key, id, key.open(&context, old.sealed.bytes()).map_err(Error::Seal)?)
+    let context = Service::registry_context(earlier.service_id);
+    let json = key.open(&context, earlier.sealed.bytes()).map_err(Error::Seal)?;
+    store_login(&key, service, spec, json)
 }

@@ -131,10 +131,10 @@ impl ControlApi {
             let stored = state.service_by_name(&spec.name);
             let is_present_image =
                 stored.is_some_and(|service| service.spec.task.container.image == *image);
-            // An image that needs a service's credentials cannot be checked: only nodes use them.
+            // The check does not use the logins of services, so it would fail for a private image.
             let mut credentials = objects.credentials.iter();
             let has_credentials = credentials.any(|entry| entry.service_name == spec.name)
-                || stored.is_some_and(|service| !service.registry_auth.is_empty());
+                || stored.is_some_and(|service| !service.logins.is_empty());
             if !is_present_image && !has_credentials {
                 spec_by_image.insert(image, spec);
             }

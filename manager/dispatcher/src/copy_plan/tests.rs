@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use oci::Digest;
 use store::{Action, Object, Transaction};
+use types::image_tag::Visibility;
 use types::node::NodeImage;
 use types::{Platform, Service, Timestamp, Version, testing};
 
@@ -15,7 +16,8 @@ fn digest() -> String {
 }
 
 /// A ready worker, except for the properties in `words`: `has` the image, has it `signed`, is too
-/// `old` to keep copies, or is an `arm` machine, which cannot run the image.
+/// `old` to keep copies, or is an `arm` machine, which cannot run the image. With `private` or
+/// `public`, it has the image from its registry.
 fn node(number: u8, words: &str) -> Node {
     let mut node = testing::node(number.into());
     node.status.addr = Some(Ipv4Addr::new(192, 0, 2, number).into());
@@ -28,9 +30,14 @@ fn node(number: u8, words: &str) -> Node {
             "unknown" => node.status.state = NodeState::Unknown,
             "old" => description.feature_level = IMAGE_COPIES_LEVEL - 1,
             "arm" => description.platform = Platform::new("linux", "aarch64"),
-            "has" | "signed" => description.images.push(NodeImage {
+            "has" | "signed" | "private" | "public" => description.images.push(NodeImage {
                 digests: vec![digest()],
                 signatures: u32::from(word == "signed"),
+                visibility: match word {
+                    "private" => Visibility::Private,
+                    "public" => Visibility::Public,
+                    _ => Visibility::Unknown,
+                },
                 ..NodeImage::default()
             }),
             other => panic!("unknown property {other}"),
@@ -128,6 +135,33 @@ fn images_of_rollbacks_are_copied() {
 fn images_of_registries_are_not_copied() {
     let state = state_with(service_from_registry(), &["manager", "has"]);
     assert_eq!(plan_text(&state, &BTreeSet::new()), "--");
+}
+
+#[test]
+fn a_second_suitable_node_keeps_an_image_that_needs_a_login() {
+    let mut on_workers = service_from_registry();
+    Arc::make_mut(&mut on_workers.spec.task).placement.constraints =
+        vec!["node.role==worker".into()];
+    let mut with_login = on_workers.clone();
+    with_login.logins.set(&"web".parse().unwrap(), types::SecretBytes::new(vec![1]));
+    let cases: [(&Service, &[&str], &str); 8] = [
+        (&on_workers, &["manager", "private", ""], "-kd"),
+        (&on_workers, &["manager has", "private", ""], "-kd"),
+        (&on_workers, &["private", "has", ""], "kk-"),
+        (&on_workers, &["private down", "has", ""], "-kd"),
+        (&on_workers, &["private", "old", "arm", "drained", "down"], "k----"),
+        (&on_workers, &["has", ""], "--"),
+        (&with_login, &["has", ""], "kd"),
+        (&with_login, &["public", ""], "--"),
+    ];
+    for (service, nodes, expected) in cases {
+        let found = plan_text(&state_with(service.clone(), nodes), &BTreeSet::new());
+        assert_eq!(found, expected, "{nodes:?}");
+    }
+    // A node whose disk is too full never completes its copy.
+    let state = state_with(service_from_registry(), &["private", "", "manager"]);
+    assert_eq!(plan_text(&state, &BTreeSet::new()), "kd-");
+    assert_eq!(plan_text(&state, &BTreeSet::from([(NodeId::from_number(2), digest())])), "kdd");
 }
 
 /// The error about a lost image names the nodes that had it, such as the removed node 2 ("n2").

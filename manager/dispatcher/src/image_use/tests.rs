@@ -18,7 +18,7 @@ fn image(name: &str) -> NodeImage {
         id: digest(&format!("{name} config")),
         names: vec![format!("docker.io/library/{name}:1")],
         digests: vec![digest(name)],
-        signatures: 0,
+        ..NodeImage::default()
     }
 }
 
@@ -129,7 +129,11 @@ fn one_node_keeps_the_images_of_services_without_tasks() {
 #[test]
 fn copies_are_kept() {
     let images = ["copy", "other"].map(image);
-    let copy = ImageCopy { name: pinned("copy").parse().unwrap(), sources: vec![] };
+    let copy = ImageCopy {
+        name: pinned("copy").parse().unwrap(),
+        sources: vec![],
+        need: CopyNeed::Required,
+    };
     let state = state(&images, vec![]);
     assert_eq!(removable(&state, NodeId::from_number(1), &images, &[copy]), [1]);
 }

@@ -44,6 +44,7 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
         last_allocated: last_allocated.collect(),
         feature_level,
         histories: encode_histories(state),
+        image_tags: state.image_tags.iter().map(|(name, tag)| (name.clone(), tag.into())).collect(),
     }
     .encode_to_vec();
     let shares_specs = feature_level >= SHARED_SPEC_LEVEL;
@@ -127,6 +128,9 @@ fn decode_state(message: wire::Snapshot, mut objects: &[&[u8]]) -> Result<State,
     }
     for history in message.histories {
         decode_history(&mut state, history).ok_or(DecodeError::Missing("a part of a history"))?;
+    }
+    for (name, tag) in message.image_tags {
+        state.image_tags.insert(name, tag.try_into()?);
     }
     for last in message.last_allocated {
         state.allocations.record_allocation(

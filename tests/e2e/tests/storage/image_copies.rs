@@ -54,6 +54,20 @@ fn wait_for_served_version(lab: &Lab, version: &str) {
 }
 
 #[test]
+fn a_tag_means_its_latest_build_on_any_node() {
+    let Some(mut lab) = harness::lab() else { return };
+    lab.form_swarm(1, 1).unwrap();
+    build_web(&lab, 0, "1");
+    create_web(lab.node(0), "--constraint node.role==manager");
+    for (builder, version) in [(1, "2"), (0, "1")] {
+        build_web(&lab, builder, version);
+        let updated = lab.node(0).finish("service update --quiet --image localhost/web:1 web", "");
+        assert_eq!((updated.code, updated.errors.as_str()), (0, ""));
+        wait_for_served_version(&lab, version);
+    }
+}
+
+#[test]
 fn built_service_runs_again_after_its_node_loses_power() {
     let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(1, 3).unwrap(); // One manager and three workers.

@@ -41,15 +41,21 @@ impl Images {
         archive: R,
     ) -> impl Future<Output = Result<(Vec<Loaded>, Vec<String>), Error>> + use<R> {
         let store = self.store.clone();
-        on_thread(move || {
+        let puller = self.puller.clone();
+        let loading = on_thread(move || {
             let mut skipped = Vec::new();
             let loaded = store.load(archive, &mut |progress| {
                 if let Progress::Skipped { image, reason } = progress {
                     skipped.push(format!("{image}: {reason}"));
                 }
             })?;
+            Ok::<_, Error>((loaded, skipped))
+        });
+        async move {
+            let (loaded, skipped) = loading.await?;
+            puller.announce(&loaded.iter().map(|image| image.id).collect::<Vec<_>>()).await;
             Ok((loaded, skipped))
-        })
+        }
     }
 
     /// Starts to create an image from an archive of its files.
@@ -60,6 +66,13 @@ impl Images {
         changes: ImportChanges,
     ) -> impl Future<Output = Result<ImageId, Error>> + use<R> {
         let store = self.store.clone();
-        on_thread(move || Ok(store.import(archive, name, changes, &mut |_progress| {})?))
+        let puller = self.puller.clone();
+        let importing =
+            on_thread(move || store.import(archive, name, changes, &mut |_progress| {}));
+        async move {
+            let id = importing.await?;
+            puller.announce(&[id]).await;
+            Ok(id)
+        }
     }
 }

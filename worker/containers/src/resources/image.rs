@@ -56,7 +56,7 @@ pub(crate) async fn pull_images(shared: &Arc<Shared>, task: &Task) -> Result<(),
     shared.make_room(task.id).await.map_err(Error::Fatal)?;
     puller.prepare(task).await.map_err(|error| Error::fatal(&error))?;
     for mount in plan::images(&task.spec.container.mounts) {
-        puller.prepare_mount(&mount.image).await.map_err(|error| Error::fatal(&error))?;
+        puller.prepare_mount(task, &mount.image).await.map_err(|error| Error::fatal(&error))?;
     }
     // Signatures come through the managers. If a previous daemon has stored a record of the
     // container, it has already verified the images, and the task must not wait for the managers.

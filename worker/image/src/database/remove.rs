@@ -56,6 +56,11 @@ impl Database {
             self.images.remove(&id);
             return Ok(Removed { untagged: names, deleted: vec![id] });
         }
+        if let Some(image) = self.images.get_mut(&id) {
+            for name in &names {
+                image.origins.remove(&name.canonical());
+            }
+        }
         let image = self.images.get_mut(&id);
         if let Some(stored) = image.and_then(|image| image.repo_digests.as_mut()) {
             stored.retain(|RepoDigest(digest)| !repo_digests.contains(digest));

@@ -16,6 +16,7 @@
 
 mod copies;
 mod documents;
+mod from_registry;
 mod plugins;
 mod trust;
 
@@ -27,31 +28,32 @@ use std::time::Duration;
 
 use background::{blocking, on_thread};
 use bytes::Bytes;
-use executor::{ImageSource, ImageSources};
+use executor::{ImageSource, ImageSources, WantedImage};
 use futures::{TryStreamExt as _, stream};
 use image::{
     Documents, ImageId, ImageStore, ImageSummary, LayerSource, MissingLayer, Progress, Pull,
 };
 use oci::Digest;
-use oci::manifest::Descriptor;
 use parking_lot::{Mutex, MutexGuard};
 use registry::{Client, Credentials, Download};
 use tokio::sync::watch;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
+use types::id::OsRandom;
 use types::image::{ImageName, Reference};
 use types::image_copies::ImageCopy;
+use types::image_tag::{TagOrigin, Visibility};
 use types::node::{NODE_IMAGES_MAX, NodeImage};
 use types::trust::TrustedKey;
 use types::{NodeId, Task, TaskId};
 
-use self::documents::download_documents;
+use self::from_registry::Lookup;
 pub use self::plugins::RemotePlugin;
 pub use self::trust::Untrusted;
 use crate::chunks;
 use crate::limits::KeyedSemaphore;
-use crate::pull_error::{LOOKUP_TIMEOUT, PullError, with_causes};
+use crate::pull_error::{PullError, with_causes};
 use crate::transfer::{LayerStream, Peer, PeerDialer};
 
 /// Maximum number of layers of an image that are downloaded at the same time, as in Docker.
@@ -162,6 +164,13 @@ impl ImagePuller {
         let Ok(ImageName::Reference(name)) = task.spec.container.image.value() else {
             return Ok(());
         };
+        // Whoever may deploy an image of a registry must not take the tag of a local image with it.
+        let untagged = task
+            .spec
+            .image_of_registry()
+            .filter(|name| self.shared.images.is_local_tag(name))
+            .and_then(|name| name.clone().with_digest(name.digest()?).ok());
+        let name = untagged.as_ref().unwrap_or(name);
         let _pull = self.shared.pulls.acquire(name).await;
         let has_fallback = self.shared.images.find(name).is_some();
         if has_fallback && name.digest().is_some() {
@@ -172,7 +181,8 @@ impl ImagePuller {
         if has_fallback && self.shared.is_unavailable(name) {
             return Ok(());
         }
-        match self.pull_for(task, name, has_fallback).await {
+        let lookup = if has_fallback { Lookup::Brief } else { Lookup::Patient };
+        match self.pull_for(WantedImage::OfTask(task.id, name), lookup).await {
             Err(error) if has_fallback => {
                 tracing::warn!(
                     image = %name,
@@ -191,19 +201,49 @@ impl ImagePuller {
         }
     }
 
-    /// Makes sure that the node has an image that a container mounts. Downloads it without
-    /// credentials if it is missing.
+    /// Makes sure that the node has an image that a container mounts.
     ///
     /// # Errors
     /// If the registry cannot provide the image, or it is invalid or cannot be stored.
-    pub async fn prepare_mount(&self, image: &str) -> Result<(), PullError> {
+    pub async fn prepare_mount(&self, task: &Task, image: &str) -> Result<(), PullError> {
         match image.parse() {
             Ok(ImageName::Reference(name)) if self.shared.images.find(&name).is_none() => {
-                self.pull(&name, None, no_progress()).await.map(drop)
+                if task.is_local() {
+                    return self.pull(&name, None, no_progress()).await.map(drop);
+                }
+                self.pull_other(task.id, &name.with_default_tag()).await.map(drop)
             }
             // Only a reference can be downloaded.
             Ok(_) | Err(_) => Ok(()),
         }
+    }
+
+    /// Downloads the image of restic: in a swarm, from other nodes or with the swarm's login.
+    #[boxed::future]
+    pub async fn pull_for_backups(&self, name: &Reference) -> Result<ImageId, PullError> {
+        if self.shared.sources.borrow().is_none() {
+            return self.pull(name, None, no_progress()).await;
+        }
+        self.pull_other(TaskId::generate(&mut OsRandom), name).await
+    }
+
+    async fn pull_other(&self, task: TaskId, name: &Reference) -> Result<ImageId, PullError> {
+        let _pull = self.shared.pulls.acquire(name).await;
+        Box::pin(self.pull_for(WantedImage::Other(task, name), Lookup::Patient)).await
+    }
+
+    /// Waits a moment until the managers know the new tags of these images, so that the next
+    /// deployment of a user finds them.
+    #[boxed::future]
+    pub async fn announce(&self, ids: &[ImageId]) {
+        let Some(sources) = self.shared.sources.borrow().clone() else { return };
+        let store = self.shared.images.clone();
+        let mut images = blocking(move || store.list()).await;
+        images.retain(|image| {
+            ids.contains(&image.id)
+                && image.tags.iter().any(|tag| tag.origin != TagOrigin::Resolved)
+        });
+        sources.await_stored(&images.iter().map(node_image).collect::<Vec<_>>()).await;
     }
 
     /// Downloads an image from its registry, for a user of this node.
@@ -218,8 +258,8 @@ impl ImagePuller {
     ) -> Result<ImageId, PullError> {
         let name = name.clone().with_default_tag();
         let _pull = self.shared.pulls.acquire(&name).await;
-        let descriptor = self.shared.registry.resolve(&name, credentials).await?;
-        let id = self.pull_from_registry(&name, descriptor, credentials, progress).await?;
+        let id = self.pull_from_registry(&name, credentials, progress).await?;
+        self.announce(&[id]).await;
         // Fetches a signature now, while the user's credentials are available. An error is ignored,
         // because the image is verified again when it is used.
         let no_index = None;
@@ -227,18 +267,14 @@ impl ImagePuller {
         Ok(id)
     }
 
-    /// Downloads the image of a task. `has_fallback`: the node has an older image with this tag.
-    async fn pull_for(
-        &self,
-        task: &Task,
-        name: &Reference,
-        has_fallback: bool,
-    ) -> Result<ImageId, PullError> {
+    /// Downloads an image from the sources that the managers select.
+    async fn pull_for(&self, image: WantedImage<'_>, lookup: Lookup) -> Result<ImageId, PullError> {
+        let name = image.name();
         let sources = self.sources().await;
         let mut failed = BTreeSet::new();
         let mut from_node = None;
         loop {
-            match sources.select(task.id, &failed).await {
+            match sources.select(&image, &failed).await {
                 ImageSource::Node { id, addr } => match self.pull_from_node(name, id, addr).await {
                     Ok(image_id) => return Ok(image_id),
                     Err(error) => {
@@ -248,18 +284,11 @@ impl ImagePuller {
                         from_node = Some(error.to_string());
                     }
                 },
-                ImageSource::Registry { credentials: json, lost_on } => {
-                    // With unreadable credentials, the pull is anonymous.
-                    let credentials = json.and_then(|json| serde_json::from_slice(&json).ok());
-                    let pulling = async {
-                        let credentials = credentials.as_ref();
-                        let descriptor = self.resolve(name, credentials, has_fallback).await?;
-                        self.pull_from_registry(name, descriptor, credentials, no_progress()).await
-                    };
-                    let pulled = pulling.await;
+                ImageSource::Registry { logins, lost_on } => {
+                    let pulled = Box::pin(self.pull_with_logins(name, &logins, lookup)).await;
                     if pulled.is_err() {
                         // Other nodes may be waiting for this download.
-                        sources.abandon(task.id);
+                        sources.abandon(&image);
                     }
                     // `lost_on` lists the nodes that had the only copies of the image, if any.
                     return pulled
@@ -267,36 +296,6 @@ impl ImagePuller {
                 }
             }
         }
-    }
-
-    /// Finds the current image of a name in its registry. If the node has an image to fall back on,
-    /// there is only one short attempt.
-    async fn resolve(
-        &self,
-        name: &Reference,
-        credentials: Option<&Credentials>,
-        has_fallback: bool,
-    ) -> Result<Descriptor, PullError> {
-        let client = &self.shared.registry;
-        if !has_fallback {
-            return Ok(client.resolve(name, credentials).await?);
-        }
-        let client = client.clone().with_single_attempt();
-        let resolved = timeout(LOOKUP_TIMEOUT, client.resolve(name, credentials)).await;
-        Ok(resolved.map_err(|_| PullError::LookupTimeout)??)
-    }
-
-    async fn pull_from_registry(
-        &self,
-        name: &Reference,
-        descriptor: Descriptor,
-        credentials: Option<&Credentials>,
-        progress: OnProgress,
-    ) -> Result<ImageId, PullError> {
-        let client = &self.shared.registry;
-        let documents = download_documents(client, name, descriptor, credentials).await?;
-        let downloader = Downloader::Registry { client, name, credentials };
-        self.receive(name, documents, &downloader, progress).await
     }
 
     async fn pull_from_node(
@@ -334,7 +333,11 @@ impl ImagePuller {
         let images = self.shared.images.clone();
         let tag = name.clone();
         let pull = blocking(move || images.pull(documents, Some(&tag))).await;
-        let pull = Arc::new(pull.map_err(invalid)?);
+        let visibility = match downloader {
+            Downloader::Registry { visibility, .. } => *visibility,
+            Downloader::Node { .. } => Visibility::Unknown,
+        };
+        let pull = Arc::new(pull.map_err(invalid)?.with_visibility(visibility));
         let receiving = stream::iter(pull.missing().into_iter().map(Ok));
         let received = receiving
             .try_for_each_concurrent(CONCURRENT_LAYERS_MAX, |layer| {
@@ -411,6 +414,9 @@ pub fn node_image(image: &ImageSummary) -> NodeImage {
         names: image.names.iter().map(Reference::canonical).collect(),
         digests: image.digests.iter().map(ToString::to_string).collect(),
         signatures: image.signatures.try_into().unwrap_or(u32::MAX),
+        tags: image.tags.clone(),
+        created: image.created,
+        visibility: image.visibility,
     }
 }
 
@@ -473,8 +479,17 @@ async fn store_with<T: Send + 'static>(
 
 /// Opens the downloads of an image's layers from the selected source.
 enum Downloader<'a> {
-    Registry { client: &'a Client, name: &'a Reference, credentials: Option<&'a Credentials> },
-    Node { node: NodeId, peer: Box<Peer>, image: Digest },
+    Registry {
+        client: &'a Client,
+        name: &'a Reference,
+        credentials: Option<&'a Credentials>,
+        visibility: Visibility,
+    },
+    Node {
+        node: NodeId,
+        peer: Box<Peer>,
+        image: Digest,
+    },
 }
 
 /// The archive of a layer that is being downloaded.
@@ -493,7 +508,7 @@ impl Downloader<'_> {
 
     async fn open(&self, layer: &MissingLayer) -> Result<Archive, PullError> {
         match self {
-            Self::Registry { client, name, credentials } => {
+            Self::Registry { client, name, credentials, .. } => {
                 let download = client.download(name, &layer.descriptor, *credentials);
                 Ok(Archive::Registry(Box::new(download)))
             }

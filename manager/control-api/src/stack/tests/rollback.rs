@@ -126,7 +126,8 @@ async fn rollback_restores_registry_credentials() {
     for (name, password) in [("pruned", "old"), ("moved", "old"), ("renewed", "new")] {
         let service = state.service_by_name(name).unwrap();
         let context = Service::registry_context(service.id);
-        let opened = key.open(&context, service.registry_auth.bytes()).unwrap();
+        let image = service.spec.task.container.image.reference().unwrap();
+        let opened = key.open(&context, service.logins.get(image).unwrap().bytes()).unwrap();
         assert_eq!(opened.as_slice(), password.as_bytes(), "{name}");
     }
 }

@@ -1,4 +1,5 @@
-//! Keeps the copies of images that the managers want on this node, because no registry has them.
+//! Keeps the copies of images that the managers want on this node, because no registry has them,
+//! or only for a login.
 //!
 //! The managers send a list. It names sources (nodes that have an image) until this node has
 //! reported the image with all its signatures. The node protects every listed image from removal,
@@ -19,7 +20,7 @@ use oci::Digest;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use types::NodeId;
 use types::image::Reference;
-use types::image_copies::ImageCopy;
+use types::image_copies::{CopyNeed, ImageCopy};
 
 use super::ImagePuller;
 use super::trust::NODE_TIMEOUT;
@@ -51,8 +52,12 @@ impl ImagePuller {
     }
 
     /// Protects the images of [`Self::keep`] and downloads the missing ones, until dropped.
-    /// `disk_shortage` returns a description if the disk is nearly full, which aborts the download.
-    pub async fn keep_copies(self, disk_shortage: impl Fn() -> Option<String> + Send + Sync) {
+    /// `disk_shortage` returns a description if the disk is too full for a copy with that need,
+    /// which aborts the download.
+    pub async fn keep_copies(
+        self,
+        disk_shortage: impl Fn(CopyNeed) -> Option<String> + Send + Sync,
+    ) {
         let downloading = Box::pin(self.download_copies(&disk_shortage)); // A large future.
         tokio::join!(self.protect_copies(), downloading);
     }
@@ -92,13 +97,16 @@ impl ImagePuller {
     }
 
     /// Downloads one image at a time, which leaves most of the disk and the network to tasks.
-    async fn download_copies(&self, shortage: &(dyn Fn() -> Option<String> + Sync)) {
+    async fn download_copies(&self, shortage: &(dyn Fn(CopyNeed) -> Option<String> + Sync)) {
         let mut list = self.shared.copies.subscribe();
         // The sources are part of the key, so a copy with new sources is tried immediately.
         let mut retries: BTreeMap<ImageCopy, Retry> = BTreeMap::new();
         loop {
             let mut missing = list.borrow_and_update().clone().unwrap_or_default();
             missing.retain(|copy| !copy.sources.is_empty());
+            if missing.iter().any(|copy| is_urgent(copy, &retries)) {
+                missing.retain(|copy| copy.need == CopyNeed::Required);
+            }
             retries.retain(|copy, _| missing.contains(copy));
             // `None` is the smallest key, so copies that were never tried come first.
             let due_at = |copy: &ImageCopy| retries.get(copy).map(|retry| retry.due_at);
@@ -113,15 +121,22 @@ impl ImagePuller {
                     Ok(()) = list.changed() => continue,
                 }
             }
+            let is_spare = copy.need == CopyNeed::Spare;
+            let has_urgent = |list: &Option<Vec<ImageCopy>>| {
+                list.iter().flatten().any(|other| is_urgent(other, &retries))
+            };
             let result = tokio::select! {
                 biased;
-                problem = wait_for_shortage(shortage) => Err(problem),
+                problem = wait_for_shortage(shortage, copy.need) => Err(problem),
                 () = self.wait_until_withdrawn(&copy.name) => Ok(()),
+                Ok(_) = list.wait_for(has_urgent), if is_spare => continue,
                 copied = self.copy_from_any_source(&copy) => {
                     copied.map_err(|error| with_causes(&error).to_string())
                 }
             };
-            if let Err(error) = result {
+            // A disk can stay too full for spare copies for years, which must not fill the log.
+            let is_known = is_spare && retry.is_some_and(|last| last.pause == PAUSE_MAX);
+            if let Some(error) = result.err().filter(|_| !is_known) {
                 tracing::warn!(image = %copy.name, error, "failed to copy image, retrying");
             }
             // The pause also follows a success: the image stays in the list with its sources until
@@ -172,6 +187,12 @@ impl ImagePuller {
     }
 }
 
+/// Commands wait for required copies, so spare ones give way to them, unless they keep failing.
+fn is_urgent(copy: &ImageCopy, retries: &BTreeMap<ImageCopy, Retry>) -> bool {
+    let keeps_failing = retries.get(copy).is_some_and(|retry| retry.pause == PAUSE_MAX);
+    copy.need == CopyNeed::Required && !copy.sources.is_empty() && !keeps_failing
+}
+
 /// The managers list each copy with a digest, so no copy is left out.
 fn digests_of(copies: &[ImageCopy]) -> BTreeSet<Digest> {
     let digests = copies.iter().filter_map(|copy| copy.name.digest());
@@ -180,9 +201,12 @@ fn digests_of(copies: &[ImageCopy]) -> BTreeSet<Digest> {
 
 /// Waits until the disk is nearly full. Copies must not use the space that is left for the Raft
 /// log.
-async fn wait_for_shortage(shortage: &(dyn Fn() -> Option<String> + Sync)) -> String {
+async fn wait_for_shortage(
+    shortage: &(dyn Fn(CopyNeed) -> Option<String> + Sync),
+    need: CopyNeed,
+) -> String {
     loop {
-        if let Some(description) = shortage() {
+        if let Some(description) = shortage(need) {
             return format!("the node's disk is nearly full: {description}");
         }
         sleep(DISK_INTERVAL).await;

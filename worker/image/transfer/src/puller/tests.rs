@@ -35,21 +35,23 @@ struct FromRegistry;
 
 #[boxed::future]
 impl ImageSources for FromRegistry {
-    async fn select(&self, _: TaskId, _: &BTreeSet<NodeId>) -> ImageSource {
-        ImageSource::Registry { credentials: None, lost_on: vec![] }
+    async fn select(&self, _: &WantedImage<'_>, _: &BTreeSet<NodeId>) -> ImageSource {
+        ImageSource::Registry { logins: vec![], lost_on: vec![] }
     }
 
     async fn removable(&self, _: TaskId, _: &[NodeImage]) -> Vec<usize> {
         vec![]
     }
 
-    fn abandon(&self, _: TaskId) {}
+    fn abandon(&self, _: &WantedImage<'_>) {}
+
+    async fn await_stored(&self, _: &[NodeImage]) {}
 
     async fn trusted_keys(&self) -> Vec<types::trust::TrustedKey> {
         vec![]
     }
 
-    async fn signature_sources(&self, _: TaskId) -> executor::SignatureSources {
+    async fn signature_sources(&self, _: &WantedImage<'_>) -> executor::SignatureSources {
         executor::SignatureSources::default()
     }
 }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use background::blocking;
-use executor::SignatureSources;
+use executor::{SignatureSources, WantedImage};
 use futures::future::join_all;
 use image::ImageId;
 use oci::Digest;
@@ -96,15 +96,14 @@ impl ImagePuller {
         if let Some((_, error)) = lock_refusals().get(&image).filter(|(time, _)| *time > start) {
             return Err(error.clone());
         }
-        // The managers know sources only for the task's own image, not for images that it mounts.
-        let sources = if *task.spec.container.image == *name {
-            self.sources().await.signature_sources(task.id).await
+        let with_tag = image.clone().with_default_tag();
+        let wanted = if *task.spec.container.image == *name {
+            WantedImage::OfTask(task.id, &image)
         } else {
-            SignatureSources::default()
+            WantedImage::Other(task.id, &with_tag)
         };
+        let sources = self.sources().await.signature_sources(&wanted).await;
         let untrusted = Untrusted::new(reason, name, &keys);
-        // With unreadable credentials, the search is anonymous.
-        let credentials = sources.credentials.and_then(|json| serde_json::from_slice(&json).ok());
         let search = SignatureSearch {
             image: &image,
             id,
@@ -112,8 +111,7 @@ impl ImagePuller {
             keys: &keys,
         };
         // The future is boxed because it is large.
-        let found =
-            Box::pin(self.search(search, &sources.nodes, credentials.as_ref(), untrusted)).await;
+        let found = Box::pin(self.search(search, &sources, None, untrusted)).await;
         found.inspect_err(|error| {
             let mut refusals = lock_refusals();
             // Old failures are forgotten, so that the map stays small.
@@ -154,7 +152,7 @@ impl ImagePuller {
             return Err(untrusted);
         }
         let search = SignatureSearch { image: &image, id, digests: signed.digests, keys: &keys };
-        self.search(search, &[], credentials, untrusted).await
+        self.search(search, &SignatureSources::default(), credentials, untrusted).await
     }
 
     /// Whether [`Self::verify_local`] needs a signature.
@@ -177,11 +175,11 @@ impl ImagePuller {
     async fn search(
         &self,
         SignatureSearch { image, id, digests, keys }: SignatureSearch<'_>,
-        nodes: &[(NodeId, IpAddr)],
-        credentials: Option<&Credentials>,
+        sources: &SignatureSources,
+        of_user: Option<&Credentials>,
         mut untrusted: Untrusted,
     ) -> Result<(), Untrusted> {
-        let requests = nodes.iter().map(|&(node, addr)| async move {
+        let requests = sources.nodes.iter().map(|&(node, addr)| async move {
             let response = timeout(NODE_TIMEOUT, self.signatures_of_node(image, node, addr)).await;
             // A node that fails or is too slow contributes no signatures.
             response.ok().flatten().unwrap_or_default()
@@ -189,13 +187,17 @@ impl ImagePuller {
         let mut found = verify(&digests, &join_all(requests).await.concat(), keys);
         if let Err(reason) = &found {
             untrusted.reason = untrusted.reason.max(*reason);
-            let registry = RegistrySignatures {
-                client: &self.shared.registry,
-                repository: image,
-                credentials,
+            let in_registry = async {
+                let stored = self.accepted_login(image, &sources.logins).await;
+                let registry = RegistrySignatures {
+                    client: &self.shared.registry,
+                    repository: image,
+                    credentials: of_user.or(stored.as_ref()),
+                };
+                registry.find(&digests, keys).await
             };
             let action = "look for one in the registry";
-            found = match timeout(REGISTRY_TIMEOUT, registry.find(&digests, keys)).await {
+            found = match timeout(REGISTRY_TIMEOUT, in_registry).await {
                 Ok(Ok(in_registry)) => in_registry,
                 Ok(Err(error)) => {
                     return Err(untrusted.with_failure(action, with_causes(&error)));

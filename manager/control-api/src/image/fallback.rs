@@ -1,0 +1,203 @@
+//! Decides which image a name means if its registry does not say. A failed lookup must never select
+//! an older image, and must not look like a successful one.
+//!
+//! | origin of the tag | image | login refused | other failures |
+//! |---|---|---|---|
+//! | built or loaded | the latest one | used | used |
+//! | pulled on a node | the latest one | error | warning |
+//! | resolved for a service | that of the service | error | warning |
+//! | unknown | that of the service, or the newest on a node | warning | warning |
+
+use store::State;
+use types::Service;
+use types::image::Reference;
+use types::image_tag::{ImageTag, TagOrigin};
+
+use super::node_images;
+
+/// Why a registry has not provided an image.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Failure {
+    LoginRefused,
+    /// It demands a login, and there is none.
+    LoginMissing,
+    /// It is unreachable, limits requests, or lacks the image.
+    Other,
+}
+
+impl Failure {
+    pub(super) fn of(error: &registry::Error) -> Self {
+        match error {
+            registry::Error::LoginsRefused { .. } => Self::LoginRefused,
+            _ if error.is_denied() => Self::LoginMissing,
+            _ => Self::Other,
+        }
+    }
+}
+
+/// What a command does with the image that the swarm knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Use,
+    Warn,
+    Refuse,
+    /// No node has the image. An older one with the same tag is no substitute.
+    Lost,
+}
+
+/// The image that the swarm knows under a name. `stored` is the service that shall run it.
+pub(super) fn known_image(
+    state: &State,
+    name: &Reference,
+    stored: Option<&Service>,
+) -> Option<ImageTag> {
+    let of_stored = stored.and_then(|service| pinned_by(service, name));
+    let of_any_service = || {
+        let pinned = state.services().filter_map(|service| pinned_by(service, name));
+        pinned.max_by_key(|tag| tag.tagged_at)
+    };
+    if let Some(digest) = name.digest() {
+        let unknown = || ImageTag { digest: digest.to_owned(), ..ImageTag::default() };
+        let known = || of_stored.or_else(of_any_service).unwrap_or_else(unknown);
+        return is_on_a_node(state, digest).then(known);
+    }
+    match state.image_tag(name) {
+        Some(latest) if latest.origin == TagOrigin::Resolved => {
+            Some(ImageTag { origin: latest.origin, ..of_stored.unwrap_or_else(|| latest.clone()) })
+        }
+        Some(latest) => Some(latest.clone()),
+        None => of_stored.or_else(of_any_service).or_else(|| newest_on_nodes(state, name)),
+    }
+}
+
+pub(super) fn verdict(
+    state: &State,
+    name: &Reference,
+    known: &ImageTag,
+    failure: Failure,
+) -> Verdict {
+    match (known.origin, failure) {
+        // A digest cannot mean another image, and a node has this one.
+        (TagOrigin::Resolved, Failure::LoginRefused) if name.digest().is_some() => Verdict::Warn,
+        _ if name.digest().is_some() => Verdict::Use,
+        // Users who pull an image on the nodes themselves have never needed a login for the swarm.
+        (TagOrigin::Resolved, Failure::LoginRefused | Failure::LoginMissing)
+        | (TagOrigin::Pulled, Failure::LoginRefused) => Verdict::Refuse,
+        _ if !is_on_a_node(state, &known.digest) && !is_in_use(state, name, known) => Verdict::Lost,
+        (TagOrigin::Local, _) => Verdict::Use,
+        (TagOrigin::Resolved | TagOrigin::Pulled | TagOrigin::Unknown, _) => Verdict::Warn,
+    }
+}
+
+/// The image of a service, if it has the digest of `name` or, without one, its tag.
+fn pinned_by(service: &Service, name: &Reference) -> Option<ImageTag> {
+    let task = &service.spec.task;
+    let image = task.container.image.reference()?;
+    let digest = image.digest()?;
+    let is_match = match name.digest() {
+        Some(requested) => requested == digest && image.is_same_repository(name),
+        None => image.is_same_tag(name),
+    };
+    is_match.then(|| ImageTag {
+        digest: digest.to_owned(),
+        origin: task.image_of_registry().map_or(TagOrigin::Unknown, |_| TagOrigin::Resolved),
+        platforms: task.placement.platforms.clone(),
+        tagged_at: service.present_deployment().created_at,
+    })
+}
+
+/// Whether a service has this image from a registry, even if no node has downloaded it yet.
+fn is_in_use(state: &State, name: &Reference, known: &ImageTag) -> bool {
+    let mut pinned = state.services().filter_map(|service| pinned_by(service, name));
+    pinned.any(|tag| tag.origin == TagOrigin::Resolved && tag.digest == known.digest)
+}
+
+pub(super) fn is_on_a_node(state: &State, digest: &str) -> bool {
+    node_images(state).flat_map(|image| &image.digests).any(|known| known == digest)
+}
+
+fn newest_on_nodes(state: &State, name: &Reference) -> Option<ImageTag> {
+    let canonical = name.canonical();
+    let tagged = node_images(state).filter(|image| image.names.contains(&canonical));
+    let digest = tagged.max_by_key(|image| image.created)?.digests.first()?;
+    Some(ImageTag { digest: digest.clone(), ..ImageTag::default() })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use types::node::{NodeDescription, NodeImage};
+    use types::{Node, NodeId, Platform, ServiceId, Timestamp};
+
+    use super::*;
+    use crate::testing::{Fixture, service_named};
+
+    fn digest(version: u64) -> String {
+        format!("sha256:{version:064}")
+    }
+
+    fn name() -> Reference {
+        "a.test/web:1".parse().unwrap()
+    }
+
+    /// Three nodes, each with another version under the same tag.
+    async fn swarm() -> Fixture {
+        let fixture = Fixture::with_managers_and_workers(0, 0).await;
+        for (number, version) in [(1, 1), (2, 3), (3, 2)] {
+            let images = vec![NodeImage {
+                names: vec![name().canonical()],
+                digests: vec![digest(version)],
+                created: Timestamp(version),
+                ..NodeImage::default()
+            }];
+            let description = Some(NodeDescription { images, ..NodeDescription::default() });
+            fixture.insert(Node { description, ..Node::new(NodeId::from_number(number)) }).await;
+        }
+        fixture
+    }
+
+    fn service(version: u64, platforms: Vec<Platform>) -> Service {
+        let mut spec = service_named(&format!("web{version}"));
+        let task = Arc::make_mut(&mut spec.task);
+        task.container.image = format!("{}@{}", name(), digest(version)).into();
+        task.placement.platforms = platforms;
+        Service::new(ServiceId::from_number(version.into()), spec)
+    }
+
+    #[tokio::test]
+    async fn a_failed_lookup_never_selects_an_older_image() {
+        let fixture = swarm().await;
+        let known = |stored: Option<&Service>| {
+            let tag = known_image(&fixture.store.state(), &name(), stored).unwrap();
+            (tag.digest, tag.origin)
+        };
+        assert_eq!(known(None), (digest(3), TagOrigin::Unknown));
+        assert_eq!(known(Some(&service(2, vec![]))), (digest(2), TagOrigin::Unknown));
+        let platforms = vec![Platform::new("linux", "amd64")];
+        let earlier = service(4, platforms.clone());
+        fixture.insert(earlier.clone()).await;
+        fixture.insert(service(5, platforms)).await;
+        assert_eq!(known(None), (digest(5), TagOrigin::Resolved));
+        assert_eq!(known(Some(&earlier)), (digest(4), TagOrigin::Resolved));
+    }
+
+    #[tokio::test]
+    async fn only_images_of_the_swarm_pass_without_a_word() {
+        use Verdict::{Lost, Refuse, Use, Warn};
+        let state = swarm().await.store.state();
+        let failures = [Failure::LoginRefused, Failure::LoginMissing, Failure::Other];
+        for (origin, version, expected) in [
+            (TagOrigin::Local, 1, [Use, Use, Use]),
+            (TagOrigin::Pulled, 1, [Refuse, Warn, Warn]),
+            (TagOrigin::Resolved, 1, [Refuse, Refuse, Warn]),
+            (TagOrigin::Unknown, 1, [Warn, Warn, Warn]),
+            (TagOrigin::Local, 9, [Lost, Lost, Lost]),
+            (TagOrigin::Resolved, 9, [Refuse, Refuse, Lost]),
+        ] {
+            let known = ImageTag { digest: digest(version), origin, ..ImageTag::default() };
+            let verdicts = failures.map(|failure| verdict(&state, &name(), &known, failure));
+            assert_eq!(verdicts, expected, "{origin:?}, version {version}");
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! The image that each tag means in the swarm.
+//!
+//! Nodes disagree about tags, because each keeps the image of its last task. So every manager
+//! derives one table while it applies the log, in which the latest event for a tag wins:
+//!
+//! ```text
+//! node 1 reports that it has built web as A         web means A, local
+//! node 2 reports that it has built web as B         web means B, local
+//! node 3 runs a task of web@A, and tags A           no change
+//! node 2 is removed                                 no change: its copies have no tag
+//! a service gets web@C from the registry            web means C, resolved
+//! that service is rolled back to web@A              no change
+//! ```
+//!
+//! The log gives the order, so the clocks of connected nodes do not matter. Only the tags that a
+//! node brings along when it connects are ordered by their times.
+
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
+
+use types::image::Reference;
+use types::image_tag::{ImageTag, TagOrigin};
+use types::node::{NODE_IMAGES_MAX, NodeState};
+use types::{Node, Service, Timestamp};
+
+use crate::{Object, State};
+
+/// Maximum number of tags. Beyond it, the oldest are forgotten until [`TAGS_KEPT`] are left.
+const TAGS_MAX: usize = 8192;
+const TAGS_KEPT: usize = TAGS_MAX - 512;
+
+/// A tag in the description of a node.
+#[derive(Clone, Copy, PartialEq)]
+struct Reported<'a> {
+    digest: &'a str,
+    origin: TagOrigin,
+    tagged_at: Timestamp,
+}
+
+impl State {
+    /// The image that the tag of `name` has meant most recently.
+    #[must_use]
+    pub fn image_tag(&self, name: &Reference) -> Option<&ImageTag> {
+        self.image_tags.get(&key_of(name)?)
+    }
+
+    /// Updates the table after a write. The history of a service must not contain that write yet.
+    pub(crate) fn record_image_tags(&mut self, old: Option<&Object>, new: &Object, now: Timestamp) {
+        match (old, new) {
+            (_, Object::Service(new)) => {
+                let old = old.and_then(Object::as_service);
+                self.record_deployed_tag(old, new, now);
+            }
+            (Some(Object::Node(old)), Object::Node(new)) if old.images() != new.images() => {
+                self.record_reported_tags(old, new, now);
+            }
+            _ => return,
+        }
+        if self.image_tags.len() > TAGS_MAX {
+            let mut tags: Vec<_> = std::mem::take(&mut self.image_tags).into_iter().collect();
+            tags.sort_by_key(|(_, tag)| tag.tagged_at);
+            self.image_tags = tags.into_iter().rev().take(TAGS_KEPT).collect();
+        }
+    }
+
+    fn record_deployed_tag(&mut self, old: Option<&Service>, new: &Service, now: Timestamp) {
+        let task = &new.spec.task;
+        let Some(name) = task.image_of_registry() else { return };
+        let (Some(key), Some(digest)) = (key_of(name), name.digest()) else { return };
+        let has_had_image =
+            |old| self.images_of_service(old).any(|image| *image == task.container.image);
+        if old.is_some_and(has_had_image) {
+            return;
+        }
+        let tag = ImageTag {
+            digest: digest.to_owned(),
+            origin: TagOrigin::Resolved,
+            platforms: task.placement.platforms.clone(),
+            tagged_at: now,
+        };
+        self.image_tags.insert(key, tag);
+    }
+
+    fn record_reported_tags(&mut self, old: &Node, new: &Node, now: Timestamp) {
+        let before = reported_tags(old);
+        let after = reported_tags(new);
+        let is_live = shows_only_new_events(old, new);
+        let mut table = self.image_tags.clone();
+        let deployed = LazyCell::new(|| self.latest_deployments());
+        for (&name, tag) in &after {
+            let known = table.get(name);
+            let is_same_image = known.is_some_and(|known| known.digest == tag.digest);
+            let is_latest = match tag.origin {
+                _ if before.get(name) == Some(tag) => false,
+                TagOrigin::Unknown => {
+                    let has_moved = before.get(name).is_none_or(|old| old.digest != tag.digest);
+                    is_live && has_moved && !is_same_image && !self.is_received(new, tag.digest)
+                }
+                TagOrigin::Resolved => false,
+                TagOrigin::Pulled if is_same_image => false,
+                TagOrigin::Local | TagOrigin::Pulled if is_live => true,
+                TagOrigin::Local | TagOrigin::Pulled => match known {
+                    Some(known) => known.tagged_at < tag.tagged_at,
+                    // Services can be older than the table.
+                    None => deployed.get(name).is_none_or(|service| {
+                        let built = service.spec.task.image_without_registry();
+                        built.and_then(Reference::digest) == Some(tag.digest)
+                            || service.present_deployment().created_at < tag.tagged_at
+                    }),
+                },
+            };
+            if is_latest {
+                let entry = ImageTag {
+                    digest: tag.digest.to_owned(),
+                    origin: tag.origin,
+                    platforms: vec![],
+                    tagged_at: if is_live { now } else { tag.tagged_at.min(now) },
+                };
+                table.insert(name.to_owned(), entry);
+            }
+        }
+        // A tag ends when users have removed it from its last node, but not when that node is lost.
+        for &name in before.keys().filter(|name| is_live && !after.contains_key(*name)) {
+            let is_of_nodes = table.get(name).is_some_and(|tag| tag.origin != TagOrigin::Resolved);
+            let images = self.nodes().flat_map(|node| node.images());
+            if is_of_nodes && images.flat_map(|image| &image.names).all(|other| other != name) {
+                table.remove(name);
+            }
+        }
+        drop(deployed);
+        self.image_tags = table;
+    }
+
+    /// For each tag, the service with that tag that was deployed last.
+    fn latest_deployments(&self) -> BTreeMap<String, &Service> {
+        let mut services: Vec<&Service> = self.services().map(AsRef::as_ref).collect();
+        services.sort_by_cached_key(|service| service.present_deployment().created_at);
+        let by_tag = services.into_iter().filter_map(|service| {
+            Some((key_of(service.spec.task.container.image.reference()?)?, service))
+        });
+        by_tag.collect()
+    }
+
+    /// Whether a node may have an image for a task or from another node, and not from a user.
+    fn is_received(&self, node: &Node, digest: &str) -> bool {
+        let tasks = self.tasks_on_node(node.id);
+        let mut pinned = tasks.filter_map(|task| task.spec.container.image.reference()?.digest());
+        let others = self.nodes().filter(|other| other.id != node.id);
+        let mut elsewhere =
+            others.flat_map(|other| other.images()).flat_map(|image| &image.digests);
+        pinned.any(|known| known == digest) || elsewhere.any(|known| known == digest)
+    }
+}
+
+fn key_of(name: &Reference) -> Option<String> {
+    name.tag().map(|_| name.clone().without_digest().canonical())
+}
+
+/// Whether all differences between two reports have just happened. That is not so if the node was
+/// away, was upgraded, or has more images than it can report.
+fn shows_only_new_events(old: &Node, new: &Node) -> bool {
+    let level = |node: &Node| node.description.as_ref().map(|known| known.feature_level);
+    old.status.state == NodeState::Ready
+        && level(old) == level(new)
+        && old.images().len().max(new.images().len()) < NODE_IMAGES_MAX
+}
+
+fn reported_tags(node: &Node) -> BTreeMap<&str, Reported<'_>> {
+    let mut tags = BTreeMap::new();
+    for image in node.images() {
+        let Some(digest) = image.digests.first() else { continue };
+        for (name, known) in image.names_with_origin() {
+            let tag = known.copied().unwrap_or_default();
+            tags.insert(name, Reported { digest, origin: tag.origin, tagged_at: tag.tagged_at });
+        }
+    }
+    tags
+}
+
+#[cfg(test)]
+mod tests;

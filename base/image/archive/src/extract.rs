@@ -102,7 +102,7 @@ impl<R: Read> Extraction<'_, R> {
         let written = self
             .write_content(&file)
             .and_then(|()| self.tree.finish_file(&file, entry))
-            .and_then(|()| self.tree.rename_file(&self.partial_name, name));
+            .and_then(|()| self.tree.rename_file(&file, &self.partial_name, name));
         if written.is_err() {
             // A failed removal must not hide the error of the write.
             let _ = self.tree.remove(&self.partial_name);

@@ -34,6 +34,12 @@ impl Descriptors {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         Ok(Self(openat(CWD, "/proc/self/fd", flags, Mode::empty())?))
     }
+
+    /// Opens the directory in a procfs that need not be mounted on `/proc`.
+    pub fn in_procfs(procfs: impl AsFd) -> io::Result<Self> {
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        Ok(Self(openat(procfs, "self/fd", flags, Mode::empty())?))
+    }
 }
 
 /// A node of a file system (not of the cluster): an `O_PATH` handle of any file, with its metadata.
@@ -71,12 +77,17 @@ impl Node {
     /// Opens a regular file for reading. Fails for other types, because opening a device can have
     /// effects.
     pub fn open_file(&self, descriptors: &Descriptors) -> io::Result<File> {
+        self.reopen(descriptors, OFlags::RDONLY)
+    }
+
+    /// Like [`Self::open_file`], with another kind of access.
+    pub(crate) fn reopen(&self, descriptors: &Descriptors, access: OFlags) -> io::Result<File> {
         if self.kind() != FileType::RegularFile {
             return Err(io::ErrorKind::InvalidInput.into());
         }
         let name = self.fd.as_raw_fd().to_string();
         // With `NONBLOCK`, another program's lease on the file cannot stall the call.
-        let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
+        let flags = access | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
         Ok(openat(&descriptors.0, name, flags, Mode::empty())?.into())
     }
 

@@ -7,6 +7,8 @@
 //! In an image layer, a *whiteout* (the character device 0:0) hides a file of lower layers, and an
 //! *opaque* directory hides their content of that directory.
 
+#[cfg(target_os = "linux")]
+mod container;
 mod entries;
 mod metadata;
 
@@ -58,6 +60,9 @@ pub struct Tree {
     /// The metadata that [`Tree::finish`] sets, by path.
     directories: BTreeMap<Vec<u8>, FinalMetadata>,
     directory_paths_bytes: usize,
+    /// Set if this process has entered a container, whose `/proc` it cannot use.
+    #[cfg(target_os = "linux")]
+    container_descriptors: Option<crate::Descriptors>,
 }
 
 /// Treatment of an existing directory in the place of a file, and the reverse.
@@ -141,6 +146,8 @@ impl Tree {
             open_dirs: Vec::new(),
             directories: BTreeMap::new(),
             directory_paths_bytes: 0,
+            #[cfg(target_os = "linux")]
+            container_descriptors: None,
         }
     }
 
@@ -238,6 +245,8 @@ impl Tree {
                 },
                 Err(error) => return Err(self.failed("open a directory in", error)),
             };
+            #[cfg(target_os = "linux")]
+            self.refuse_kernel_directory(&name, &fd)?;
             self.open_dirs.push((name.into_owned(), fd));
         }
         Ok(true)

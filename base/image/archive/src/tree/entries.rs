@@ -256,7 +256,8 @@ impl Tree {
     }
 
     /// Gives a complete file its name. A program that has opened the previous file keeps it.
-    pub fn rename_file(&mut self, from: &[u8], to: &[u8]) -> Result<(), Error> {
+    #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "for mount points"))]
+    pub(crate) fn rename_file(&mut self, file: &File, from: &[u8], to: &[u8]) -> Result<(), Error> {
         let rename = |dir: BorrowedFd<'_>| rustix::fs::renameat(dir, from, dir, to);
         let renamed = match rename(self.current()) {
             Err(Errno::ISDIR) => {
@@ -264,30 +265,15 @@ impl Tree {
                 rename(self.current())
             }
             // A mount point, such as a container's `/etc/hosts`, cannot be replaced by a rename.
-            Err(Errno::BUSY) => self.overwrite(from, to),
+            #[cfg(target_os = "linux")]
+            Err(Errno::BUSY) => {
+                self.overwrite(file, to)
+                    .map_err(|error| Error::file("replace a file in", &self.path, error))?;
+                rustix::fs::unlinkat(self.current(), from, AtFlags::empty())
+            }
             renamed => renamed,
         };
         renamed.map_err(|error| self.failed("replace a file in", error))
-    }
-
-    /// Copies the content of the file `from` into the mount point `to`, and removes `from`. If one
-    /// is not a regular file, the error stays `BUSY`, as for the rename.
-    fn overwrite(&self, from: &[u8], to: &[u8]) -> Result<(), Errno> {
-        let dir = self.current();
-        let open = |name: &[u8], flags: OFlags| -> Result<File, Errno> {
-            let stat = rustix::fs::statat(dir, name, NO_FOLLOW)?;
-            if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile {
-                return Err(Errno::BUSY);
-            }
-            // `NONBLOCK` prevents a hang if another program swaps in a named pipe now.
-            let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-            Ok(rustix::fs::openat(dir, name, flags, Mode::empty())?.into())
-        };
-        let mut source = open(from, OFlags::RDONLY)?;
-        let mut target = open(to, OFlags::WRONLY | OFlags::TRUNC)?;
-        std::io::copy(&mut source, &mut target)
-            .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
-        rustix::fs::unlinkat(dir, from, AtFlags::empty())
     }
 
     pub(super) fn set_opaque(&self, fd: BorrowedFd<'_>) -> Result<(), Error> {

@@ -6,6 +6,7 @@
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
+use archive::{Descriptors, Node};
 use dockerfile::Network;
 use runtime::LayerMount;
 use rustix::fs::OFlags;
@@ -141,11 +142,12 @@ async fn authorization(job: &Job<'_>, remote: &Remote) -> Result<Option<Zeroizin
 }
 
 /// Reads the file `commit`, to which the script writes the hash and the time in seconds since 1970.
-/// The container could have left a link, a FIFO or a huge file. Malformed parts become empty or 0.
+/// The container could have left a link, a device or a huge file. Malformed parts are empty or 0.
 fn read_commit(work: &Path) -> Result<(String, i64), Error> {
     let failed = |error| Error::file("read the commit in", work, error);
-    let opened = LayerMount::directory(work)?.open("commit", OFlags::RDONLY | OFlags::NONBLOCK);
-    let file = std::fs::File::from(opened.map_err(|errno| failed(errno.into()))?);
+    let opened = LayerMount::directory(work)?.open("commit", OFlags::PATH);
+    let reopen = || Node::new(opened?)?.open_file(&Descriptors::open()?);
+    let file = reopen().map_err(failed)?;
     let mut text = String::new();
     file.take(100).read_to_string(&mut text).map_err(failed)?;
     let (commit, time) = text.trim().split_once(' ').unwrap_or_default();

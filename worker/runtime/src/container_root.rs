@@ -4,14 +4,16 @@
 //! therefore resolved here: absolute links and `..` stay inside the root, and the magic links of
 //! procfs (`/proc/self/fd/7`, `/proc/1/root`), which lead out of it, are refused (CVE-2024-21626).
 //! This is the second line of defense. The first is that a process closes every descriptor of the
-//! host before it resolves such a path.
+//! host before it resolves such a path. It only keeps its [`Descriptors`] until it has
+//! found its user.
 
 use std::fs::File;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
+use archive::{Descriptors, Node};
 use rustix::fs::{
-    CWD, FileType, Mode, OFlags, ResolveFlags, fcntl_setfl, fstat, fstatfs, makedev, mkdirat,
-    openat, openat2, readlinkat,
+    CWD, FileType, Mode, OFlags, PROC_SUPER_MAGIC, ResolveFlags, fcntl_setfl, fstat, fstatfs,
+    makedev, mkdirat, openat, openat2, readlinkat,
 };
 use rustix::io::Errno;
 use rustix::path::Arg;
@@ -26,6 +28,20 @@ const ATTEMPTS_MAX: usize = 128;
 const DEVPTS_MAGIC: u64 = 0x1cd1;
 /// Maximum rounds for creating one path. Each makes a component or follows a dangling link.
 const CREATE_ROUNDS_MAX: usize = 128;
+/// The files of the container's `/proc` that a mount may replace, as in `checkProcMount` of runc.
+/// LXCFS emulates most of them.
+const REPLACEABLE_IN_PROC: [&str; 10] = [
+    "/proc/cpuinfo",
+    "/proc/diskstats",
+    "/proc/loadavg",
+    "/proc/meminfo",
+    "/proc/slabinfo",
+    "/proc/stat",
+    "/proc/swaps",
+    "/proc/sys/crypto/fips_enabled",
+    "/proc/sys/kernel/ns_last_pid",
+    "/proc/uptime",
+];
 
 /// How the last component of a path is created if it is missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,16 +84,47 @@ impl ContainerRoot {
             .map_err(|errno| lookup_error(step, path, errno))
     }
 
-    /// Like [`Self::ensure`], and checks that the target is of the same kind as the mount. The
-    /// kernel would report a directory mounted on a file only as an invalid argument.
+    /// Like [`Self::ensure`], and checks the opened target, because links decide where a path
+    /// leads. It must be neither the root nor in `/proc`, and of the same kind as the mount.
     pub(crate) fn mount_point(&self, path: &str, source_kind: Leaf) -> Result<OwnedFd> {
         let target = self.ensure(Step::Mount, path, source_kind)?;
+        if is_same_file(&target, self).during(Step::Mount, path)? {
+            let reason = "cannot mount over the root directory";
+            return Err(RuntimeError::refuse(Step::Mount, path, reason));
+        }
+        if self.is_protected_in_proc(&target, path)? {
+            let reason = "it leads into /proc, whose files cannot be replaced";
+            return Err(RuntimeError::refuse(Step::Mount, path, reason));
+        }
+        // The kernel would report a directory mounted on a file only as an invalid argument.
         let reason = match (source_kind, is_directory(&target).during(Step::Mount, path)?) {
             (Leaf::Directory, true) | (Leaf::File, false) => return Ok(target),
             (Leaf::Directory, false) => "a directory cannot be mounted on a file",
             (Leaf::File, true) => "a file cannot be mounted on a directory",
         };
         Err(RuntimeError::refuse(Step::Mount, path, reason))
+    }
+
+    /// Whether `target` is in the container's own procfs, and not in [`REPLACEABLE_IN_PROC`].
+    fn is_protected_in_proc(&self, target: &OwnedFd, path: &str) -> Result<bool> {
+        let Some(proc) = self.find(Step::Mount, "/proc")? else { return Ok(false) };
+        // Since Linux 5.8, each procfs has its own device number, so a bind mount of the node's
+        // `/proc` does not count. A container that does not run has no procfs.
+        let is_inside = || -> rustix::io::Result<bool> {
+            Ok(fstat(target)?.st_dev == fstat(&proc)?.st_dev
+                && fstatfs(&proc)?.f_type == PROC_SUPER_MAGIC)
+        };
+        if !is_inside().during(Step::Mount, path)? {
+            return Ok(false);
+        }
+        for replaceable in REPLACEABLE_IN_PROC {
+            if let Some(file) = self.find(Step::Mount, replaceable)?
+                && is_same_file(target, &file).during(Step::Mount, path)?
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Like [`Self::ensure`] for a directory, but refuses a path with a symbolic link.
@@ -102,20 +149,23 @@ impl ContainerRoot {
         matches!(self.resolve(path, OFlags::PATH, ResolveFlags::BENEATH), Err(Errno::XDEV))
     }
 
-    /// Opens a regular file for reading; `None` if it does not exist.
-    pub(crate) fn open_file(&self, step: Step, path: &str) -> Result<Option<File>> {
-        // `NONBLOCK` keeps the call from waiting for a writer if the path is a named pipe.
-        let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY;
-        let file = match self.open(path, flags) {
-            Ok(file) => file,
-            Err(Errno::NOENT | Errno::NOTDIR) => return Ok(None),
-            Err(errno) => return Err(lookup_error(step, path, errno)),
-        };
-        let stat = fstat(&file).during(step, path)?;
-        if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile {
+    /// Opens a regular file for reading; `None` if it does not exist. Its handle is checked first,
+    /// because opening a device or reading a file such as `/proc/kmsg` has effects on the node.
+    pub(crate) fn open_file(
+        &self,
+        step: Step,
+        path: &str,
+        descriptors: &Descriptors,
+    ) -> Result<Option<File>> {
+        let Some(handle) = self.find(step, path)? else { return Ok(None) };
+        let node = Node::new(handle).during(step, path)?;
+        if node.kind() != FileType::RegularFile {
             return Err(RuntimeError::refuse(step, path, "it is not a regular file"));
         }
-        Ok(Some(file.into()))
+        if node.is_of_kernel().during(step, path)? {
+            return Err(RuntimeError::refuse(step, path, "it belongs to the kernel"));
+        }
+        node.open_file(descriptors).map(Some).during(step, path)
     }
 
     /// Opens the container's null device. A container can replace `/dev/null` (CVE-2025-31133).
@@ -267,6 +317,12 @@ fn create_at(dir: &OwnedFd, name: &str, leaf: Leaf) -> rustix::io::Result<()> {
     }
 }
 
+fn is_same_file(first: impl AsFd, second: impl AsFd) -> rustix::io::Result<bool> {
+    let first = fstat(first)?;
+    let second = fstat(second)?;
+    Ok((first.st_dev, first.st_ino) == (second.st_dev, second.st_ino))
+}
+
 pub(crate) fn is_directory(fd: impl AsFd) -> rustix::io::Result<bool> {
     Ok(FileType::from_raw_mode(fstat(fd)?.st_mode) == FileType::Directory)
 }
@@ -359,7 +415,9 @@ mod tests {
             assert_refused(root.ensure(Step::Mount, &path, Leaf::File).map(drop));
             assert_refused(root.ensure(Step::Mount, &path, Leaf::Directory).map(drop));
             assert_refused(root.find(Step::Mask, &path).map(drop));
-            assert_refused(root.open_file(Step::User, &path).map(drop));
+            assert_refused(
+                root.open_file(Step::User, &path, &Descriptors::open().unwrap()).map(drop),
+            );
             assert_refused(root.enter(&path));
         }
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
@@ -384,6 +442,7 @@ mod tests {
             ("/a/b", Leaf::Directory, None),
             ("/file", Leaf::File, None),
             ("/new", Leaf::File, None),
+            ("//./", Leaf::Directory, Some("cannot mount over the root directory")),
             ("/file", Leaf::Directory, Some("a directory cannot be mounted on a file")),
             ("/a/b", Leaf::File, Some("a file cannot be mounted on a directory")),
         ] {
@@ -413,8 +472,9 @@ mod tests {
     #[test]
     fn devices_are_only_opened_as_the_null_device() {
         let root = ContainerRoot::of_current_process().unwrap();
-        assert!(root.open_file(Step::User, "/dev/null").is_err());
-        assert!(root.open_file(Step::User, "/nonexistent").unwrap().is_none());
+        let descriptors = Descriptors::open().unwrap();
+        assert!(root.open_file(Step::User, "/dev/null", &descriptors).is_err());
+        assert!(root.open_file(Step::User, "/nonexistent", &descriptors).unwrap().is_none());
         assert!(root.open_null(Step::Stdio).is_ok());
     }
 }

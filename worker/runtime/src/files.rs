@@ -153,10 +153,10 @@ pub(crate) fn serve(request_json: &str) -> Result<()> {
             pack_path(&path, link, &name, descriptors)
         }
         FileRequest::Write { path, keep_owners, keep_kinds, owner } => {
-            extract(&path, keep_owners, keep_kinds, &owner)
+            extract(&path, keep_owners, keep_kinds, &owner, descriptors)
         }
         FileRequest::CheckUser { user } => {
-            find_user(&ContainerFiles::open(Access::Read)?, &user).map(drop)
+            find_user(&ContainerFiles::open(Access::Read)?, &user, &descriptors).map(drop)
         }
         FileRequest::Changes => list_changes(open_output()?, &descriptors),
         FileRequest::Layer => pack_layer(&descriptors),
@@ -223,14 +223,21 @@ fn report_changes(
     Ok(comparison.run(&layers.upper, &layers.merged, &layers.image)?)
 }
 
-fn find_user(container: &ContainerFiles, name: &str) -> Result<User> {
+fn find_user(container: &ContainerFiles, name: &str, descriptors: &Descriptors) -> Result<User> {
     // The lookup only reads the user and the additional groups of a spec.
     let spec = RuntimeSpec { user: name.to_owned(), ..RuntimeSpec::default() };
-    user::find(&container.root, &spec).map_err(|error| FileError::Refused(error.to_string()))
+    user::find(&container.root, &spec, descriptors)
+        .map_err(|error| FileError::Refused(error.to_string()))
 }
 
 /// Extracts the archive on standard input. The parameters are the fields of [`FileRequest::Write`].
-fn extract(path: &str, keep_owners: bool, keep_kinds: bool, owner: &str) -> Result<()> {
+fn extract(
+    path: &str,
+    keep_owners: bool,
+    keep_kinds: bool,
+    owner: &str,
+    descriptors: Descriptors,
+) -> Result<()> {
     let container = ContainerFiles::open(Access::Write)?;
     let directory = describe::find(&container.root, path, LastLink::Follow)?;
     if !directory.is_directory() {
@@ -238,7 +245,8 @@ fn extract(path: &str, keep_owners: bool, keep_kinds: bool, owner: &str) -> Resu
         return Err(FileError::Refused(reason.to_owned()));
     }
     refuse_read_only(&container.root, &directory)?;
-    let owner = if owner.is_empty() { None } else { Some(find_user(&container, owner)?) };
+    let owner =
+        if owner.is_empty() { None } else { Some(find_user(&container, owner, &descriptors)?) };
     container.create_files_as_root()?;
     // Special files get their modes when they are created, so the umask must not remove bits.
     rustix::process::umask(Mode::empty());
@@ -248,7 +256,8 @@ fn extract(path: &str, keep_owners: bool, keep_kinds: bool, owner: &str) -> Resu
         container.root.open("/", OFlags::RDONLY | OFlags::DIRECTORY).map_err(io::Error::from)?;
     // Without a mapping, the owners in the archive are ignored.
     let owner_mapping = (keep_owners || owner.is_some()).then_some(container.ids);
-    let mut tree = Tree::at(root, Path::new(path), ARCHIVE, owner_mapping, replaced);
+    let mut tree =
+        Tree::at(root, Path::new(path), ARCHIVE, owner_mapping, replaced).in_container(descriptors);
     // Entries are resolved from the root, so that absolute links in the container work.
     let components: Vec<&[u8]> = path.as_bytes().split(|&byte| byte == b'/').collect();
     let exists = tree.start_at(&components).map_err(extraction_error)?;

@@ -9,14 +9,14 @@ mod environment;
 mod exec;
 mod pid1;
 mod privilege;
+mod procfs;
 
-use std::io::{ErrorKind, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
-use rustix::fs::{CWD, Mode, OFlags, fchown, openat};
+use rustix::fs::{CWD, Mode, OFlags, fchown, openat, stat};
 use rustix::io::Errno;
-use rustix::process::{Gid, Uid, setsid, umask};
+use rustix::process::{DumpableBehavior, Gid, Uid, set_dumpable_behavior, setsid, umask};
 use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout, stderr, stdin, stdout};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,7 @@ use crate::apparmor;
 use crate::cgroup::{Cgroup, Hierarchies};
 use crate::container_root::{ContainerRoot, Leaf};
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
-use crate::rootfs::{self, Rootfs};
+use crate::rootfs;
 use crate::secrets::ContainerSecrets;
 use crate::selinux;
 use crate::spec::{Namespace, RuntimeSpec};
@@ -34,6 +34,7 @@ use crate::state::ShimConfig;
 use crate::syscall;
 use crate::user::{self, User};
 use crate::user_namespace::{UserNamespace, host_id};
+use procfs::Procfs;
 
 pub(crate) use environment::hostname;
 
@@ -54,7 +55,7 @@ pub(crate) enum Message {
 /// Sent by the shim to a process that enters a running container, after it has added the process to
 /// the cgroups.
 pub(crate) const ADMITTED: u8 = b'a';
-/// Sent by the shim to the init process to start the program.
+/// Sent by the shim to a process that is ready, to start the program.
 pub(crate) const START: u8 = b'g';
 
 /// The umask of every process in a container, as in Docker.
@@ -92,6 +93,13 @@ enum Input<'a> {
     Terminal(&'a OwnedFd),
 }
 
+/// The owner of the network namespace that a container uses.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum NetworkOwner {
+    Host,
+    Container,
+}
+
 impl Init<'_> {
     /// Executes the program, or reports the error and exits.
     pub(crate) fn run(self) -> ! {
@@ -103,6 +111,7 @@ impl Init<'_> {
 
     /// Leaves everything of the shim behind, before any path of the image is resolved.
     fn isolate(&self) -> Result<()> {
+        forbid_tracing()?;
         self.cgroup.enter()?;
         if let Some(namespace) = self.user_namespace {
             namespace.create_files_as_root()?;
@@ -115,13 +124,14 @@ impl Init<'_> {
         close_inherited(&self.channel, self.stdin.as_ref(), outputs, for_setup)?;
         setsid().during(Step::Clone, "session")?;
         apparmor::confine_next_program(&self.config.spec)?;
-        selinux::confine_next_program(self.config.selinux.as_ref())?;
-        self.enter_namespaces()
+        selinux::confine_next_program(self.config.selinux.as_ref())
     }
 
     fn become_program(&self) -> Result<std::convert::Infallible> {
         let spec = &self.config.spec;
         self.isolate()?;
+        let network = self.enter_namespaces()?;
+        let procfs = Procfs::private()?;
         umask(UMASK);
         let mut rootfs = rootfs::enter(
             self.config,
@@ -134,9 +144,9 @@ impl Init<'_> {
             send(&self.channel, &Message::Terminal, &[terminal.master.as_fd()])?;
         }
         let hostname = self.set_hostname()?;
-        write_sysctls(&rootfs, spec)?;
-        write_oom_score(&rootfs, spec)?;
-        let user = user::find(&rootfs.root, spec)?;
+        write_sysctls(&procfs, spec, network)?;
+        procfs.set_oom_score(spec.oom_score_adj)?;
+        let user = user::find(&rootfs.root, spec, &procfs.into_descriptors()?)?;
         rootfs.root.ensure(Step::Cwd, working_directory(spec), Leaf::Directory)?;
         let program = exec::Program::new(
             spec,
@@ -175,7 +185,7 @@ impl Init<'_> {
         Err(program.execute())
     }
 
-    fn enter_namespaces(&self) -> Result<()> {
+    fn enter_namespaces(&self) -> Result<NetworkOwner> {
         if let Namespace::Join(path) = &self.config.spec.ipc {
             let entered = join(path, LinkNameSpaceType::InterProcessCommunication);
             entered.during(Step::Clone, path.display())?;
@@ -186,12 +196,11 @@ impl Init<'_> {
                 if let Some(namespace) = self.user_namespace {
                     namespace.enter_network().during(Step::Network, "bring up lo")?;
                 }
-                syscall::loopback_up().during(Step::Network, "bring up lo")
+                syscall::loopback_up().during(Step::Network, "bring up lo")?;
+                Ok(NetworkOwner::Container)
             }
-            Namespace::Host => Ok(()),
-            Namespace::Join(path) => {
-                join(path, LinkNameSpaceType::Network).during(Step::Network, path.display())
-            }
+            Namespace::Host => Ok(NetworkOwner::Host),
+            Namespace::Join(path) => join_network(path).during(Step::Network, path.display()),
         }
     }
 
@@ -211,6 +220,20 @@ impl Init<'_> {
 fn join(path: &Path, kind: LinkNameSpaceType) -> rustix::io::Result<()> {
     let namespace = openat(CWD, path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?;
     move_into_link_name_space(namespace.as_fd(), Some(kind))
+}
+
+/// Enters the network of another container, which can itself use that of the host.
+fn join_network(path: &Path) -> rustix::io::Result<NetworkOwner> {
+    let current = || stat("/proc/self/ns/net").map(|namespace| namespace.st_ino);
+    let of_host = current()?;
+    join(path, LinkNameSpaceType::Network)?;
+    Ok(if current()? == of_host { NetworkOwner::Host } else { NetworkOwner::Container })
+}
+
+/// Keeps processes without `CAP_SYS_PTRACE` from tracing this copy of the shim, and from opening
+/// its memory and descriptors in `/proc` (CVE-2016-9962). Executing a program ends that.
+fn forbid_tracing() -> Result<()> {
+    set_dumpable_behavior(DumpableBehavior::NotDumpable).during(Step::Privileges, "tracing")
 }
 
 fn send(channel: &OwnedFd, message: &Message, descriptors: &[BorrowedFd<'_>]) -> Result<()> {
@@ -294,6 +317,8 @@ fn become_user(user: &User, spec: &RuntimeSpec, input: &Input<'_>) -> Result<()>
     // the reverse can be true, so a denied attempt is repeated as the user.
     let entered = root.enter(working_directory(spec));
     privilege::drop_privileges(user, spec)?;
+    // A change of the user resets this protection to the node's `fs.suid_dumpable`.
+    forbid_tracing()?;
     match entered {
         Err(error) if error.errno == Some(libc::EACCES) => root.enter(working_directory(spec)),
         entered => entered,
@@ -319,12 +344,12 @@ fn wait_for(channel: &OwnedFd, expected: u8) -> Result<()> {
     }
 }
 
-fn write_sysctls(rootfs: &Rootfs, spec: &RuntimeSpec) -> Result<()> {
+fn write_sysctls(procfs: &Procfs, spec: &RuntimeSpec, network: NetworkOwner) -> Result<()> {
     for (name, value) in &spec.sysctls {
         let refuse = |reason: &str| Err(RuntimeError::refuse(Step::Sysctl, name, reason));
         let invalid = |error| RuntimeError::refuse(Step::Sysctl, name, error);
         match name.parse::<Sysctl>().map_err(invalid)? {
-            Sysctl::Network if spec.network == Namespace::Host => {
+            Sysctl::Network if network == NetworkOwner::Host => {
                 return refuse("it belongs to the network of the host");
             }
             // These parameters belong to the IPC or the UTS namespace.
@@ -340,30 +365,7 @@ fn write_sysctls(rootfs: &Rootfs, spec: &RuntimeSpec) -> Result<()> {
             Some(last_group) if is_all_groups => format!("0 {last_group}"),
             Some(_) | None => value.clone(),
         };
-        write_proc(&rootfs.proc, &path, &text).during(Step::Sysctl, name)?;
+        procfs.write(&path, &text).during(Step::Sysctl, name)?;
     }
     Ok(())
-}
-
-fn write_oom_score(rootfs: &Rootfs, spec: &RuntimeSpec) -> Result<()> {
-    let score = spec.oom_score_adj.to_string();
-    match write_proc(&rootfs.proc, "self/oom_score_adj", &score) {
-        // In a user namespace, a process cannot lower its score below that of the daemon. The
-        // container then keeps the daemon's score.
-        Err(error)
-            if error.kind() == ErrorKind::PermissionDenied
-                && this_process::is_in_user_namespace() =>
-        {
-            Ok(())
-        }
-        written => written.during(Step::OomScore, score),
-    }
-}
-
-/// Writes below `proc`, the procfs that this process has mounted itself, so the image's `/proc`
-/// does not matter (CVE-2019-19921, CVE-2025-52881).
-fn write_proc(proc: &OwnedFd, path: &str, value: &str) -> std::io::Result<()> {
-    let flags = OFlags::WRONLY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-    let file = openat(proc, path, flags, Mode::empty())?;
-    std::fs::File::from(file).write_all(value.as_bytes())
 }

@@ -64,8 +64,6 @@ const RESTRICTED: MountAttrFlags = MountAttrFlags::MOUNT_ATTR_NOSUID
 /// The completed file system of a container.
 pub(crate) struct Rootfs {
     pub(crate) root: ContainerRoot,
-    /// The container's procfs, which stays usable whatever is later mounted on its `/proc`.
-    pub(crate) proc: OwnedFd,
     /// The terminal, if the container has one.
     pub(crate) terminal: Option<Terminal>,
     /// The container's cgroups, which [`mount_cgroups`] mounts later.
@@ -140,7 +138,7 @@ pub(crate) fn enter(
     if let Some(hook_host) = hook_host {
         hook_host.run(&spec.hooks)?;
     }
-    Ok(Rootfs { root, proc: kernel.proc, terminal, cgroups })
+    Ok(Rootfs { root, terminal, cgroups })
 }
 
 /// Sorts mounts by the depth of their targets, so that none hides another.
@@ -280,17 +278,19 @@ struct KernelMounts {
 
 impl KernelMounts {
     fn open(spec: &RuntimeSpec) -> Result<Self> {
-        let make = |fs_type: &str, attributes| {
-            NewMount::new(fs_type, RESTRICTED | attributes).make().during(Step::Mount, fs_type)
-        };
-        let sys_attributes = mount::read_only_flag(!spec.writable_sys);
-        let sys = (!is_replaced(spec, "/sys")).then(|| make("sysfs", sys_attributes));
+        let sysfs = NewMount::new("sysfs", RESTRICTED | mount::read_only_flag(!spec.writable_sys));
+        let sys = (!is_replaced(spec, "/sys")).then(|| sysfs.make().during(Step::Mount, "sysfs"));
         Ok(Self {
-            proc: make("proc", MountAttrFlags::empty())?,
+            proc: new_procfs()?,
             sys: sys.transpose()?,
             shared_memory: shared_memory::clone_shared(&spec.ipc)?,
         })
     }
+}
+
+/// Creates a detached procfs for the PID namespace of this process.
+pub(crate) fn new_procfs() -> Result<OwnedFd> {
+    NewMount::new("proc", RESTRICTED).make().during(Step::Mount, "proc")
 }
 
 /// Mounts `/proc`, `/dev`, `/sys` and their subdirectories. Returns the terminal.

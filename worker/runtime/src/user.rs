@@ -6,6 +6,8 @@
 use std::io::{BufRead, BufReader, Read};
 use std::ops::ControlFlow;
 
+use archive::Descriptors;
+
 use crate::container_root::ContainerRoot;
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::spec::RuntimeSpec;
@@ -33,9 +35,13 @@ pub(crate) struct User {
 pub(crate) type OpenFile<'a> = &'a dyn Fn(&str) -> Result<Option<Box<dyn Read>>>;
 
 /// Resolves the user of a spec with the files in `root`.
-pub(crate) fn find(root: &ContainerRoot, spec: &RuntimeSpec) -> Result<User> {
+pub(crate) fn find(
+    root: &ContainerRoot,
+    spec: &RuntimeSpec,
+    descriptors: &Descriptors,
+) -> Result<User> {
     let open = |path: &str| -> Result<Option<Box<dyn Read>>> {
-        let file = root.open_file(Step::User, path)?;
+        let file = root.open_file(Step::User, path, descriptors)?;
         Ok(file.map(|file| Box::new(file) as Box<dyn Read>))
     };
     resolve(&spec.user, &spec.additional_groups, &open)

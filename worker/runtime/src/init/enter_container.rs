@@ -6,24 +6,26 @@
 //!
 //! ```text
 //! shim                       entering process                 program's process
-//! creates the entering       enters the namespaces, drops
-//! process in the cgroups     privileges, sends Ready
-//! sends ADMITTED             forks with CLONE_PARENT,
+//! creates the entering
+//! process in the cgroups
+//! sends ADMITTED             enters the namespaces, drops
+//!                            privileges, sends Ready
+//! sends START                forks with CLONE_PARENT,
 //!                            sends Program { pid }, exits     executes the program, which
 //!                                                             closes the socket
 //! ```
 
 use std::os::fd::{AsFd, OwnedFd};
 
-use rustix::process::{
-    DumpableBehavior, Pid, PidfdFlags, pidfd_open, set_dumpable_behavior, setsid, umask,
-};
+use archive::Descriptors;
+use rustix::process::{Pid, PidfdFlags, pidfd_open, setsid, umask};
 use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout, stdin, stdout};
 use rustix::thread::{ThreadNameSpaceType, move_into_thread_name_spaces};
 
+use super::procfs::Procfs;
 use super::{
-    ADMITTED, Input, Message, UMASK, become_user, close_inherited, environment, exec,
-    finish_privileged_setup, hostname, report, send, wait_for,
+    ADMITTED, Input, Message, START, UMASK, become_user, close_inherited, environment, exec,
+    finish_privileged_setup, forbid_tracing, hostname, report, send, wait_for,
 };
 use crate::apparmor;
 use crate::container_root::ContainerRoot;
@@ -68,21 +70,26 @@ impl EnterContainer<'_> {
     }
 
     fn enter(&self) -> Result<()> {
+        forbid_tracing()?;
         let Streams { input, output, errors } = &self.streams;
         let outputs = [output, errors.as_ref().unwrap_or(output)];
         // This also connects the standard streams. No further descriptors are kept.
         close_inherited(&self.channel, input.as_ref(), outputs, std::iter::empty())?;
         apparmor::confine_next_program(&self.config.spec)?;
         selinux::confine_next_program(self.config.selinux.as_ref())?;
+        let procfs = Procfs::of_node()?;
+        procfs.set_oom_score(self.config.spec.oom_score_adj)?;
+        let descriptors = procfs.into_descriptors()?;
+        // The container can put any device at `/dev/null`. Only its cgroups keep this process from
+        // opening that.
+        wait_for(&self.channel, ADMITTED)?;
         let init_pidfd =
             enter_namespaces(self.init_pid).during(Step::Exec, "enter the container")?;
-        let program = self.prepare_program(&init_pidfd)?;
+        let program = self.prepare_program(&init_pidfd, descriptors)?;
         // The program must not have a descriptor of the init process.
         drop(init_pidfd);
-        // Other processes of the same user cannot trace this one, or open its files in `/proc`.
-        set_dumpable_behavior(DumpableBehavior::NotDumpable).during(Step::Exec, "protection")?;
         send(&self.channel, &Message::Ready, &[])?;
-        wait_for(&self.channel, ADMITTED)?;
+        wait_for(&self.channel, START)?;
         // A sibling is a child of the shim, so the shim receives the program's exit status.
         match syscall::fork_sibling().during(Step::Clone, "exec process")? {
             Forked::Parent(pid) => send(&self.channel, &Message::Program { pid }, &[]),
@@ -94,11 +101,17 @@ impl EnterContainer<'_> {
     }
 
     /// Prepares the program and its streams, and switches to its user.
-    fn prepare_program(&self, init_pidfd: &OwnedFd) -> Result<exec::Program> {
+    fn prepare_program(
+        &self,
+        init_pidfd: &OwnedFd,
+        descriptors: Descriptors,
+    ) -> Result<exec::Program> {
         let spec = self.exec_spec.apply_to(&self.config.spec);
         umask(UMASK);
         let root = ContainerRoot::of_current_process().during(Step::Exec, "open /")?;
-        let user = user::find(&root, &spec)?;
+        let user = user::find(&root, &spec, &descriptors)?;
+        // This directory belongs to the node, so it is closed before the privileges are dropped.
+        drop(descriptors);
         // Secret variables are not stored, so only the container's main process has them.
         let no_secrets = &[];
         let env = environment::with_defaults(&spec, no_secrets, &hostname(self.config), &user.home);

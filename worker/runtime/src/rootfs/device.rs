@@ -12,6 +12,7 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 use rustix::mount::MountAttrFlags;
+use rustix::process::umask;
 use this_process::is_in_user_namespace;
 
 use super::mount::{NewMount, attach, clone_mount};
@@ -157,10 +158,13 @@ fn create(root: &ContainerRoot, device: &DeviceNode, id_range: Option<IdRange>) 
             Ok(()) | Err(Errno::NOENT) => {}
             Err(errno) => return Err(errno),
         }
-        mknodat(&dir, name, kind, mode, makedev(device.major, device.minor))?;
-        chownat(&dir, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?;
-        // The umask has reduced the mode. No process can replace the file with a link yet.
-        chmodat(&dir, name, mode, AtFlags::empty())
+        // A later `chmodat` would follow a link, which another container can put here if the
+        // directory is a shared `/dev/shm`. So the file is created with its final mode.
+        let previous_umask = umask(Mode::empty());
+        let created = mknodat(&dir, name, kind, mode, makedev(device.major, device.minor));
+        umask(previous_umask);
+        created?;
+        chownat(&dir, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)
     };
     make().during(Step::Device, &device.path)
 }

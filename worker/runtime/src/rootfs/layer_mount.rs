@@ -6,6 +6,7 @@
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
+use archive::Descriptors;
 use rustix::fs::{CWD, OFlags};
 use rustix::process::chdir;
 
@@ -62,8 +63,8 @@ impl LayerMount {
         if let Ok(number) = text.parse() {
             return Ok((number, number));
         }
-        let user =
-            user::find(&self.0, &RuntimeSpec { user: text.to_owned(), ..RuntimeSpec::default() })?;
+        let spec = RuntimeSpec { user: text.to_owned(), ..RuntimeSpec::default() };
+        let user = user::find(&self.0, &spec, &Descriptors::open().during(Step::User, text)?)?;
         Ok((user.uid, user.gid))
     }
 }

@@ -229,7 +229,8 @@ fn is_shared(path: &Path) -> std::io::Result<bool> {
     Ok(mount.is_some_and(|line| line.split(' ').any(|field| field.starts_with("shared:"))))
 }
 
-/// Rejects a target that would cover the root directory or the container's own `/proc`.
+/// Rejects a target whose text is invalid, before a volume is filled for it. Where the target leads
+/// is checked by [`ContainerRoot::mount_point`].
 pub(super) fn check_target(target: &str) -> Result<()> {
     let refuse = |reason: &str| Err(RuntimeError::refuse(Step::Mount, target, reason));
     if !target.starts_with('/') {
@@ -238,7 +239,7 @@ pub(super) fn check_target(target: &str) -> Result<()> {
     let parts: Vec<&str> = target.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
     match parts[..] {
         [] => refuse("cannot mount over the root directory"),
-        ["proc", ..] => refuse("nothing can be mounted over /proc"),
+        ["proc"] => refuse("nothing can be mounted over /proc"),
         _ if parts.contains(&"..") => refuse("the target has a `..`"),
         _ => Ok(()),
     }
@@ -320,7 +321,7 @@ mod tests {
             ("//", false),
             ("/./", false),
             ("/proc", false),
-            ("//proc/self", false),
+            ("//proc/", false),
             ("/./proc", false),
             ("/data/../proc", false),
             ("data", false),

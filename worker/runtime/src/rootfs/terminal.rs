@@ -2,7 +2,7 @@
 
 use std::os::fd::OwnedFd;
 
-use rustix::fs::{Mode, OFlags, fstat, minor, openat};
+use rustix::fs::{Mode, OFlags, ResolveFlags, fstat, minor, openat2};
 
 use super::mount::{attach, clone_tree};
 use crate::container_root::{ContainerRoot, Leaf};
@@ -23,7 +23,8 @@ impl Terminal {
     /// volume can replace their paths (CVE-2025-52565).
     pub(crate) fn create(devpts: &OwnedFd) -> rustix::io::Result<Self> {
         let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let master = openat(devpts, "ptmx", flags, Mode::empty())?;
+        // Only a mount can put another file at this name of a devpts.
+        let master = openat2(devpts, "ptmx", flags, Mode::empty(), ResolveFlags::NO_XDEV)?;
         let device = syscall::open_terminal_device(&master)?;
         Ok(Self { master, device })
     }

@@ -1,8 +1,9 @@
 //! Programs executed in the container at a client's request.
 //!
-//! The shim forks an *entering process*, which joins the container and sends `Ready` on a channel.
-//! After the shim's `ADMITTED`, it forks the program's process as a child of the shim, and sends
-//! `Program` with its PID. The channel closes at `execve`, or carries `Failed` after an error.
+//! The shim forks an *entering process*, which waits for `ADMITTED` on a channel, joins the
+//! container and sends `Ready`. After the shim's `START`, it forks the program's process as a child
+//! of the shim, and sends `Program` with its PID. The channel closes at `execve`, or carries
+//! `Failed` after an error.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
@@ -16,7 +17,7 @@ use crate::cgroup::Cgroup;
 use crate::control::{EXEC_OUTPUT_BYTES_MAX, EXECS_MAX, Reply, SPAWNED_MAX};
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::init::enter_container::{EnterContainer, Streams};
-use crate::init::{ADMITTED, Message};
+use crate::init::{ADMITTED, Message, START};
 use crate::spec::ExecSpec;
 use crate::state::ShimConfig;
 use crate::syscall::{self, Forked, NO_FLAGS};
@@ -233,6 +234,8 @@ impl RunningContainer<'_> {
             let _ = syscall::kill(entering_pid, libc::SIGKILL);
             return Err(error);
         }
+        // If the write fails, the entering process has exited, which the shim notices by itself.
+        let _ = rustix::io::write(&channel, &[ADMITTED]);
         Ok(Exec {
             client: Some(client),
             kind,
@@ -374,7 +377,7 @@ impl Exec {
 /// was created as a child of the shim, and the error, if executing the program has already failed.
 fn start_program(channel: &OwnedFd) -> (Option<i32>, Option<RuntimeError>) {
     // If the write fails, the entering process has exited, which the shim notices by itself.
-    if rustix::io::write(channel, &[ADMITTED]).is_err() {
+    if rustix::io::write(channel, &[START]).is_err() {
         return (None, None);
     }
     // The program's process can report its error before the entering process reports the PID.

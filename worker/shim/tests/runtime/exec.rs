@@ -24,12 +24,14 @@ async fn exec_has_the_containers_restrictions() {
     let script = "for n in mnt pid net ipc uts cgroup; do readlink /proc/self/ns/$n; done; \
         grep -E '^(Cap|Seccomp:|NoNewPrivs|Uid|Gid|Groups|Sig)' /proc/self/status; \
         sed 's/^[0-9]*://' /proc/self/cgroup | sort; env | sort | grep -v '^_='; pwd; hostname; \
+        cat /proc/self/oom_score_adj; \
         ls -l /proc/self/fd 2>/dev/null | grep -c socket || true";
     let spec = RuntimeSpec {
         user: "1000:1000".into(),
         cwd: "/tmp/here".into(),
         env: vec!["COLOUR=green".into()],
         hostname: "inside".into(),
+        oom_score_adj: 321,
         ..host.sh(&format!("{script}; sleep 1000"))
     };
     let container = host.start("confined", &spec).await;
@@ -209,6 +211,9 @@ async fn spawned_program_can_differ_from_its_container() {
     let same = finish(container.spawn(&script_spec(script)).await.unwrap()).await.stdout;
     // User 1000 has the home `/srv`, `ls` opens descriptor 3, and the last line has capabilities.
     assert_eq!(same, "1000\n/tmp/here\ngreen /srv\n0 1 2 3\n0000000000000000\n");
+    // CVE-2026-30892 of crun: the user 1 became root.
+    let as_one = ExecSpec { user: "1".into(), ..script_spec("id -u") };
+    assert_eq!(finish(container.spawn(&as_one).await.unwrap()).await.stdout, "1\n");
     let as_root = ExecSpec {
         user: "root".into(),
         cwd: "/etc".into(),

@@ -133,6 +133,7 @@ async fn copies_see_the_files_and_limits_of_the_container() {
         ("/data/file", &new_file, "extraction point is not a directory"),
         ("/data/file/", &new_file, "not a directory"),
         ("/proc/1/root", &new_file, "magic link"),
+        ("/", &archive_with("proc/1/new", ""), "belongs to the kernel"),
         ("/fixed", &new_file, "mounted volume is marked read-only"),
         // The header has 512 bytes, so the archive ends in the block with the content.
         ("/data", &new_file[..600].to_vec(), "truncated"),
@@ -143,6 +144,25 @@ async fn copies_see_the_files_and_limits_of_the_container() {
         assert!(refused.contains(expected), "{path}: {refused}");
     }
     with_timeout(container.remove()).await.unwrap();
+}
+
+/// A mount point is overwritten from a temporary file. If that were opened again by its name, the
+/// container could choose what the copying process reads.
+#[tokio::test]
+async fn copy_to_a_mount_point_ignores_a_replaced_temporary_file() {
+    let Some(host) = Host::new() else { return };
+    let container = host.start("c", &host.command(&["sleep", "1000"])).await;
+    let archive = archive_with("hostname", "copied");
+    let (header, rest) = archive.split_at(512);
+    let mut transfer = container.transfer_files(&write_to("/etc", Owners::Root)).unwrap();
+    let mut input = transfer.take_input().unwrap();
+    input.write_all(header).unwrap();
+    let replace = "name=$(ls /etc/.swarm-copy-*) && rm $name && echo replaced > $name";
+    until("the temporary file", async || exec_script(&container, replace).await.code == 0).await;
+    input.write_all(rest).unwrap();
+    drop(input);
+    with_timeout(transfer.finish()).await.unwrap();
+    assert_eq!(exec_script(&container, "cat /etc/hostname").await.output, "copied");
 }
 
 /// CVE-2018-15664 of Docker: a container replaces the path of a copy with a link to the host.

@@ -6,12 +6,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use runtime::{RuntimeSpec, Step};
+use runtime::secrets::{ContainerSecrets, MountTarget, SecretMount};
+use runtime::spec::{ExecSpec, Namespace, RuntimeMount, TerminalSize};
+use runtime::volume::VolumeData;
+use runtime::{ContentFile, RuntimeSpec, Step};
+use rustix::fs::{CWD, FileType, Mode, mknodat};
 use test_machine::{until, with_timeout};
 
 use crate::escape::DESCRIPTORS;
 use crate::harness::{Host, add_capability, bind_mount, tmpfs_mount};
-use crate::volumes::{RACE_ATTEMPTS, is_empty, relative_to_any_directory};
+use crate::volumes::{RACE_ATTEMPTS, is_empty, relative_to_any_directory, volume};
 
 /// Returns two layers: a new one with symbolic links (path and target), and below it the image.
 fn layers_with_links(host: &Host, name: &str, links: &[(&str, &str)]) -> Vec<PathBuf> {
@@ -40,6 +44,139 @@ async fn image_with_symlinked_kernel_directories_is_rejected() {
         }
     }
     assert!(is_empty(&outside));
+}
+
+/// A mount in `/proc` could redirect what the runtime writes there (CVE-2025-52881).
+#[tokio::test]
+async fn links_cannot_lead_mounts_into_proc_or_onto_the_root() {
+    let Some(host) = Host::new() else { return };
+    let data = host.create_dir("data");
+    let mut accepted = Vec::new();
+    let cases = [
+        ("tmpfs", "/proc/tty", "leads into /proc"),
+        ("volume", "../proc/self/attr", "leads into /proc"),
+        ("bind", "/proc", "leads into /proc"),
+        ("secret", "/proc/version", "leads into /proc"),
+        ("etc/hosts", "/proc/version", "leads into /proc"),
+        ("tmpfs", "/", "root directory"),
+        ("bind", "..", "root directory"),
+    ];
+    for (number, (link, target, reason)) in cases.into_iter().enumerate() {
+        let id = format!("link-{number}");
+        let spec = RuntimeSpec {
+            layers: layers_with_links(&host, &id, &[(link, target)]),
+            mounts: vec![tmpfs_mount("/tmpfs"), bind_mount(&data, "/bind")],
+            volumes: vec![volume("/volume", VolumeData::Directory(data.clone()))],
+            ..host.sh("true")
+        };
+        let file = ContentFile { path: "key".into(), uid: 0, gid: 0, mode: 0o400, data: b"text" };
+        let secret = SecretMount {
+            mount: host.runtime.content_mount(&[file]).unwrap(),
+            target: MountTarget::Files(vec![("key".into(), "/secret".into())]),
+        };
+        let secrets = ContainerSecrets { env: vec![], mounts: vec![secret] };
+        let Err(error) = with_timeout(host.runtime.create_with(&id, &spec, secrets)).await else {
+            accepted.push((link, target));
+            continue;
+        };
+        assert_eq!(error.fault().map(|fault| fault.step), Some(Step::Mount), "{error}");
+        assert!(error.to_string().contains(reason), "{error}");
+    }
+    assert_eq!(accepted, []);
+}
+
+/// Most images link `/var/run` to `/run`, LXCFS replaces `/proc/meminfo`, and monitoring agents
+/// mount the node's `/proc` with other mounts on top.
+#[tokio::test]
+async fn mount_targets_that_runc_permits_are_accepted() {
+    let Some(host) = Host::new() else { return };
+    let data = host.create_dir("data");
+    let file = data.join("file");
+    std::fs::write(&file, "mounted\n").unwrap();
+    let links = [("var/run", "/run"), ("memory", "/proc/meminfo")];
+    let spec = RuntimeSpec {
+        layers: layers_with_links(&host, "links", &links),
+        mounts: vec![
+            bind_mount(&data, "/var/run/app"),
+            bind_mount(&file, "/memory"),
+            RuntimeMount { readonly: true, ..bind_mount(Path::new("/proc"), "/node") },
+            bind_mount(&file, "/node/version"),
+        ],
+        ..host.sh("cat /run/app/file /proc/meminfo /node/version")
+    };
+    assert_eq!(host.run(&spec).await.stdout, "mounted\n".repeat(3));
+}
+
+#[tokio::test]
+async fn sysctls_are_refused_if_the_joined_network_is_that_of_the_node() {
+    let Some(host) = Host::new() else { return };
+    let network = Namespace::Join(format!("/proc/{}/ns/net", std::process::id()).into());
+    let mut spec = RuntimeSpec { network, ..host.sh("true") };
+    // No kernel has this parameter, so even a faulty runtime changes nothing.
+    spec.sysctls.insert("net.no_such_parameter".into(), "1".into());
+    let error = host.try_run(&spec).await.unwrap_err();
+    assert!(error.to_string().contains("network of the host"), "{error}");
+}
+
+#[tokio::test]
+async fn terminal_is_not_created_from_a_file_that_covers_ptmx() {
+    let Some(host) = Host::new() else { return };
+    let file = host.dir.path().join("file");
+    std::fs::write(&file, "").unwrap();
+    let mounts = vec![bind_mount(&file, "/dev/pts/ptmx")];
+    let container = host.start("c", &RuntimeSpec { mounts, ..host.sh("sleep 1000") }).await;
+    let terminal = Some(TerminalSize::default());
+    let program = ExecSpec { args: vec!["true".into()], terminal, ..ExecSpec::default() };
+    let error = container.spawn(&program).await.unwrap_err();
+    assert_eq!(error.fault().unwrap().errno, Some(libc::EXDEV), "{error}");
+}
+
+/// CVE-2023-25809 of runc.
+#[tokio::test]
+async fn cgroups_are_read_only_without_a_cgroup_namespace() {
+    let Some(host) = Host::new() else { return };
+    let spec = RuntimeSpec { shares_cgroups: true, ..host.sh("grep /sys/fs/cgroup /proc/mounts") };
+    let run = host.run(&spec).await;
+    assert_eq!(run.status.code, 0, "{run:?}");
+    assert!(run.stdout.lines().all(|mount| mount.contains(" ro,")), "{run:?}");
+}
+
+/// CVE-2026-88264 and CVE-2026-88265 of crun.
+#[tokio::test]
+async fn links_in_dev_of_the_image_are_not_used() {
+    let Some(host) = Host::new() else { return };
+    let outside = host.create_dir("outside");
+    let target = relative_to_any_directory(&outside.join("file"));
+    let links = ["dev/console", "dev/null", "dev/ptmx"].map(|path| (path, target.as_str()));
+    let layers = layers_with_links(&host, "links", &links);
+    let spec = RuntimeSpec { layers, tty: true, ..host.sh("stat -c %F /dev/console /dev/null") };
+    assert_eq!(host.run(&spec).await.stdout, "character special file\r\n".repeat(2));
+    assert!(is_empty(&outside));
+}
+
+/// With `init`, PID 1 stays a copy of the shim, whose memory has the options of volumes.
+#[tokio::test]
+async fn container_cannot_open_the_memory_of_the_runtime() {
+    let Some(host) = Host::new() else { return };
+    let spec = RuntimeSpec { init: true, without_apparmor: true, ..host.sh(": < /proc/1/mem") };
+    let run = host.run(&spec).await;
+    assert!(run.stderr.contains("Permission denied"), "{run:?}");
+}
+
+/// Opening a device can have effects on the node. A socket stands in for it here, because an
+/// attempt to open that has an error of its own.
+#[tokio::test]
+async fn user_files_are_checked_before_they_are_opened() {
+    let Some(host) = Host::new() else { return };
+    mknodat(CWD, host.image.join("socket"), FileType::Socket, Mode::RUSR, 0).unwrap();
+    for (name, target, reason) in [
+        ("special", "/socket", "not a regular file"),
+        ("kernel", "/proc/version", "belongs to the kernel"),
+    ] {
+        let layers = layers_with_links(&host, name, &[("etc/passwd", target)]);
+        let error = host.try_run(&RuntimeSpec { layers, ..host.sh("true") }).await.unwrap_err();
+        assert!(error.to_string().contains(reason), "{error}");
+    }
 }
 
 #[tokio::test]

@@ -136,6 +136,8 @@ async fn invalid_mounts_are_refused() {
         (bind_mount(Path::new("/nonexistent"), "/x"), "/nonexistent"),
         (bind_mount(Path::new("relative"), "/x"), "absolute"),
         (tmpfs_mount("/proc/x"), "/proc"),
+        (tmpfs_mount("/proc"), "over /proc"),
+        (tmpfs_mount("//proc/self"), "into /proc"),
         (tmpfs_mount("/"), "root directory"),
         (tmpfs_mount("/bin/sh/x"), "Not a directory"),
     ] {

@@ -44,9 +44,11 @@ impl Node {
             std::fs::create_dir_all(&dir)?;
             write!(options, ",{option}={}", dir.display())?;
         }
-        let mut mount = self.command("mount")?;
-        run(mount.args(["-t", "overlay", "overlay", "-o", &options, "/etc"]))?;
         let pid = self.pid().context("the node is powered off")?;
+        let is_mounted = std::fs::read_to_string(format!("/proc/{pid}/mounts"))?.contains(&options);
+        if !is_mounted {
+            run(self.command("mount")?.args(["-t", "overlay", "overlay", "-o", &options, "/etc"]))?;
+        }
         Ok(PathBuf::from(format!("/proc/{pid}/root/etc")))
     }
 }

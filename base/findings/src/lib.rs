@@ -2,6 +2,7 @@
 //! `swarmctl doctor`, the dashboard and notifications all show these *findings*. No I/O.
 
 mod backups;
+pub mod deployers;
 mod images;
 mod mesh;
 pub mod nodes;

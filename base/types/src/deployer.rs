@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::Labels;
+use crate::blocked::{Blocked, LINK_LOCAL, NODES};
 use crate::image::Reference;
 use crate::stack::STACK_LABEL;
 
@@ -30,6 +31,10 @@ pub struct Confinement {
     pub stacks: Vec<String>,
     /// As users write them, such as `exec` or `port=8080`.
     pub grants: Vec<String>,
+    /// False if it was created before the managers supported the firewall. Its containers
+    /// then keep their access to everything. Managers ignore the value in a request.
+    #[serde(default)]
+    pub is_firewalled: bool,
 }
 
 impl Confinement {
@@ -80,6 +85,18 @@ impl Confinement {
     #[must_use]
     pub fn has(&self, grant: &str) -> bool {
         self.grants.iter().any(|other| other == grant)
+    }
+
+    /// The destinations for which it has no grant.
+    #[must_use]
+    pub fn ungranted(&self) -> Blocked {
+        Blocked { nodes: !self.has(NODES), link_local: !self.has(LINK_LOCAL) }
+    }
+
+    /// The destinations that its containers and builds must not reach.
+    #[must_use]
+    pub fn blocked(&self) -> Blocked {
+        if self.is_firewalled { self.ungranted() } else { Blocked::default() }
     }
 
     #[must_use]
@@ -143,7 +160,7 @@ fn check_grant(grant: &str) -> Result<(), String> {
     let require = |is_valid: bool, advice: &str| is_valid.then_some(()).ok_or(advice.to_owned());
     let is_word = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
     match grant.split_once('=') {
-        None if matches!(grant, "exec" | "managers") => Ok(()),
+        None if matches!(grant, "exec" | "managers" | NODES | LINK_LOCAL) => Ok(()),
         Some(("route", text)) => {
             let (host, _path) = crate::route::host_and_path(text)?;
             require(host == text, "use a host in lower case, without a path")
@@ -157,8 +174,8 @@ fn check_grant(grant: &str) -> Result<(), String> {
         Some(("network" | "secret" | "image" | "label", text)) => {
             require(is_word(text) && !text.contains('*'), "use one word without *")
         }
-        _ => Err("use exec, managers, route=HOST, port=NUMBER, network=NAME, secret=NAME, \
-                  image=PREFIX, label=PREFIX or memory=SIZE"
+        _ => Err("use exec, managers, nodes, link-local, route=HOST, port=NUMBER, network=NAME, \
+                  secret=NAME, image=PREFIX, label=PREFIX or memory=SIZE"
             .to_owned()),
     }
 }
@@ -169,7 +186,7 @@ mod tests {
 
     fn confinement(stacks: &str, grants: &str) -> Confinement {
         let words = |text: &str| text.split_whitespace().map(str::to_owned).collect();
-        Confinement { stacks: words(stacks), grants: words(grants) }
+        Confinement { stacks: words(stacks), grants: words(grants), is_firewalled: true }
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //!
 //! In a trial (canary or blue-green), the tasks with a service's new spec are its candidates.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -119,6 +119,21 @@ pub struct NetworkSettings {
     pub proxy: Option<ProxySettings>,
     /// See [`crate::cluster::ClusterNetworkSpec::mesh`].
     pub is_mesh: bool,
+    /// All nodes, including this one, while it may have containers that [must not reach
+    /// them](crate::blocked). Otherwise it is empty.
+    pub protected_nodes: Vec<ProtectedNode>,
+}
+
+/// The addresses of a node, and the ports that stay open there besides those in ingress mode.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ProtectedNode {
+    /// As in [`Peer::index`]. The node's address in a mesh follows from it.
+    pub index: u32,
+    pub addresses: BTreeSet<IpAddr>,
+    /// The ports that its tasks publish in host mode.
+    pub host_ports: BTreeSet<PublishedPort>,
+    /// Present if it serves routes.
+    pub proxy: Option<ProxySettings>,
 }
 
 impl EndpointTable {

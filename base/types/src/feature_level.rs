@@ -10,14 +10,16 @@
 //!
 //! * Cluster: the default of `replace_after`, `timeout_factor`, `lost_volumes` and `lost_images`.
 //! * Node: `is_unreachable`, `name`, `missing_volumes`, `volume_drivers`, `public_addresses`,
-//!   `imported_at` of its volumes, and `tags`, `created` and `visibility` of its images.
+//!   `addresses`, `imported_at` of its volumes, and `tags`, `created` and `visibility` of its images.
 //! * Service: `spelling`, `deployment`, its history, `rollout`, `first_stable_version` of its
 //!   trial, and its `logins` for other registries than that of its image.
-//! * Stack: `deployment`, its history, and `credentials` and `removed` of its previous objects.
+//! * Stack: `deployment`, its history, `is_firewalled`, and `credentials` and `removed` of its
+//!   previous objects.
 //! * Task: `routes` and `listen_timeout`.
 //! * The table of the tags of images.
 
 use crate::bandwidth::Bandwidth;
+use crate::blocked::BLOCKED_LABEL;
 use crate::cluster::REPLACE_AFTER_DEFAULT;
 use crate::container_spec::{HostAddress, Mount, MountKind, Privileges};
 use crate::deployer::CONFINED_LABEL;
@@ -40,7 +42,11 @@ use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 /// | 10 | the mesh between nodes, upgrades and reboots by a client |
 /// | 11 | scheduled backups, restores and leases |
 /// | 12 | deployers, notifications |
+/// | 13 | the firewall for the containers of deployers |
 pub const FEATURE_LEVEL: u32 = 13;
+
+/// The feature level that managers and nodes need to [block destinations](crate::blocked).
+pub const FIREWALL_LEVEL: u32 = 13;
 
 /// The feature level that managers need to store deployers, and nodes to confine their builds and
 /// volumes.
@@ -224,6 +230,7 @@ pub fn task_level(spec: &TaskSpec) -> u32 {
         (4, limits.any(|limit| limit.kind == BlockIoKind::Weight)),
         (8, !privileges.apparmor.profile.is_empty()),
         (8, Bandwidth::of(labels).is_ok_and(Bandwidth::is_limited)),
+        (FIREWALL_LEVEL, labels.contains_key(BLOCKED_LABEL)),
         (
             DEPLOYER_LEVEL,
             mounts.iter().any(|mount| mount.volume.labels.contains_key(CONFINED_LABEL)),

@@ -9,6 +9,7 @@ pub mod address_conflict;
 pub mod autoscale;
 pub mod backup;
 pub mod bandwidth;
+pub mod blocked;
 pub mod certificate;
 pub mod change_plan;
 pub mod cluster;

@@ -213,6 +213,9 @@ pub const NODE_IMAGES_MAX: usize = 256;
 /// Maximum number of volumes that a node reports.
 pub const NODE_VOLUMES_MAX: usize = 512;
 
+/// Maximum number of addresses that a node reports.
+pub const ADDRESSES_MAX: usize = 256;
+
 /// Maximum number of public addresses that a node reports.
 pub const PUBLIC_ADDRESSES_MAX: usize = 16;
 
@@ -299,6 +302,10 @@ pub struct NodeNetwork {
     /// [`PUBLIC_ADDRESSES_MAX`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub public_addresses: Vec<IpAddr>,
+    /// Addresses of the machine's own interfaces, without loopback and link-local ones. At most
+    /// [`ADDRESSES_MAX`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<IpAddr>,
 }
 
 impl NodeNetwork {

@@ -47,6 +47,9 @@ pub struct Stack {
     pub leaving: Vec<NetworkId>,
     /// The last deployment; `None` if the stack is being removed, or an older daemon has stored it.
     pub deployment: Option<Deployment>,
+    /// Whether deployers must [block destinations](crate::blocked) for its containers. False for a
+    /// stack that an older daemon has created, until one of its services blocks any.
+    pub is_firewalled: bool,
 }
 
 /// The objects of a stack before a deployment.

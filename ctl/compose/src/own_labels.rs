@@ -3,11 +3,12 @@
 
 use types::Labels;
 use types::bandwidth::{Bandwidth, RECEIVE_LABEL, SEND_LABEL};
+use types::blocked::BLOCKED_LABEL;
 use types::service::labels::ALL as SERVICE_LABELS;
 
 use crate::fields::Item;
 
-const CONTAINER_LABELS: [&str; 2] = [RECEIVE_LABEL, SEND_LABEL];
+const CONTAINER_LABELS: [&str; 3] = [RECEIVE_LABEL, SEND_LABEL, BLOCKED_LABEL];
 /// The prefix of the bandwidth labels. Any other label with it is probably misspelled.
 const BANDWIDTH_PREFIX: &str = "swarm.network-";
 

@@ -84,8 +84,8 @@ pub(crate) struct Create {
     /// Stack of a deployer, or a pattern such as 'pr-*'; repeatable
     #[arg(long = "stack", value_name = "STACK")]
     stacks: Vec<String>,
-    /// Grant for a deployer: exec, managers, route=HOST, port=NUMBER, network=NAME, secret=NAME,
-    /// image=PREFIX, label=PREFIX or memory=SIZE; repeatable
+    /// Grant for a deployer: exec, managers, nodes, link-local, route=HOST, port=NUMBER,
+    /// network=NAME, secret=NAME, image=PREFIX, label=PREFIX or memory=SIZE; repeatable
     #[arg(long = "allow", value_name = "GRANT")]
     grants: Vec<String>,
     /// Validity period of the certificate [default: 2160h]
@@ -105,7 +105,11 @@ pub(crate) struct Create {
 impl Create {
     /// The stacks and grants, if the role has any.
     fn confinement(&self) -> Result<Option<Confinement>, Error> {
-        let confinement = Confinement { stacks: self.stacks.clone(), grants: self.grants.clone() };
+        let confinement = Confinement {
+            stacks: self.stacks.clone(),
+            grants: self.grants.clone(),
+            ..Confinement::default()
+        };
         let problem = match self.role {
             RoleFlag::Deployer if self.docker_certs.is_some() => {
                 "a deployer cannot use Docker's API: remove --docker-certs".to_owned()
@@ -150,6 +154,11 @@ impl Create {
         };
         let control = host.connect().await?.control();
         let response = control.create_client(request).await?;
+        if let Some(created) = response.client.and_then(|view| view.client)
+            && let Some(finding) = findings::deployers::of_client(&created.try_into()?)
+        {
+            output::note(format!("warning: {}: {}", finding.problem, finding.remedy));
+        }
         let root = response.root_cert_pem;
         let certificate = response.certificate_pem;
         let saved = if let Some(dir) = &self.docker_certs {
@@ -239,7 +248,7 @@ impl Ls {
                 "expired".to_owned()
             };
             let created = human::ago(now, client.created_at);
-            let Confinement { stacks, grants } = client.confinement.unwrap_or_default();
+            let Confinement { stacks, grants, .. } = client.confinement.unwrap_or_default();
             let role = client.role.to_string();
             let values =
                 [view.id, client.name, role, created, expires, stacks.join(","), grants.join(",")];

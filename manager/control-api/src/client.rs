@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use identity::{ClientSubject, NODE_VALIDITY_DEFAULT, RootCa};
 use types::access::{Client, ClientRole};
+use types::blocked::Blocked;
 use types::deployer::Confinement;
-use types::feature_level::DEPLOYER_LEVEL;
-use types::{ClientId, Cluster, ClusterId, Timestamp};
+use types::feature_level::{DEPLOYER_LEVEL, FIREWALL_LEVEL, unsupporting_manager};
+use types::{ClientId, Cluster, ClusterId, Node, Timestamp};
 
 use crate::{ControlApi, Error, Invalid, validate};
 
@@ -79,7 +80,12 @@ impl ControlApi {
         if let Some(problem) = problem {
             return Err(Invalid::new("Role", problem).into());
         }
-        let level = if new.confinement.is_some() { DEPLOYER_LEVEL } else { 0 };
+        let confinement = new.confinement.map(|given| self.with_firewall(given)).transpose()?;
+        let level = match &confinement {
+            Some(deployer) if deployer.is_firewalled => FIREWALL_LEVEL,
+            Some(_) => DEPLOYER_LEVEL,
+            None => 0,
+        };
         self.check_feature_level(level)?;
         let id = ClientId::generate(&mut self.system.random());
         let client = Client {
@@ -87,7 +93,7 @@ impl ControlApi {
             role: new.role,
             created_at: now,
             expires_at: now.plus(validity),
-            confinement: new.confinement.clone(),
+            confinement,
         };
         let (certificate_pem, cluster) = self
             .change_cluster(|cluster| {
@@ -109,6 +115,21 @@ impl ControlApi {
             cluster_id: cluster.id,
             managers: self.cluster()?.managers,
         })
+    }
+
+    /// Keys must be renewable in the middle of an upgrade. While a manager is too old to store the
+    /// firewall, a deployer is therefore created without it, unless it names one of its grants.
+    fn with_firewall(&self, given: Confinement) -> Result<Confinement, Error> {
+        let state = self.store.state();
+        let is_old_manager = |node: &Node| {
+            node.id != self.membership.self_id()
+                && node.description.is_some()
+                && unsupporting_manager([node], FIREWALL_LEVEL).is_some()
+        };
+        let is_firewalled = self.stored_cluster()?.feature_level >= FIREWALL_LEVEL
+            || given.ungranted() != Blocked::ALL
+            || !state.nodes().any(|node| is_old_manager(node));
+        Ok(Confinement { is_firewalled, ..given })
     }
 
     /// Issues a certificate with which clients verify this manager by one of these names.

@@ -10,6 +10,7 @@
 //! ```
 
 mod allow_list;
+mod firewall;
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use oci::Digest;
 use store::{Kind, State};
 use types::container_spec::MountKind;
 use types::deployer::{CONFINED_LABEL, Confinement};
-use types::feature_level::{DEPLOYER_LEVEL, supports};
+use types::feature_level::{DEPLOYER_LEVEL, FIREWALL_LEVEL, supports};
 use types::image::{ImageName, Reference};
 use types::node::{Availability, NodeImage, NodeState};
 use types::service::{ServiceMode, Spelling};
@@ -25,6 +26,7 @@ use types::stack::STACK_LABEL;
 use types::{Labels, Node, NodeRole, ServiceSpec, StackSpec};
 
 use self::allow_list::{AllowList, Stage};
+pub(crate) use self::firewall::is_firewalled;
 use crate::service::stack_services;
 use crate::{ContainerTarget, ControlApi, Error, key};
 
@@ -64,6 +66,7 @@ impl ControlApi {
             add_limits(deployer, &spec.name, service);
         }
         let state = self.store.state();
+        firewall::add_labels(deployer, &state, spec);
         let mut list = AllowList::new(deployer, &state, &spec.name, Stage::Request(spec));
         spec.networks.iter().for_each(|network| list.check_network(network));
         spec.secrets.iter().for_each(|secret| list.check_content(Kind::Secret, &secret.spec));
@@ -85,9 +88,18 @@ impl ControlApi {
     }
 
     /// Checks the state that a change of a stack would produce.
-    pub(crate) fn check_planned_stack(&self, state: &State, name: &str) -> Result<(), Error> {
+    pub(crate) fn check_planned_stack(
+        &self,
+        before: &State,
+        state: &State,
+        name: &str,
+    ) -> Result<(), Error> {
         let Some(deployer) = &self.deployer else { return Ok(()) };
         check_stack(deployer, state, name, Stage::Planned)?;
+        let required = firewall::required(deployer, before, name);
+        for service in stack_services(state, name) {
+            firewall::check(required, &service.spec.name, &service.spec.task)?;
+        }
         check_totals(deployer, state)
     }
 
@@ -106,7 +118,9 @@ impl ControlApi {
         // The task can have an earlier spec than its service.
         let mut list = AllowList::new(&deployer, &state, stack, Stage::Stored);
         list.check_service(&ServiceSpec { task: task.spec.clone(), ..service.spec.clone() });
-        list.finish().map(|()| target)
+        list.finish()?;
+        let required = firewall::required(&deployer, &state, stack);
+        firewall::check(required, &service.spec.name, &task.spec).map(|()| target)
     }
 
     /// The node on which a deployer builds. Unless it has `requested` one, it is always the same,
@@ -114,10 +128,11 @@ impl ControlApi {
     pub fn find_build_node(&self, requested: Option<&str>) -> Result<ContainerTarget, Error> {
         let deployer = self.deployer.clone().unwrap_or_default();
         let requested = requested.map(|key| self.find_node(key)).transpose()?;
+        let level = if deployer.blocked().is_any() { FIREWALL_LEVEL } else { DEPLOYER_LEVEL };
         let is_eligible = |node: &&Arc<Node>| {
             let is_worker = node.spec.role == NodeRole::Worker && node.manager_status.is_none();
             (is_worker || deployer.has("managers"))
-                && supports(node, DEPLOYER_LEVEL)
+                && supports(node, level)
                 && node.status.state == NodeState::Ready
                 && node.spec.availability == Availability::Active
                 && requested.as_ref().is_none_or(|target| target.node == node.id)

@@ -149,7 +149,7 @@ impl ControlApi {
             self.check_open_stack(&draft.before, name)?;
             fill_draft(&mut draft)?;
             if draft.problems.is_empty() && draft.keeps_rollback_data {
-                self.check_planned_stack(&draft.state, name)?;
+                self.check_planned_stack(&draft.before, &draft.state, name)?;
             }
             let before = draft.before.clone();
             let (mut changes, actions) = draft.finish()?;

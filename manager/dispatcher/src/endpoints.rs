@@ -18,6 +18,7 @@
 mod audit;
 mod derive;
 mod dirty;
+mod protected;
 mod records;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -113,7 +114,8 @@ impl SentEndpoints {
             } else {
                 dirty.nodes.extend(state.managers().map(|other| other.id));
             }
-            let settings = Change::NetworkSettings((&derive::settings(state, node)).into());
+            let derived = derive::settings(state, node, shared.protected_nodes(state, node));
+            let settings = Change::NetworkSettings((&derived).into());
             let Record { fingerprint, encoded } = Record::new(settings);
             if self.settings.replace(fingerprint) != Some(fingerprint) {
                 changes.push(encoded);

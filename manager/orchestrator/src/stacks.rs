@@ -132,6 +132,7 @@ mod tests {
             previous,
             leaving: vec![NETWORK],
             deployment: None,
+            is_firewalled: true,
         };
         let objects: [Object; 2] = [network.into(), stack.into()];
         fixture.apply(at(0), objects.map(Action::Create).into());

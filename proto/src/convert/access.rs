@@ -19,6 +19,6 @@ messages! {
         node = node_id
     }
     required Client = objects::Client { name, role, created_at, expires_at, confinement }
-    default Confinement = objects::Confinement { stacks, grants }
+    default Confinement = objects::Confinement { stacks, grants, is_firewalled }
     default RegistryLogin = objects::RegistryLogin { username, credentials, updated_at }
 }

@@ -1,7 +1,9 @@
 //! Conversions of the endpoint table: the tasks, services and peers that a node must reach.
 
 use types::NetworkId;
-use types::endpoint_table::{NetworkSettings, Peer, Routing, ServiceEndpoint, TaskEndpoint};
+use types::endpoint_table::{
+    NetworkSettings, Peer, ProtectedNode, Routing, ServiceEndpoint, TaskEndpoint,
+};
 
 use super::ConvertError;
 use super::field::{Field, decode};
@@ -25,8 +27,9 @@ messages! {
         node = node_id
     }
     required NetworkSettings = dispatcher::NetworkSettings {
-        index, data_path_port, gossip_keys, proxy, is_mesh,
+        index, data_path_port, gossip_keys, proxy, is_mesh, protected_nodes,
     }
+    required ProtectedNode = dispatcher::ProtectedNode { index, addresses, host_ports, proxy }
     omitted Routing = dispatcher::Routing { routes, shadow_share, matches, counted_since }
 }
 

@@ -34,7 +34,7 @@ messages! {
     default NodeStatus = objects::NodeStatus { state, message, addr, is_unreachable }
     default NodeCertificate = objects::NodeCertificate { keys, renew_now }
     default NodeNetwork = objects::NodeNetwork {
-        data_path, wireguard_keys, machine_subnets, proxy_problem, public_addresses,
+        data_path, wireguard_keys, machine_subnets, proxy_problem, public_addresses, addresses,
     }
     default NodeImage = objects::NodeImage {
         names, digests, id, signatures, tags, created, visibility,

@@ -11,7 +11,9 @@ use crate::objects::{self, StackConfig, StackSecret};
 // If absent, a `required` message is an error, and a `default` one decodes as the default.
 messages! {
     required StackSpec = objects::StackSpec { name, networks, secrets, configs, services }
-    required Stack = objects::Stack { id, meta, name, previous, leaving, deployment }
+    required Stack = objects::Stack {
+        id, meta, name, previous, leaving, deployment, is_firewalled,
+    }
     default StackObjects = objects::StackObjects {
         networks, secrets, configs, services, credentials, removed,
     }

@@ -603,7 +603,7 @@ pub struct Peer {
     #[prost(bool, tag = "7")]
     pub is_relay: bool,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NetworkSettings {
     #[prost(uint32, tag = "1")]
     pub index: u32,
@@ -616,6 +616,22 @@ pub struct NetworkSettings {
     pub proxy: ::core::option::Option<super::super::objects::v1::ProxySettings>,
     #[prost(bool, tag = "5")]
     pub is_mesh: bool,
+    /// All nodes, while this one may have containers that must not reach them.
+    #[prost(message, repeated, tag = "6")]
+    pub protected_nodes: ::prost::alloc::vec::Vec<ProtectedNode>,
+}
+/// The addresses of a node, and the ports that stay open there besides those in ingress mode.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ProtectedNode {
+    #[prost(uint32, tag = "1")]
+    pub index: u32,
+    #[prost(string, repeated, tag = "2")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "3")]
+    pub host_ports: ::prost::alloc::vec::Vec<super::super::objects::v1::PublishedPort>,
+    /// Present if the node serves routes.
+    #[prost(message, optional, tag = "4")]
+    pub proxy: ::core::option::Option<super::super::objects::v1::ProxySettings>,
 }
 /// Data about the node itself and its managers. Sent at the start and after each change.
 #[derive(Clone, PartialEq, ::prost::Message)]

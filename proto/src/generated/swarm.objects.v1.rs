@@ -819,6 +819,9 @@ pub struct NodeNetwork {
     /// Addresses of the machine that are routed on the internet, as text.
     #[prost(string, repeated, tag = "5")]
     pub public_addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Addresses of the machine's own interfaces, as text.
+    #[prost(string, repeated, tag = "6")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The trusted root and the issuer of a node's certificate.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1057,6 +1060,9 @@ pub struct Confinement {
     /// Such as `exec` or `route=shop.example.com`.
     #[prost(string, repeated, tag = "2")]
     pub grants: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Its containers need the grants `nodes` and `link-local`. Ignored in requests.
+    #[prost(bool, tag = "3")]
+    pub is_firewalled: bool,
 }
 /// What the receiver of notifications knows.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1334,6 +1340,9 @@ pub struct Stack {
     pub leaving: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, optional, tag = "6")]
     pub deployment: ::core::option::Option<Deployment>,
+    /// False if it keeps the access to nodes that it had with an earlier release.
+    #[prost(bool, tag = "7")]
+    pub is_firewalled: bool,
 }
 /// The objects of a stack before its last deployment.
 #[derive(Clone, PartialEq, ::prost::Message)]

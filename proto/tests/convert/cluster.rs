@@ -217,6 +217,7 @@ fn access() -> types::access::Access {
         confinement: Some(types::deployer::Confinement {
             stacks: vec!["shop".into()],
             grants: vec!["exec".into()],
+            is_firewalled: true,
         }),
         created_at: Timestamp(4),
         expires_at: Timestamp(5),

@@ -40,6 +40,7 @@ fn container_request_roundtrips() {
             confinement: Some(types::deployer::Confinement {
                 stacks: vec!["shop".into()],
                 grants: vec!["exec".into()],
+                is_firewalled: true,
             }),
         };
         let message = dispatcher::ContainerRequest::from(&request);

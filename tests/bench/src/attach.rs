@@ -145,6 +145,7 @@ fn network_view() -> Result<NetworkInputs> {
             data_path_port: 4789, // The standard port of VXLAN.
             proxy: None,
             is_mesh: false,
+            protected_nodes: vec![],
             gossip_keys: Vec::new(),
         }),
         networks: BTreeMap::from([(network_id(), Arc::new(network))]),

@@ -77,7 +77,7 @@ pub(crate) async fn register_client(
         role: objects::ClientRole::from(role).into(),
         csr_pem: key.csr_pem().unwrap(),
         confinement: (role == ClientRole::Deployer)
-            .then(|| objects::Confinement { stacks: vec![name.to_owned()], grants: vec![] }),
+            .then(|| objects::Confinement { stacks: vec![name.to_owned()], ..Default::default() }),
         ..Default::default()
     };
     let control = machine.control().await.unwrap();

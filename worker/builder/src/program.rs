@@ -12,7 +12,9 @@ use std::sync::Arc;
 
 use background::blocking;
 use dockerfile::Network;
-use network_services::{ContainerNetworks, Networks, Sandbox, reachable_resolv_conf};
+use network_services::{
+    ContainerNetworks, Networks, Sandbox, forwarded_resolv_conf, reachable_resolv_conf,
+};
 use runtime::spec::Dns;
 use runtime::user_namespace::IdRange;
 use runtime::{
@@ -20,6 +22,7 @@ use runtime::{
 };
 use tokio::sync::OnceCell;
 use tokio_util::task::TaskTracker;
+use types::blocked::Blocked;
 use types::container_spec::DnsConfig;
 use types::id::OsRandom;
 use types::local::LocalSpec;
@@ -250,15 +253,12 @@ impl Program {
         if let Some(networks) = &guard.networks {
             let names = vec![format!("build-{id}")];
             let definition = ContainerNetworks::new(names, &LocalSpec::default(), &[]);
-            networks.set_container(id, definition.map_err(network_error)?);
+            let scope = job.request.scope.as_ref();
+            let blocked = scope.map_or_else(Blocked::default, |scope| scope.deployer.blocked());
+            networks.set_container(id, definition.map_err(network_error)?.blocking(blocked));
             sandbox = networks.reserve_defined(id).await.map_err(network_error)?;
             spec.sysctls = network_services::default_sysctls();
-            let resolver = blocking(reachable_resolv_conf).await;
-            spec.dns = Some(Dns {
-                nameservers: resolver.servers,
-                search: resolver.search,
-                options: resolver.options,
-            });
+            spec.dns = Some(dns_settings(blocked).await);
         }
         let host_gateway = sandbox.as_ref().and_then(Sandbox::node_address);
         spec.extra_hosts = spec::hosts(&step, host_gateway)?;
@@ -281,6 +281,13 @@ impl Program {
         container.start().await.map_err(|error| not_started(&step, &error))?;
         Ok((guard, container, process))
     }
+}
+
+/// The content of `/etc/resolv.conf` for a step on the default network.
+async fn dns_settings(blocked: Blocked) -> Dns {
+    let read = if blocked.is_any() { forwarded_resolv_conf } else { reachable_resolv_conf };
+    let resolver = blocking(read).await;
+    Dns { nameservers: resolver.servers, search: resolver.search, options: resolver.options }
 }
 
 /// Sends the output of a program to the client until it has ended.

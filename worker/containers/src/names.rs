@@ -81,8 +81,10 @@ pub(crate) fn dns_settings(
     node_conf: &ResolvConf,
     no_loopback_conf: &ResolvConf,
 ) -> Option<Dns> {
-    // Names are resolved on user-defined networks, but not on the default bridge.
-    let has_embedded_dns = sandbox.is_some_and(|sandbox| !sandbox.named_networks().is_empty());
+    // Names are resolved on user-defined networks, but not on the default bridge. A container
+    // with blocked destinations may be unable to query the node's servers itself.
+    let has_embedded_dns = sandbox
+        .is_some_and(|sandbox| sandbox.blocked.is_any() || !sandbox.named_networks().is_empty());
     let requested = user_resolv_conf(&task.spec.container.dns);
     let conf = if has_embedded_dns {
         ResolvConf::for_sandbox(node_conf, &requested)

@@ -28,6 +28,9 @@ pub enum Error {
     /// The managers have not sent the configuration of the networks yet.
     #[error("waiting for network configuration from the managers")]
     NoView,
+    /// A container with blocked destinations must not start without their rules.
+    #[error("failed to set up the node's firewall for this container: see the log of swarmd")]
+    NoFirewall,
     /// The packet filter rejected a change.
     #[error("failed to set up a container's packet filter")]
     Filter(#[source] Box<nft::Error>),

@@ -200,7 +200,7 @@ fn to_nft_affinity(affinity: Affinity) -> nft::Affinity {
     }
 }
 
-fn frontends(port: &PublishedPort) -> Vec<Frontend> {
+pub(crate) fn frontends(port: &PublishedPort) -> Vec<Frontend> {
     let protocol = match port.protocol {
         Protocol::Tcp => nft::Protocol::Tcp,
         Protocol::Udp => nft::Protocol::Udp,

@@ -12,6 +12,7 @@ use types::network::{
     DATA_PATH_PORT_DEFAULT, ENCRYPTED_PORT, GOSSIP_PORT, IMAGE_PORT, Network, NetworkDriver,
 };
 
+use crate::block_policy::block_policy;
 use crate::desired::{NodeContext, bridge_of};
 use crate::inputs::NetworkInputs;
 use crate::observe::{LinkAddress, Observed};
@@ -75,6 +76,7 @@ pub(crate) fn host_policy(context: NodeContext<'_>, facts: &MachineFacts) -> Hos
         };
         bridges.insert(bridge.to_string());
     }
+    policy.blocked = block_policy(inputs, context.sandboxes, &policy.gateway_bridges);
     policy
 }
 

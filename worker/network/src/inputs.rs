@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use types::endpoint_table::EndpointTable;
+use types::endpoint_table::{EndpointTable, ProtectedNode};
 use types::network::{
     MANAGER_PORT_DEFAULT, Network, NetworkAttachment, NetworkDriver, NetworkSpec, Subnet,
 };
@@ -127,6 +127,11 @@ impl NetworkInputs {
             Some(network) => network.as_ref(),
             None => self.endpoints.networks.get(&id),
         }
+    }
+
+    /// All nodes of the swarm, or none if the managers have not sent them.
+    pub(crate) fn protected_nodes(&self) -> &[ProtectedNode] {
+        self.endpoints.settings.as_ref().map_or(&[], |settings| &settings.protected_nodes)
     }
 
     /// The ingress network, if this node uses it.

@@ -18,6 +18,7 @@
 //! One thread owns all state ([`NetworkHandle`] is its handle), because the kernel serializes these
 //! operations anyway.
 
+mod block_policy;
 mod command;
 mod container_side;
 mod counters;

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteType};
 use types::network::NetworkDriver;
-use types::node::MACHINE_SUBNETS_MAX;
+use types::node::{ADDRESSES_MAX, MACHINE_SUBNETS_MAX};
 
 use crate::network_files::NodeOnlyNetworks;
 use crate::socket::Socket;
@@ -23,8 +23,8 @@ pub(crate) struct MachineSubnets {
     pub(crate) subnets: Vec<IpNet>,
     /// Its addresses, and the gateways of its routes.
     pub(crate) addresses: BTreeSet<IpAddr>,
-    /// Its own addresses that are routed on the internet.
-    pub(crate) public_addresses: BTreeSet<IpAddr>,
+    /// The addresses of its own interfaces.
+    pub(crate) own_addresses: BTreeSet<IpAddr>,
 }
 
 /// Reads what the machine uses. `link_addresses` are on links that the daemon has not created, and
@@ -38,9 +38,7 @@ pub(crate) fn read(
     for address in link_addresses.filter(|address| !is_special(address)) {
         machine.subnets.push(address.trunc());
         machine.addresses.insert(address.addr());
-        if types::node::is_public(address.addr()) {
-            machine.public_addresses.insert(address.addr());
-        }
+        machine.own_addresses.insert(address.addr());
     }
     for response in socket.dump(RouteNetlinkMessage::GetRoute(RouteMessage::default()))? {
         if let RouteNetlinkMessage::NewRoute(route) = response {
@@ -67,6 +65,11 @@ impl MachineSubnets {
         }
         self.aggregate_and_truncate();
         self
+    }
+
+    /// The own addresses that fit into the description of the node.
+    pub(crate) fn reported_addresses(&self) -> Vec<IpAddr> {
+        self.own_addresses.iter().copied().take(ADDRESSES_MAX).collect()
     }
 
     fn aggregate_and_truncate(&mut self) {

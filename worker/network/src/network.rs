@@ -218,14 +218,26 @@ impl NetworkHandle {
     /// A limited number of the machine's addresses that are routed on the internet, IPv4 first.
     pub fn public_addresses(&self) -> Vec<std::net::IpAddr> {
         let machine = self.shared.published.machine.borrow();
-        let addresses = machine.public_addresses.iter().copied();
+        let addresses = machine
+            .own_addresses
+            .iter()
+            .copied()
+            .filter(|address| types::node::is_public(*address));
         addresses.take(types::node::PUBLIC_ADDRESSES_MAX).collect()
     }
 
-    /// Waits until the machine uses other subnets than `known`.
-    pub async fn machine_subnets_changed(&self, known: &[IpNet]) {
+    /// A limited number of the addresses of the machine's own interfaces.
+    pub fn addresses(&self) -> Vec<std::net::IpAddr> {
+        self.shared.published.machine.borrow().reported_addresses()
+    }
+
+    /// Waits until the machine has other subnets or addresses than in `known`.
+    pub async fn machine_changed(&self, known: &types::node::NodeNetwork) {
         let mut machine = self.shared.published.machine.clone();
-        let is_new = |machine: &MachineSubnets| machine.subnets != known;
+        let is_new = |machine: &MachineSubnets| {
+            machine.subnets != known.machine_subnets
+                || machine.reported_addresses() != known.addresses
+        };
         let has_thread_ended = machine.wait_for(is_new).await.is_err();
         if has_thread_ended {
             // The owner of the thread notices its end through `ended`.

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use types::NetworkId;
 use types::bandwidth::Bandwidth;
+use types::blocked::Blocked;
 use types::local::PortRange;
 use types::network::{Mac, NetworkAttachment, PublishedPort};
 
@@ -29,6 +30,7 @@ pub struct NetworkRequest {
     /// Whether a change of networks keeps the default bridge, which `attachments` does not list.
     pub keeps_default_bridge: bool,
     pub bandwidth: Bandwidth,
+    pub blocked: Blocked,
 }
 
 impl NetworkRequest {
@@ -42,11 +44,12 @@ impl NetworkRequest {
         Self { name, attachments, host_ports, keeps_default_bridge: true, ..Self::default() }
     }
 
-    /// Adds the bandwidth limits from the labels of a container. Invalid values are ignored: only
-    /// an older daemon, for which these labels had no meaning, can have stored them.
+    /// Adds the bandwidth limits and blocked destinations from the labels of a container. Invalid
+    /// limits are ignored: only an older daemon, for which they had no meaning, can have stored them.
     #[must_use]
     pub fn limited(mut self, labels: &types::Labels) -> Self {
         self.bandwidth = Bandwidth::of(labels).unwrap_or_default();
+        self.blocked = Blocked::of(labels);
         self
     }
 }

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use types::bandwidth::Bandwidth;
+use types::blocked::Blocked;
 use types::docker_names::MTU_OPTION;
 use types::network::{Mac, Network, NetworkAttachment, NetworkDriver, PublishedPort, endpoint_mac};
 use types::{NetworkId, TaskId};
@@ -42,6 +43,8 @@ pub struct Sandbox {
     pub own_names: Option<NetworkId>,
     #[serde(default)]
     pub bandwidth: Bandwidth,
+    #[serde(default)]
+    pub blocked: Blocked,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,6 +153,7 @@ impl Sandbox {
             name: String::new(),
             own_names: None,
             bandwidth: Bandwidth::default(),
+            blocked: Blocked::default(),
         }
     }
 

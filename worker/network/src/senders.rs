@@ -73,7 +73,7 @@ fn tunnels_by_bridge(state: &KernelState) -> BTreeMap<&LinkName, Vec<&LinkName>>
 }
 
 /// The link-local address that Linux derives from a MAC address (modified EUI-64, RFC 4291).
-fn link_local([a, b, c, d, e, f]: Mac) -> Ipv6Addr {
+pub(crate) fn link_local([a, b, c, d, e, f]: Mac) -> Ipv6Addr {
     let universal_local_bit = 0b10;
     let interface = u64::from_be_bytes([a ^ universal_local_bit, b, c, 0xff, 0xfe, d, e, f]);
     Ipv6Addr::from_bits((0xfe80 << 112) | u128::from(interface))

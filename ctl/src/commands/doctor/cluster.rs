@@ -2,10 +2,11 @@
 
 use findings::{NamedFinding, Objects};
 use proto::control::{
-    GetClusterRequest, ListNodesRequest, ListRegistriesRequest, ListServicesRequest,
-    ListTasksRequest, VerifyNetworksRequest,
+    GetClusterRequest, ListClientsRequest, ListNodesRequest, ListRegistriesRequest,
+    ListServicesRequest, ListTasksRequest, VerifyNetworksRequest,
 };
 use proto::convert::{NodeView, ServiceView};
+use types::access::Client;
 use types::host_check::Finding;
 use types::login::LoginOwner;
 use types::network_check::NodeCheck;
@@ -28,12 +29,20 @@ pub(super) async fn check(connection: &Connection) -> Result<(usize, Vec<NamedFi
         backups: &backup::ls::list(connection).await?,
         notify_failure: &notify_failure(connection).await?,
     };
+    let specs = services.iter().map(|view| &view.service.spec);
     let found = [
         findings::nodes::findings(&checks, &nodes),
         objects.of_workloads(Timestamp::now()),
+        findings::deployers::findings(&clients(connection).await?, specs, Timestamp::now()),
         refused_logins(connection).await?,
     ];
     Ok((nodes.len(), found.concat()))
+}
+
+async fn clients(connection: &Connection) -> Result<Vec<Client>, Error> {
+    let response = connection.control().list_clients(ListClientsRequest {}).await?;
+    let clients = response.clients.into_iter().filter_map(|view| view.client);
+    Ok(clients.map(Client::try_from).collect::<Result<_, _>>()?)
 }
 
 /// The reason why the last notification has not arrived; empty if it has.

@@ -2,6 +2,7 @@
 //! contain [`MARKER`].
 
 mod fields;
+mod firewall;
 
 use store::Action;
 use transport::authorize::Caller;
@@ -30,7 +31,7 @@ async fn swarm() -> Fixture {
     for name in ["n1", "n2"] {
         let mut node = Node::clone(fixture.store.state().node(node_id(name)).unwrap());
         let description = node.description.as_mut().unwrap();
-        description.feature_level = DEPLOYER_LEVEL;
+        description.feature_level = types::FEATURE_LEVEL;
         description.volumes =
             vec![NodeVolume { name: format!("shop_x_{MARKER}"), ..Default::default() }];
         let image = |name: &str| NodeImage {
@@ -60,6 +61,7 @@ fn deployer(fixture: &Fixture, grants: &str) -> ControlApi {
     let confinement = Confinement {
         stacks: vec!["shop".to_owned(), "pr-*".to_owned()],
         grants: grants.split_whitespace().map(str::to_owned).collect(),
+        is_firewalled: true,
     };
     ControlApi { deployer: Some(Arc::new(confinement)), ..fixture.api.as_caller(Caller::Deployer) }
 }
@@ -273,7 +275,8 @@ async fn exec_and_builds_need_their_grants() {
     let fixture = swarm().await;
     let mut privileged = stack("shop");
     container(&mut privileged).capability_add = ["SYS_ADMIN".into()].into();
-    for (slot, spec) in [(1, privileged), (2, stack("shop"))] {
+    for (slot, mut spec) in [(1, privileged), (2, stack("shop"))] {
+        types::blocked::Blocked::ALL.add_to(&mut container(&mut spec).labels);
         deploy(&fixture.api, spec).await.unwrap();
         let service = fixture.api.get_service("shop_web").unwrap().service;
         fixture.add_task(slot, &service, "n2", TaskState::Running).await;

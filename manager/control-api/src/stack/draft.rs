@@ -13,6 +13,7 @@ use types::update::FailureAction;
 use types::{Cluster, Labels, NetworkId, Service, ServiceSpec, StackId, Timestamp, Version};
 
 use super::inputs::{UNKNOWN_FIELD, problem_of};
+use crate::deployer::is_firewalled;
 use crate::plan::object_name;
 use crate::service::stack_services;
 use crate::{ControlApi, Error, ObjectProblem};
@@ -356,6 +357,8 @@ impl<'a> Draft<'a> {
         let (deployment, previous) =
             if self.keeps_rollback_data { self.deployment_and_previous() } else { (None, None) };
         let is_needed = deployment.is_some() || previous.is_some() || !leaving.is_empty();
+        let is_firewalled =
+            is_firewalled(&self.before, &self.stack) || is_firewalled(&self.state, &self.stack);
         let record_action = match stored {
             None if !is_needed => return Ok((self.changes, self.actions)),
             None => Action::Create(Object::from(Stack {
@@ -365,6 +368,7 @@ impl<'a> Draft<'a> {
                 previous,
                 leaving,
                 deployment,
+                is_firewalled,
             })),
             Some(stored) if !is_needed => {
                 Action::Remove { id: ObjectId::Stack(stored.id), version: None }
@@ -373,6 +377,7 @@ impl<'a> Draft<'a> {
                 previous,
                 leaving,
                 deployment,
+                is_firewalled,
                 ..Stack::clone(&stored)
             })),
         };

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use types::bandwidth::Bandwidth;
+use types::blocked::{BLOCKED_LABEL, Blocked};
 use types::container_spec::Sysctl;
 use types::network::{
     Affinity, EndpointMode, EndpointSpec, NetworkAttachmentSpec, NetworkTarget, PublishMode,
@@ -30,6 +31,11 @@ pub fn endpoint(spec: &ServiceSpec) -> Checked {
         check_no_network_sysctls(&spec.task)?;
     }
     valid("ContainerSpec.Labels", Bandwidth::check(&spec.task.container.labels, is_on_host))?;
+    valid("ContainerSpec.Labels", Blocked::parse(&spec.task.container.labels))?;
+    if is_on_host && spec.task.container.labels.contains_key(BLOCKED_LABEL) {
+        let problem = format!("the network host has no firewall: remove the label {BLOCKED_LABEL}");
+        return Err(Invalid::new("ContainerSpec.Labels", problem));
+    }
     check_ports(&spec.endpoint)?;
     let uses_routing_mesh = |port: &PublishedPort| port.mode == PublishMode::Ingress;
     if let Some(network) = networks.iter().find(|network| network.target.is_exclusive())

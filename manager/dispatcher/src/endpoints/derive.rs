@@ -8,7 +8,9 @@ use std::sync::Arc;
 use proto::objects;
 use store::State;
 use template::task::TaskNode;
-use types::endpoint_table::{NetworkSettings, Peer, Routing, ServiceEndpoint, TaskEndpoint};
+use types::endpoint_table::{
+    NetworkSettings, Peer, ProtectedNode, Routing, ServiceEndpoint, TaskEndpoint,
+};
 use types::network::{DATA_PATH_PORT_DEFAULT, NetworkAttachment, PublishMode};
 use types::node::{NodeDescription, NodeState};
 use types::trial::{Side, TrialState};
@@ -61,7 +63,11 @@ pub(super) fn is_serving(task: &Task, node: Option<&Node>) -> bool {
 }
 
 /// The settings that apply to all networks of a node. Its index is 0 until one is allocated.
-pub(super) fn settings(state: &State, id: NodeId) -> NetworkSettings {
+pub(super) fn settings(
+    state: &State,
+    id: NodeId,
+    protected_nodes: Vec<ProtectedNode>,
+) -> NetworkSettings {
     let cluster = state.cluster();
     let node = state.node(id);
     let with_proxy = cluster.filter(|cluster| node.is_some_and(|node| cluster.has_proxy(node)));
@@ -72,6 +78,7 @@ pub(super) fn settings(state: &State, id: NodeId) -> NetworkSettings {
         proxy: with_proxy.map(|cluster| cluster.proxy_settings()),
         gossip_keys: cluster.map_or_else(Vec::new, |cluster| cluster.gossip_keys.clone()),
         is_mesh: state.is_mesh(),
+        protected_nodes,
     }
 }
 

@@ -5,9 +5,10 @@ use std::collections::{BTreeSet, HashMap};
 
 use proto::dispatcher::assignment_change::Change;
 use store::State;
+use types::endpoint_table::ProtectedNode;
 use types::{NetworkId, NodeId, TaskId, Version};
 
-use super::derive;
+use super::{derive, protected};
 use crate::outgoing::EncodedChange;
 
 /// One entry of an endpoint table. Sessions compare its hash (`fingerprint`) to detect changes.
@@ -31,6 +32,7 @@ pub(crate) struct SharedRecords {
     tasks: HashMap<TaskId, Vec<TaskRecord>>,
     /// `None` for a node that does not exist.
     peers: HashMap<NodeId, Option<PeerRecord>>,
+    protected_nodes: Option<Vec<ProtectedNode>>,
 }
 
 /// The tasks on a network, and their nodes.
@@ -62,6 +64,18 @@ impl SharedRecords {
         if self.version != version {
             *self = Self { version, ..Self::default() };
         }
+    }
+
+    /// The nodes that `recipient` protects from its containers.
+    pub(super) fn protected_nodes(
+        &mut self,
+        state: &State,
+        recipient: NodeId,
+    ) -> Vec<ProtectedNode> {
+        if !protected::is_needed_on(state, recipient) {
+            return vec![];
+        }
+        self.protected_nodes.get_or_insert_with(|| protected::nodes(state)).clone()
     }
 
     pub(super) fn attached(&mut self, state: &State, network: NetworkId) -> &Attached {

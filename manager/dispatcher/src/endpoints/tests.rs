@@ -161,6 +161,7 @@ fn node(number: u128) -> Node {
                 data_path: vec![format!("192.0.2.{number}").parse().unwrap()],
                 ..NodeNetwork::default()
             },
+            feature_level: types::FEATURE_LEVEL,
             ..NodeDescription::default()
         }),
         status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
@@ -194,6 +195,10 @@ fn service(number: u128, networks: &[u128], publishes: bool) -> Service {
     });
     let mut task = TaskSpec { networks: requested.collect(), ..TaskSpec::default() };
     task.container.hostname = "{{.Node.Hostname}}-{{.Task.Slot}}".to_owned();
+    // Nodes with a task of this service also receive the addresses of all nodes.
+    if number == 1 {
+        types::blocked::Blocked::ALL.add_to(&mut task.container.labels);
+    }
     let port = PublishedPort {
         published_port: u16::try_from(8000 + number).unwrap(),
         target_port: 80,
@@ -333,6 +338,8 @@ impl World {
         let mut description = self.state.node(node).unwrap().description.clone().unwrap();
         // The hostnames of tasks contain that of their node, so their records change too.
         description.hostname = format!("m-{state:?}");
+        let host = u8::try_from(self.random_below(3)).unwrap();
+        description.network.addresses = vec![[198, 51, 100, host].into()];
         Action::NodeStatus {
             node,
             status: NodeStatus { state, ..NodeStatus::default() },

@@ -38,6 +38,7 @@ fn stack() -> types::Stack {
         id: types::StackId::from_number(4),
         meta: types::Meta::default(),
         name: "shop".into(),
+        is_firewalled: true,
         previous: Some(types::stack::StackObjects {
             services: vec![service().spec],
             credentials: vec![types::stack::ServiceCredentials {

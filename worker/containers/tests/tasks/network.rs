@@ -54,6 +54,7 @@ fn send_networks(machine: &Machine) {
         data_path_port: DATA_PATH_PORT_DEFAULT,
         proxy: None,
         is_mesh: false,
+        protected_nodes: vec![],
         gossip_keys: vec![],
     };
     let endpoints = EndpointTable {

@@ -100,7 +100,7 @@ impl Layout {
 
     /// The format of a map key: the fields of `match_key`, then fields with the types `following`.
     /// Every field except the address takes one register.
-    fn key_format(self, match_key: MatchKey, following: &[u32]) -> Format {
+    pub(crate) fn key_format(self, match_key: MatchKey, following: &[u32]) -> Format {
         let has_address = match_key != MatchKey::Published;
         let mut fields: Vec<u32> = Vec::new();
         if match_key != MatchKey::Address {
@@ -196,6 +196,14 @@ impl Layout {
         vec![accepted.verdict(Verdict::Accept), only_if_new(by_port), only_if_new(by_other_key)]
     }
 
+    /// Rules that answer like a closed port.
+    pub(crate) fn refusal(self) -> Vec<Expressions> {
+        vec![
+            Expressions::default().protocol_is(TCP).reject_with_reset(),
+            Expressions::default().reject_with_icmp(self.port_unreachable),
+        ]
+    }
+
     /// Adds everything that does not depend on services: the empty maps, the rejecting chain, and
     /// a chain that exempts the packets of [`probe`] from connection tracking.
     pub(crate) fn add_skeleton(self, table: &mut Table, kind: NamespaceKind) {
@@ -208,11 +216,7 @@ impl Layout {
             let shape = Shape { key: self.key_format(match_key, &[]), value: ValueShape::Verdict };
             table.add_map(map, shape, Elements::new());
         }
-        let rules = vec![
-            Expressions::default().protocol_is(TCP).reject_with_reset(),
-            Expressions::default().reject_with_icmp(self.port_unreachable),
-        ];
-        table.add_chain(REFUSE, None, rules);
+        table.add_chain(REFUSE, None, self.refusal());
         let hook = Hook::new("filter", Hook::OUTPUT, PRIORITY_RAW);
         table.add_chain("probes", Some(hook), vec![probe::untracked()]);
     }
@@ -285,7 +289,7 @@ fn guard_chain(interfaces: &[String], target: &str) -> Chain {
 }
 
 /// Encodes a destination as map key; each field is padded to four bytes.
-fn key_of(frontend: &Frontend, match_key: MatchKey) -> Vec<u8> {
+pub(crate) fn key_of(frontend: &Frontend, match_key: MatchKey) -> Vec<u8> {
     let mut key = match match_key {
         MatchKey::Address | MatchKey::Port => address_bytes(frontend.address),
         MatchKey::Published => Vec::new(),

@@ -89,6 +89,7 @@ pub(crate) const STATE_NEW: u32 = 8;
 
 /// Value of [`Connection::Direction`]: from the end that has opened the connection.
 pub(crate) const DIRECTION_ORIGINAL: u8 = 0;
+pub(crate) const DIRECTION_REPLY: u8 = 1;
 
 /// Bit of [`Connection::Status`]: the destination was translated.
 pub(crate) const STATUS_TRANSLATED: u32 = 1 << 5;

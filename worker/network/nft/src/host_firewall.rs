@@ -1,16 +1,18 @@
 //! Host firewall: protects a node from its containers, its overlay networks from unknown senders,
 //! and other networks from unrequested forwarding.
 //!
-//! The rules only drop packets. A packet that another table drops stays dropped, and a packet that
+//! The rules only stop packets. A packet that another table drops stays dropped, and a packet that
 //! another table accepts is still checked here. Container interfaces are matched by the prefix of
 //! their names, so that the rules apply to an interface before it exists.
 
+mod blocked;
 mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::os::fd::BorrowedFd;
 
+pub use self::blocked::BlockPolicy;
 use crate::error::Result;
 use crate::plaintext_guard::check_vni;
 use crate::ruleset_sync::{Applied, Difference, RulesetSync};
@@ -47,6 +49,8 @@ pub struct HostPolicy {
     pub forwarding_v4: Forwarding,
     /// Which IPv6 packets the node forwards between interfaces without containers.
     pub forwarding_v6: Forwarding,
+    /// `None` if no container has blocked destinations.
+    pub blocked: Option<BlockPolicy>,
 }
 
 /// Ports for communication between nodes.

@@ -9,6 +9,7 @@ use ipnet::IpNet;
 use network::InterfaceOptions;
 use types::TaskId;
 use types::bandwidth::Bandwidth;
+use types::blocked::Blocked;
 use types::local::{LocalSpec, NetworkEndpoint, NetworkMode, PortRange};
 use types::network::{
     Mac, NetworkAttachmentSpec, NetworkTarget, Protocol, PublishMode, PublishedPort,
@@ -54,6 +55,7 @@ pub struct ContainerNetworks {
     /// Whether it keeps its host ports even if a service has published them since its last run.
     pub(crate) keeps_ports: bool,
     pub(crate) bandwidth: Bandwidth,
+    pub(crate) blocked: Blocked,
 }
 
 /// Containers without a service by their ID.
@@ -150,6 +152,7 @@ impl ContainerNetworks {
             ports: if excludes_networks { Vec::new() } else { ports },
             port_ranges: if excludes_networks { Vec::new() } else { port_ranges },
             keeps_ports: false,
+            blocked: Blocked::default(),
             bandwidth: Bandwidth::of(&spec.task.container.labels).unwrap_or_default(),
             namespace,
         })
@@ -159,6 +162,12 @@ impl ContainerNetworks {
     #[must_use]
     pub fn keeping_ports(self, keeps_ports: bool) -> Self {
         Self { keeps_ports, ..self }
+    }
+
+    /// Sets the destinations that it must not reach.
+    #[must_use]
+    pub fn blocking(self, blocked: Blocked) -> Self {
+        Self { blocked, ..self }
     }
 
     /// Whether its spec names a network with this name or ID.

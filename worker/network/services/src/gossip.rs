@@ -238,6 +238,7 @@ mod tests {
                 data_path_port: 4789,
                 proxy: None,
                 is_mesh: false,
+                protected_nodes: vec![],
                 gossip_keys: keys,
             }),
             peers: peers.iter().map(peer).collect(),

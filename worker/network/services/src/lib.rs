@@ -23,5 +23,7 @@ pub use networks::access_log::AccessLog;
 pub use networks::containers::PortConflict;
 pub use networks::local::{BridgeDefaults, LocalEndpoint, LocalNetwork, LocalNetworkError};
 pub use networks::{Networks, Options, attachments, default_sysctls};
-pub use resolv_conf::{host_resolv_conf, reachable_resolv_conf, user_resolv_conf};
+pub use resolv_conf::{
+    forwarded_resolv_conf, host_resolv_conf, reachable_resolv_conf, user_resolv_conf,
+};
 pub use wireguard_keys::KeyTiming;

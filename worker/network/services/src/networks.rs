@@ -12,7 +12,6 @@ use events::Journal;
 use executor::{
     ConnectedContainers, DeadPeers, Error, NetworkStatistics, NodeNetworks, ProxyStatistics,
 };
-use ipnet::IpNet;
 use network::wireguard::Wireguard;
 use network::{
     AttachmentChange, DEFAULT_BRIDGE, FirewallIntegration, Interface, NetworkHandle, NetworkInputs,
@@ -100,10 +99,8 @@ struct ReceivedState {
     /// `None` until the endpoint table was received, even if it is empty.
     endpoints: Option<Arc<EndpointTable>>,
     dead_nodes: Arc<BTreeSet<NodeId>>,
-    /// Subnets of the machine in the latest description of the node.
-    described_subnets: Vec<IpNet>,
-    /// Problem of the proxy in that description; empty if it had none.
-    described_proxy_problem: String,
+    /// The latest description of the node.
+    described: NodeNetwork,
 }
 
 impl Networks {
@@ -218,7 +215,7 @@ impl Networks {
             attachments.push(default_bridge(Vec::new()));
         }
         let request = NetworkRequest::new(task.name(), attachments, task.host_ports.clone())
-            .limited(&task.spec.container.labels); // The labels can limit the bandwidth.
+            .limited(&task.spec.container.labels);
         self.reserve_sandbox(task.id, request).await.map(Some).map_err(executor_error)
     }
 
@@ -359,38 +356,39 @@ impl NodeNetworks for Networks {
         let encryption = self.services.as_ref().map(|services| &services.encryption);
         let machine_subnets = self.handle.machine_subnets();
         let mut received = self.received.lock();
-        received.described_subnets.clone_from(&machine_subnets);
-        received.described_proxy_problem =
-            self.routes().map(|routes| routes.problem.borrow().clone()).unwrap_or_default();
-        NodeNetwork {
-            proxy_problem: received.described_proxy_problem.clone(),
+        received.described = NodeNetwork {
+            proxy_problem: self
+                .routes()
+                .map(|routes| routes.problem.borrow().clone())
+                .unwrap_or_default(),
             data_path: received
                 .public_address
                 .map_or_else(|| received.data_path.clone(), |public| vec![public]),
             wireguard_keys: encryption.map_or_else(Vec::new, Encryption::describe),
             machine_subnets,
             public_addresses: self.handle.public_addresses(),
-        }
+            addresses: self.handle.addresses(),
+        };
+        received.described.clone()
     }
 
     async fn description_changed(&self) {
-        let described = self.received.lock().described_subnets.clone();
+        let described = self.received.lock().described.clone();
         let keys_changed = async {
             match &self.services {
                 Some(services) => services.encryption.description_changed().await,
                 None => std::future::pending().await,
             }
         };
-        let problem = self.received.lock().described_proxy_problem.clone();
         // Without a proxy, this yields `None`, which disables its branch below.
         let problem_changed = async {
             let mut problems = self.routes()?.problem.clone();
-            problems.wait_for(|current| *current != problem).await.ok().map(drop)
+            problems.wait_for(|current| *current != described.proxy_problem).await.ok().map(drop)
         };
         tokio::select! {
             () = keys_changed => {}
             Some(()) = problem_changed => {}
-            () = self.handle.machine_subnets_changed(&described) => {}
+            () = self.handle.machine_changed(&described) => {}
         }
     }
 

@@ -35,6 +35,12 @@ pub fn reachable_resolv_conf() -> ResolvConf {
     with_reachable_servers(host_resolv_conf(), &upstream)
 }
 
+/// DNS settings for a container with blocked destinations, among which the host's servers can be.
+/// The embedded DNS server queries them from the namespace of the node. Blocks.
+pub fn forwarded_resolv_conf() -> ResolvConf {
+    ResolvConf { servers: vec![DNS_ADDRESS.into()], ..host_resolv_conf() }
+}
+
 /// Removes servers at loopback addresses, which a container cannot reach. If none remain, uses the
 /// `upstream` servers of systemd-resolved, or else the embedded DNS server, which forwards queries
 /// from the namespace of the node.

@@ -44,6 +44,7 @@ fn node_inputs(spec: NetworkSpec, tasks: &[TaskEndpoint]) -> NetworkInputs {
             data_path_port: VXLAN_PORT,
             proxy: None,
             is_mesh: false,
+            protected_nodes: vec![],
             gossip_keys: vec![],
         }),
         networks: BTreeMap::from([(id, Arc::new(network))]),

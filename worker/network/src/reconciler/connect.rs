@@ -96,6 +96,9 @@ impl Reconciler {
         if !process.is_alive() {
             return Err(Error::Gone(task));
         }
+        if record.sandbox.blocked.is_any() && !self.filter.host.is_current {
+            return Err(Error::NoFirewall);
+        }
         for interface in &record.sandbox.interfaces {
             if let InterfaceKind::Device { parent, kind, mode } = &interface.base {
                 let network = interface.network.map(|id| self.network_name(id)).unwrap_or_default();

@@ -20,6 +20,8 @@ pub(super) struct HostRules {
     firewall: Option<HostFirewall>,
     /// Whether the kernel is known to hold no rules of the firewall.
     has_no_rules: bool,
+    /// Whether the kernel has accepted the latest policy.
+    pub(super) is_current: bool,
     pub(super) facts: MachineFacts,
     /// VXLAN network identifiers whose senders the rules check. Only these may get a device.
     pub(super) guarded_vnis: BTreeSet<u32>,
@@ -70,7 +72,9 @@ impl HostRules {
         // Until the new rules are in force, only networks in both policies are guarded.
         self.guarded_vnis.retain(|vni| new_vnis.contains(vni));
         self.has_no_rules = false;
+        self.is_current = false;
         self.firewall()?.replace(&policy)?;
+        self.is_current = true;
         self.guarded_vnis = new_vnis;
         Ok(())
     }
@@ -85,6 +89,7 @@ impl HostRules {
             journal.filter_failed(format!("disabling IP forwarding: {error}"));
             return Ok(()); // The rules stay, and the next update tries again.
         }
+        self.is_current = false;
         self.firewall()?.clear()?;
         self.guarded_vnis.clear();
         self.has_no_rules = true;

@@ -10,6 +10,7 @@
 //! first container on a network       no interface is alike: `advance`
 //! second container on that network   `add_ports`
 //! container with a host-mode port    needs a rule of its own: `advance`
+//! one with blocked destinations      likewise
 //! ```
 //!
 //! Both paths must lead to the same state. [`is_alike`] therefore lists by hand the properties of
@@ -39,6 +40,7 @@ impl Reconciler {
         let needs_only_ports = |sandbox: &&Sandbox| {
             let mut interfaces = sandbox.interfaces.iter();
             sandbox.host_ports.is_empty()
+                && !sandbox.blocked.is_any()
                 && interfaces.all(|interface| self.is_prepared(interface, inputs, last_applied))
         };
         if !sandboxes.iter().all(needs_only_ports) {

@@ -75,6 +75,9 @@ impl Reservations {
             return Ok(record.sandbox.clone());
         }
         let inputs = inputs.ok_or(Error::NoView)?;
+        if request.blocked.nodes && inputs.protected_nodes().is_empty() {
+            return Err(Error::NoView);
+        }
         let mut networks = Vec::new();
         for attachment in &request.attachments {
             let id = attachment.network;
@@ -118,6 +121,7 @@ impl Reservations {
             host_ports,
             name: request.name,
             bandwidth: request.bandwidth,
+            blocked: request.blocked,
             own_names: if request.has_own_names { Sandbox::zone_of(task) } else { None },
             ..sandbox::plan(task, &planned, &outbound)?
         };

@@ -14,7 +14,10 @@ use swarm_network::{
 };
 use test_machine::{TIMEOUT, wait_for};
 use tunnel::PrivateKey;
-use types::endpoint_table::{EndpointTable, NetworkSettings, Peer, ServiceEndpoint, TaskEndpoint};
+use types::blocked::Blocked;
+use types::endpoint_table::{
+    EndpointTable, NetworkSettings, Peer, ProtectedNode, ServiceEndpoint, TaskEndpoint,
+};
 use types::network::{
     Affinity, DATA_PATH_PORT_DEFAULT, EndpointMode, Network, NetworkAttachment, NetworkDriver,
     NetworkSpec, PublishedPort, Subnet, VirtualIp,
@@ -190,6 +193,9 @@ pub(crate) struct Lab {
     pub(crate) tasks: Vec<TaskEndpoint>,
     pub(crate) services: Vec<ServiceEndpoint>,
     pub(crate) containers: Vec<(TaskId, Namespace)>,
+    pub(crate) protected_nodes: Vec<ProtectedNode>,
+    /// Applies to the tasks that start next.
+    pub(crate) blocked: Blocked,
     pub(crate) wire: test_machine::Network,
     _dir: tempfile::TempDir,
 }
@@ -228,6 +234,8 @@ impl Lab {
             tasks: Vec::new(),
             services: Vec::new(),
             containers: Vec::new(),
+            protected_nodes: Vec::new(),
+            blocked: Blocked::default(),
             wire,
             _dir: dir,
         };
@@ -362,6 +370,7 @@ impl Lab {
                 data_path_port: DATA_PATH_PORT_DEFAULT,
                 proxy: None,
                 is_mesh: false,
+                protected_nodes: self.protected_nodes.clone(),
                 gossip_keys: vec![],
             }),
             networks: networks.map(|network| (network.id, Arc::clone(network))).collect(),
@@ -407,7 +416,8 @@ impl Lab {
         });
         self.send_endpoint_table();
         let container = Namespace::new();
-        let sandbox = self.daemon(node).reserve(task, request(attachments, vec![])).await.unwrap();
+        let request = NetworkRequest { blocked: self.blocked, ..request(attachments, vec![]) };
+        let sandbox = self.daemon(node).reserve(task, request).await.unwrap();
         self.daemon(node).attach(task, container.pid()).await.unwrap();
         self.containers.push((task, container));
         (self.containers.len() - 1, sandbox)

@@ -1,6 +1,7 @@
 //! Nodes as network namespaces of this machine: their networks, repair and clean-up. Needs root.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod blocked;
 mod clean;
 mod conflicts;
 mod connections;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use store::Kind;
 use types::bandwidth::{RECEIVE_LABEL, SEND_LABEL};
+use types::blocked::BLOCKED_LABEL;
 use types::container_spec::{
     AppArmorOptions, BindOptions, DnsConfig, Healthcheck, HostAlias, Mount, MountKind, Privileges,
     SeccompOptions, SelinuxContext, Ulimit,
@@ -58,7 +59,12 @@ impl AllowList<'_> {
             devices,
             device_cgroup_rules,
         } = container;
-        let known = [RECEIVE_LABEL, SEND_LABEL, PENDING_BUILD_LABEL];
+        let known = [RECEIVE_LABEL, SEND_LABEL, PENDING_BUILD_LABEL, BLOCKED_LABEL];
+        // The label raises the cluster's feature level, after which no upgrade can be rolled back.
+        if labels.contains_key(BLOCKED_LABEL) && matches!(self.stage, Stage::Request(_)) {
+            let what = format!("label {BLOCKED_LABEL} with a key of an earlier release: renew it");
+            self.require(self.deployer.is_firewalled, "ContainerSpec.Labels", &what);
+        }
         self.check_labels("ContainerSpec.Labels", labels, &known);
         let stops_soon = stop_grace_period.max(stop_delay).is_none_or(|time| time <= STOP_TIME_MAX);
         self.require(stops_soon, "ContainerSpec.StopGracePeriod", "more than 10 minutes to stop");

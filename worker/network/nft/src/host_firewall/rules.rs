@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::{Forwarding, HostPolicy, TABLE};
+use super::{Forwarding, HostPolicy, TABLE, blocked};
 use crate::compile::Layout;
 use crate::expression::{
     Connection, Expressions, ICMP, ICMP_V6, Meta, SCRATCH, STATE_ESTABLISHED, STATE_RELATED, TCP,
@@ -21,8 +21,8 @@ use crate::table::{
 // Types of ICMP and ICMPv6 messages.
 const REDIRECT: u8 = 5;
 const ROUTER_ADVERTISEMENT: u8 = 134;
-const NEIGHBOR_SOLICITATION: u8 = 135;
-const NEIGHBOR_ADVERTISEMENT: u8 = 136;
+pub(super) const NEIGHBOR_SOLICITATION: u8 = 135;
+pub(super) const NEIGHBOR_ADVERTISEMENT: u8 = 136;
 const REDIRECT_V6: u8 = 137;
 
 /// Ports of mDNS and LLMNR. They are closed, or a container could answer the node's name queries.
@@ -45,6 +45,9 @@ pub(super) fn ruleset(policy: &HostPolicy) -> Ruleset {
         add_input_chains(layout, policy, table);
         add_vxlan_chains(layout, policy, table);
         add_forward_chains(layout, policy, table);
+        if let Some(blocked) = &policy.blocked {
+            blocked::add_chains(layout, blocked, table);
+        }
         let hook = Hook::new("filter", Hook::OUTPUT, PRIORITY_FILTER);
         table.add_chain("output", Some(hook), output_rules(layout, policy));
     }
@@ -103,7 +106,7 @@ fn from_containers_rules(layout: Layout, policy: &HostPolicy) -> Vec<Expressions
     } else {
         rules.push(drop_icmp(ICMP, REDIRECT));
     }
-    rules.extend(accept_outward(policy));
+    rules.extend(accept_outward(policy, blocked::INPUT));
     if layout.family == Family::V6 {
         // Containers ask for the MAC address of the node before they can answer it.
         for bridge in &policy.answering_bridges {
@@ -117,10 +120,11 @@ fn from_containers_rules(layout: Layout, policy: &HostPolicy) -> Vec<Expressions
 }
 
 /// Accepts packets that containers may send out of their networks: all from `gateway_bridges`, and
-/// only replies from `answering_bridges`.
-fn accept_outward(policy: &HostPolicy) -> impl Iterator<Item = Expressions> {
+/// only replies from `answering_bridges`. If destinations are blocked, `chain` checks the former.
+fn accept_outward(policy: &HostPolicy, chain: &'static str) -> impl Iterator<Item = Expressions> {
+    let verdict = if policy.blocked.is_some() { Verdict::Goto(chain) } else { Verdict::Accept };
     let gateways =
-        policy.gateway_bridges.iter().map(|bridge| arriving_on(bridge).verdict(Verdict::Accept));
+        policy.gateway_bridges.iter().map(move |bridge| arriving_on(bridge).verdict(verdict));
     let replies = policy.answering_bridges.iter().map(|bridge| {
         arriving_on(bridge)
             .connection_has(Connection::State, STATE_ESTABLISHED | STATE_RELATED)
@@ -168,7 +172,7 @@ fn containers_out_rules(layout: Layout, policy: &HostPolicy) -> Vec<Expressions>
     for (protocol, port) in cluster_ports(policy) {
         rules.push(to_node.clone().destination_port_is(protocol, port).count_and_drop());
     }
-    rules.extend(accept_outward(policy));
+    rules.extend(accept_outward(policy, blocked::FORWARD));
     rules.push(Expressions::default().count_and_drop());
     rules
 }
@@ -201,7 +205,12 @@ fn container_interfaces(side: Meta, policy: &HostPolicy) -> impl Iterator<Item =
     std::iter::once(prefixed).chain(named)
 }
 
-fn add_address_set(layout: Layout, table: &mut Table, name: &str, addresses: &BTreeSet<IpAddr>) {
+pub(super) fn add_address_set(
+    layout: Layout,
+    table: &mut Table,
+    name: &str,
+    addresses: &BTreeSet<IpAddr>,
+) {
     let of_family = addresses.iter().filter(|address| family_of(**address) == layout.family);
     let key = Format { print_as: layout.print_as, length: layout.address_length };
     table.add_set(name, key, of_family.copied().map(address_bytes));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use anyhow::Result;
-use swarm_nft::host_firewall::{ClusterPorts, Forwarding, HostFirewall, HostPolicy};
+use swarm_nft::host_firewall::{BlockPolicy, ClusterPorts, Forwarding, HostFirewall, HostPolicy};
 use swarm_nft::mesh::{NodeBridges, NodeNat, Outbound, ReplyHook, ReturnPath, Subnet};
 use swarm_nft::plaintext_guard::{EncryptedNetworks, PlaintextGuard, TunnelDevice, TunnelSender};
 use swarm_nft::source_guard::{PortPolicy, Sender, SourceGuard};
@@ -102,6 +102,16 @@ fn host_policy() -> Result<HostPolicy> {
         vxlan_interfaces: names(&["eth0", "eth1"]),
         vxlan_peers: [(VNI, nodes.clone())].into(),
         cluster_ports: ClusterPorts { tcp: [2377].into(), udp: [7946].into() },
+        blocked: Some(BlockPolicy {
+            kept_from_nodes: nodes.clone(),
+            kept_from_link_local: nodes.clone(),
+            nodes: Some(nodes.clone()),
+            open_here: Frontend::published(Protocol::Tcp, 80).into(),
+            open_elsewhere: nodes
+                .iter()
+                .map(|node| Frontend::port(*node, Protocol::Udp, 53))
+                .collect(),
+        }),
         nodes,
         forwarding_v4: forwarding.clone(),
         forwarding_v6: forwarding,

@@ -213,6 +213,7 @@ impl Networks {
             // The aliases of links are DNS names that only this container resolves.
             has_own_names: !container.links.is_empty(),
             bandwidth: container.bandwidth,
+            blocked: container.blocked,
             ..NetworkRequest::default()
         };
         for endpoint in &container.endpoints {

@@ -1,0 +1,103 @@
+//! Deployers and their stacks whose containers reach nodes or link-local addresses without a grant.
+
+use std::collections::BTreeMap;
+
+use types::access::Client;
+use types::blocked::{BLOCKED_LABEL, Blocked};
+use types::host_check::Finding;
+use types::stack::STACK_LABEL;
+use types::{ServiceSpec, Timestamp};
+
+use crate::NamedFinding;
+
+const CHECK: &str = "deployers";
+
+/// The findings of deployers, and then one for each of their stacks.
+pub fn findings<'a>(
+    clients: &[Client],
+    services: impl IntoIterator<Item = &'a ServiceSpec>,
+    now: Timestamp,
+) -> Vec<NamedFinding> {
+    let mut stacks = BTreeMap::new();
+    for spec in services {
+        let Some(stack) = spec.labels.get(STACK_LABEL) else { continue };
+        // A stack keeps running after its key has expired, so such keys count too.
+        let deployers = clients.iter().filter_map(|client| client.confinement.as_ref());
+        for deployer in deployers.filter(|deployer| deployer.has_stack(stack)) {
+            let open = deployer.ungranted().without(Blocked::of(&spec.task.container.labels));
+            if open.is_any() {
+                stacks.entry(stack.clone()).or_insert_with(|| of_service(&spec.name, open));
+            }
+        }
+    }
+    let valid = clients.iter().filter(|client| client.expires_at > now);
+    valid
+        .filter_map(|client| Some((client.name.clone(), of_client(client)?)))
+        .chain(stacks)
+        .collect()
+}
+
+/// The problem of a deployer that was created without the firewall.
+#[must_use]
+pub fn of_client(client: &Client) -> Option<Finding> {
+    let name = &client.name;
+    client.confinement.as_ref().is_some_and(|deployer| !deployer.is_firewalled).then(|| {
+        let problem = format!(
+            "deployer {name} was created before all managers had version 0.4, so its containers \
+             and builds reach the servers of nodes and link-local addresses"
+        );
+        let remedy = format!(
+            "after the upgrade, run `swarmctl client rm {name}` and create it again, with `--allow \
+             nodes` or `--allow link-local` if it needs them"
+        );
+        Finding::warning(CHECK, problem, remedy)
+    })
+}
+
+fn of_service(name: &str, open: Blocked) -> Finding {
+    let problem = format!(
+        "service {name} reaches destinations for which a deployer of its stack has no grant ({open})"
+    );
+    let remedy = format!(
+        "add `{BLOCKED_LABEL}: {open}` to its `labels`, and deploy the stack with a deployer of \
+         version 0.4 or later"
+    );
+    Finding::warning(CHECK, problem, remedy)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use types::access::ClientRole;
+    use types::deployer::Confinement;
+
+    use super::*;
+
+    #[test]
+    fn access_without_a_grant_is_named() {
+        let now = Timestamp::from_secs(1);
+        for (is_firewalled, grants, stack, blocked, expected) in [
+            (false, "", "shop", Blocked::default(), "ci shop"),
+            (false, "", "other", Blocked::default(), "ci"),
+            (true, "nodes", "shop", Blocked::default(), "shop"),
+            (true, "nodes link-local", "shop", Blocked::default(), ""),
+            (true, "", "shop", Blocked::ALL, ""),
+        ] {
+            let grants = grants.split_whitespace().map(str::to_owned).collect();
+            let stacks = vec!["shop".to_owned()];
+            let client = Client {
+                name: "ci".to_owned(),
+                role: ClientRole::Deployer,
+                created_at: now,
+                expires_at: Timestamp::from_secs(2),
+                confinement: Some(Confinement { stacks, grants, is_firewalled }),
+            };
+            let mut spec = ServiceSpec::default();
+            spec.labels.insert(STACK_LABEL.to_owned(), stack.to_owned());
+            blocked.add_to(&mut Arc::make_mut(&mut spec.task).container.labels);
+            let names = findings(&[client], [&spec], now).into_iter().map(|(name, _)| name);
+            assert_eq!(Vec::from_iter(names).join(" "), expected);
+        }
+    }
+}

@@ -217,6 +217,7 @@ mod tests {
         for (line, expected) in [
             ("run --limit-memory 1g web", "tip: use '--memory'"),
             ("run --host a:b web", "tip: use '--add-host'"),
+            ("trust sign a", "tip: use 'swarmctl image sign' and 'swarmctl image verify'"),
             ("checkpoint ls", "tip: there is no equivalent of 'docker checkpoint'"),
             ("buildx bake", "tip: use 'swarmctl compose build'"),
             ("compose events", "tip: use 'docker compose'"),

@@ -2,14 +2,14 @@
 
 use clap::Command;
 
-/// Commands of Docker that `swarmctl` lacks, each with the subcommand to use instead, if any.
-const MISSING_COMMANDS: [(&str, Option<&str>); 6] = [
-    ("bake", Some("compose build")),
-    ("checkpoint", None),
-    ("engine", None),
-    ("imagetools", Some("manifest")),
-    ("scout", None),
-    ("trust", None),
+/// Commands of Docker that `swarmctl` lacks, each with the subcommands to use instead, if any.
+const MISSING_COMMANDS: [(&str, &[&str]); 6] = [
+    ("bake", &["compose build"]),
+    ("checkpoint", &[]),
+    ("engine", &[]),
+    ("imagetools", &["manifest"]),
+    ("scout", &[]),
+    ("trust", &["image sign", "image verify"]),
 ];
 
 /// Commands that users guess, each with the one that does it.
@@ -74,11 +74,12 @@ pub(crate) fn for_command(word: &str, parent: &Command) -> Option<String> {
     if let Some((_, actual)) = GUESSED_COMMANDS.iter().find(|(guess, _)| *guess == typed) {
         return Some(format!("use 'swarmctl {actual}'"));
     }
-    let (_, equivalent) = MISSING_COMMANDS.iter().find(|(known, _)| *known == word)?;
-    Some(match *equivalent {
-        None => format!("there is no equivalent of 'docker {word}'"),
-        Some(equivalent) => format!("use 'swarmctl {equivalent}'"),
-    })
+    let (_, equivalents) = MISSING_COMMANDS.iter().find(|(known, _)| *known == word)?;
+    if equivalents.is_empty() {
+        return Some(format!("there is no equivalent of 'docker {word}'"));
+    }
+    let commands = Vec::from_iter(equivalents.iter().map(|name| format!("'swarmctl {name}'")));
+    Some(format!("use {}", commands.join(" and ")))
 }
 
 pub(crate) fn for_flag(flag: &str, command: &Command) -> Option<String> {
@@ -135,12 +136,11 @@ mod tests {
     #[test]
     fn advice_names_existing_equivalents_or_a_new_container() {
         let root = Cli::command();
-        for (word, equivalent) in MISSING_COMMANDS {
-            let Some(equivalent) = equivalent else { continue };
+        for equivalent in MISSING_COMMANDS.into_iter().flat_map(|(_, equivalents)| equivalents) {
             let mut command = &root;
             for name in equivalent.split(' ') {
                 let next = command.find_subcommand(name);
-                command = next.unwrap_or_else(|| panic!("{word}: {equivalent} does not exist"));
+                command = next.unwrap_or_else(|| panic!("{equivalent} does not exist"));
             }
         }
         for (_, actual) in GUESSED_COMMANDS {

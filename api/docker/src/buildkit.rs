@@ -7,6 +7,7 @@
 pub(crate) mod builds;
 mod check;
 mod client;
+mod compression;
 mod control;
 mod delivery;
 mod directory;

@@ -11,7 +11,9 @@ use registry::{Client, Credentials};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use types::image::Reference;
-use worker_api::images::{Digest, ImageId, Images, Progress as PullProgress, PushedLayer};
+use worker_api::images::{
+    Digest, ImageId, Images, Progress as PullProgress, PushCompression, PushedLayer,
+};
 
 use crate::Error;
 use crate::credentials::{self, AuthConfig};
@@ -128,7 +130,9 @@ pub(crate) async fn push(request: Request) -> Answer {
         for tagged in &names {
             // An image that was built for several platforms is pushed with all of them.
             if let Some(ids) = api.builds.platform_images(&images, tagged) {
-                let digest = images.push_index(tagged, &ids, credentials.as_ref()).await?;
+                let compression = PushCompression::Automatic;
+                let digest =
+                    images.push_index(tagged, &ids, compression, credentials.as_ref()).await?;
                 let tag = tagged.tag().unwrap_or_default();
                 progress.send(json!({"status": format!("{tag}: digest: {digest}")})).await;
                 continue;

@@ -42,7 +42,7 @@ use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 /// | 10 | the mesh between nodes, upgrades and reboots by a client |
 /// | 11 | scheduled backups, restores and leases |
 /// | 12 | deployers, notifications |
-/// | 13 | the firewall for the containers of deployers |
+/// | 13 | the firewall for the containers of deployers; on nodes also the origins of tags, spare copies, and loads and saves for clients |
 pub const FEATURE_LEVEL: u32 = 13;
 
 /// The feature level that managers and nodes need to [block destinations](crate::blocked).
@@ -98,6 +98,10 @@ pub const VOLUME_MOVE_LEVEL: u32 = 5;
 
 /// The feature level at which nodes accept managers' requests for their images, volumes and disks.
 pub const MACHINE_REQUESTS_LEVEL: u32 = 5;
+
+/// The feature level of nodes that load an archive under a given name, and save images for users of
+/// other nodes.
+pub const IMAGE_ARCHIVES_LEVEL: u32 = 13;
 
 /// The feature level that managers need to store jobs.
 pub const JOB_LEVEL: u32 = 4;

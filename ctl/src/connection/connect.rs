@@ -301,6 +301,15 @@ impl Connection {
         Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
     }
 
+    /// Like [`Self::images`], for requests whose node the daemon selects unless the user has.
+    pub(crate) fn images_of_any_node(&self) -> Result<ImagesClient, Error> {
+        if self.node.is_some() {
+            return self.images();
+        }
+        let client = ImagesClient::new(self.channel_to(Target(None)));
+        Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
+    }
+
     /// Client for image builds on a node; `None` for the one that receives the requests.
     pub(crate) fn builds(&self, node: Option<&str>) -> Result<BuildsClient, Error> {
         let target = match node {

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use store::{Kind, State};
-use types::feature_level::{CONTAINER_REQUESTS_LEVEL, MACHINE_REQUESTS_LEVEL, supports};
+use types::feature_level::{CONTAINER_REQUESTS_LEVEL, supports};
 use types::node::NodeState;
 use types::{ClientId, ContainerRequest, Node, NodeId, Task, TaskId, task_key};
 
@@ -103,11 +103,11 @@ impl ControlApi {
     }
 
     /// Fails if the daemon of a node is too old to accept requests for its images, volumes and disk
-    /// usage that another node forwards.
-    pub fn check_machine_requests(&self, id: NodeId) -> Result<(), Error> {
+    /// usage that another node forwards. `level` is the feature level that the request needs.
+    pub fn check_machine_requests(&self, id: NodeId, level: u32) -> Result<(), Error> {
         let state = self.state();
         let node = node_by_id(&state, id)?;
-        if supports(node, MACHINE_REQUESTS_LEVEL) {
+        if supports(node, level) {
             return Ok(());
         }
         Err(Error::Precondition(format!(

@@ -8,6 +8,7 @@
 //! manager can handle them.
 
 mod api;
+mod archives;
 mod backup;
 mod client;
 mod cluster;

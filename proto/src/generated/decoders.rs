@@ -102,6 +102,7 @@
     ("/swarm.daemon.v1.Daemon/GetDebugInfo", is_valid::<packages::swarm::daemon::v1::GetDebugInfoRequest>),
     ("/swarm.daemon.v1.Daemon/SetLogFilter", is_valid::<packages::swarm::daemon::v1::SetLogFilterRequest>),
     ("/swarm.daemon.v1.Images/Load", is_valid::<packages::swarm::daemon::v1::LoadRequest>),
+    ("/swarm.daemon.v1.Images/LoadAs", is_valid::<packages::swarm::daemon::v1::LoadAsRequest>),
     ("/swarm.daemon.v1.Images/Import", is_valid::<packages::swarm::daemon::v1::ImportRequest>),
     ("/swarm.daemon.v1.Images/List", is_valid::<packages::swarm::daemon::v1::ListImagesRequest>),
     ("/swarm.daemon.v1.Images/Inspect", is_valid::<packages::swarm::daemon::v1::InspectImageRequest>),

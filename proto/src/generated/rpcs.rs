@@ -124,6 +124,7 @@ pub mod daemon {
 pub mod images {
     use crate::{packages::*, rpc::Rpc};
     pub const LOAD: Rpc<swarm::daemon::v1::LoadRequest> = Rpc::new("/swarm.daemon.v1.Images/Load");
+    pub const LOAD_AS: Rpc<swarm::daemon::v1::LoadAsRequest> = Rpc::new("/swarm.daemon.v1.Images/LoadAs");
     pub const IMPORT: Rpc<swarm::daemon::v1::ImportRequest> = Rpc::new("/swarm.daemon.v1.Images/Import");
     pub const LIST: Rpc<swarm::daemon::v1::ListImagesRequest> = Rpc::new("/swarm.daemon.v1.Images/List");
     pub const INSPECT: Rpc<swarm::daemon::v1::InspectImageRequest> = Rpc::new("/swarm.daemon.v1.Images/Inspect");

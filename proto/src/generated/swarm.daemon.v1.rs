@@ -359,6 +359,25 @@ pub mod load_response {
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LoadAsRequest {
+    /// Only in the first message.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bytes = "vec", tag = "2")]
+    pub chunk: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LoadAsResponse {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// `REPOSITORY:TAG@DIGEST`
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// Images of the archive that this node cannot use.
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ImportRequest {
     /// Only in the first message.
     #[prost(string, tag = "1")]
@@ -422,6 +441,9 @@ pub struct InspectImageResponse {
     /// The image configuration as JSON.
     #[prost(string, tag = "1")]
     pub json: ::prost::alloc::string::String,
+    /// The manifests to which a service can be pinned: of its build or archive, and of its pulls and pushes.
+    #[prost(string, repeated, tag = "2")]
+    pub manifests: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveImageRequest {
@@ -1062,6 +1084,12 @@ pub mod images_client {
         ) -> Call<LoadResponse> {
             self.0.call("/swarm.daemon.v1.Images/Load", Requests::stream(requests))
         }
+        pub fn load_as(
+            &self,
+            requests: impl Stream<Item = LoadAsRequest> + Send + 'static,
+        ) -> Call<LoadAsResponse> {
+            self.0.call("/swarm.daemon.v1.Images/LoadAs", Requests::stream(requests))
+        }
         pub fn import(
             &self,
             requests: impl Stream<Item = ImportRequest> + Send + 'static,
@@ -1180,6 +1208,12 @@ pub mod images_server {
             &self,
             request: Request<Streaming<LoadRequest>>,
         ) -> Result<Response<LoadResponse>, Status>;
+        /// Loads the only image of an archive under a new name. This is not an option of `Load`, because an
+        /// earlier daemon would ignore that option, and set the names of the archive.
+        async fn load_as(
+            &self,
+            request: Request<Streaming<LoadAsRequest>>,
+        ) -> Result<Response<LoadAsResponse>, Status>;
         async fn import(
             &self,
             request: Request<Streaming<ImportRequest>>,
@@ -1253,6 +1287,7 @@ pub mod images_server {
         fn route(self: Arc<Self>, call: Incoming) -> Answer {
             match call.path() {
                 "/swarm.daemon.v1.Images/Load" => call.stream(self, Self::load, one),
+                "/swarm.daemon.v1.Images/LoadAs" => call.stream(self, Self::load_as, one),
                 "/swarm.daemon.v1.Images/Import" => call.stream(self, Self::import, one),
                 "/swarm.daemon.v1.Images/List" => call.single(self, Self::list, one),
                 "/swarm.daemon.v1.Images/Inspect" => {

@@ -84,7 +84,8 @@ fn deployers_call_only_rpcs_that_confine_them() {
         rules().filter(|(_, callers)| *callers != ANYONE && callers.contains(&Caller::Deployer));
     let methods: BTreeSet<_> = rules.filter_map(|(path, _)| path.rsplit('/').next()).collect();
     let expected = "Build DeployStack Exec GetSealKey GetService GetTask ListDeployments ListNodes \
-        ListRoutes ListServices ListTasks Promote RemoveStack RollbackStack ServiceLogs WatchService";
+        ListRoutes ListServices ListTasks LoadAs Promote RemoveStack RollbackStack ServiceLogs \
+        WatchService";
     assert_eq!(methods, expected.split(' ').collect());
 }
 

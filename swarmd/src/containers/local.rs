@@ -2,8 +2,8 @@
 //! router of this node, or by the leader if they come from another node.
 
 use api_grpc_machine::{
-    BuildsService, ContainersService, ExitCode, ImagesService, LocalContainersService,
-    NetworksService, PluginsService, VolumesService, status,
+    BuildingDeployers, BuildsService, ContainersService, ExitCode, ImagesService,
+    LocalContainersService, NetworksService, PluginsService, VolumesService, status,
 };
 use http::HeaderValue;
 use http_body_util::BodyExt as _;
@@ -26,6 +26,7 @@ use types::container_request::shortened;
 use worker::events::Journal;
 use worker_api::MachineApi;
 use worker_api::containers::{Containers, FoundContainer};
+use worker_api::images::Images;
 
 use super::first_message::{arguments, peek};
 use super::response::ResponseBody;
@@ -40,6 +41,7 @@ const BUILD_MESSAGE_BYTES_MAX: usize = 9 << 20;
 #[derive(Clone)]
 pub(crate) struct NodeServices {
     containers: Containers,
+    pub(super) images: Images,
     services: Routes,
     journal: Journal,
     pub(super) latest_upload: LatestUpload,
@@ -51,19 +53,27 @@ impl NodeServices {
         maintenance: MaintenanceService,
         journal: &Journal,
     ) -> Self {
-        let builds = BuildsServer::new(BuildsService::new(machine.clone()));
+        let deployers = BuildingDeployers::default();
+        let images = machine.images.clone();
+        let builds = BuildsServer::new(BuildsService::new(machine.clone(), deployers.clone()));
         let containers = machine.containers.clone();
         let latest_upload = maintenance.latest_upload.clone();
         let services =
             Routes::new(ContainersServer::new(ContainersService::new(containers.clone())))
                 .add_service(builds.max_decoding_message_size(BUILD_MESSAGE_BYTES_MAX))
-                .add_service(ImagesServer::new(ImagesService::new(machine.images.clone())))
+                .add_service(ImagesServer::new(ImagesService::new(images.clone(), deployers)))
                 .add_service(VolumesServer::new(VolumesService(machine.volumes.clone())))
                 .add_service(MaintenanceServer::new(maintenance))
                 .add_service(PluginsServer::new(PluginsService(machine.plugins.clone())))
                 .add_service(LocalContainersServer::new(LocalContainersService(containers.clone())))
                 .add_service(LocalNetworksServer::new(NetworksService(machine.networks.clone())));
-        Self { containers, services: services.prepare(), journal: journal.clone(), latest_upload }
+        Self {
+            containers,
+            images,
+            services: services.prepare(),
+            journal: journal.clone(),
+            latest_upload,
+        }
     }
 
     /// Finds a container of this node by name, ID or ID prefix.

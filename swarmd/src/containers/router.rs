@@ -8,6 +8,8 @@ use failure::chain;
 use http::{HeaderMap, HeaderValue};
 use manager::TaskGroup;
 use manager::control_api::{ContainerNode, ContainerTarget, ControlApi, Error};
+use prost::Message as _;
+use proto::daemon::{LoadAsResponse, SaveRequest};
 use proto::{CONTAINER_KEY, NODE_KEY, PERMISSION_KEY};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -15,15 +17,20 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::ServiceExt as _;
 use transport::authorize::{Caller, CallerIdentity, Origin};
-use types::{ContainerRequest, TaskId};
+use types::feature_level::{IMAGE_ARCHIVES_LEVEL, MACHINE_REQUESTS_LEVEL};
+use types::image::Reference;
+use types::{ContainerRequest, NodeId, TaskId};
 
-use super::first_message::{confine_exec, subject};
+use super::first_message::{confine_exec, peek, subject};
 use super::response::ResponseBody;
 use super::{NodeServices, Respond, is_for_machine, may_select_by_container, method};
 use crate::audit::Audit;
 use crate::control_proxy::ControlProxy;
 use crate::events::EventSource;
 use crate::peers::{CONTAINER_REQUESTS_MAX, Peers};
+
+const LOAD_AS: &str = "Images/LoadAs";
+const SAVE: &str = "Images/Save";
 
 /// Serves a request of a user on this node, or forwards it to another. Clones share all state.
 #[derive(Clone)]
@@ -110,8 +117,8 @@ impl ContainerRouter {
         }
     }
 
-    /// Finds a container of a deployer's stacks, or the node for its build. Adds its confinement to
-    /// `description`, with which that node checks the build.
+    /// Finds a container of a deployer's stacks, or the node for its build or load. Adds its
+    /// confinement to `description`, with which that node checks the request.
     async fn find_confined_target(
         &self,
         origin: &Origin,
@@ -123,7 +130,7 @@ impl ContainerRouter {
         description.confinement = confined.confinement().cloned();
         let found = match (description.method.as_str(), header_text(headers, CONTAINER_KEY)?) {
             ("Exec", Some(key)) => confined.find_own_container(key),
-            ("Build", None) => confined.find_build_node(header_text(headers, NODE_KEY)?),
+            ("Build" | LOAD_AS, None) => confined.find_build_node(header_text(headers, NODE_KEY)?),
             _ => {
                 let problem = "a deployer selects a container for Exec, and none for Build";
                 return Err(Status::invalid_argument(problem));
@@ -162,6 +169,45 @@ impl ContainerRouter {
         }
     }
 
+    /// Finds the node for the `message` of a save that names none. That is this node, unless it is
+    /// a manager that lacks an image, and all names have digests: a tag could be outdated elsewhere.
+    async fn find_saved_images(&self, message: &[u8]) -> Result<Target, Status> {
+        // An invalid message has no keys here. The service rejects it later.
+        let keys = SaveRequest::decode(message).unwrap_or_default().keys;
+        let are_here = keys.iter().all(|key| self.own_node.images.resolve(key).is_ok());
+        let parse =
+            |key: &String| key.parse().ok().filter(|name: &Reference| name.digest().is_some());
+        match keys.iter().map(parse).collect::<Option<Vec<_>>>() {
+            Some(names) if !are_here && self.control.is_manager() => {
+                let api = self.control.caught_up_api().await?;
+                let found = api.find_node_with_images(&names).map_err(status::of)?;
+                Target::new(api, &found).map_err(status::of)
+            }
+            Some(_) | None => Ok(Target::on_this_node(None)),
+        }
+    }
+
+    /// Holds back the response of a load until the managers know the image, so that the next
+    /// command finds it. `node` is `None` for this node.
+    async fn await_loaded(
+        &self,
+        node: Option<NodeId>,
+        response: http::Response<Body>,
+    ) -> Result<http::Response<Body>, Status> {
+        let has_failed = response.headers().contains_key(Status::GRPC_STATUS);
+        let Some(api) = self.control.current_api().filter(|_| !has_failed) else {
+            return Ok(response);
+        };
+        let (parts, body) = response.into_parts();
+        let (message, body) = peek(body).await?;
+        let loaded = LoadAsResponse::decode(&*message).ok();
+        let name = loaded.and_then(|loaded| loaded.name.parse().ok()).ok_or_else(|| {
+            Status::unavailable("the node has not confirmed the image: load it again")
+        })?;
+        api.await_loaded(node, &name).await.map_err(status::of)?;
+        Ok(http::Response::from_parts(parts, body))
+    }
+
     /// Fails if `key`, which names a container of this node, is also the name of a service.
     fn check_not_ambiguous(&self, key: &str) -> Result<(), Status> {
         match self.control.current_api().map(|api| api.get_service(key)) {
@@ -185,7 +231,11 @@ impl ContainerRouter {
     ) -> Result<http::Response<Body>, Status> {
         let is_machine_request = is_for_machine(&request);
         if is_machine_request {
-            api.check_machine_requests(node.id).map_err(status::of)?;
+            let level = match description.method.as_str() {
+                LOAD_AS | SAVE => IMAGE_ARCHIVES_LEVEL,
+                _ => MACHINE_REQUESTS_LEVEL,
+            };
+            api.check_machine_requests(node.id, level).map_err(status::of)?;
         }
         let connection_permit = self.forward_permits.clone().try_acquire_owned().map_err(|_| {
             Status::resource_exhausted(format!(
@@ -235,7 +285,7 @@ impl ContainerRouter {
                 description.method
             )));
         }
-        let target = if origin.peer.caller() == Caller::Deployer {
+        let mut target = if origin.peer.caller() == Caller::Deployer {
             self.find_confined_target(origin, &mut description, request.headers()).await?
         } else {
             self.find_target(request.headers(), may_reach_local).await?
@@ -243,6 +293,11 @@ impl ContainerRouter {
         let (parts, mut body) = request.into_parts();
         if parts.uri.path() == proto::rpcs::maintenance::INSTALL.path {
             body = self.own_node.latest_upload.complete(body).await?;
+        }
+        if description.method == SAVE && !parts.headers.contains_key(NODE_KEY) {
+            let (message, whole_body) = peek(body).await?;
+            body = whole_body;
+            target = self.find_saved_images(&message).await?;
         }
         if description.confinement.is_some() && description.method == "Exec" {
             body = confine_exec(body).await?;
@@ -254,10 +309,13 @@ impl ContainerRouter {
         if !may_reach_local {
             request.extensions_mut().insert(TasksOnly);
         }
-        match target.remote {
-            Some((api, node)) => self.forward(api, node, description, request).await,
-            None => Ok(self.own_node.respond(request, &description, self.stop.clone()).await),
-        }
+        let is_load = description.method == LOAD_AS;
+        let remote_id = target.remote.as_ref().map(|(_, node)| node.id);
+        let response = match target.remote {
+            Some((api, node)) => self.forward(api, node, description, request).await?,
+            None => self.own_node.respond(request, &description, self.stop.clone()).await,
+        };
+        if is_load { self.await_loaded(remote_id, response).await } else { Ok(response) }
     }
 }
 

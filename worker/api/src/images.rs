@@ -9,8 +9,8 @@ mod users;
 use background::blocking;
 use events::Journal;
 pub use image::{
-    Digest, HistoryEntry, ImageDetails, ImageId, ImageSummary, ImportChanges, Loaded, Origin,
-    Progress, Removed, decompress,
+    Compression, Digest, HistoryEntry, ImageDetails, ImageId, ImageSummary, ImportChanges, Loaded,
+    LoadedAs, Origin, Progress, PushCompression, Removed, Sender, decompress,
 };
 use image::{ImageStore, Reference};
 use image_transfer::ImagePuller;
@@ -141,6 +141,11 @@ impl Images {
 
     pub fn origin(&self, id: ImageId) -> Origin {
         self.store.origin(id)
+    }
+
+    /// The manifests to which services can be pinned, and which therefore need signatures.
+    pub async fn pinnable_manifests(&self, id: ImageId) -> Result<Vec<Digest>, Error> {
+        self.with_store(move |store| store.pinnable_manifests(id)).await
     }
 
     pub async fn history(&self, key: String) -> Result<Vec<HistoryEntry>, Error> {

@@ -160,8 +160,8 @@ impl Database {
         Some(Found::Name(reference, id))
     }
 
-    /// Finds an image by the `REPOSITORY@DIGEST` of a pull or push. A push can generate a manifest
-    /// that only the registry keeps, and whose digest [`Self::find_reference`] does not know.
+    /// Finds an image by the `REPOSITORY@DIGEST` of a pull or push. Earlier releases did not keep
+    /// the manifest that a push had generated, so [`Self::find_reference`] may not know its digest.
     fn find_repo_digest(&self, reference: &Reference) -> Option<ImageId> {
         let mut images = self.images.iter();
         let found = images.find(|(_, image)| image.repo_digests().any(|known| known == reference));

@@ -79,6 +79,8 @@ pub enum Error {
     /// The archive has an index.json or manifest.json, but it lists no image.
     #[error("the archive contains no image")]
     NoImages,
+    #[error("the archive contains {count} images for this platform, but --name needs exactly one")]
+    SeveralImages { count: usize },
     #[error("the archive refers to {what} but does not contain it")]
     Missing { what: String },
     #[error("{what} has the wrong digest: expected {expected}, got {got}")]

@@ -11,7 +11,7 @@ use types::trust::Signature;
 
 use crate::Error;
 use crate::documents::{Documents, verified_manifest};
-use crate::layout::{self, ArchivedImage, ArchivedLayer};
+use crate::layout::{self, ArchivedImage, ArchivedLayer, LayerFile};
 use crate::options::Options;
 use crate::progress::Progress;
 use crate::record::RepoDigest;
@@ -98,7 +98,7 @@ fn verify_image(entry: &Entry, spool: &Spool, options: &Options) -> Result<Archi
     let mut layers = Vec::new();
     for (&diff_id, &file_digest) in image.diff_ids().iter().zip(&entry.layers) {
         let blob = spool.by_digest(file_digest, "the layer")?.clone();
-        layers.push(ArchivedLayer { diff_id, blob });
+        layers.push(ArchivedLayer { diff_id, file: LayerFile::Included(blob) });
     }
     Ok(ArchivedImage { image, layers })
 }

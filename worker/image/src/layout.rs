@@ -74,8 +74,32 @@ pub(crate) struct ArchivedImage {
 pub(crate) struct ArchivedLayer {
     /// Digest of the uncompressed layer.
     pub(crate) diff_id: Digest,
+    pub(crate) file: LayerFile,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum LayerFile {
     /// The temporary file with the layer, which can be compressed.
-    pub(crate) blob: Blob,
+    Included(Blob),
+    /// The archive lacks the layer, which errors call `what`. The store may have it.
+    Omitted { what: String },
+}
+
+impl LayerFile {
+    fn of_lookup(found: Result<&Blob, Error>) -> Result<Self, Error> {
+        match found {
+            Ok(blob) => Ok(Self::Included(blob.clone())),
+            Err(Error::Missing { what }) => Ok(Self::Omitted { what }),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(crate) fn blob(&self) -> Result<&Blob, Error> {
+        match self {
+            Self::Included(blob) => Ok(blob),
+            Self::Omitted { what } => Err(Error::Missing { what: what.clone() }),
+        }
+    }
 }
 
 /// An image in the manifest.json of `docker save`.
@@ -211,8 +235,8 @@ impl FoundImages {
 
 /// Whether both lists have the same layers in a different order.
 fn is_reordered(first: &[ArchivedLayer], second: &[ArchivedLayer]) -> bool {
-    let digests = |layers: &[ArchivedLayer]| -> Vec<Digest> {
-        layers.iter().map(|layer| layer.blob.digest).collect()
+    let digests = |layers: &[ArchivedLayer]| -> Vec<Option<Digest>> {
+        layers.iter().map(|layer| layer.file.blob().ok().map(|blob| blob.digest)).collect()
     };
     let sorted_digests = |layers: &[ArchivedLayer]| {
         let mut sorted = digests(layers);
@@ -289,8 +313,8 @@ impl Layout<'_> {
         let image = image_of_manifest(manifest, what, config, self.options)?;
         let mut layers = Vec::new();
         for (layer, &diff_id) in manifest.layers.iter().zip(image.diff_ids()) {
-            let blob = self.blob(layer, "the layer")?.clone();
-            layers.push(ArchivedLayer { diff_id, blob });
+            let file = LayerFile::of_lookup(self.blob(layer, "the layer"))?;
+            layers.push(ArchivedLayer { diff_id, file });
         }
         Ok(ArchivedImage { image, layers })
     }
@@ -360,8 +384,8 @@ fn verify_saved(
     check_layer_count(blob.digest, diff_ids.len(), saved.layers.len(), options)?;
     let mut layers = Vec::new();
     for (path, &diff_id) in saved.layers.iter().zip(diff_ids) {
-        let blob = spool.by_path(path).ok_or_else(|| missing("the layer", path))?.clone();
-        layers.push(ArchivedLayer { diff_id, blob });
+        let found = spool.by_path(path).ok_or_else(|| missing("the layer", path));
+        layers.push(ArchivedLayer { diff_id, file: LayerFile::of_lookup(found)? });
     }
     let mut image = NewImage::new(ImageId(blob.digest), config, document);
     for tag in &saved.repo_tags {

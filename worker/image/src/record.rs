@@ -129,24 +129,26 @@ pub(crate) struct ArchiveRecord {
 
 impl ArchiveRecord {
     pub(crate) fn descriptor(&self) -> Descriptor {
-        let suffix = match self.compression {
-            Compression::None => "",
-            Compression::Gzip => "+gzip",
-            Compression::Zstd => "+zstd",
-        };
-        Descriptor::new(
-            &format!("application/vnd.oci.image.layer.v1.tar{suffix}"),
-            self.digest,
-            self.bytes,
-        )
+        Descriptor::new(self.compression.media_type(), self.digest, self.bytes)
     }
 }
 
 /// Compressions that manifests can describe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Compression {
+pub enum Compression {
     None,
     Gzip,
     Zstd,
+}
+
+impl Compression {
+    /// The media type of a layer in this format.
+    pub(crate) fn media_type(self) -> &'static str {
+        match self {
+            Self::None => "application/vnd.oci.image.layer.v1.tar",
+            Self::Gzip => "application/vnd.oci.image.layer.v1.tar+gzip",
+            Self::Zstd => "application/vnd.oci.image.layer.v1.tar+zstd",
+        }
+    }
 }

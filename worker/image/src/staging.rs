@@ -100,7 +100,8 @@ impl Staging {
         limits: &Limits,
         progress: &mut dyn FnMut(Progress),
     ) -> Result<StagedLayer, Error> {
-        let ArchivedLayer { diff_id, blob } = layer;
+        let diff_id = &layer.diff_id;
+        let blob = layer.file.blob()?;
         let file = File::open(&blob.file).map_err(Error::failed_to("open", &blob.file))?;
         let (reader, compression) =
             detect_compression(&file).map_err(Error::failed_to("read", &blob.file))?;

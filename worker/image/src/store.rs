@@ -1,6 +1,6 @@
 //! The image store of a node. Each operation succeeds or changes nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -22,11 +22,12 @@ use crate::database::{Database, Removed};
 use crate::details::{ImageDetails, ImageSummary, LayerDigests, Origin};
 use crate::exact_archive::{self, ArchivedImages};
 use crate::layout::NewImage;
+use crate::load::Sender;
 use crate::options::Options;
 use crate::progress::Progress;
 use crate::spool::Spool;
 use crate::staging::{FILES_DIR, StagedLayer, Staging};
-use crate::store_dir::{Pins, StoreDir, StoreState};
+use crate::store_dir::{StoreDir, StoreState};
 
 /// Name of an imported archive in error messages.
 const IMPORTED: &str = "the root file system archive";
@@ -138,24 +139,11 @@ impl ImageStore {
         let spool = Spool::receive(reader, &staging.spool(), limits, progress)?;
         let ArchivedImages { images, signatures } =
             exact_archive::read_images(&spool, &self.options, progress)?;
-        // The pins protect the layers that the store already has from removal during the load.
-        let mut pins = Pins::new(self.dir.clone());
-        let mut staged: BTreeMap<Digest, StagedLayer> = BTreeMap::new();
-        for layer in images.iter().flat_map(|image| &image.layers) {
-            let digest = layer.diff_id;
-            if staged.contains_key(&digest) || pins.contains(digest) {
-                continue;
-            }
-            if pins.pin(digest) {
-                progress(Progress::Present { layer: digest });
-            } else {
-                staged.insert(digest, staging.unpack_archived(layer, limits, progress)?);
-            }
-        }
+        let (staged, _pins) = self.stage_layers(&staging, &images, Sender::Operator, progress)?;
         let new_images: Vec<NewImage> = images.into_iter().map(|entry| entry.image).collect();
         let as_loaded = |image: &NewImage| Loaded { id: image.id, names: image.names.clone() };
         let archive_entries: Vec<Loaded> = new_images.iter().map(as_loaded).collect();
-        self.dir.add_staged(staged.into_values().collect(), new_images)?;
+        self.dir.add_staged(staged, new_images)?;
         for (id, of_image) in signatures {
             self.merge_signatures(&id, of_image)?;
         }

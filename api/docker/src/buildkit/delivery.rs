@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use background::blocking;
 use types::image::Reference;
 use worker_api::builds::{BuildRequest, Built, CacheTarget, Client as _, Event, PinnedImage};
-use worker_api::images::{Digest, ImageId};
+use worker_api::images::{Digest, ImageId, PushCompression};
 
 use super::client::Caller;
-use super::export;
 use super::job::{CACHE_STEP, EXPORT_STEP, step};
 use super::messages::{Attributes, Backend};
 use super::options::{self, Options};
+use super::{compression, export};
 use crate::api::Parts;
 
 #[derive(Clone, Default)]
@@ -154,6 +154,11 @@ impl Delivery<'_> {
         let built_images = self.built.images();
         for (number, output) in self.outputs.iter().enumerate() {
             let mut names = output_names(output)?;
+            let (compression, mut warnings) = compression::of_push(&output.attributes);
+            if !pushes(output) {
+                warnings = compression::without_push(&output.attributes);
+            }
+            self.warn(EXPORT_STEP, warnings).await;
             // `check_and_add_names` has ensured that an output of files has a session.
             if let Some(session) = &self.caller.session
                 && !is_image(output)
@@ -170,7 +175,7 @@ impl Delivery<'_> {
                 self.print(format!("naming to {}\n", name.canonical())).await;
                 if pushes(output) {
                     self.print(format!("pushing {}\n", name.canonical())).await;
-                    *pushed = Some(self.push(name, &built_images).await?);
+                    *pushed = Some(self.push(name, &built_images, compression).await?);
                 }
             }
         }
@@ -186,7 +191,11 @@ impl Delivery<'_> {
         };
         let mut result = Ok(());
         if has_exported_outputs {
-            let pushing = async { self.push(name, &[cache]).await.map(drop) };
+            let (compression, warnings) = compression::of_push(&self.options.cache_attributes);
+            let pushing = async {
+                self.warn(CACHE_STEP, warnings).await;
+                self.push(name, &[cache], compression).await.map(drop)
+            };
             let title = "exporting cache to registry".to_owned();
             result = step(&self.caller.events, CACHE_STEP, title, pushing).await;
         }
@@ -196,14 +205,26 @@ impl Delivery<'_> {
         if self.options.ignores_cache_errors { Ok(()) } else { result }
     }
 
-    async fn push(&self, name: &Reference, images: &[ImageId]) -> Result<Digest, String> {
+    async fn push(
+        &self,
+        name: &Reference,
+        images: &[ImageId],
+        compression: PushCompression,
+    ) -> Result<Digest, String> {
         let credentials = match self.options.request.credentials.get(name.domain()) {
             Some(from_request) => Some(from_request.clone()),
             None => self.caller.credentials(name.domain()).await?,
         };
         let store = &self.api.machine.images;
-        let pushed = store.push_built(name, images, credentials.as_ref()).await;
+        let pushed = store.push_built(name, images, compression, credentials.as_ref()).await;
         pushed.map_err(|error| format!("failed to push {name}: {}", error.message))
+    }
+
+    async fn warn(&self, step: u32, warnings: Vec<String>) {
+        for warning in warnings {
+            let bytes = format!("warning: {warning}\n").into_bytes();
+            self.caller.report(Event::Output { step, is_error: true, bytes }).await;
+        }
     }
 
     async fn print(&self, line: String) {

@@ -39,6 +39,8 @@ pub(crate) struct Options {
     pub(super) inputs: BTreeMap<String, String>,
     /// Whether the build succeeds although its cache cannot be exported.
     pub(super) ignores_cache_errors: bool,
+    /// The options of `--cache-to type=registry`.
+    pub(super) cache_attributes: Attributes,
 }
 
 impl Options {
@@ -101,6 +103,7 @@ impl Options {
                 request.cache_to = Some(CacheTarget::Image(Some(name)));
                 request.omits_other_stages = attribute("mode") != "max";
                 self.ignores_cache_errors = is_true(attribute("ignore-error"));
+                self.cache_attributes.clone_from(&cache.attributes);
             }
             _ => return Err("not supported: use registry or inline".to_owned()),
         }

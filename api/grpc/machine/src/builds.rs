@@ -42,9 +42,8 @@ use worker_api::builds::{Builder, Error, KeptCache};
 use crate::responder::Responder;
 use crate::service::{Reply, service};
 use crate::streams::{RESPONSES_MAX, exec};
-use crate::{ExitCode, TasksOnly, status};
+use crate::{BuildingDeployers, ExitCode, TasksOnly, status};
 use client::RemoteClient;
-use confine::BuildingDeployers;
 use delivery::Delivery;
 use shells::{Shell, Shells};
 
@@ -65,14 +64,9 @@ struct State {
 
 impl BuildsService {
     #[must_use]
-    pub fn new(api: MachineApi) -> Self {
+    pub fn new(api: MachineApi, deployers: BuildingDeployers) -> Self {
         let responder = Responder::new("build", RESPONSES_MAX);
-        Self(State {
-            api,
-            shells: Shells::default(),
-            deployers: BuildingDeployers::default(),
-            responder,
-        })
+        Self(State { api, shells: Shells::default(), deployers, responder })
     }
 }
 

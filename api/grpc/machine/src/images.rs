@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use failure::chain;
-use futures::TryFutureExt as _;
+use futures::{Stream, StreamExt as _, TryFutureExt as _};
 use proto::daemon::images_server::Images as ImagesRpc;
 use proto::daemon::{
     AddSignatureRequest, AddSignatureResponse, GetHistoryRequest, GetHistoryResponse, HistoryEntry,
     ImageSummary, ImportRequest, ImportResponse, InspectImageRequest, InspectImageResponse,
     LayerProgress, ListImagesRequest, ListImagesResponse, ListTagsRequest, ListTagsResponse,
-    LoadRequest, LoadResponse, LoginRequest, LoginResponse, PruneImagesRequest,
-    PruneImagesResponse, PullRequest, PullResponse, PulledImage, PushRequest, PushResponse,
-    PushedLayer, RemoveImageRequest, RemoveImageResponse, SaveRequest, SaveResponse,
+    LoadAsRequest, LoadAsResponse, LoadRequest, LoadResponse, LoginRequest, LoginResponse,
+    PruneImagesRequest, PruneImagesResponse, PullRequest, PullResponse, PulledImage, PushRequest,
+    PushResponse, PushedLayer, RemoveImageRequest, RemoveImageResponse, SaveRequest, SaveResponse,
     TagImageRequest, TagImageResponse, VerifyImageRequest, VerifyImageResponse, load_response,
     pull_response, push_response,
 };
@@ -21,14 +21,17 @@ use proto::rpc::{Responses, Streaming};
 use registry::Credentials;
 use signature::PublicKey;
 use tokio::sync::mpsc;
-use tonic::Status;
+use tonic::{Request, Status};
 use types::Timestamp;
+use types::deployer::Confinement;
 use types::image::{Reference, ReferenceError};
-use worker_api::images::{ImageId, Images, ImportChanges, NewSignature, Progress, chunk_channel};
+use worker_api::images::{
+    ImageId, Images, ImportChanges, NewSignature, Progress, Sender, chunk_channel,
+};
 
 use crate::responder::{Responder, catch_panic};
 use crate::service::{Reply, service};
-use crate::status;
+use crate::{BuildingDeployers, status};
 
 /// Names the operations of this service in the error after a panic.
 const PANIC_SUBJECT: &str = "image";
@@ -42,14 +45,15 @@ pub struct ImagesService(State);
 
 struct State {
     images: Images,
+    deployers: BuildingDeployers,
     /// Runs pulls, pushes and saves.
     responder: Responder,
 }
 
 impl ImagesService {
     #[must_use]
-    pub fn new(images: Images) -> Self {
-        Self(State { images, responder: Responder::new(PANIC_SUBJECT, RESPONSES_MAX) })
+    pub fn new(images: Images, deployers: BuildingDeployers) -> Self {
+        Self(State { images, deployers, responder: Responder::new(PANIC_SUBJECT, RESPONSES_MAX) })
     }
 }
 
@@ -71,6 +75,9 @@ service! {
         list(ListImagesRequest) -> ListImagesResponse;
         inspect(InspectImageRequest) -> InspectImageResponse;
         remove(RemoveImageRequest) -> RemoveImageResponse;
+    }
+    requests with metadata {
+        load_as(Streaming<LoadAsRequest>) -> LoadAsResponse;
     }
 }
 
@@ -208,18 +215,10 @@ async fn prune(state: &State, request: PruneImagesRequest) -> Reply<PruneImagesR
     })
 }
 
-async fn load(state: &State, mut messages: Streaming<LoadRequest>) -> Reply<LoadResponse> {
+async fn load(state: &State, messages: Streaming<LoadRequest>) -> Reply<LoadResponse> {
     let (feed, archive) = chunk_channel();
     let unpacking = call_api(state.images.load(archive));
-    let feeding = async move {
-        while let Some(message) = messages.message().await.transpose() {
-            let chunk = message.map(|message| message.chunk);
-            // A failed send means that the reader has ended. `unpacking` has its result.
-            if feed.send(chunk_or_read_error(chunk)).await.is_err() {
-                break;
-            }
-        }
-    };
+    let feeding = feed_archive(feed, None, messages, |message| message.chunk);
     let (unpacked, ()) = tokio::join!(unpacking, feeding);
     let (loaded, skipped) = unpacked?;
     let warnings = skipped.iter().map(|reason| format!("skipped {reason}")).collect();
@@ -228,6 +227,38 @@ async fn load(state: &State, mut messages: Streaming<LoadRequest>) -> Reply<Load
         names: image.names.iter().map(Reference::to_string).collect(),
     });
     Ok(LoadResponse { images: images.collect(), warnings })
+}
+
+async fn load_as(
+    state: &State,
+    request: Request<Streaming<LoadAsRequest>>,
+) -> Reply<LoadAsResponse> {
+    let deployer = request.extensions().get::<Confinement>().cloned();
+    let mut messages = request.into_inner();
+    let first = messages.message().await?.ok_or_else(|| {
+        Status::invalid_argument("the first message of a load must contain its name")
+    })?;
+    let name = parse_reference(&first.name)?;
+    let (sender, turn) = match deployer {
+        None => (Sender::Operator, None),
+        Some(deployer) if deployer.stack_of_image(&name).is_some() => {
+            (Sender::Deployer, Some(state.deployers.begin(&deployer)?))
+        }
+        Some(deployer) => {
+            return Err(Status::failed_precondition(format!(
+                "this deployer cannot load an image as {name}: use --name localhost/STACK/NAME \
+                 with one of the stacks {}",
+                deployer.stacks.join(", ")
+            )));
+        }
+    };
+    let (feed, archive) = chunk_channel();
+    let unpacking = call_api(state.images.load_as(archive, name, sender, turn));
+    let feeding = feed_archive(feed, Some(first), messages, |message| message.chunk);
+    let (unpacked, ()) = tokio::join!(unpacking, feeding);
+    let (loaded, skipped) = unpacked?;
+    let warnings = skipped.iter().map(|reason| format!("skipped {reason}")).collect();
+    Ok(LoadAsResponse { id: loaded.id.to_string(), name: loaded.name.to_string(), warnings })
 }
 
 async fn import(state: &State, mut messages: Streaming<ImportRequest>) -> Reply<ImportResponse> {
@@ -248,16 +279,7 @@ async fn import(state: &State, mut messages: Streaming<ImportRequest>) -> Reply<
     }
     let (feed, archive) = chunk_channel();
     let unpacking = call_api(state.images.import(archive, name, changes));
-    let feeding = async move {
-        let mut next = Some(Ok(first));
-        while let Some(message) = next {
-            let chunk = message.map(|message| message.chunk);
-            if feed.send(chunk_or_read_error(chunk)).await.is_err() {
-                break;
-            }
-            next = messages.message().await.transpose();
-        }
-    };
+    let feeding = feed_archive(feed, Some(first), messages, |message| message.chunk);
     let (imported, ()) = tokio::join!(unpacking, feeding);
     Ok(ImportResponse { id: imported?.to_string() })
 }
@@ -288,7 +310,11 @@ async fn inspect(state: &State, request: InspectImageRequest) -> Reply<InspectIm
     let json = serde_json::to_string(&details).map_err(|error| {
         Status::internal(format!("failed to encode the image as JSON: {error}"))
     })?;
-    Ok(InspectImageResponse { json })
+    let manifests = call_api(state.images.pinnable_manifests(details.id)).await?;
+    Ok(InspectImageResponse {
+        json,
+        manifests: manifests.iter().map(ToString::to_string).collect(),
+    })
 }
 
 async fn remove(state: &State, request: RemoveImageRequest) -> Reply<RemoveImageResponse> {
@@ -307,11 +333,25 @@ async fn call_api<T>(
     catch_panic(PANIC_SUBJECT, work.map_err(status::of)).await
 }
 
-/// Converts a received chunk of an archive. A failure of the stream becomes a read error, so that
-/// the partial archive of a disconnected client is not accepted.
-fn chunk_or_read_error(chunk: Result<Vec<u8>, Status>) -> io::Result<Bytes> {
-    let chunk = chunk.map_err(|status| io::Error::other(status.message().to_owned()))?;
-    Ok(chunk.into())
+/// Passes the chunks of an archive to its reader. `first` is a message that was already received.
+/// A failure of the stream becomes a read error, so that the partial archive of a disconnected
+/// client is not accepted.
+async fn feed_archive<M>(
+    feed: mpsc::Sender<io::Result<Bytes>>,
+    first: Option<M>,
+    rest: impl Stream<Item = Result<M, Status>> + Unpin,
+    chunk_of: fn(M) -> Vec<u8>,
+) {
+    let mut messages = futures::stream::iter(first.map(Ok)).chain(rest);
+    while let Some(message) = messages.next().await {
+        let chunk = message
+            .map(|message| chunk_of(message).into())
+            .map_err(|status| io::Error::other(status.message().to_owned()));
+        // A failed send means that the reader has ended, and has the result.
+        if feed.send(chunk).await.is_err() {
+            break;
+        }
+    }
 }
 
 struct ChunkWriter(mpsc::Sender<Result<SaveResponse, Status>>);

@@ -17,6 +17,7 @@ mod responder;
 mod service;
 pub mod status;
 mod streams;
+mod turns;
 mod volumes;
 
 pub use builds::BuildsService;
@@ -26,4 +27,5 @@ pub use local::LocalContainersService;
 pub use networks::NetworksService;
 pub use plugins::PluginsService;
 pub use streams::ExitCode;
+pub use turns::BuildingDeployers;
 pub use volumes::VolumesService;

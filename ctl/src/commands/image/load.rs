@@ -1,11 +1,13 @@
 //! `swarmctl image load`
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
-use proto::daemon::LoadRequest;
+use proto::daemon::{LoadAsRequest, LoadRequest};
+use tonic::{Code, Status};
 
 use super::platform::PlatformFlag;
+use super::pull::parse_reference;
 use super::upload::Upload;
 use crate::connection::connect::Host;
 use crate::error::Error;
@@ -17,7 +19,8 @@ use crate::output;
 #[command(after_help = "Examples:
   swarmctl image load web.tar
   docker save web:1 | swarmctl image load
-  swarmctl --context prod image load web.tar")]
+  swarmctl --context prod image load web.tar
+  docker save shop:7 | swarmctl --context ci image load --name localhost/shop/web")]
 pub(crate) struct Load {
     /// Archive file [default: standard input]
     #[arg(value_name = "FILE", conflicts_with = "input")]
@@ -25,6 +28,9 @@ pub(crate) struct Load {
     /// Archive, for compatibility with Docker
     #[arg(short, long, value_name = "FILE")]
     input: Option<PathBuf>,
+    /// Give the only image of the archive this name instead of its own names
+    #[arg(long, value_name = "NAME[:TAG]", conflicts_with = "platform")]
+    name: Option<String>,
     /// Only display IDs
     #[arg(short, long)]
     quiet: bool,
@@ -36,8 +42,11 @@ pub(crate) struct Load {
 
 impl Load {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let path = self.file.or(self.input).unwrap_or_else(|| PathBuf::from("-"));
-        let upload = Upload::open(&path).await?;
+        let path = self.file.as_deref().or(self.input.as_deref()).unwrap_or(Path::new("-"));
+        if let Some(name) = &self.name {
+            return self.load_as(host, path, name).await;
+        }
+        let upload = Upload::open(path).await?;
         let mut connection = self.node.connect(host).await?;
         if connection.is_remote() && connection.node().is_none() {
             // Store the image on the connected manager ("self"); other nodes fetch it from there.
@@ -48,7 +57,8 @@ impl Load {
         // The first message, for `None`, is empty, because a load has no options.
         let message =
             |chunk: Option<bytes::Bytes>| LoadRequest { chunk: chunk.unwrap_or_default().into() };
-        let loaded = upload.run(message, async |messages| images.load(messages).await).await?;
+        let call = async |messages| images.load(messages).await.map_err(advise_deployers);
+        let loaded = upload.run(message, call).await?;
         for warning in loaded.warnings {
             output::note(format!("warning: {warning}"));
         }
@@ -65,4 +75,29 @@ impl Load {
         }
         Ok(())
     }
+
+    async fn load_as(&self, host: &Host, path: &Path, name: &str) -> Result<(), Error> {
+        let name = parse_reference(name)?;
+        let upload = Upload::open(path).await?;
+        let images = self.node.connect(host).await?.images_of_any_node()?;
+        let message = |chunk: Option<bytes::Bytes>| match chunk {
+            None => LoadAsRequest { name: name.to_string(), chunk: Vec::new() },
+            Some(chunk) => LoadAsRequest { name: String::new(), chunk: chunk.into() },
+        };
+        let loaded = upload.run(message, async |messages| images.load_as(messages).await).await?;
+        for warning in loaded.warnings {
+            output::note(format!("warning: {warning}"));
+        }
+        let line = if self.quiet { loaded.id } else { format!("Loaded image: {}", loaded.name) };
+        Ok(output::line(line)?)
+    }
+}
+
+/// Adds advice to the refusal of a load without `--name`.
+fn advise_deployers(status: Status) -> Status {
+    if status.code() != Code::PermissionDenied {
+        return status;
+    }
+    let advice = "a deployer needs --name localhost/STACK/NAME";
+    Status::permission_denied(format!("{} ({advice})", status.message()))
 }

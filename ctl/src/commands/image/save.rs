@@ -8,13 +8,17 @@ use proto::daemon::SaveRequest;
 use super::platform::PlatformFlag;
 use crate::connection::connect::Host;
 use crate::error::Error;
+use crate::flags::node::NodeFlag;
 use crate::output::archive::ArchiveOutput;
 
 /// Save images to an archive
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl image save --output web.tar web:1
-  swarmctl image save web:1 | gzip > web.tar.gz")]
+  swarmctl image save web:1 | gzip > web.tar.gz
+  swarmctl --context prod image save --node n2 --output web.tar web:1
+
+For a name with a digest, a manager finds a node that has the image.")]
 pub(crate) struct Save {
     /// Name, ID or unique ID prefix
     #[arg(required = true, value_name = "IMAGE")]
@@ -24,16 +28,18 @@ pub(crate) struct Save {
     output: Option<PathBuf>,
     #[command(flatten)]
     platform: PlatformFlag,
+    #[command(flatten)]
+    node: NodeFlag,
 }
 
 impl Save {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let output = ArchiveOutput::new(self.output)?;
-        let connection = host.connect().await?;
+        let connection = self.node.connect(host).await?;
         for key in &self.images {
             self.platform.check_image(&connection, key).await?;
         }
-        let images = connection.images()?;
+        let images = connection.images_of_any_node()?;
         let request = SaveRequest { keys: self.images };
         let mut chunks = images.save(request).await?;
         output.write(async || Ok(chunks.message().await?.map(|message| message.chunk))).await

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use proto::daemon::images_client::ImagesClient;
-use proto::daemon::{AddSignatureRequest, ListImagesRequest};
+use proto::daemon::{AddSignatureRequest, InspectImageRequest, ListImagesRequest};
 use signature::PrivateKey;
 use types::image::Reference;
 
@@ -50,9 +50,32 @@ impl Sign {
     }
 }
 
+/// Signs a digest like [`sign_digest`], and on the node also the other manifests of the same image.
+/// A push that compresses layers adds a manifest, and services can be pinned to each of them.
+pub(super) async fn sign(
+    images: &ImagesClient,
+    key: &PrivateKey,
+    image: &Reference,
+    digest: &str,
+    push_credentials: Option<Vec<u8>>,
+) -> Result<String, Error> {
+    let mut lines = vec![sign_digest(images, key, image, digest, push_credentials).await?];
+    // The digest selects the image, because its tag may have moved in the meantime.
+    let request = InspectImageRequest { key: format!("{}@{digest}", image.familiar_name()) };
+    let manifests = match images.inspect(request).await {
+        // After a push, it is enough that the registry has the image.
+        Err(status) if status.code() == tonic::Code::NotFound => Vec::new(),
+        inspected => inspected?.manifests,
+    };
+    for other in manifests.iter().filter(|other| *other != digest) {
+        lines.push(sign_digest(images, key, image, other, None).await?);
+    }
+    Ok(lines.join("\n"))
+}
+
 /// Signs a digest of an image, and returns a line for the user. With `push_credentials`, which are
 /// empty for anonymous access, the signature is also uploaded to the registry.
-pub(super) async fn sign(
+async fn sign_digest(
     images: &ImagesClient,
     key: &PrivateKey,
     image: &Reference,

@@ -31,6 +31,13 @@ impl wire::images_server::Images for Recorder {
         }))
     }
 
+    async fn load_as(
+        &self,
+        _: Request<Streaming<wire::LoadAsRequest>>,
+    ) -> GrpcResult<wire::LoadAsResponse> {
+        Err(no_such_image())
+    }
+
     async fn import(
         &self,
         request: Request<Streaming<wire::ImportRequest>>,

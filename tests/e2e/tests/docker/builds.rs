@@ -171,6 +171,20 @@ fn check_platforms_and_registry_cache(docker: &Docker, lab: &Lab) {
     docker.sh("docker builder prune -af").unwrap();
     let output = build(&format!("--cache-from type=registry,ref={host}/cache"));
     assert!(!output.contains("compiled-a"), "neither amd64 nor arm64 is compiled: {output}");
+
+    write_dockerfile(docker, "FROM scratch\nCOPY Dockerfile /");
+    for (options, media_type, warns) in [
+        ("push=true", "tar+gzip", false),
+        ("push=true,compression=zstd", "tar+zstd", false),
+        ("push=true,compression=estargz", "tar+gzip", true),
+        ("compression=zstd", "tar+gzip", true),
+    ] {
+        let flag = format!("--output type=image,name={host}/packed,{options}");
+        let printed = docker.sh(&format!("docker build --progress plain {flag} app 2>&1")).unwrap();
+        assert_eq!(printed.contains("has no effect"), warns, "{printed}");
+        let (_, manifest) = registry.inner().manifest("packed", "latest").unwrap();
+        assert!(String::from_utf8_lossy(&manifest).contains(media_type), "{options}");
+    }
 }
 
 /// One target of `bake` is the base of another. A result can also be exported as a Docker archive.

@@ -102,6 +102,7 @@ fn nodes_run_only_signed_images() {
 
     signatures_come_from_registries(&lab, &registry, key_id);
     signatures_come_from_other_nodes(&lab, &host);
+    compression_keeps_signatures_and_digests(&lab, &registry);
 
     // `teams` is outside the key's scope `team`, and needs no signature. A mount from `team` does.
     let out_of_scope = format!("{host}/teams/web:3");
@@ -172,6 +173,42 @@ fn signatures_come_from_registries(lab: &Lab, registry: &LabRegistry, key_id: &s
     registry.inner().clear_requests();
     ctl(lab, WORKER, &format!("image verify --key cosign.pub {image}")).unwrap();
     assert!(registry.inner().requests().is_empty());
+}
+
+/// A push gives a built image a second digest. Services run under each, in any order of signing.
+fn compression_keeps_signatures_and_digests(lab: &Lab, registry: &LabRegistry) {
+    let context = lab.dir().join("built");
+    std::fs::create_dir(&context).unwrap();
+    let sign = "sign --key cosign.key";
+    let sign_and_push = "push --sign-by cosign.key";
+    // The service of the last row is pinned to the digest of the build, the others to the pushed one.
+    let rows = [
+        ("before", [sign, "push"], false),
+        ("after", ["push", sign], true),
+        ("pinned", [sign_and_push, sign_and_push], true),
+    ];
+    for (name, commands, is_compressed) in rows {
+        let dockerfile = format!("FROM web:2\nCOPY Dockerfile /{name}");
+        std::fs::write(context.join("Dockerfile"), dockerfile).unwrap();
+        let image = format!("{}/team/built:{name}", registry.host());
+        ctl(lab, MANAGER, &format!("build -q -t {image} {}", context.display())).unwrap();
+        let list = format!("image ls --format {{{{.Digest}}}} {image}");
+        let built = format!("{image}@{}", ctl(lab, MANAGER, &list).unwrap().trim());
+        for line in commands {
+            ctl(lab, MANAGER, &format!("image {line} {image}")).unwrap();
+        }
+        let (_, bytes) = registry.inner().manifest("team/built", name).unwrap();
+        let manifest: serde_json::Value = serde_json::from_slice(&bytes).unwrap();
+        let media_type = manifest["layers"][1]["mediaType"].as_str().unwrap();
+        assert_eq!(media_type.ends_with("+gzip"), is_compressed, "{name}");
+        let pushed = ctl(lab, MANAGER, &format!("image push --quiet {image}")).unwrap();
+        let pulled = ctl(lab, MANAGER, &format!("image pull {image}")).unwrap();
+        assert!(pulled.contains(pushed.trim()), "{pulled}");
+        create_service(lab, name, if name == "pinned" { &built } else { &image });
+    }
+    for (name, ..) in rows {
+        wait_tasks(lab, name, "Running");
+    }
 }
 
 fn signatures_come_from_other_nodes(lab: &Lab, host: &str) {

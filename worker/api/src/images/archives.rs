@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 
 use background::on_thread;
-use image::{ImageId, ImportChanges, Loaded, Progress, Reference};
+use image::{ImageId, ImportChanges, Loaded, LoadedAs, Progress, Reference, Sender};
 
 use super::Images;
 use crate::Error;
@@ -44,16 +44,36 @@ impl Images {
         let puller = self.puller.clone();
         let loading = on_thread(move || {
             let mut skipped = Vec::new();
-            let loaded = store.load(archive, &mut |progress| {
-                if let Progress::Skipped { image, reason } = progress {
-                    skipped.push(format!("{image}: {reason}"));
-                }
-            })?;
+            let loaded = store.load(archive, &mut collect_skipped(&mut skipped))?;
             Ok::<_, Error>((loaded, skipped))
         });
         async move {
             let (loaded, skipped) = loading.await?;
             puller.announce(&loaded.iter().map(|image| image.id).collect::<Vec<_>>()).await;
+            Ok((loaded, skipped))
+        }
+    }
+
+    /// Like [`Self::load`], for one image that gets `name`. `guard` is dropped when the work has
+    /// ended, which can be after the caller has stopped waiting.
+    pub fn load_as<R: Read + Send + 'static, G: Send + 'static>(
+        &self,
+        archive: R,
+        name: Reference,
+        sender: Sender,
+        guard: G,
+    ) -> impl Future<Output = Result<(LoadedAs, Vec<String>), Error>> + use<R, G> {
+        let store = self.store.clone();
+        let puller = self.puller.clone();
+        let loading = on_thread(move || {
+            let mut skipped = Vec::new();
+            let loaded = store.load_as(archive, name, sender, &mut collect_skipped(&mut skipped));
+            drop(guard);
+            Ok::<_, Error>((loaded?, skipped))
+        });
+        async move {
+            let (loaded, skipped) = loading.await?;
+            puller.announce(&[loaded.id]).await;
             Ok((loaded, skipped))
         }
     }
@@ -73,6 +93,14 @@ impl Images {
             let id = importing.await?;
             puller.announce(&[id]).await;
             Ok(id)
+        }
+    }
+}
+
+fn collect_skipped(lines: &mut Vec<String>) -> impl FnMut(Progress) {
+    move |progress| {
+        if let Progress::Skipped { image, reason } = progress {
+            lines.push(format!("{image}: {reason}"));
         }
     }
 }

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use background::on_thread;
 use failure::chain;
-use image::{Digest, ImageId, Progress, Reference, Upload};
+use image::{Digest, ImageId, Obstacle, Progress, Push, PushCompression, Reference};
 use image_transfer::PullError;
 use registry::{Client, Credentials, Uploaded};
 use serde_json::json;
@@ -60,8 +61,12 @@ impl Images {
         })?;
         let images = self.store.list();
         let image = images.iter().find(|image| image.id == id);
-        let digest = image.and_then(|image| image.digests.first());
-        Ok(PulledImage { id, digest: digest.map(ToString::to_string).unwrap_or_default() })
+        // The first digest of an image can be that of its build, which the registry does not know.
+        let mut repo_digests = image.into_iter().flat_map(|image| &image.repo_digests);
+        let latest = repo_digests.rfind(|pinned| pinned.is_same_repository(name));
+        let in_registry = name.digest().or_else(|| latest?.digest()).map(str::to_owned);
+        let digest = in_registry.or_else(|| Some(image?.digests.first()?.to_string()));
+        Ok(PulledImage { id, digest: digest.unwrap_or_default() })
     }
 
     /// Uploads an image, and sends the result of each layer to `layers`.
@@ -71,24 +76,33 @@ impl Images {
         credentials: Option<&Credentials>,
         layers: mpsc::Sender<PushedLayer>,
     ) -> Result<PushedImage, Error> {
-        self.push_as(name.canonical(), name, credentials, layers).await
+        let id = self.resolve(&name.canonical())?;
+        let push = self.prepare_push(id, name, PushCompression::Automatic).await?;
+        self.push_as(push, name, credentials, layers).await
     }
 
-    /// Uploads the image that `key` selects under a name, which it need not have on this machine.
+    async fn prepare_push(
+        &self,
+        id: ImageId,
+        name: &Reference,
+        compression: PushCompression,
+    ) -> Result<Push, Error> {
+        let store = self.store.clone();
+        let name = name.clone();
+        // Compressing large layers takes minutes, which is too long for a shared thread.
+        Ok(on_thread(move || store.prepare_push(id, &name, compression)).await?)
+    }
+
+    /// Uploads an image under a name, which it need not have on this machine.
     async fn push_as(
         &self,
-        key: String,
+        push: Push,
         name: &Reference,
         credentials: Option<&Credentials>,
         layers: mpsc::Sender<PushedLayer>,
     ) -> Result<PushedImage, Error> {
-        // `ImageStore::upload` only collects the manifest and the files to send.
-        let preparing = self.with_store(move |store| {
-            let id = store.resolve(&key)?;
-            Ok((id, store.upload(&id.to_string())?))
-        });
-        let (id, upload) = preparing.await?;
-        let pushed = self.send_blobs_and_manifest(name, &upload, credentials, &layers).await;
+        let id = push.id;
+        let pushed = self.send_blobs_and_manifest(name, &push, credentials, &layers).await;
         // A removal of the image deletes the files that are being sent, which explains an error.
         pushed.map_err(|error| match self.store.resolve(&id.to_string()) {
             Ok(_) => ErrorKind::External.error(chain(&error)),
@@ -97,27 +111,32 @@ impl Images {
             }
         })?;
         let pushed_as = name.clone();
-        let digest = Digest::of(&upload.manifest);
-        let recording = self.with_store(move |store| store.record_push(id, &pushed_as, digest));
+        let digest = Digest::of(&push.upload.manifest);
+        let size_bytes = push.upload.manifest.len();
+        let recording = self.with_store(move |store| {
+            store.keep_manifest(&push)?;
+            store.record_push(id, &pushed_as, digest)
+        });
         if let Err(error) = recording.await {
             // The push has succeeded, so a failure to record it, as on a full disk, is no error.
             tracing::warn!(image = %name, %error, "failed to record the digest of a pushed image");
         }
         // As in Docker, the event has the name of the image both as its ID and as its name.
         self.store.report("push", name, name);
-        Ok(PushedImage { digest, size_bytes: upload.manifest.len() })
+        Ok(PushedImage { digest, size_bytes })
     }
 
     async fn send_blobs_and_manifest(
         &self,
         name: &Reference,
-        upload: &Upload,
+        push: &Push,
         credentials: Option<&Credentials>,
         layers: &mpsc::Sender<PushedLayer>,
     ) -> Result<(), registry::Error> {
-        for (descriptor, path) in &upload.blobs {
+        let upload = &push.upload;
+        for ((descriptor, path), &stored_digest) in upload.blobs.iter().zip(&push.stored_digests) {
             // A cross-repository mount saves the upload if another repository has the layer.
-            let mut mount_sources = self.store.names_with_layer(descriptor.digest);
+            let mut mount_sources = self.store.names_with_layer(stored_digest);
             mount_sources
                 .retain(|other| other.domain() == name.domain() && !other.is_same_repository(name));
             let uploaded = self
@@ -129,7 +148,11 @@ impl Images {
                 status: match uploaded {
                     Uploaded::Present => "Already exists",
                     Uploaded::Mounted => "Mounted",
-                    Uploaded::Sent => "Pushed",
+                    Uploaded::Sent => match push.obstacle {
+                        None => "Pushed",
+                        Some(Obstacle::Signed) => "Pushed without compressing: the image is signed",
+                        Some(Obstacle::DiskFull) => "Pushed without compressing: the disk is full",
+                    },
                 },
             };
             // The client may have disconnected.
@@ -146,11 +169,15 @@ impl Images {
         &self,
         name: &Reference,
         images: &[ImageId],
+        compression: PushCompression,
         credentials: Option<&Credentials>,
     ) -> Result<Digest, Error> {
-        let [image] = images else { return self.push_index(name, images, credentials).await };
+        let [image] = images else {
+            return self.push_index(name, images, compression, credentials).await;
+        };
         let (no_progress, _) = mpsc::channel(1);
-        let pushed = self.push_as(image.to_string(), name, credentials, no_progress).await?;
+        let push = self.prepare_push(*image, name, compression).await?;
+        let pushed = self.push_as(push, name, credentials, no_progress).await?;
         Ok(pushed.digest)
     }
 
@@ -160,6 +187,7 @@ impl Images {
         &self,
         name: &Reference,
         images: &[ImageId],
+        compression: PushCompression,
         credentials: Option<&Credentials>,
     ) -> Result<Digest, Error> {
         // A build only names the image for this node's platform, so a prune can remove the others.
@@ -170,27 +198,25 @@ impl Images {
         }
         let mut manifests = Vec::new();
         for &id in images {
-            let (upload, platform) = self
-                .with_store(move |store| {
-                    Ok((store.upload(&id.to_string())?, store.parts(id)?.platform))
-                })
-                .await?;
-            let digest = Digest::of(&upload.manifest).to_string();
+            let platform = self.with_store(move |store| store.parts(id)).await?.platform;
+            let push = self.prepare_push(id, name, compression).await?;
+            let media_type = push.upload.media_type.clone();
+            let digest = Digest::of(&push.upload.manifest).to_string();
             let pinned = name
                 .clone()
                 .with_digest(&digest)
                 .map_err(|error| ErrorKind::Invalid.error(error.to_string()))?;
             let (no_progress, _) = mpsc::channel(1);
-            self.push(&pinned, credentials, no_progress).await?;
+            let pushed = self.push_as(push, &pinned, credentials, no_progress).await?;
             let mut platform_json =
                 json!({"os": platform.os, "architecture": platform.architecture});
             if !platform.variant.is_empty() {
                 platform_json["variant"] = platform.variant.into();
             }
             manifests.push(json!({
-                "mediaType": upload.media_type,
+                "mediaType": media_type,
                 "digest": digest,
-                "size": upload.manifest.len(),
+                "size": pushed.size_bytes,
                 "platform": platform_json,
             }));
         }

@@ -6,7 +6,7 @@ mod layouts;
 use std::os::fd::AsRawFd as _;
 
 use failure::chain;
-use image::{Error, ImageStore, Options};
+use image::{Error, ImageStore, Obstacle, Options, PushCompression, Sender};
 use proptest::prelude::*;
 use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags, fsmount, fsopen};
 use serde_json::json;
@@ -137,7 +137,7 @@ fn full_disks_are_reported_and_leave_no_files() {
     let load = |name: &str, layer: &[u8]| {
         store.load(&oci_layout(name, &[layer])[..], &mut ignore_progress)
     };
-    load("small", &web_layer()).unwrap();
+    let small = load("small", &web_layer()).unwrap()[0].id;
     let free = || rustix::fs::fstatvfs(&root).unwrap().f_bfree;
     let before = free();
     // The first archive exceeds the space while it is received, the second one while it is
@@ -147,10 +147,20 @@ fn full_disks_are_reported_and_leave_no_files() {
         let error = load("large", &layer).unwrap_err();
         assert!(matches!(error, Error::NoSpace { .. }), "{error:?}");
         assert!(error.to_string().starts_with("no space left for images"), "{error}");
+        let archive = oci_layout("large", &[&layer]);
+        let name = "small".parse().unwrap();
+        let renamed = store.load_as(&archive[..], name, Sender::Deployer, &mut ignore_progress);
+        assert!(matches!(renamed, Err(Error::NoSpace { .. })), "{renamed:?}");
         assert_eq!(free(), before, "nothing is left behind");
     }
+    // Without space for compressed layers, an image can still be pushed.
+    let filler = format!("{dir}/../filler");
+    std::fs::write(&filler, vec![1; 3_000_000]).unwrap_err();
+    let push = store.prepare_push(small, &"web".parse().unwrap(), PushCompression::Automatic);
+    assert_eq!(push.unwrap().obstacle, Some(Obstacle::DiskFull));
+    std::fs::remove_file(filler).unwrap();
     // The store is still usable.
-    assert!(store.resolve("small").is_ok());
+    assert_eq!(store.resolve("small").unwrap(), small);
     load("more", &web_layer()).unwrap();
 }
 

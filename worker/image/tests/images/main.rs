@@ -13,10 +13,12 @@ mod hostile;
 mod import;
 mod layers;
 mod load;
+mod load_as;
 mod names;
 mod outside;
 mod overlay;
 mod pull;
+mod push;
 mod tools;
 
 use std::path::{Path, PathBuf};

@@ -2,11 +2,9 @@
 //! field does not compile until it is classified here.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use proto::builds as wire;
 use proto::builds::start::Source;
-use tonic::Status;
 use types::deployer::Confinement;
 use worker_api::builds::{BuildRequest, Scope};
 
@@ -93,30 +91,4 @@ fn refused_option(start: &wire::Start) -> Option<&'static str> {
         (shell.is_some(), "a shell"),
     ];
     refusals.into_iter().find_map(|(is_used, what)| is_used.then_some(what))
-}
-
-/// The stacks of the deployers that build on this node. Clones share all state.
-#[derive(Clone, Default)]
-pub(super) struct BuildingDeployers(Arc<parking_lot::Mutex<BTreeSet<Vec<String>>>>);
-
-/// While it exists, its deployer starts no other build here.
-pub(super) struct Turn {
-    building: BuildingDeployers,
-    stacks: Vec<String>,
-}
-
-impl BuildingDeployers {
-    pub(super) fn begin(&self, deployer: &Confinement) -> Result<Turn, Status> {
-        if !self.0.lock().insert(deployer.stacks.clone()) {
-            let problem = "this deployer is already building: try again after that build";
-            return Err(Status::resource_exhausted(problem));
-        }
-        Ok(Turn { building: self.clone(), stacks: deployer.stacks.clone() })
-    }
-}
-
-impl Drop for Turn {
-    fn drop(&mut self) {
-        self.building.0.lock().remove(&self.stacks);
-    }
 }

@@ -7,7 +7,7 @@ use types::image::Reference;
 use worker_api::builds::{
     BuildRequest, Builder, Built, CacheTarget, Client as _, Error, Event, StepState,
 };
-use worker_api::images::{ImageId, Images};
+use worker_api::images::{ImageId, Images, PushCompression};
 
 use super::client::RemoteClient;
 use super::{convert, send_output};
@@ -83,7 +83,8 @@ impl Delivery {
     /// Pushes the images, one for each platform, under one name. Returns the registry's digest.
     async fn push(&self, name: &Reference, ids: &[ImageId]) -> Result<String, Error> {
         let credentials = self.request.credentials.get(name.domain());
-        let digest = self.images.push_built(name, ids, credentials).await;
+        let digest =
+            self.images.push_built(name, ids, PushCompression::Automatic, credentials).await;
         digest.map(|digest| digest.to_string()).map_err(to_build_error)
     }
 

@@ -41,7 +41,7 @@ struct Application {
 
 /// The applications, configured like the official images.
 #[expect(clippy::too_many_lines, reason = "one table")]
-fn applications() -> [Application; 10] {
+fn applications() -> [Application; 11] {
     // These run a shell script, which is installed as `/start`. SIGKILL stops them at once.
     let with_script = |name, packages, script| Application {
         name,
@@ -109,6 +109,12 @@ fn applications() -> [Application; 10] {
                 // As the init process, Python ignores SIGTERM.
                 "StopSignal": "SIGINT",
             }),
+        },
+        Application {
+            name: "registry",
+            packages: &["docker-registry"],
+            file: ("srv/README", ""),
+            config: json!({ "Entrypoint": ["docker-registry"] }),
         },
         Application {
             name: "python",

@@ -35,6 +35,8 @@ pub enum Client {
     Syft,
     Traefik,
     Trivy,
+    /// A client of registries, whose library also writes the archives of ko.
+    Crane,
     /// The Debian root file system in which [`crate::dockerd`] runs Docker's engine.
     Dockerd,
     /// An external CA, from Debian.
@@ -91,6 +93,7 @@ impl Client {
             Self::Testcontainers => (PyPi("testcontainers==4.15.0"), ""),
             Self::Syft => (CondaForge("syft=1.44.0"), "bin/syft"),
             Self::Trivy => (CondaForge("trivy=0.70.0"), "bin/trivy"),
+            Self::Crane => (CondaForge("crane=0.21.6"), "bin/crane"),
             Self::Cfssl => (DebianUnstable("golang-cfssl"), "usr/bin/cfssl"),
             Self::Caddy => (CondaForge("caddy=2.11.2"), "bin/caddy"),
             Self::Restic => (CondaForge("restic=0.18.1"), "bin/restic"),

@@ -21,8 +21,8 @@ const PORT: u16 = 5000;
 
 const USER: &str = "alice";
 const PASSWORD: &str = "secret";
-/// [`USER`] and [`PASSWORD`], as `htpasswd -B` writes them.
-const HTPASSWD: &str = "alice:$2b$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW\n";
+/// The user `alice` and the password `secret`, as `htpasswd -B` writes them.
+pub const HTPASSWD: &str = "alice:$2b$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW\n";
 
 /// The name of a registry, and its only user.
 #[derive(Clone, Copy)]

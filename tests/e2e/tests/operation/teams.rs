@@ -1,5 +1,6 @@
 //! Deployers with real builds, volumes and routes, and the access log.
 
+mod archives;
 mod firewall;
 mod slow;
 

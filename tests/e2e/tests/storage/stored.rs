@@ -2,6 +2,9 @@
 //! small swarm, one per storage format. Each has directories for its nodes (`manager`, `worker`,
 //! `locked`) and a client (`config`), and the old output of commands in `expected`. The literal
 //! names and texts below are those of that swarm. The modules check later feature levels.
+//!
+//! Stored events, build steps and certificates expire, and stored jobs become due. So the test
+//! starts itself again for each archive, with a clock that shows the day on which it was made.
 
 mod level4;
 mod level5;
@@ -10,11 +13,17 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
-use harness::{Lab, run, short_or_long, wait_ok};
+use harness::{Finished, Lab, run, short_or_long, wait_ok};
 use serde_json::Value;
 
+/// Names the archive for the process that runs at its date.
+const ARCHIVE_VAR: &str = "SWARM_STORED_ARCHIVE";
+/// The time for which the stored nodes seem to have been off.
+const DOWNTIME: Duration = Duration::from_hours(1);
 /// The image of all services. No registry has this address, so only the stored copy can run.
 const IMAGE: &str = "10.97.0.9:5000/hello:1";
 /// The last bytes of the addresses of the stored nodes.
@@ -232,6 +241,13 @@ fn locked_manager_continues(stored: &mut Stored) {
 
 #[test]
 fn stored_state_of_earlier_versions_opens() {
+    if let Some(archive) = std::env::var_os(ARCHIVE_VAR) {
+        return archive_opens(Path::new(&archive));
+    }
+    if !cfg!(target_arch = "x86_64") {
+        return harness::skip("the stored images need x86-64");
+    }
+    let Some(programs) = harness::lab().map(|lab| lab.programs().clone()) else { return };
     // The short run opens only the archives of these two commits: feature level 4 and the last
     // release. The crates that own the files open all archives in their own tests.
     let all = stored::archives();
@@ -241,32 +257,49 @@ fn stored_state_of_earlier_versions_opens() {
     };
     let short_run = all.iter().filter(is_in_short_run).cloned().collect();
     for archive in short_or_long(short_run, all) {
-        let Some(lab) = harness::lab() else { return };
-        println!("{}", archive.display());
-        let mut stored = Stored::unpack(lab, &archive).unwrap();
-        let manager = stored.start_node(MANAGER_OCTET, Some("manager")).unwrap();
-        let worker = stored.start_node(WORKER_OCTET, Some("worker")).unwrap();
-        swarm_continues(&stored, manager, worker);
-        // Only the archives of a feature level, and of later ones, have these files.
-        if stored.expected("stack-history.jsonl").exists() {
-            level5::histories_remain(&stored, manager);
-            level5::moved_volume_is_used(&stored, manager);
-            level5::backup_has_its_images(&stored, manager);
-        }
-        if stored.expected("containers.json").exists() {
-            level4::events_remain(&stored, manager);
-            level4::local_containers_continue(&stored, worker);
-            level4::stack_and_job_continue(&stored, manager);
-            level4::build_cache_is_used(&stored, manager);
-        }
-        locked_manager_continues(&mut stored);
-        clients_continue(&mut stored, manager);
-        let mut problems = BTreeSet::new();
-        for node in stored.lab.nodes() {
-            let log = node.log_tail(usize::MAX);
-            let is_problem = |line: &&str| PROBLEM_WORDS.iter().any(|word| line.contains(word));
-            problems.extend(log.lines().filter(is_problem).map(str::to_owned));
-        }
-        assert!(problems.is_empty(), "{problems:#?}");
+        let time = (made_at(&archive) + DOWNTIME).duration_since(UNIX_EPOCH).unwrap();
+        let mut command = Command::new(programs.node_init.with_file_name("at-time"));
+        command.arg(time.as_secs().to_string()).arg(std::env::current_exe().unwrap());
+        command.arg("stored_state_of_earlier_versions_opens").env(ARCHIVE_VAR, &archive);
+        let finished = Finished::run(&mut command, "");
+        let has_passed = finished.code == 0 && finished.output.contains(" 1 passed");
+        assert!(has_passed, "{}: {}", archive.display(), finished.text());
     }
+}
+
+/// The time at which the old version printed its last output.
+fn made_at(archive: &Path) -> SystemTime {
+    let dir = tempfile::tempdir().unwrap();
+    stored::unpack(archive, &["./expected".to_owned()], dir.path()).unwrap();
+    dir.path().join("expected").metadata().unwrap().modified().unwrap()
+}
+
+fn archive_opens(archive: &Path) {
+    let mut stored = Stored::unpack(harness::lab().unwrap(), archive).unwrap();
+    let age = stored.expected("ca.pem").metadata().unwrap().modified().unwrap().elapsed().unwrap();
+    assert!(age < 2 * DOWNTIME, "the clock is {age:?} after the date of the archive");
+    let manager = stored.start_node(MANAGER_OCTET, Some("manager")).unwrap();
+    let worker = stored.start_node(WORKER_OCTET, Some("worker")).unwrap();
+    swarm_continues(&stored, manager, worker);
+    // Only the archives of a feature level, and of later ones, have these files.
+    if stored.expected("stack-history.jsonl").exists() {
+        level5::histories_remain(&stored, manager);
+        level5::moved_volume_is_used(&stored, manager);
+        level5::backup_has_its_images(&stored, manager);
+    }
+    if stored.expected("containers.json").exists() {
+        level4::events_remain(&stored, manager);
+        level4::local_containers_continue(&stored, worker);
+        level4::stack_and_job_continue(&stored, manager);
+        level4::build_cache_is_used(&stored, manager);
+    }
+    locked_manager_continues(&mut stored);
+    clients_continue(&mut stored, manager);
+    let mut problems = BTreeSet::new();
+    for node in stored.lab.nodes() {
+        let log = node.log_tail(usize::MAX);
+        let is_problem = |line: &&str| PROBLEM_WORDS.iter().any(|word| line.contains(word));
+        problems.extend(log.lines().filter(is_problem).map(str::to_owned));
+    }
+    assert!(problems.is_empty(), "{problems:#?}");
 }

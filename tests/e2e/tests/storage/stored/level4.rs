@@ -2,15 +2,10 @@
 //! stacks, jobs, signatures, the build cache and events. Names, ports and addresses are those of
 //! the stored swarm, whose containers respond with the concatenated contents of their files.
 
-use std::time::Duration;
-
 use serde_json::Value;
 use stored::lost_fields;
 
 use super::{MANAGER_OCTET, Stored, WORKER_OCTET};
-
-/// Older archives are not checked: this is five days before a node removes unused build steps.
-const BUILD_CACHE_AGE_MAX: Duration = Duration::from_hours(55 * 24);
 
 /// To the worker, the archive looks like a reboot, so restart policies decide which containers run.
 pub(super) fn local_containers_continue(stored: &Stored, worker: usize) {
@@ -68,11 +63,6 @@ pub(super) fn stack_and_job_continue(stored: &Stored, manager: usize) {
 }
 
 pub(super) fn build_cache_is_used(stored: &Stored, manager: usize) {
-    let archive_time = stored.expected("built-image").metadata().unwrap().modified().unwrap();
-    let age = archive_time.elapsed().unwrap_or_default();
-    if age > BUILD_CACHE_AGE_MAX {
-        return;
-    }
     let context = stored.dir.join("project/build");
     let build = format!("build --progress plain {}", context.display());
     let progress = stored.lab.node(manager).finish(&build, "").errors;

@@ -1,7 +1,7 @@
 //! The programs of the last release, which are built from the repository once and then kept.
 
 use std::fs::{self, File};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result};
@@ -9,6 +9,8 @@ use anyhow::{Context as _, Result};
 use crate::{Programs, run};
 
 const COMMIT: &str = include_str!("../../released/commit.txt").trim_ascii();
+/// Names a directory that already has the programs of that commit.
+const BIN_DIR_VAR: &str = "SWARM_RELEASED_BIN_DIR";
 /// The programs to build. Each has a Cargo package of the same name.
 const PROGRAMS: [&str; 5] = ["swarmd", "swarmctl", "swarm-shim", "swarm-datapath", "swarm-proxy"];
 
@@ -23,6 +25,20 @@ pub fn unavailable() -> Option<String> {
 /// the lab's own programs, `web` and `node-init`, come from `current`. The first call for a `cache`
 /// takes as long as a clean build of the project.
 pub fn programs(current: &Programs, cache: &Path) -> Result<Programs> {
+    let programs_dir = match std::env::var_os(BIN_DIR_VAR) {
+        Some(dir) => PathBuf::from(dir),
+        None => cached_build(cache)?,
+    };
+    Ok(Programs {
+        swarmd: programs_dir.join("swarmd"),
+        swarmctl: programs_dir.join("swarmctl"),
+        shim: programs_dir.join("swarm-shim"),
+        ..current.clone()
+    })
+}
+
+/// Returns the directory of the programs in `cache`, and builds them if it does not exist.
+fn cached_build(cache: &Path) -> Result<PathBuf> {
     let dir = cache.join(format!("release-{COMMIT}"));
     fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
     // Tests in parallel processes share the cache, and only one of them must build.
@@ -35,12 +51,7 @@ pub fn programs(current: &Programs, cache: &Path) -> Result<Programs> {
         fs::rename(work.join("programs"), &programs_dir)?; // It only appears when it is complete.
         fs::remove_dir_all(work)?;
     }
-    Ok(Programs {
-        swarmd: programs_dir.join("swarmd"),
-        swarmctl: programs_dir.join("swarmctl"),
-        shim: programs_dir.join("swarm-shim"),
-        ..current.clone()
-    })
+    Ok(programs_dir)
 }
 
 /// Builds the programs in `work`, and puts them in its directory `programs`. Continues an

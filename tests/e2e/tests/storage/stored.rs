@@ -6,6 +6,7 @@
 //! Stored events, build steps and certificates expire, and stored jobs become due. So the test
 //! starts itself again for each archive, with a clock that shows the day on which it was made.
 
+mod level12;
 mod level4;
 mod level5;
 
@@ -82,6 +83,11 @@ impl Stored {
             std::fs::rename(node_dir.join("state"), node.dir().join("state"))?;
             let run_dir = format!("{}/.", node_dir.join("run").display());
             run(node.command("cp")?.args(["-a", &run_dir, "/run/swarm"]))?;
+        }
+        let repository = self.dir.join("repository");
+        if repository.exists() {
+            // The stored settings of backups name this path. Only the node sees the mount.
+            run(node.command("mount")?.arg("--bind").arg(repository).arg("/media"))?;
         }
         node.start_daemon()?;
         Ok(index)
@@ -237,6 +243,15 @@ fn locked_manager_continues(stored: &mut Stored) {
         let request = || site.request([10, 97, 0, 4].into(), "GET /", &[]);
         wait_for_text("its key", "308", || Ok(stored.lab.outside(request)?.status.to_string()));
     }
+    // In other archives, the route has its own certificate, and its service is in a trial.
+    let certificate = stored.expected("route.pem");
+    if certificate.exists() {
+        let site = harness::site::Site::https("shop.test", &certificate).unwrap();
+        let request = || stored.lab.outside(|| site.get([10, 97, 0, 4].into(), "/", &[]));
+        for side in ["stable", "candidate"] {
+            wait_for_text(side, &format!("image-file\n{side}"), request);
+        }
+    }
 }
 
 #[test]
@@ -248,12 +263,14 @@ fn stored_state_of_earlier_versions_opens() {
         return harness::skip("the stored images need x86-64");
     }
     let Some(programs) = harness::lab().map(|lab| lab.programs().clone()) else { return };
+    // A download needs the real date.
+    level12::install_restic();
     // The short run opens only the archives of these two commits: feature level 4 and the last
     // release. The crates that own the files open all archives in their own tests.
     let all = stored::archives();
     let is_in_short_run = |archive: &&PathBuf| {
         let name = archive.to_string_lossy();
-        name.contains("8942fe59") || name.contains("fff48a43")
+        name.contains("8942fe59") || name.contains("4ca22c69")
     };
     let short_run = all.iter().filter(is_in_short_run).cloned().collect();
     for archive in short_or_long(short_run, all) {
@@ -295,6 +312,9 @@ fn archive_opens(archive: &Path) {
     }
     locked_manager_continues(&mut stored);
     clients_continue(&mut stored, manager);
+    if stored.dir.join("mesh-manager").exists() {
+        level12::mesh_swarm_continues(&mut stored);
+    }
     let mut problems = BTreeSet::new();
     for node in stored.lab.nodes() {
         let log = node.log_tail(usize::MAX);

@@ -336,7 +336,7 @@ fn upgrades_and_reboots_survive_random_interruptions() {
 }
 
 #[test]
-fn last_release_reaches_this_version_and_a_later_one() {
+fn last_release_is_upgraded_and_rolled_back() {
     if let Some(reason) = harness::released::unavailable() {
         harness::skip(&reason);
         return;
@@ -360,13 +360,17 @@ fn last_release_reaches_this_version_and_a_later_one() {
     let load = fleet.start_load().unwrap();
     let before = containers(&fleet);
 
-    fleet
-        .swarmctl(&with_release("node add ssh://root@n2 ssh://root@n1", &fleet.release().unwrap()))
-        .unwrap();
+    let versions =
+        || wait_ok("the nodes", || fleet.swarmctl("node ls --format {{.EngineVersion}}"));
+    let old_versions = versions();
     fleet
         .swarmctl(&with_release("upgrade", &fleet.other_release("later000", "").unwrap()))
         .unwrap();
     assert_eq!(have_version(&fleet, "later000"), [true; 2]);
+    fleet.swarmctl(&format!("image load {}", fleet.dir().join("web.tar").display())).unwrap();
+    fleet.swarmctl("service update --label-add a=b web").unwrap();
+    fleet.swarmctl("upgrade --rollback").unwrap();
+    assert_eq!(versions(), old_versions);
     assert_eq!(containers(&fleet), before);
     assert_no_loss(load);
 }

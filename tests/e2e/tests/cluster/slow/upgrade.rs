@@ -1,6 +1,8 @@
 //! A swarm with running services is upgraded from the last release (`old`) to the programs of this
 //! source tree (`new`), and downgraded again.
 
+mod ordinary_use;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -205,8 +207,6 @@ fn deployments_of_the_release_continue_after_the_upgrade() {
         wait_update_state(&lab, name, status);
     }
 
-    // The last release did not store the spec to which a rollback returns, so the new daemon
-    // derives it from the update status.
     for line in [
         "service scale -q paused=3",
         "service rollback -q paused",

@@ -3,7 +3,7 @@
 //! The parameter `machine` lists the addresses of this machine with their interfaces.
 //! Texts come from requests, in which an empty one means that the user has not set the option.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// Default port for traffic between nodes.
 pub const PORT_DEFAULT: u16 = types::network::MANAGER_PORT_DEFAULT;
@@ -96,6 +96,15 @@ pub fn parse_listen(text: &str, machine: &[InterfaceAddress]) -> Result<SocketAd
         return Ok(SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), PORT_DEFAULT));
     }
     parse("listen address", text, PORT_DEFAULT, machine)
+}
+
+/// The address on which a node listens if it advertises `advertise`. Clients send `0.0.0.0` by
+/// default and mean all addresses, but only a socket at `[::]` accepts both families.
+pub(crate) fn listen_for(advertise: SocketAddr, requested: SocketAddr) -> SocketAddr {
+    if requested.ip().is_unspecified() && advertise.is_ipv6() {
+        return SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), requested.port());
+    }
+    requested
 }
 
 /// Determines the advertise address: the given one, else the listen address if it is specific, else
@@ -300,6 +309,18 @@ pub(crate) mod tests {
         }
         for text in ["nowhere", "eth0:x", "10.0.0.5:99999", "1.2.3"] {
             assert!(matches!(parse_listen(text, &machine), Err(Error::Malformed { .. })), "{text}");
+        }
+    }
+
+    #[test]
+    fn all_addresses_include_the_advertised_family() {
+        for (advertise, requested, expected) in [
+            ("[fd00::5]:2377", "0.0.0.0:99", "[::]:99"),
+            ("[fd00::5]:2377", "10.0.0.5:99", "10.0.0.5:99"),
+            ("10.0.0.5:2377", "0.0.0.0:99", "0.0.0.0:99"),
+            ("10.0.0.5:2377", "[::]:99", "[::]:99"),
+        ] {
+            assert_eq!(listen_for(addr(advertise), addr(requested)), addr(expected));
         }
     }
 

@@ -29,11 +29,13 @@ impl Addresses {
         let machine = machine_addresses()?;
         let data_path = address::parse_data_path(&self.data_path, &machine)?;
         let requested = address::parse_listen(&self.listen, &machine)?;
-        let listener = bind_listener(&requested.to_string()).await?;
+        let advertise =
+            |listen| address::choose_advertise(&self.advertise, listen, &data_path, &machine);
+        let listen = address::listen_for(advertise(requested)?, requested);
+        let listener = bind_listener(&listen.to_string()).await?;
         // The kernel chooses the port if 0 was requested.
-        let bound = listener.local_addr().unwrap_or(requested);
-        let advertise = address::choose_advertise(&self.advertise, bound, &data_path, &machine)?;
-        Ok((listener, only_manager_settings(bound, advertise, data_path, &machine)))
+        let bound = listener.local_addr().unwrap_or(listen);
+        Ok((listener, only_manager_settings(bound, advertise(bound)?, data_path, &machine)))
     }
 
     /// Returns the settings for a recovery, with the addresses that the user has given. The others
@@ -62,7 +64,12 @@ impl Addresses {
         let public_addr = old.public_addr.filter(|public| *public == advertise.ip());
         Ok(Settings {
             public_addr,
-            ..only_manager_settings(listen, advertise, data_path, &machine)
+            ..only_manager_settings(
+                address::listen_for(advertise, listen),
+                advertise,
+                data_path,
+                &machine,
+            )
         })
     }
 }

@@ -177,8 +177,11 @@ impl DaemonRpcs for DaemonService {
         let membership = self.membership.clone();
         let initialized =
             self.membership.run_to_end(async move { membership.init(init).await }).await?;
+        let mut warnings =
+            closed_ports::warnings(Some(&initialized.advertise_addr), &network).await;
+        warnings.extend(initialized.warning.as_ref().map(Into::into));
         Ok(Response::new(InitResponse {
-            warnings: closed_ports::warnings(Some(&initialized.advertise_addr), &network).await,
+            warnings,
             node_id: initialized.node_id.to_string(),
             advertise_addr: initialized.advertise_addr,
             worker_token: initialized.worker_token,

@@ -47,6 +47,8 @@ pub struct Initialized {
     pub worker_token: String,
     /// Empty without autolock.
     pub unlock_key: String,
+    /// Set if the node has not become ready in time.
+    pub warning: Option<Finding>,
 }
 
 /// Parameters for joining a swarm.
@@ -227,11 +229,13 @@ impl Membership {
         let start = Start { identity, settings, manager: Some((bootstrap, listener)) };
         *current = Some(self.start_new_node(start).await?);
         tracing::info!(node = %node_id, addr = advertise, "swarm initialized");
-        if self.wait_until_ready().await.is_err() {
-            // This is no error, because the swarm exists, and its status shows the progress.
+        // This is no error, because the swarm exists, and its status shows the progress.
+        let warning = self.wait_until_ready().await.is_err().then(|| {
             tracing::warn!("timed out waiting for the first node to become ready");
-        }
-        Ok(Initialized { node_id, advertise_addr: advertise, worker_token, unlock_key })
+            let problem = format!("the node has not reached its own manager at {advertise} yet");
+            Finding::warning("node", problem, "run `swarmctl doctor`")
+        });
+        Ok(Initialized { node_id, advertise_addr: advertise, worker_token, unlock_key, warning })
     }
 
     fn check_supports_mesh(&self) -> Result<(), Error> {
@@ -254,19 +258,24 @@ impl Membership {
         let machine = interfaces::interface_addresses().unwrap_or_default();
         let data_path_addrs = address::parse_data_path(&request.data_path_addr, &machine)?;
         let requested = address::parse_listen(&request.listen_addr, &machine)?;
-        // The port is bound before the join, but an error only counts for a manager.
-        let listener = bind_listener(&requested.to_string()).await;
-        let bound = match &listener {
-            Ok(listener) => listener.local_addr().unwrap_or(requested),
-            Err(_) => requested,
+        let choose = |listen| {
+            let data_path = data_path_addrs.clone();
+            JoinAddresses::choose(
+                &request.advertise_addr,
+                data_path,
+                listen,
+                manager_addr,
+                &machine,
+            )
         };
-        let addresses = JoinAddresses::choose(
-            &request.advertise_addr,
-            data_path_addrs,
-            bound,
-            manager_addr,
-            &machine,
-        )?;
+        let listen = address::listen_for(choose(requested)?.advertise, requested);
+        // The port is bound before the join, but an error only counts for a manager.
+        let listener = bind_listener(&listen.to_string()).await;
+        let bound = match &listener {
+            Ok(listener) => listener.local_addr().unwrap_or(listen),
+            Err(_) => listen,
+        };
+        let addresses = choose(bound)?;
         let check = |response: &proto::ca::GetRootCertificateResponse| {
             if response.is_mesh {
                 self.check_supports_mesh()?;

@@ -1,6 +1,7 @@
 //! End-to-end tests of membership, failures, recovery and upgrades.
 
 mod certificates;
+mod ipv6;
 mod links;
 mod liveness;
 mod lock;

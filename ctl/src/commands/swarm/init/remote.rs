@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use proto::daemon::get_status_response::State;
 use proto::objects::NodeRole;
-use types::node::is_public;
+use types::node::{NodeState, is_public};
 
 use super::Init;
 use crate::commands::swarm::unlock_instructions;
@@ -13,6 +13,7 @@ use crate::connection::daemon_address::SshHost;
 use crate::error::Error;
 use crate::fleet::machine::Machine;
 use crate::fleet::progress::Progress;
+use crate::fleet::swarm::{OUTAGE_MAX, list_nodes, retry};
 use crate::output;
 
 /// The part of a hostname that becomes the name of a context.
@@ -23,6 +24,7 @@ pub(super) async fn run(mut flags: Init, host: SshHost) -> Result<(), Error> {
     let release = flags.release.open().await?;
     let name = host.to_string();
     let url = host.url();
+    let mut unlock_key = String::new();
     let set_up = async {
         let machine = Machine::open(host).await?;
         let progress = Progress::new([name.clone()]);
@@ -40,7 +42,6 @@ pub(super) async fn run(mut flags: Init, host: SshHost) -> Result<(), Error> {
             }
             None => {}
         }
-        let mut unlock_key = String::new();
         if machine.membership().is_none() {
             machine.admit_user().await?;
             progress.line(0).show("initializing");
@@ -55,17 +56,39 @@ pub(super) async fn run(mut flags: Init, host: SshHost) -> Result<(), Error> {
                 "warning: the machine is already a manager, and its swarm keeps its settings",
             );
         }
+        wait_until_ready(&machine).await?;
         progress.line(0).show(format_args!("manager {} is ready", machine.facts.hostname));
-        Ok((machine.facts.hostname.clone(), unlock_key))
+        Ok(machine.facts.hostname.clone())
     };
-    let (hostname, unlock_key) = Box::pin(set_up).await.map_err(|error| error.about(&name))?;
+    let outcome = Box::pin(set_up).await;
+    // The swarm also exists if its manager is not ready, and then needs the key after a restart.
     if !unlock_key.is_empty() {
         output::text(unlock_instructions(&unlock_key))?;
     }
+    let hostname = outcome.map_err(|error| error.about(&name))?;
     let context = create_context(&contexts, &hostname, url)?;
     contexts.use_context(&context)?;
     output::line(format!("Commands now use the context {context}. To add machines, run:"))?;
     Ok(output::text("\n    swarmctl node add ssh://USER@HOST")?)
+}
+
+/// Waits until the manager lists its own node as ready. That node connects to the advertised address
+/// like any other, unless the address belongs to a NAT.
+async fn wait_until_ready(machine: &Machine) -> Result<(), Error> {
+    let (connection, status) = machine.daemon().await?;
+    retry(OUTAGE_MAX, async || {
+        let nodes = list_nodes(&connection).await?;
+        let own = nodes.iter().find(|view| view.node.id.as_str() == status.node_id);
+        if own.is_some_and(|view| view.node.status.state == NodeState::Ready) {
+            return Ok(());
+        }
+        Err(Error::Failed(format!(
+            "the swarm exists, but its manager at {} is not ready: run `swarmctl doctor` there, or \
+             `swarmctl leave --force` to begin again with another --advertise-addr or --listen-addr",
+            status.advertise_addr
+        )))
+    })
+    .await
 }
 
 /// Advertises the address that SSH has reached: `translated` behind a one-to-one NAT, or else the

@@ -173,6 +173,24 @@ fn release_that_is_not_confirmed_is_gone_again() {
 }
 
 #[test]
+fn init_works_over_ipv6_and_checks_its_manager() {
+    let Some(fleet) = machines(2) else { return };
+    let release = fleet.release().unwrap();
+    let url = |index| format!("ssh://root@[{}]", fleet.lab.node(index).address_v6());
+    let init = with_release(&format!("init {} --mesh", url(0)), &release);
+    let deaf = fleet.finish(&format!("{init} --autolock --listen-addr 127.0.0.1"));
+    assert_fails(&deaf, &["has not reached its own manager", "is not ready"]);
+    assert!(!deaf.text().contains("is ready") && deaf.output.contains("SWMKEY"), "{}", deaf.text());
+
+    fleet.shell(0, "swarmctl leave --force").unwrap();
+    fleet.swarmctl(&init).unwrap();
+    assert_eq!(fleet.swarmctl("node ls --format {{.Status}}").unwrap(), "Ready\n");
+    fleet.swarmctl(&with_release(&format!("node add {}", url(1)), &release)).unwrap();
+    fleet.start_load().unwrap().stop().unwrap();
+    assert!(containers(&fleet).iter().all(|pids| !pids.is_empty()));
+}
+
+#[test]
 fn interrupted_additions_are_continued() {
     let Some(mut fleet) = machines(3) else { return };
     let release = fleet.release().unwrap();

@@ -28,6 +28,8 @@ const FUNCTIONS: [(&str, &[u8]); 3] = [
 ];
 /// The instruction that loads the next eight bytes into `rdx`.
 const LOAD_RDX: &[u8] = b"\x48\xba";
+/// The instruction that jumps by the distance in the next four bytes.
+const JUMP: &[u8] = b"\xe9";
 
 /// New threads and processes are traced too, stop after `execve`, and end with this program.
 const TRACE_OPTIONS: i32 = libc::PTRACE_O_TRACECLONE
@@ -103,8 +105,8 @@ fn vdso_addresses(pid: Pid) -> Result<std::ops::Range<u64>> {
     Ok(address()?..address()?)
 }
 
-/// A copy of the vDSO, whose symbols lead to [`FUNCTIONS`]. These are at its end, in place of padding
-/// or section headers, which no program reads.
+/// A copy of the vDSO, whose functions jump to [`FUNCTIONS`]. These are at its end, in place of
+/// padding or section headers, which no program reads.
 fn shifted_vdso(offset_seconds: i64) -> Result<Vec<u8>> {
     let addresses = vdso_addresses(rustix::process::getpid())?;
     let mut original = vec![0; usize::try_from(addresses.end - addresses.start)?];
@@ -115,14 +117,16 @@ fn shifted_vdso(offset_seconds: i64) -> Result<Vec<u8>> {
         let code = [LOAD_RDX, &offset_seconds.to_le_bytes(), body].concat();
         start -= code.len();
         shifted[start..][..code.len()].copy_from_slice(&code);
-        let field = symbol_value(&original, name).with_context(|| format!("no symbol {name}"))?;
-        shifted[field..][..8].copy_from_slice(&start.to_le_bytes());
+        let entry = find_symbol(&original, name).with_context(|| format!("no symbol {name}"))?;
+        let jump = entry..entry + JUMP.len() + size_of::<u32>();
+        let distance = u32::try_from(start - jump.end)?;
+        shifted[jump].copy_from_slice(&[JUMP, &distance.to_le_bytes()].concat());
     }
     Ok(shifted)
 }
 
-/// The position of the field with the address of a symbol. The constants are named as in elf(5).
-fn symbol_value(elf: &[u8], name: &str) -> Option<usize> {
+/// The position of a function in the vDSO. The constants are named as in elf(5).
+fn find_symbol(elf: &[u8], name: &str) -> Option<usize> {
     const E_SHOFF: usize = 40;
     const SECTION_BYTES: usize = 64;
     const SH_TYPE: usize = 4;
@@ -140,7 +144,7 @@ fn symbol_value(elf: &[u8], name: &str) -> Option<usize> {
     let name_of = |symbol| elf.get(names + read(symbol)?..)?.split(|byte| *byte == 0).next();
     let first = read(table + SH_OFFSET)?;
     let mut symbols = (first..first + read(table + SH_SIZE)?).step_by(SYMBOL_BYTES);
-    Some(symbols.find(|symbol| name_of(*symbol) == Some(name.as_bytes()))? + ST_VALUE)
+    read(symbols.find(|symbol| name_of(*symbol) == Some(name.as_bytes()))? + ST_VALUE)
 }
 
 #[expect(unsafe_code, reason = "rustix has no ptrace")]

@@ -1,5 +1,5 @@
-//! What a user did with the last release raises no feature level when it is done with this version,
-//! so the release can be installed again.
+//! The commands that a user knows from the last release raise no feature level in this version, so
+//! the release can be installed again.
 
 use std::fs;
 use std::process::Command;

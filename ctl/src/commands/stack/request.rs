@@ -10,7 +10,7 @@ use proto::control::{DeployStackRequest, DeployStackResponse, ObjectProblem, Res
 use seal::CREDENTIALS_CONTEXT;
 use types::access::ClientRole;
 use types::deployer::built_image;
-use types::image::ImageName;
+use types::image::{ImageName, Reference};
 use types::stack::STACK_IMAGE_LABEL;
 use types::{ChangePlan, ServiceSpec, StackSpec};
 
@@ -63,8 +63,8 @@ impl DeployFlags {
             project.rename_built_images(|service| {
                 let mut name = built_image(&stack, &service.name);
                 // The tag stays, so that lists and histories show which version runs.
-                let requested = service.spec.task.container.image.reference();
-                if let Some(tag) = requested.and_then(|image| image.tag()) {
+                let requested = service.image().parse::<Reference>().ok();
+                if let Some(tag) = requested.as_ref().and_then(Reference::tag) {
                     name = format!("{name}:{tag}");
                 }
                 (!no_build || !service.names_image).then_some(name)

@@ -86,7 +86,7 @@ pub(crate) async fn update(mut request: Request) -> Answer {
     update.image = image_options(&api, &request, requested_spec)?;
     // As in `create`, an attempt to pin the image that was not requested must not fail the update.
     let must_pin = api.take_failed_lookup(requested_spec)
-        || matches!(&update.to, UpdateTo::Spec(spec) if needs_pinning(&request, &stored.spec, spec));
+        || matches!(&update.to, UpdateTo::Spec(spec) if needs_pinning(&api, &request, &stored.spec, spec));
     let is_pinning_forced = update.image.no_resolve && must_pin;
     let mut first_attempt = update.clone();
     if is_pinning_forced {
@@ -132,6 +132,7 @@ fn pinned_image(spec: &types::ServiceSpec) -> Option<&Reference> {
 
 /// Whether the manager must pin the image of an update, even if the client has not requested that.
 fn needs_pinning(
+    api: &ControlApi,
     request: &Request,
     stored: &types::ServiceSpec,
     spec: &types::ServiceSpec,
@@ -144,7 +145,7 @@ fn needs_pinning(
     // The image would then seem to come from a registry, and not be copied to other nodes.
     let platforms = &spec.task.placement.platforms;
     let keeps_platforms = !platforms.is_empty() && *platforms == stored.task.placement.platforms;
-    keeps_platforms && request.api.machine.images.find(name).is_some()
+    keeps_platforms && (request.api.machine.images.find(name).is_some() || api.is_local_image(name))
 }
 
 /// The options for pinning the image. The request's credentials are stored with the service.

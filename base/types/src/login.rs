@@ -7,7 +7,7 @@ use std::fmt;
 use crate::SecretBytes;
 use crate::image::Reference;
 
-/// Whose login it is. Logins are tried in this order.
+/// The owner of a login. Logins are tried in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoginOwner {
     /// The user has sent it with a command.

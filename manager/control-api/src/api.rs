@@ -1,20 +1,27 @@
 //! The handle for all requests of users.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use event_log::EventLog;
+use parking_lot::Mutex;
 use seal::OpenKey;
 use store::{Action, EventRecord, Object, Propose, State, Store};
+use tokio::time::Instant;
 use trace::Span;
 use transport::Tls;
 use transport::authorize::Caller;
 use types::deployer::Confinement;
 use types::feature_level::TRACE_LEVEL;
+use types::image::Reference;
 use types::{Author, System, TraceContext, Version};
 
 use crate::current::Confirmations;
 use crate::{Error, LeaderRequests, MembershipStatus};
+
+/// Returns the ID of the image with this name in the image store of this machine.
+pub type OwnImages = Arc<dyn Fn(&Reference) -> Option<String> + Send + Sync>;
 
 /// Maximum number of retries after concurrent changes to the objects that a request reads.
 pub(crate) const STALE_RETRIES_MAX: usize = 8;
@@ -40,9 +47,9 @@ pub struct ControlApi {
     /// The client for registries; `None` if the nodes run no containers, so that images are unused.
     pub(crate) registry: Option<registry::Client>,
     /// Looks up images in the image store of this machine, if it has one.
-    pub(crate) own_images: Option<crate::OwnImages>,
-    /// See [`Self::digest_on_nodes`].
-    pub(crate) failed_lookups: Arc<crate::image::FailedLookups>,
+    pub(crate) own_images: Option<OwnImages>,
+    /// The names that clients have failed to pin, and when: see [`Self::digest_on_nodes`].
+    pub(crate) failed_lookups: Arc<Mutex<BTreeMap<Reference, Instant>>>,
     /// Reaches the ACME authorities that issue the certificates of routes, and resolves hosts.
     pub(crate) internet: Arc<dyn acme::Internet>,
     /// The minimum validity that users can set for node certificates.
@@ -123,7 +130,7 @@ impl ControlApi {
 
     /// Sets the lookup in this machine's image store, which has a new image before it is reported.
     #[must_use]
-    pub fn with_own_images(mut self, own_images: Option<crate::OwnImages>) -> Self {
+    pub fn with_own_images(mut self, own_images: Option<OwnImages>) -> Self {
         self.own_images = own_images;
         self
     }

@@ -122,7 +122,7 @@ impl ControlApi {
         }
         let logins = self.store.state().logins(None, name).map_err(Error::Seal)?;
         // The box keeps the future of this function small.
-        let reason = match Box::pin(self.ask_registry(client, name, &logins)).await {
+        let reason = match Box::pin(self.query_registry(client, name, &logins)).await {
             Some(Ok(_)) => return Ok(()),
             Some(Err(error)) => error.to_string(),
             None => format!("the registry {} does not respond", name.domain()),

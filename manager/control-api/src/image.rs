@@ -9,7 +9,6 @@ mod confined;
 mod fallback;
 mod logins;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,12 +42,6 @@ const OWN_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 const FAILED_LOOKUP_KEPT_FOR: Duration = Duration::from_secs(30);
 /// The repository under which an image without a name is pinned. It belongs to no public registry.
 const UNNAMED_REPOSITORY: &str = "localhost/unnamed";
-
-/// Returns the ID of the image with this name in the image store of this machine.
-pub type OwnImages = Arc<dyn Fn(&Reference) -> Option<String> + Send + Sync>;
-
-/// The names that clients have failed to pin, with the time of each failure.
-pub(crate) type FailedLookups = parking_lot::Mutex<BTreeMap<Reference, Instant>>;
 
 /// How the image of a service is resolved.
 #[derive(Clone, Debug, Default)]
@@ -93,7 +86,7 @@ impl ControlApi {
         };
         self.await_own_report(&name).await;
         let logins = self.logins(&name, stored, options)?;
-        let (failure, reason) = match self.ask_registry(client, &name, &logins).await {
+        let (failure, reason) = match self.query_registry(client, &name, &logins).await {
             Some(Ok(resolved)) => {
                 pin(spec, name, resolved);
                 return Ok(None);
@@ -116,8 +109,11 @@ impl ControlApi {
                 return Err(Error::Registry(format!("cannot look up image {name}: {reason}")));
             }
             Verdict::Lost => {
-                let reason = format!("{reason}; its latest version was {:.19}", known.digest);
-                return Err(Error::NoImage { image: name.to_string(), reason });
+                return Err(Error::Precondition(format!(
+                    "no node has the latest version of image {name} ({:.19}), and its registry does \
+                     not provide it ({reason}): build, load or pull it again",
+                    known.digest
+                )));
             }
         };
         let ImageTag { digest, platforms, .. } = known;
@@ -126,7 +122,7 @@ impl ControlApi {
     }
 
     /// Returns `None` if the registry does not answer in time.
-    pub(crate) async fn ask_registry(
+    pub(crate) async fn query_registry(
         &self,
         client: &registry::Client,
         name: &Reference,
@@ -171,6 +167,13 @@ impl ControlApi {
         failed.retain(|_, time| time.elapsed() < FAILED_LOOKUP_KEPT_FOR);
         failed.insert(name, Instant::now());
         None
+    }
+
+    /// Whether a pinned name is that of an image that was built or loaded in the swarm.
+    pub fn is_local_image(&self, name: &Reference) -> bool {
+        let state = self.store.state();
+        let tag = state.image_tag(name).filter(|tag| tag.origin == TagOrigin::Local);
+        tag.is_some_and(|tag| name.digest() == Some(&tag.digest))
     }
 
     /// Whether a client has just tried in vain to pin the image of this spec.

@@ -45,7 +45,7 @@ mod task;
 pub mod validate;
 mod volume_move;
 
-pub use api::ControlApi;
+pub use api::{ControlApi, OwnImages};
 pub use backup::{RestoreService, Restoring, SlotResult};
 pub use client::{ClientView, IssuedClient, NewClient};
 pub use cluster::{ClusterUpdate, ClusterView, RootRotationView};
@@ -55,7 +55,7 @@ pub use current::Unconfirmed;
 pub use error::{Error, ObjectProblem};
 pub use event_access::watch_as;
 pub use event_log::{Batch, EventStream};
-pub use image::{ImageOptions, OwnImages};
+pub use image::ImageOptions;
 pub use job::JobView;
 pub use join_token::{JoinTokenView, NewJoinToken};
 pub use leader::{LeaderRequests, LogStream};

@@ -16,7 +16,7 @@
 //! node brings along when it connects are ordered by their times.
 
 use std::cell::LazyCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use types::image::Reference;
 use types::image_tag::{ImageTag, TagOrigin};
@@ -30,9 +30,10 @@ const TAGS_MAX: usize = 8192;
 const TAGS_KEPT: usize = TAGS_MAX - 512;
 
 /// A tag in the description of a node.
-#[derive(Clone, Copy, PartialEq)]
 struct Reported<'a> {
     digest: &'a str,
+    /// All digests of the image. A push adds that of its compressed form.
+    digests: &'a [String],
     origin: TagOrigin,
     tagged_at: Timestamp,
 }
@@ -72,6 +73,14 @@ impl State {
         if old.is_some_and(has_had_image) {
             return;
         }
+        // A user can also name the digest of a version that another deployment has left behind.
+        let is_replaced = self
+            .image_tags
+            .get(&key)
+            .is_some_and(|known| known.origin == TagOrigin::Resolved && known.digest != digest);
+        if is_replaced && self.has_other_deployment_with_image(new) {
+            return;
+        }
         let tag = ImageTag {
             digest: digest.to_owned(),
             origin: TagOrigin::Resolved,
@@ -79,6 +88,13 @@ impl State {
             tagged_at: now,
         };
         self.image_tags.insert(key, tag);
+    }
+
+    fn has_other_deployment_with_image(&self, service: &Service) -> bool {
+        let others = self.services().filter(|other| other.id != service.id);
+        let of_stacks = self.stacks().flat_map(|stack| self.images_of_stack(stack));
+        let mut images = others.flat_map(|other| self.images_of_service(other)).chain(of_stacks);
+        images.any(|image| *image == service.spec.task.container.image)
     }
 
     fn record_reported_tags(&mut self, old: &Node, new: &Node, now: Timestamp) {
@@ -89,12 +105,21 @@ impl State {
         let deployed = LazyCell::new(|| self.latest_deployments());
         for (&name, tag) in &after {
             let known = table.get(name);
-            let is_same_image = known.is_some_and(|known| known.digest == tag.digest);
+            let of_same_image = known.filter(|known| tag.digests.contains(&known.digest));
+            let known_origin = of_same_image.map(|known| known.origin);
+            let is_same_image = of_same_image.is_some();
+            let unmoved = before.get(name).filter(|old| old.digest == tag.digest);
             let is_latest = match tag.origin {
-                _ if before.get(name) == Some(tag) => false,
+                _ if unmoved.is_some_and(|old| old.tagged_at == tag.tagged_at) => false,
+                // An upgraded node tells the origin that its older daemon has left out.
+                TagOrigin::Local if known_origin == Some(TagOrigin::Unknown) => true,
+                // The build of a pushed image was repeated. Its registry can still move the tag.
+                TagOrigin::Local if known_origin == Some(TagOrigin::Resolved) => false,
                 TagOrigin::Unknown => {
-                    let has_moved = before.get(name).is_none_or(|old| old.digest != tag.digest);
-                    is_live && has_moved && !is_same_image && !self.is_received(new, tag.digest)
+                    is_live
+                        && unmoved.is_none()
+                        && !is_same_image
+                        && !self.is_received(new, tag.digest)
                 }
                 TagOrigin::Resolved => false,
                 TagOrigin::Pulled if is_same_image => false,
@@ -119,16 +144,29 @@ impl State {
                 table.insert(name.to_owned(), entry);
             }
         }
-        // A tag ends when users have removed it from its last node, but not when that node is lost.
-        for &name in before.keys().filter(|name| is_live && !after.contains_key(*name)) {
-            let is_of_nodes = table.get(name).is_some_and(|tag| tag.origin != TagOrigin::Resolved);
-            let images = self.nodes().flat_map(|node| node.images());
-            if is_of_nodes && images.flat_map(|image| &image.names).all(|other| other != name) {
-                table.remove(name);
-            }
-        }
         drop(deployed);
         self.image_tags = table;
+        if is_live {
+            self.forget_removed_tags(
+                before.into_keys().filter(|name| !after.contains_key(name)).collect(),
+            );
+        }
+    }
+
+    /// A tag ends when users have removed it from its last node, but not when that node is lost.
+    fn forget_removed_tags(&mut self, mut removed: BTreeSet<&str>) {
+        removed.retain(|name| {
+            self.image_tags.get(*name).is_some_and(|tag| tag.origin != TagOrigin::Resolved)
+        });
+        for name in self.nodes().flat_map(|node| node.images()).flat_map(|image| &image.names) {
+            if removed.is_empty() {
+                return;
+            }
+            removed.remove(name.as_str());
+        }
+        for name in removed {
+            self.image_tags.remove(name);
+        }
     }
 
     /// For each tag, the service with that tag that was deployed last.
@@ -171,7 +209,15 @@ fn reported_tags(node: &Node) -> BTreeMap<&str, Reported<'_>> {
         let Some(digest) = image.digests.first() else { continue };
         for (name, known) in image.names_with_origin() {
             let tag = known.copied().unwrap_or_default();
-            tags.insert(name, Reported { digest, origin: tag.origin, tagged_at: tag.tagged_at });
+            tags.insert(
+                name,
+                Reported {
+                    digest,
+                    digests: &image.digests,
+                    origin: tag.origin,
+                    tagged_at: tag.tagged_at,
+                },
+            );
         }
     }
     tags

@@ -304,11 +304,10 @@ fn task_roundtrips() {
 fn a_login_without_a_registry_belongs_to_that_of_the_image() {
     let with_image = |mut service: types::Service, image: &str| {
         std::sync::Arc::make_mut(&mut service.spec.task).container.image = image.into();
-        proto::objects::Service::from(&service)
+        objects::Service::from(&service)
     };
     let service = types::Service::new(types::ServiceId::MIN, types::ServiceSpec::default());
-    let old =
-        proto::objects::Service { registry_auth: vec![7], ..with_image(service, "a.test/web") };
+    let old = objects::Service { registry_auth: vec![7], ..with_image(service, "a.test/web") };
     let migrated = types::Service::try_from(old).unwrap();
     // An older manager only reads `registry_auth`, which must not follow to another registry.
     assert_eq!(with_image(migrated.clone(), "a.test/db").registry_auth, [7]);

@@ -89,7 +89,7 @@ impl ControlApi {
             return Ok(name);
         }
         let Some(client) = &self.registry else { return Ok(untagged) };
-        let current = self.ask_registry(client, &tag, logins).await.and_then(Result::ok);
+        let current = self.query_registry(client, &tag, logins).await.and_then(Result::ok);
         Ok(if current.is_some_and(|current| current.digest == digest) { name } else { untagged })
     }
 

@@ -9,9 +9,9 @@
 //! | unknown | that of the service, or the newest on a node | warning | warning |
 
 use store::State;
-use types::Service;
 use types::image::Reference;
 use types::image_tag::{ImageTag, TagOrigin};
+use types::{Service, Timestamp};
 
 use super::node_images;
 
@@ -35,7 +35,7 @@ impl Failure {
     }
 }
 
-/// What a command does with the image that the swarm knows.
+/// The decision about the image that the swarm knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Use,
@@ -65,7 +65,16 @@ pub(super) fn known_image(
         Some(latest) if latest.origin == TagOrigin::Resolved => {
             Some(ImageTag { origin: latest.origin, ..of_stored.unwrap_or_else(|| latest.clone()) })
         }
-        Some(latest) => Some(latest.clone()),
+        // A lookup that has confirmed the image of a service leaves no trace in the table. So an
+        // image of a node only replaces one of the registry if it is not the older of the two.
+        Some(latest) => {
+            let is_kept = |present: &ImageTag| {
+                present.origin == TagOrigin::Resolved
+                    && (latest.origin == TagOrigin::Unknown
+                        || created(state, &latest.digest) < created(state, &present.digest))
+            };
+            of_stored.filter(is_kept).or_else(|| Some(latest.clone()))
+        }
         None => of_stored.or_else(of_any_service).or_else(|| newest_on_nodes(state, name)),
     }
 }
@@ -113,7 +122,14 @@ fn is_in_use(state: &State, name: &Reference, known: &ImageTag) -> bool {
 }
 
 pub(super) fn is_on_a_node(state: &State, digest: &str) -> bool {
-    node_images(state).flat_map(|image| &image.digests).any(|known| known == digest)
+    created(state, digest).is_some()
+}
+
+/// The creation time of an image, if a node has it.
+fn created(state: &State, digest: &str) -> Option<Timestamp> {
+    let copies =
+        node_images(state).filter(|image| image.digests.iter().any(|known| known == digest));
+    copies.map(|image| image.created).max()
 }
 
 fn newest_on_nodes(state: &State, name: &Reference) -> Option<ImageTag> {
@@ -127,8 +143,9 @@ fn newest_on_nodes(state: &State, name: &Reference) -> Option<ImageTag> {
 mod tests {
     use std::sync::Arc;
 
-    use types::node::{NodeDescription, NodeImage};
-    use types::{Node, NodeId, Platform, ServiceId, Timestamp};
+    use types::image_tag::NodeTag;
+    use types::node::{NodeDescription, NodeImage, NodeState};
+    use types::{Node, NodeId, Platform, ServiceId};
 
     use super::*;
     use crate::testing::{Fixture, service_named};
@@ -180,6 +197,23 @@ mod tests {
         fixture.insert(service(5, platforms)).await;
         assert_eq!(known(None), (digest(5), TagOrigin::Resolved));
         assert_eq!(known(Some(&earlier)), (digest(4), TagOrigin::Resolved));
+
+        // A user loads version 2 again, and its node reports that twice: it first has to be ready.
+        let mut node = Node::clone(fixture.store.state().node(NodeId::from_number(3)).unwrap());
+        node.status.state = NodeState::Ready;
+        for time in [1, 2] {
+            let tag = NodeTag { position: 0, origin: TagOrigin::Local, tagged_at: Timestamp(time) };
+            node.description.as_mut().unwrap().images[0].tags = vec![tag];
+            let Node { id, status, description, .. } = node.clone();
+            fixture
+                .api
+                .propose(vec![store::Action::NodeStatus { node: id, status, description }])
+                .await
+                .unwrap();
+        }
+        let from_registry = |version| service(version, vec![Platform::new("linux", "amd64")]);
+        assert_eq!(known(Some(&from_registry(1))), (digest(2), TagOrigin::Local));
+        assert_eq!(known(Some(&from_registry(3))), (digest(3), TagOrigin::Resolved));
     }
 
     #[tokio::test]

@@ -51,7 +51,10 @@ fn after(events: &str) -> State {
             [number, "pulls", letter] => ready(number, image(letter, TagOrigin::Pulled, "1")),
             [number, "has", letter] => ready(number, image(letter, TagOrigin::Unknown, "0")),
             [number, "prunes"] => node(number, NodeState::Ready, vec![]),
-            [number, "disconnects"] => node(number, NodeState::Down, vec![]),
+            [number, "disconnects"] => {
+                let present = state.node(NodeId::from_number(number.parse().unwrap())).unwrap();
+                node(number, NodeState::Down, present.images().to_vec())
+            }
             [number, "leaves"] => {
                 state.take(ObjectId::Node(NodeId::from_number(number.parse().unwrap())));
                 continue;
@@ -89,6 +92,8 @@ fn a_tag_means_its_latest_image_in_the_whole_swarm() {
         ("1 builds a at 10, deploy b", Some(("b", Resolved))),
         ("deploy a, 1 builds b at 20", Some(("b", Local))),
         ("deploy a, deploy b, deploy a", Some(("b", Resolved))),
+        ("1 has a, 1 disconnects, 1 builds a at 5", Some(("a", Local))),
+        ("1 builds a at 10, deploy a, 1 builds a at 30", Some(("a", Resolved))),
         ("deploy a, 1 pulls a, 1 prunes", Some(("a", Resolved))),
     ] {
         let state = after(events);

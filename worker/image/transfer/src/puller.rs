@@ -164,7 +164,7 @@ impl ImagePuller {
         let Ok(ImageName::Reference(name)) = task.spec.container.image.value() else {
             return Ok(());
         };
-        // Whoever may deploy an image of a registry must not take the tag of a local image with it.
+        // A deployer must not take the tag of a local image by deploying one of a registry.
         let untagged = task
             .spec
             .image_of_registry()

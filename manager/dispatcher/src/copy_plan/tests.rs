@@ -24,7 +24,10 @@ fn node(number: u8, words: &str) -> Node {
     let description = node.description.as_mut().unwrap();
     for word in words.split_whitespace() {
         match word {
-            "manager" => node.spec.role = NodeRole::Manager,
+            "manager" => {
+                node.spec.role = NodeRole::Manager;
+                node.role = NodeRole::Manager;
+            }
             "drained" => node.spec.availability = Availability::Drain,
             "down" => node.status.state = NodeState::Down,
             "unknown" => node.status.state = NodeState::Unknown,

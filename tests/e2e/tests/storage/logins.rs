@@ -124,7 +124,7 @@ fn logins_stay_with_their_registry() {
     }
     let first = swarm.publish(0, "1");
     let second = swarm.publish(1, "2");
-    let create = CREATE.replace("--network host", "--publish 8080:80");
+    let create = CREATE.replace("--network host", &format!("--publish 8080:{WEB_PORT}"));
     swarm.ctl(0, &format!("{create} --with-registry-auth {first}"));
 
     // The nodes have no login for the second registry, so this update is rolled back.
@@ -141,7 +141,8 @@ fn logins_stay_with_their_registry() {
     swarm.wait_versions(2, &["1"]);
 
     // During a trial, a new node needs both logins.
-    let trial = "service update --detach --with-registry-auth --update-steps 50%";
+    let trial =
+        "service update --detach --with-registry-auth --update-steps 50% --update-monitor 0s";
     swarm.ctl(0, &format!("{trial} --update-failure-action continue --image {second} web"));
     swarm.wait_versions(2, &["1", "2"]);
     swarm.lose(2);

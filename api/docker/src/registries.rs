@@ -199,6 +199,11 @@ pub(crate) async fn describe(request: Request) -> Answer {
     let describing = description(&client, &name, credentials.as_ref());
     let registry_failure = match tokio::time::timeout(DESCRIPTION_TIMEOUT, describing).await {
         Ok(Ok((descriptor, platforms))) => {
+            if let Some(cluster) = request.api.daemon.cluster() {
+                let digest = descriptor.digest.to_string();
+                let supported = platforms.iter().cloned().map(Into::into).collect();
+                cluster.record_lookup(&name.with_default_tag(), &digest, supported).await?;
+            }
             return ok(&json!({"Descriptor": descriptor, "Platforms": platforms}));
         }
         Ok(Err(cause)) => registry_error(&cause),

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use oci::manifest::{Document, PlatformFields};
 use registry::Credentials;
-use store::State;
+use store::{Action, State};
 use tokio::time::Instant;
 use types::image::{ImageName, Reference};
 use types::image_tag::{ImageTag, TagOrigin};
@@ -22,7 +22,7 @@ use types::login::Login;
 use types::node::NodeImage;
 use types::{Platform, Service, ServiceSpec};
 
-use self::fallback::{Failure, Verdict, known_image};
+use self::fallback::{Failure, Verdict, is_from_registry, known_image};
 pub(crate) use self::logins::{forget_unused_logins, store_login};
 use crate::validate::valid;
 use crate::{ControlApi, Error};
@@ -88,13 +88,18 @@ impl ControlApi {
         let logins = self.logins(&name, stored, options)?;
         let (failure, reason) = match self.query_registry(client, &name, &logins).await {
             Some(Ok(resolved)) => {
+                self.record_lookup(&name, &resolved.digest, resolved.platforms.clone()).await?;
                 pin(spec, name, resolved);
                 return Ok(None);
             }
             Some(Err(error)) => (Failure::of(&error), error.to_string()),
             None => (Failure::Other, format!("the registry {} does not respond", name.domain())),
         };
+        let refusal = || Error::Registry(format!("cannot look up image {name}: {reason}"));
         let Some(known) = self.await_report(|state| known_image(state, &name, stored)).await else {
+            if failure != Failure::Other && is_from_registry(&self.store.state(), &name) {
+                return Err(refusal());
+            }
             return Err(Error::NoImage { image: name.to_string(), reason });
         };
         let warning = match fallback::verdict(&self.store.state(), &name, &known, failure) {
@@ -105,9 +110,11 @@ impl ControlApi {
                 name.clone().without_digest(),
                 known.digest
             )),
-            Verdict::Refuse => {
-                return Err(Error::Registry(format!("cannot look up image {name}: {reason}")));
-            }
+            Verdict::Unavailable => Some(format!(
+                "the latest version of image {name} is only on nodes that are down: its tasks \
+                 cannot start until one of them returns"
+            )),
+            Verdict::Refuse => return Err(refusal()),
             Verdict::Lost => {
                 return Err(Error::Precondition(format!(
                     "no node has the latest version of image {name} ({:.19}), and its registry does \
@@ -119,6 +126,39 @@ impl ControlApi {
         let ImageTag { digest, platforms, .. } = known;
         pin(spec, name, Resolved { digest, platforms });
         Ok(warning)
+    }
+
+    /// Records that a registry has named an image for a tag, if the swarm has deployed that image
+    /// before. The store notices a new image by itself, but it cannot tell an earlier one from a
+    /// rollback, and an unchanged service is not written at all.
+    #[boxed::future]
+    pub async fn record_lookup(
+        &self,
+        name: &Reference,
+        digest: &str,
+        platforms: Vec<Platform>,
+    ) -> Result<(), Error> {
+        let state = self.store.state();
+        let is_outdated =
+            |known: &ImageTag| known.origin != TagOrigin::Resolved || known.digest != digest;
+        let was_deployed = || {
+            let mut images = state.kept_images().filter_map(|image| image.reference());
+            images.any(|image| image.is_same_tag(name) && image.digest() == Some(digest))
+        };
+        if name.digest().is_some()
+            || !state.image_tag(name).is_some_and(is_outdated)
+            || !was_deployed()
+        {
+            return Ok(());
+        }
+        let tag = ImageTag {
+            digest: digest.to_owned(),
+            origin: TagOrigin::Resolved,
+            platforms: for_placement(platforms),
+            tagged_at: self.system.now(),
+        };
+        let action = Action::TagLookup { name: name.canonical(), tag };
+        self.proposer.propose(vec![action]).await.map(drop).map_err(Error::from_propose)
     }
 
     /// Returns `None` if the registry does not answer in time.
@@ -158,10 +198,15 @@ impl ControlApi {
     pub async fn digest_on_nodes(&self, name: Reference) -> Option<String> {
         let name = name.with_default_tag();
         self.await_own_report(&name).await;
-        let known = self.await_report(|state| known_image(state, &name, None)).await?;
-        let verdict = fallback::verdict(&self.store.state(), &name, &known, Failure::Other);
-        if verdict == Verdict::Use || name.digest().is_some() {
-            return Some(known.digest);
+        let known = self.await_report(|state| known_image(state, &name, None)).await;
+        let state = self.store.state();
+        let verdict = |known| fallback::verdict(&state, &name, known, Failure::Other);
+        match &known {
+            Some(known) if name.digest().is_some() || verdict(known) == Verdict::Use => {
+                return Some(known.digest.clone());
+            }
+            None if !is_from_registry(&state, &name) => return None,
+            Some(_) | None => {}
         }
         let mut failed = self.failed_lookups.lock();
         failed.retain(|_, time| time.elapsed() < FAILED_LOOKUP_KEPT_FOR);

@@ -10,6 +10,8 @@
 //! node 2 is removed                                 no change: its copies have no tag
 //! a service gets web@C from the registry            web means C, resolved
 //! that service is rolled back to web@A              no change
+//! node 1 loads web as D                             web means D, local
+//! a lookup finds C again (`Action::TagLookup`)      web means C, resolved
 //! ```
 //!
 //! The log gives the order, so the clocks of connected nodes do not matter. Only the tags that a

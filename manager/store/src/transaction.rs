@@ -2,6 +2,7 @@
 
 use types::autoscale::Scaling;
 use types::deployment::Rollout;
+use types::image_tag::ImageTag;
 use types::network::{Endpoint, NetworkAttachment, PublishedPort};
 use types::node::{ManagerStatus, NodeDescription, NodeStatus};
 use types::{NetworkId, NodeId, ServiceId, TaskId, TaskState, TaskStatus, Timestamp, Version};
@@ -96,6 +97,8 @@ pub enum Action {
         /// New description from the agent; `None` keeps the stored one.
         description: Option<NodeDescription>,
     },
+    /// Records that a registry has named this image for a tag, which is given by its complete name.
+    TagLookup { name: String, tag: ImageTag },
     /// Makes a node the only manager, after a loss of quorum or from a backup. All other managers
     /// become workers, and their certificates lose the rights of a manager.
     Recover {

@@ -46,6 +46,9 @@ pub struct Action {
     /// Takes the place of the action. That is then one without an effect, for managers of earlier versions.
     #[prost(message, optional, tag = "290")]
     pub rollout: ::core::option::Option<ServiceRollout>,
+    /// Takes the place of the action too.
+    #[prost(message, optional, tag = "300")]
+    pub tag_lookup: ::core::option::Option<TagLookup>,
     #[prost(
         oneof = "action::Action",
         tags = "1, 2, 3, 4, 5, 6, 7, 80, 81, 140, 141, 160, 270"
@@ -85,6 +88,13 @@ pub mod action {
         #[prost(message, tag = "270")]
         Scale(super::ServiceScale),
     }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TagLookup {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub tag: ::core::option::Option<super::super::objects::v1::ImageTag>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ServiceRollout {

@@ -53,6 +53,7 @@ pub(super) fn check_plan(planner: &str, actions: &[Action], state: &State) {
             | Action::TaskConnect { .. }
             | Action::TaskDisconnect { .. }
             | Action::Recover { .. }
+            | Action::TagLookup { .. }
             | Action::NodeStatus { .. } => false,
         };
         assert!(allowed, "{planner} must not do {action:?}");

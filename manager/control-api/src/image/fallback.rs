@@ -11,6 +11,7 @@
 use store::State;
 use types::image::Reference;
 use types::image_tag::{ImageTag, TagOrigin};
+use types::node::NodeState;
 use types::{Service, Timestamp};
 
 use super::node_images;
@@ -41,6 +42,8 @@ pub(super) enum Verdict {
     Use,
     Warn,
     Refuse,
+    /// Only nodes that are down have the image.
+    Unavailable,
     /// No node has the image. An older one with the same tag is no substitute.
     Lost,
 }
@@ -65,8 +68,7 @@ pub(super) fn known_image(
         Some(latest) if latest.origin == TagOrigin::Resolved => {
             Some(ImageTag { origin: latest.origin, ..of_stored.unwrap_or_else(|| latest.clone()) })
         }
-        // A lookup that has confirmed the image of a service leaves no trace in the table. So an
-        // image of a node only replaces one of the registry if it is not the older of the two.
+        // An image of a node only replaces one of the registry if it is not the older of the two.
         Some(latest) => {
             let is_kept = |present: &ImageTag| {
                 present.origin == TagOrigin::Resolved
@@ -93,6 +95,7 @@ pub(super) fn verdict(
         (TagOrigin::Resolved, Failure::LoginRefused | Failure::LoginMissing)
         | (TagOrigin::Pulled, Failure::LoginRefused) => Verdict::Refuse,
         _ if !is_on_a_node(state, &known.digest) && !is_in_use(state, name, known) => Verdict::Lost,
+        (TagOrigin::Local, _) if !is_on_a_live_node(state, &known.digest) => Verdict::Unavailable,
         (TagOrigin::Local, _) => Verdict::Use,
         (TagOrigin::Resolved | TagOrigin::Pulled | TagOrigin::Unknown, _) => Verdict::Warn,
     }
@@ -125,6 +128,20 @@ pub(super) fn is_on_a_node(state: &State, digest: &str) -> bool {
     created(state, digest).is_some()
 }
 
+fn is_on_a_live_node(state: &State, digest: &str) -> bool {
+    let nodes = state.nodes().filter(|node| node.status.state != NodeState::Down);
+    nodes
+        .flat_map(|node| node.images())
+        .flat_map(|image| &image.digests)
+        .any(|known| known == digest)
+}
+
+/// Whether a service has any version of an image from its registry.
+pub(super) fn is_from_registry(state: &State, name: &Reference) -> bool {
+    let mut images = state.services().filter_map(|service| service.spec.task.image_of_registry());
+    images.any(|image| image.is_same_repository(name))
+}
+
 /// The creation time of an image, if a node has it.
 fn created(state: &State, digest: &str) -> Option<Timestamp> {
     let copies =
@@ -144,7 +161,7 @@ mod tests {
     use std::sync::Arc;
 
     use types::image_tag::NodeTag;
-    use types::node::{NodeDescription, NodeImage, NodeState};
+    use types::node::{NodeDescription, NodeImage};
     use types::{Node, NodeId, Platform, ServiceId};
 
     use super::*;
@@ -214,6 +231,9 @@ mod tests {
         let from_registry = |version| service(version, vec![Platform::new("linux", "amd64")]);
         assert_eq!(known(Some(&from_registry(1))), (digest(2), TagOrigin::Local));
         assert_eq!(known(Some(&from_registry(3))), (digest(3), TagOrigin::Resolved));
+        // The registry answers once more, with an image that a service has already.
+        fixture.api.record_lookup(&name(), &digest(5), vec![]).await.unwrap();
+        assert_eq!(known(None), (digest(5), TagOrigin::Resolved));
     }
 
     #[tokio::test]

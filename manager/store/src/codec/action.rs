@@ -62,17 +62,18 @@ pub(super) fn action_to_wire(action: &Action) -> wire::Action {
             scaling: Some(scaling.into()),
         }),
         Action::Rollout { service, version, rollout } => {
-            // Older daemons do not know the field `rollout`, and fail on an empty action. So they
-            // get one without effect on any task: desired states only rise, and NEW is the lowest.
-            let no_op = Action::TaskDesired { task: TaskId::MIN, desired: TaskState::New };
             return wire::Action {
                 rollout: Some(wire::ServiceRollout {
                     service_id: service.to_string(),
                     version: version.index,
                     rollout: Some(rollout.into()),
                 }),
-                ..action_to_wire(&no_op)
+                ..placeholder()
             };
+        }
+        Action::TagLookup { name, tag } => {
+            let lookup = wire::TagLookup { name: name.clone(), tag: Some(tag.into()) };
+            return wire::Action { tag_lookup: Some(lookup), ..placeholder() };
         }
         Action::NodeStatus { node, status, description } => {
             Wire::NodeStatus(wire::NodeStatusReport {
@@ -85,13 +86,22 @@ pub(super) fn action_to_wire(action: &Action) -> wire::Action {
             Wire::Recover(wire::Recovery { node_id: node.to_string(), member: Some(member.into()) })
         }
     };
-    wire::Action { action: Some(encoded), rollout: None }
+    wire::Action { action: Some(encoded), rollout: None, tag_lookup: None }
+}
+
+/// Older daemons know neither `rollout` nor `tag_lookup`, and fail on an empty action. So they get
+/// one without effect on any task: desired states only rise, and NEW is the lowest.
+fn placeholder() -> wire::Action {
+    action_to_wire(&Action::TaskDesired { task: TaskId::MIN, desired: TaskState::New })
 }
 
 pub(super) fn action_from_wire(message: wire::Action) -> Result<Action, DecodeError> {
-    // With a rollout, `action` is only a placeholder for older daemons.
+    // With these fields, `action` is only a placeholder for older daemons.
     if let Some(rollout) = message.rollout {
         return rollout_from_wire(rollout);
+    }
+    if let Some(wire::TagLookup { name, tag }) = message.tag_lookup {
+        return Ok(Action::TagLookup { name, tag: required("tag", tag)? });
     }
     Ok(match message.action.ok_or(DecodeError::Missing("action"))? {
         Wire::Create(object) => Action::Create(object_from_wire(*object)?),

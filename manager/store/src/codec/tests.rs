@@ -93,6 +93,10 @@ fn actions_roundtrip() {
                 replicas: 7,
                 scaling: types::autoscale::Scaling::default(),
             },
+            Action::TagLookup {
+                name: "a.test/web:1".into(),
+                tag: types::image_tag::ImageTag::default(),
+            },
             Action::Recover {
                 node: node().id,
                 member: types::node::ManagerStatus { raft_id: 5, addr: "10.0.0.1:2377".into() },

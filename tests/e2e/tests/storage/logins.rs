@@ -167,16 +167,24 @@ fn services_outlive_their_logins() {
     swarm.publish(0, "2");
     swarm.ctl(0, &format!("{CREATE} --with-registry-auth {name}"));
     let pinned = swarm.pinned_image();
+    // A local image takes the tag, until the registry confirms the image of the service.
+    let archive = swarm.lab.dir().join("local.tar");
+    write_example_image(&swarm.lab.programs().web, "0", &archive).unwrap();
+    swarm.ctl(0, &format!("image load {}", archive.display()));
+    swarm.ctl(0, &format!("tag web:0 {name}"));
+    let update = format!("service update --image {name} web");
+    swarm.ctl(0, &update);
     swarm.publish(0, "3");
     let swarm_login = || swarm.lab.node(0).ctl_command(&["registry", "login"]);
     swarm.registries[0].login(&mut swarm_login()).unwrap();
     swarm.registries[0].replace_user(Account::BOB).unwrap();
 
-    let update = format!("service update --image {name} web");
     let error = swarm.ctl(1, &update);
     let refused = "refused your login and the login of the service and the login of the swarm";
     assert!(error.contains(refused), "{error}");
     assert_eq!(swarm.pinned_image(), pinned);
+    let new_tag = swarm.ctl(1, &update.replace(":latest", ":next"));
+    assert!(new_tag.contains("cannot look up image"), "{new_tag}");
     // This also proves that the log of a registry shows a login that is not its own.
     assert!(!swarm.registries[0].refused_logins(&swarm.lab).is_empty());
     let report = swarm.lab.node(0).finish("doctor", "").text();

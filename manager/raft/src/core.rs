@@ -158,9 +158,7 @@ impl Core {
         let members = BTreeMap::from([(self.shared.member_id(), BasicNode::new(addr))]);
         self.raft.initialize(members).await.map_err(|error| match error {
             RaftError::APIError(InitializeError::NotAllowed(_)) => Error::AlreadyInitialized,
-            RaftError::APIError(InitializeError::NotInMembers(cause)) => {
-                Error::Failed { reason: cause.to_string() }
-            }
+            RaftError::APIError(cause) => Error::Failed { reason: cause.to_string() },
             RaftError::Fatal(fatal) => fatal_error(&fatal),
         })
     }
@@ -173,18 +171,17 @@ impl Core {
 
     /// Enables or disables openraft's timer, which starts elections.
     pub(crate) fn set_election_timer_enabled(&self, enabled: bool) {
-        self.raft.runtime_config().tick(enabled);
+        let switches = self.raft.runtime_config();
+        // Setting a switch wakes openraft, even if the value stays the same.
+        if switches.is_elect_enabled() != enabled {
+            switches.elect(enabled);
+        }
     }
 
     /// Sends a heartbeat to all members, as leader.
     pub(crate) async fn send_heartbeat(&self) {
         // This only fails if the member has stopped, which its status shows.
         drop(self.raft.trigger().heartbeat().await);
-    }
-
-    /// Prevents this member from starting elections.
-    pub(crate) fn forbid_elections(&self) {
-        self.raft.runtime_config().elect(false);
     }
 
     /// Proposes `data` as leader. Returns after it was applied locally.
@@ -239,7 +236,7 @@ impl Core {
 
     /// Stops all tasks of openraft.
     pub(crate) async fn shutdown(&self) {
-        if let Err(error) = self.raft.shutdown().await {
+        if let Err(error) = self.raft.try_shutdown().await {
             tracing::warn!(%error, "Raft member did not stop cleanly");
         }
     }
@@ -251,6 +248,9 @@ fn config(options: &Options) -> Result<Arc<Config>, Error> {
         heartbeat_interval: options.heartbeat_ms,
         election_timeout_min: options.election_min_ms,
         election_timeout_max: options.election_max_ms,
+        // The module `observer` sends the heartbeats, and enables elections when they are needed.
+        enable_tick: false,
+        enable_elect: false,
         // Prevents a member that returns after a partition from disturbing the others.
         enable_pre_vote: Some(true),
         // A restarted leader must be elected again: only an entry of its new term proves which
@@ -264,7 +264,7 @@ fn config(options: &Options) -> Result<Arc<Config>, Error> {
         // snapshot interval, so that a follower no longer lags after receiving a snapshot.
         replication_lag_threshold: options.snapshot_interval * 2,
         // Short initial delays, for a peer that has restarted.
-        backoff: "20ms 50ms 100ms ...500ms".to_owned(),
+        backoff: Some("20ms 50ms 100ms ...500ms".to_owned()),
         ..Config::default()
     };
     // Of the values above, openraft only checks how the minimum election timeout relates to others.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use openraft::vote::RaftLeaderId as _;
 use openraft::{BasicNode, EntryPayload};
 use proto::raft as pb;
@@ -138,12 +138,15 @@ pub(crate) fn append_to_pb(
 /// Converts a follower's response. The inner error means that it has rejected the entries.
 pub(crate) fn append_result_from_pb(
     response: pb::AppendEntriesResponse,
-) -> Result<StreamAppendResult<TypeConfig>, Malformed> {
+) -> Result<AppendResult<TypeConfig>, Malformed> {
     use pb::append_entries_response::Outcome;
     match required(response.outcome, "outcome")? {
         Outcome::Matched(matched) => Ok(Ok(matched.last.map(log_id_from_pb))),
-        Outcome::Conflict(id) => Ok(Err(StreamAppendError::Conflict(log_id_from_pb(id)))),
-        Outcome::HigherVote(vote) => Ok(Err(StreamAppendError::HigherVote(vote_from_pb(vote)))),
+        // Without a hint, the leader finds the last common entry by a binary search.
+        Outcome::Conflict(id) => {
+            Ok(Err(AppendError::Conflict { log_id: log_id_from_pb(id), hint: None }))
+        }
+        Outcome::HigherVote(vote) => Ok(Err(AppendError::HigherVote(vote_from_pb(vote)))),
     }
 }
 

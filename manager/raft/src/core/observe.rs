@@ -6,9 +6,10 @@ use std::time::Duration;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::error::Fatal;
+use openraft::metrics::RaftServerMetrics;
 use tokio::time::Instant;
 
-use super::Core;
+use super::{Core, TypeConfig};
 use crate::{Member, MemberState, Status};
 
 /// The metrics of openraft at one moment. Maps and sets contain members by their ID.
@@ -120,16 +121,23 @@ impl Core {
 
     /// Waits until leadership, membership or health may have changed.
     pub(crate) async fn wait_for_change(&self, watch: &mut MetricsWatch) {
-        if watch.0.changed().await.is_err() {
-            // Consensus has ended, possibly by a panic, which the metrics do not show. Returning
-            // would make the caller spin. Its timer still wakes it to publish the failure.
-            self.shared.set_ended();
-            std::future::pending::<()>().await;
+        while watch.receiver.changed().await.is_ok() {
+            let mut latest = watch.receiver.borrow_watched().clone();
+            // On a follower, this time changes with every message of the leader.
+            latest.last_leader_contact = None;
+            if watch.reported.as_ref() != Some(&latest) {
+                watch.reported = Some(latest);
+                return;
+            }
         }
+        // Consensus has ended, possibly by a panic, which the metrics do not show. Returning
+        // would make the caller spin. Its timer still wakes it to publish the failure.
+        self.shared.set_ended();
+        std::future::pending::<()>().await;
     }
 
     pub(crate) fn watch_metrics(&self) -> MetricsWatch {
-        MetricsWatch(self.raft.server_metrics())
+        MetricsWatch { receiver: self.raft.server_metrics(), reported: None }
     }
 
     /// Waits until the metrics satisfy `condition`. Returns whether they did within `timeout`.
@@ -152,12 +160,11 @@ impl Core {
 }
 
 /// Notified of changes in leadership, membership and health.
-pub(crate) struct MetricsWatch(
-    openraft::alias::WatchReceiverOf<
-        super::TypeConfig,
-        openraft::metrics::RaftServerMetrics<super::TypeConfig>,
-    >,
-);
+pub(crate) struct MetricsWatch {
+    receiver: openraft::alias::WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
+    /// The metrics at the last change that [`Core::wait_for_change`] has reported.
+    reported: Option<RaftServerMetrics<TypeConfig>>,
+}
 
 /// Derives the status, without the timeout factor. A leader only counts as such while a quorum has
 /// responded in time. A follower only names a leader whose heartbeats arrive (`has_contact`).

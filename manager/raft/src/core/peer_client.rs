@@ -1,7 +1,8 @@
 //! Client for other members, used by openraft.
 //!
 //! Each member has one connection per [`Lane`], so that entries and snapshots cannot delay
-//! heartbeats and votes. `SharedState::timeouts` scales the time limits on slow networks.
+//! heartbeats and votes. `SharedState::timeouts` scales the time limits on slow networks. Every
+//! call needs such a limit, because openraft waits for its end, even after it has stopped leading.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderError,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderError,
     TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend, RPCTypes, RaftNetworkFactory};
@@ -48,7 +49,7 @@ const BYTES_PER_EXTENSION: usize = 8 << 20;
 type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
 type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 type BoxStream<'a, T> = Pin<Box<dyn Stream<Item = T> + Send + 'a>>;
-type AppendResults<'a> = BoxStream<'a, RpcResult<StreamAppendResult<TypeConfig>>>;
+type AppendResults<'a> = BoxStream<'a, RpcResult<AppendResult<TypeConfig>>>;
 
 /// Creates the [`PeerClient`]s that openraft requests: several for each other member.
 pub(crate) struct PeerFactory {
@@ -158,7 +159,7 @@ impl PeerClient {
             to: self.target,
             vote: Some(codec::vote_to_pb(&rpc.vote)),
             last_log_id: rpc.last_log_id.as_ref().map(codec::log_id_to_pb),
-            leadership_transfer: rpc.leadership_transfer,
+            leadership_transfer: rpc.leadership_transfer_from.is_some(),
         };
         let peers = self.peers.clone();
         let shared = Arc::clone(&self.shared);
@@ -199,7 +200,7 @@ impl PeerClient {
         &mut self,
         rpc: &AppendEntriesRequest<TypeConfig>,
         timeout: Duration,
-    ) -> RpcResult<StreamAppendResult<TypeConfig>> {
+    ) -> RpcResult<AppendResult<TypeConfig>> {
         let mut request = codec::append_to_pb(self.target, rpc);
         // Only the leader can measure which members respond, and how slow the network is.
         request.unreachable = self.shared.outages.unreachable(Instant::now()).into_iter().collect();
@@ -254,8 +255,8 @@ impl PeerClient {
 
     /// Opens a stream that pipelines requests with entries.
     ///
-    /// Connects only when there is a request. openraft applies its backoff before it yields the
-    /// first request, so connecting earlier would bypass the backoff.
+    /// Connects only when there is a request, because the member does not accept the stream before
+    /// the first one has identified the sender.
     async fn open_stream<'s, S>(&'s mut self, mut input: S) -> RpcResult<AppendResults<'s>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
@@ -306,7 +307,7 @@ impl PeerClient {
         addr: &str,
         responses: &mut Streaming<pb::AppendEntriesResponse>,
         unanswered: &AtomicUsize,
-    ) -> RpcResult<Option<StreamAppendResult<TypeConfig>>> {
+    ) -> RpcResult<Option<AppendResult<TypeConfig>>> {
         let received = self.receive(addr, responses, unanswered).await;
         let Some(outcome) = received.transpose() else { return Ok(None) };
         let response = self.record_outcome(RPCTypes::AppendEntries, Lane::Entries, outcome)?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::StreamExt as _;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest, VoteRequest,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest,
 };
 use proto::raft as pb;
 use proto::rpc::{Responses, Streaming};
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::shared_state::SharedState;
-use super::types::TypeConfig;
+use super::types::{TypeConfig, Vote};
 use super::{Ballot, Core, codec};
 use crate::snapshot::Snapshot;
 use crate::transport::removed_status;
@@ -97,7 +97,11 @@ impl Core {
             codec::required_vote(request.vote)?,
             request.last_log_id.map(codec::log_id_from_pb),
         );
-        vote_request.leadership_transfer = request.leadership_transfer;
+        if request.leadership_transfer {
+            let reading = self.raft.with_raft_state(|state| *state.vote_ref());
+            let own_vote = reading.await.map_err(unavailable)?;
+            vote_request.leadership_transfer_from = predecessor(&vote_request.vote, own_vote);
+        }
         let response = match ballot {
             Ballot::PreVote => self.raft.pre_vote(vote_request).await.map_err(unavailable)?,
             Ballot::Vote => self.raft.vote(vote_request).await.map_err(unavailable)?,
@@ -171,6 +175,16 @@ impl Core {
     }
 }
 
+/// The leader that has transferred its leadership to `successor`, if this member still follows it.
+///
+/// openraft ignores a leader's lease only for the successor of that leader. The request does not
+/// name the leader, but a successor always asks for the next term. A delayed request therefore
+/// cannot end the lease of a leader in a later term.
+fn predecessor(successor: &Vote, own_vote: Vote) -> Option<Vote> {
+    let is_next_term = own_vote.leader_id.term.checked_add(1) == Some(successor.leader_id.term);
+    (own_vote.committed && is_next_term).then_some(own_vote)
+}
+
 /// Converts a request for openraft. A committed vote shows that it is from a leader: then this also
 /// records the contact, and the timeout factor and unreachable members of a heartbeat.
 fn receive_append(
@@ -195,12 +209,30 @@ fn receive_append(
     })
 }
 
-fn append_response(result: StreamAppendResult<TypeConfig>) -> pb::AppendEntriesResponse {
+fn append_response(result: AppendResult<TypeConfig>) -> pb::AppendEntriesResponse {
     use pb::append_entries_response::Outcome;
     let outcome = match result {
         Ok(last) => Outcome::Matched(pb::Matched { last: last.as_ref().map(codec::log_id_to_pb) }),
-        Err(StreamAppendError::Conflict(id)) => Outcome::Conflict(codec::log_id_to_pb(&id)),
-        Err(StreamAppendError::HigherVote(vote)) => Outcome::HigherVote(codec::vote_to_pb(&vote)),
+        Err(AppendError::Conflict { log_id, .. }) => {
+            Outcome::Conflict(codec::log_id_to_pb(&log_id))
+        }
+        Err(AppendError::HigherVote(vote)) => Outcome::HigherVote(codec::vote_to_pb(&vote)),
     };
     pb::AppendEntriesResponse { outcome: Some(outcome) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn transfer_ends_only_the_lease_of_the_previous_term() {
+        let successor = Vote::new(5, 2);
+        let leader = Vote::new_committed(4, 1);
+        assert_eq!(predecessor(&successor, leader), Some(leader));
+        assert_eq!(predecessor(&successor, Vote::new(4, 1)), None, "a candidate has no lease");
+        for term in [3, 5, u64::MAX] {
+            assert_eq!(predecessor(&successor, Vote::new_committed(term, 1)), None, "{term}");
+        }
+    }
 }

@@ -1,6 +1,7 @@
 //! The loop that observes a member: it publishes the status, sends the heartbeats of a leader, and
-//! switches openraft's election timer on and off. That timer wakes five times in each heartbeat
-//! interval, so it only runs when an election may be necessary.
+//! switches openraft's election timer on and off. That timer only runs while the leader is silent.
+//! openraft cannot decide this alone: it does not see the chunks of a snapshot arrive, and a
+//! running timer would not notice that the timeouts have become shorter.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,10 +31,6 @@ pub(super) async fn run(inner: Arc<Inner>, status_sender: watch::Sender<Status>)
     let mut own_removal = inner.shared.own_removal();
     let mut heartbeat = Schedule { due_at: Instant::now(), is_delayed: false, applied: 0 };
     loop {
-        // A removed member must not disturb its former group.
-        if *own_removal.borrow_and_update() {
-            inner.core.forbid_elections();
-        }
         let status = inner.refresh_status();
         let wake_at = if inner.core.leads() {
             inner.send_due_heartbeat(&status, &mut heartbeat).await
@@ -115,7 +112,9 @@ impl Inner {
         let now = Instant::now();
         let contact = status.leader.and_then(|leader| self.shared.last_contact_with(leader));
         let lease_end = contact.map(|time| time + timeouts.lease()).filter(|until| *until > now);
-        self.core.set_election_timer_enabled(lease_end.is_none());
+        // A removed member must not disturb its former group.
+        let is_removed = status.condition == MemberState::Removed;
+        self.core.set_election_timer_enabled(lease_end.is_none() && !is_removed);
         // Without a lease, this only polls for a leader, so the interval is not scaled.
         lease_end.unwrap_or_else(|| now + Duration::from_millis(self.options.heartbeat_ms))
     }

@@ -12,15 +12,15 @@ mod recovery;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use harness::{Group, Node, TIMEOUT, UNJOINED_ID};
 use swarm_raft::{Error, MemberState};
 use tokio::task::JoinSet;
 
-/// Time limit for a change of leader. With the default options, an election starts at most 800 ms
-/// after the last heartbeat; the rest is a margin for a slow machine.
-const FAILOVER_MAX: Duration = Duration::from_millis(1_500);
+/// A timeout that outlasts every test. A test that passes with it has not waited for that timeout.
+/// The durations themselves are checked in simulated time, by the package `swarm-tests`.
+const NEVER_MS: u64 = 3_600_000;
 /// The default of `Options::proposal_bytes_max`, 1.5 MiB.
 const PROPOSAL_BYTES_MAX: usize = 1_536 << 10;
 
@@ -87,15 +87,12 @@ fn proposals_run_in_parallel() {
 #[test]
 fn remaining_members_elect_a_leader_after_a_crash() {
     run(async {
-        let mut group = Group::new(3).await;
+        let mut group = Group::with_options(3, |options| options.leader_wait_ms = NEVER_MS).await;
         group.nodes[0].propose("before").await;
         let leader = group.take_leader().await;
         let old_leader_id = leader.id();
-        let killed_at = Instant::now();
         let dead = leader.kill().await;
         group.nodes[0].propose("after").await;
-        let gap = killed_at.elapsed();
-        assert!(gap < FAILOVER_MAX, "{gap:?}");
         assert_eq!(group.wait_converged(2).await, ["before", "after"]);
         let position = group.wait_for_leader().await;
         let status = group.nodes[position].status();
@@ -112,7 +109,12 @@ fn remaining_members_elect_a_leader_after_a_crash() {
 #[test]
 fn partitioned_leader_rejects_proposals_and_rejoins() {
     run(async {
-        let mut group = Group::new(3).await;
+        // A leader without a quorum must refuse a proposal without waiting for these timeouts.
+        let mut group = Group::with_options(3, |options| {
+            options.leader_wait_ms = NEVER_MS;
+            options.proposal_timeout_ms = NEVER_MS;
+        })
+        .await;
         group.nodes[0].propose("before").await;
         let leader = group.take_leader().await;
         leader.partition();
@@ -121,10 +123,8 @@ fn partitioned_leader_rejects_proposals_and_rejoins() {
 
         leader.wait("steps down", |status| !status.is_leader).await;
         assert_eq!(leader.status().leader, None);
-        let started_at = Instant::now();
         let refused = leader.raft.propose(b"lost".to_vec()).await;
         assert!(matches!(refused, Err(Error::NoLeader)), "{refused:?}");
-        assert!(started_at.elapsed() < FAILOVER_MAX, "{:?}", started_at.elapsed());
         let barrier = leader.raft.read_barrier().await;
         assert!(barrier.is_err(), "a partitioned leader cannot confirm a read");
 
@@ -262,16 +262,21 @@ fn large_states_and_proposals_are_replicated() {
 #[test]
 fn leadership_transfer_is_immediate() {
     run(async {
-        let group = Group::new(3).await;
+        // No lease and no election timeout ends, so only a transfer can change the leader.
+        let group = Group::with_options(3, |options| {
+            options.election_min_ms = NEVER_MS;
+            options.election_max_ms = NEVER_MS + 1;
+        })
+        .await;
         for round in 0..3 {
             let leader = group.wait_for_leader().await;
+            let term = group.nodes[leader].status().term;
             let successor = group.nodes[group.follower_of(leader)].id();
-            let started_at = Instant::now();
             group.nodes[leader].raft.transfer_leadership(Some(successor)).await.unwrap();
             group.nodes[leader].propose(&format!("{round}")).await;
-            assert!(started_at.elapsed() < FAILOVER_MAX, "{:?}", started_at.elapsed());
             let new_leader = group.wait_for_leader().await;
             assert_eq!(group.nodes[new_leader].id(), successor);
+            assert_eq!(group.nodes[new_leader].status().term, term + 1);
         }
         // Only the leader can transfer, and with `None` it selects the successor itself.
         let leader = group.wait_for_leader().await;
@@ -380,7 +385,7 @@ fn denied_proposal_reports_the_removal() {
 fn proposals_without_quorum_fail() {
     run(async {
         let mut group = Group::with_options(3, |options| {
-            options.proposal_timeout_ms = 3_000;
+            options.proposal_timeout_ms = NEVER_MS;
             options.leader_wait_ms = 1_000;
         })
         .await;
@@ -389,11 +394,8 @@ fn proposals_without_quorum_fail() {
         let dead = [leader.kill().await, other.kill().await];
         let alone = group.nodes.remove(0);
         alone.wait("loses the leader", |status| status.leader.is_none()).await;
-        let started_at = Instant::now();
         let refused = alone.raft.propose(b"x".to_vec()).await;
         assert!(matches!(refused, Err(Error::NoLeader)), "{refused:?}");
-        // The call fails after `leader_wait_ms`, well before `proposal_timeout_ms`.
-        assert!(started_at.elapsed() < Duration::from_secs(2), "{:?}", started_at.elapsed());
         group.nodes.push(alone);
         for node in dead {
             group.nodes.push(Node::restart(node).await);

@@ -3,8 +3,6 @@
 //! A `Node` is a running member with its server. `wait_for_leader` returns the leader's position in
 //! `group.nodes`, and `wait_converged(n)` asserts that all members apply the same `n` commands.
 
-use std::time::{Duration, Instant};
-
 use swarm_raft::{Error, Member, Status};
 
 use super::harness::{Group, Node, UNJOINED_ID};
@@ -112,10 +110,10 @@ fn unreachable_member_cannot_be_added() {
         assert!(matches!(refused, Err(Error::Unreachable { .. })), "{refused:?}");
         // Accepts connections but never responds.
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let started_at = Instant::now();
         let refused = raft.add_member(UNJOINED_ID, &silent.local_addr().unwrap().to_string()).await;
         assert!(matches!(refused, Err(Error::Unreachable { .. })), "{refused:?}");
-        assert!(started_at.elapsed() < Duration::from_secs(3), "the default limit is 5 s");
+        let message = refused.unwrap_err().to_string();
+        assert!(message.contains("500ms"), "the configured limit applies: {message}");
         // Member 6 responds at the address that is given for the new member.
         let other = group.unjoined_node(6).await;
         let refused = raft.add_member(UNJOINED_ID, &other.addr.to_string()).await;

@@ -1,6 +1,7 @@
 //! Errors of this crate, and their representation in messages between members.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use proto::raft as pb;
 
@@ -93,6 +94,16 @@ pub enum Error {
 }
 
 impl Error {
+    /// Sets the duration in an error that reports one.
+    pub(crate) fn with_waited(self, waited: Duration) -> Self {
+        let waited_ms = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX);
+        match self {
+            Self::Indeterminate { .. } => Self::Indeterminate { waited_ms },
+            Self::Timeout { what, .. } => Self::Timeout { what, waited_ms },
+            other => other,
+        }
+    }
+
     /// Converts the error for another member, which receives only its kind and its text. Refusals
     /// that name another leader are not errors of this type: the module `propose` creates them.
     pub(crate) fn to_refusal(&self) -> pb::Refusal {
@@ -124,6 +135,7 @@ impl Error {
 
     /// Converts the error of another member. `subject` is the ID that was to be added or removed,
     /// otherwise 0. Durations, counts and addresses are not transmitted, so they are zero or empty.
+    /// The caller sets the time that it has waited itself, with [`Self::with_waited`].
     pub(crate) fn from_refusal(refusal: pb::Refusal, subject: u64) -> Self {
         use pb::refusal::Reason;
         match refusal.reason() {

@@ -41,7 +41,7 @@ const SUPERSEDED_GRACE: Duration = Duration::from_millis(500);
 /// The leader has this much less time than the member that forwards a call, so that its response
 /// arrives in time.
 const FORWARD_MARGIN: Duration = Duration::from_millis(200);
-/// The error for an unknown result. [`with_waited`] sets its duration before a caller sees it.
+/// The error for an unknown result. [`Error::with_waited`] sets its duration for the caller.
 const INDETERMINATE: Error = Error::Indeterminate { waited_ms: 0 };
 
 /// A proposal that was committed and applied on this member.
@@ -102,7 +102,7 @@ impl Raft {
             Err(CoreError::NotLeader(_) | CoreError::NoQuorum | CoreError::InProgress) => {
                 Err(Error::NoLeader)
             }
-            Err(CoreError::Indeterminate) => Err(with_waited(INDETERMINATE, started.elapsed())),
+            Err(CoreError::Indeterminate) => Err(INDETERMINATE.with_waited(started.elapsed())),
             Err(CoreError::Invalid(reason)) => Err(Error::Refused { reason }),
             Err(CoreError::Failed(reason)) => Err(Error::Failed { reason }),
         }
@@ -154,7 +154,7 @@ impl Inner {
             self.check_running()?;
             let time_left = time_limit.saturating_sub(started.elapsed());
             if time_left.is_zero() {
-                return Err(with_waited(on_timeout, time_limit));
+                return Err(on_timeout.with_waited(time_limit));
             }
             let term = self.status.borrow().term;
             let outcome = attempt(time_left).await;
@@ -164,7 +164,7 @@ impl Inner {
                 Attempt::Failed(error) => {
                     // A stopped member returns its own error, whatever openraft reports.
                     self.check_running()?;
-                    return Err(with_waited(error, started.elapsed()));
+                    return Err(error.with_waited(started.elapsed()));
                 }
                 Attempt::Again(rejected_by) => {
                     no_quorum_since = None;
@@ -455,15 +455,5 @@ fn refusal_from_error(error: CoreError) -> pb::Refusal {
         CoreError::Invalid(reason) => refusal(Reason::Unspecified, &reason, None),
         // The entry may have been written before the member failed.
         CoreError::Failed(reason) => refusal(Reason::Indeterminate, &reason, None),
-    }
-}
-
-/// Sets the duration in an error that reports one.
-fn with_waited(error: Error, waited: Duration) -> Error {
-    let waited_ms = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX);
-    match error {
-        Error::Indeterminate { .. } => Error::Indeterminate { waited_ms },
-        Error::Timeout { what, .. } => Error::Timeout { what, waited_ms },
-        other => other,
     }
 }

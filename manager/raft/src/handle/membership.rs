@@ -217,9 +217,11 @@ impl Inner {
         Ok(())
     }
 
-    /// Commits a change. While another one is in progress, tries again until `deadline`. The
-    /// time that was spent is not measured, so a timeout reports zero.
+    /// Commits a change. While another one is in progress, tries again until `deadline`.
     async fn change(&self, change: MembershipChange, deadline: Instant) -> Result<(), Error> {
+        let started_at = Instant::now();
+        let timeout =
+            |what| Error::Timeout { what, waited_ms: 0 }.with_waited(started_at.elapsed());
         loop {
             let time_left = deadline.saturating_duration_since(Instant::now());
             match with_timeout(time_left, self.core.change(change.clone())).await {
@@ -227,7 +229,7 @@ impl Inner {
                 Err(CoreError::InProgress) => tokio::time::sleep(RETRY_PAUSE.min(time_left)).await,
                 Err(CoreError::NotLeader(_) | CoreError::NoQuorum) => return Err(Error::NoLeader),
                 Err(CoreError::Indeterminate) => {
-                    return Err(Error::Timeout { what: "the membership change", waited_ms: 0 });
+                    return Err(timeout("the membership change"));
                 }
                 Err(CoreError::Invalid(reason)) => return Err(Error::Refused { reason }),
                 Err(CoreError::Failed(reason)) => {
@@ -236,7 +238,7 @@ impl Inner {
                 }
             }
             if Instant::now() >= deadline {
-                return Err(Error::Timeout { what: "another membership change", waited_ms: 0 });
+                return Err(timeout("another membership change"));
             }
         }
     }
@@ -331,25 +333,27 @@ impl Inner {
         let member = Some(crate::transport::member_to_pb(id, addr));
         let request = pb::AddMemberRequest { member, forwarded };
         let timeout_ms = self.options.health_check_ms + self.options.catch_up_timeout_ms;
+        let sent_at = Instant::now();
         let response = self
             .peers
             .call(remote, Lane::Entries, Duration::from_millis(timeout_ms), |client| async move {
                 client.add_member(request).await
             })
             .await;
-        self.membership_response(response, remote, id)
+        self.membership_response(response, remote, id, sent_at.elapsed())
     }
 
     async fn forward_remove(&self, remote: &str, id: u64) -> Result<(), Error> {
         let request = pb::RemoveMemberRequest { id, forwarded: true };
         let timeout = Duration::from_millis(self.options.proposal_timeout_ms);
+        let sent_at = Instant::now();
         let response = self
             .peers
             .call(remote, Lane::Entries, timeout, |client| async move {
                 client.remove_member(request).await
             })
             .await;
-        self.membership_response(response, remote, id)
+        self.membership_response(response, remote, id, sent_at.elapsed())
     }
 
     fn membership_response(
@@ -357,11 +361,12 @@ impl Inner {
         response: Result<pb::MembershipResponse, CallError>,
         remote: &str,
         id: u64,
+        waited: Duration,
     ) -> Result<(), Error> {
         match response {
             Ok(pb::MembershipResponse { refusal: None, .. }) => Ok(()),
             Ok(pb::MembershipResponse { refusal: Some(refusal), .. }) => {
-                Err(Error::from_refusal(refusal, id))
+                Err(Error::from_refusal(refusal, id).with_waited(waited))
             }
             Err(CallError::Removed { .. }) => {
                 self.shared.record_own_removal();

@@ -171,3 +171,24 @@ fn leader_completes_a_change_before_it_transfers_leadership() {
         group.wait_converged(1).await;
     });
 }
+
+#[test]
+fn forwarded_timeout_reports_how_long_the_caller_waited() {
+    run(async {
+        let group = Group::with_options(1, |options| {
+            // The leader gives up before the new member does.
+            if options.member_id != UNJOINED_ID {
+                options.health_check_ms = 2_000;
+                options.catch_up_timeout_ms = 1;
+            }
+        })
+        .await;
+        // The server of a stopped member answers the health check, but accepts no entries.
+        let stopped = group.unjoined_node(UNJOINED_ID).await;
+        stopped.raft.clone().shutdown().await;
+        let joining = group.unjoined_node(UNJOINED_ID).await;
+        let leader_addr = group.nodes[0].addr.to_string();
+        let refused = joining.raft.join(&leader_addr, &stopped.addr.to_string()).await;
+        assert!(matches!(refused, Err(Error::Timeout { waited_ms: 2_000.., .. })), "{refused:?}");
+    });
+}

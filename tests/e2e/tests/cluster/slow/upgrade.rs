@@ -130,6 +130,33 @@ fn deploy(lab: &Lab) {
     lab.node(WORKER).run(&run);
 }
 
+/// Writes through each manager, and waits until the next one has that change.
+fn check_replication(lab: &Lab, step: &str) {
+    for writer in 0..MANAGERS {
+        let value = format!("{step}-through-{writer}");
+        lab.node(writer).run(&format!("service update -d --label-add step={value} web"));
+        wait_ok("the change on another manager", || {
+            let service = lab.node((writer + 1) % MANAGERS).try_run("service inspect web")?;
+            ensure!(service.contains(&value), service);
+            Ok(())
+        });
+    }
+}
+
+/// Replaces the programs of all managers. The leader is the last one with `current`: it first leads
+/// managers that have `next`, then transfers its leadership to one of them, and follows it.
+fn replace_managers_around_leader(lab: &mut Lab, current: &Programs, next: &Programs) {
+    let last = lab.leader();
+    for follower in (0..MANAGERS).filter(|node| *node != last) {
+        install(lab, follower, next);
+        check_replication(lab, &format!("replaced-{follower}"));
+    }
+    install(lab, last, current);
+    assert_ne!(lab.leader(), last, "a manager of the other version leads");
+    check_replication(lab, "transferred");
+    install(lab, last, next);
+}
+
 #[test]
 fn running_swarm_is_upgraded_and_downgraded() {
     let Some((mut lab, old, new)) = old_swarm() else { return };
@@ -142,12 +169,8 @@ fn running_swarm_is_upgraded_and_downgraded() {
     let before = container_pids(&lab);
     let load = Load::start(&lab, &addresses);
 
-    // Two managers are upgraded and downgraded in turn. After each step, a write through the
-    // changed manager must succeed.
-    for (node, programs) in [(0, &new), (1, &new), (1, &old), (0, &old)] {
-        install(&mut lab, node, programs);
-        lab.node(node).run("service update -d --label-add a=b web");
-    }
+    replace_managers_around_leader(&mut lab, &old, &new);
+    replace_managers_around_leader(&mut lab, &new, &old);
     for node in 0..MANAGERS {
         install(&mut lab, node, &new);
         check_exec(&lab, node);

@@ -36,7 +36,7 @@ impl Compiler {
     pub(crate) fn find() -> Result<Option<Self>> {
         let mut rustc = Command::new("rustc");
         rustc.args(["--print", "target-libdir", "--target", TARGET]);
-        if dist::output(&mut rustc).is_ok_and(|library| Path::new(library.trim()).exists()) {
+        if build::output(&mut rustc).is_ok_and(|library| Path::new(library.trim()).exists()) {
             return Ok(Some(Self::Default));
         }
         let debian = dist::target_directory()?.join(DIRECTORY).join(WRAPPER_FILE);
@@ -82,7 +82,7 @@ fn unpack(directory: &Path) -> Result<()> {
         // A lock would need root. If root runs this, apt's sandbox user could not write here.
         command.args(["-oDebug::NoLocking=1", "-oAPT::Sandbox::User=root"]);
         command.args(["-oAPT::Architectures::=arm64", "-qq"]);
-        dist::output(command.args(arguments.split(' ')).current_dir(&downloads))
+        build::output(command.args(arguments.split(' ')).current_dir(&downloads))
     };
     apt("update")?;
     // `install` fetches the libraries that this machine lacks, `download` also installed packages.

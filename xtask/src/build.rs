@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
+use crate::lints::{CLIPPY, Lints, RUST_VERSION};
+
 /// The packages with the programs that the demo, the tests and the benchmarks run.
 const PROGRAM_PACKAGES: [&str; 7] = [
     "swarmd",
@@ -32,8 +34,6 @@ pub(crate) const BIN_DIR_VAR: &str = "SWARM_BIN_DIR";
 
 /// Names a program that cargo runs as the compiler for the crates of the workspace.
 pub(crate) const WRAPPER_VAR: &str = "RUSTC_WORKSPACE_WRAPPER";
-
-const CLIPPY: &str = "clippy-driver";
 
 /// It has no tests, and is slow to build because it contains the daemon, so most builds exclude it.
 const BENCHMARKS_PACKAGE: &str = "swarm-bench";
@@ -101,9 +101,8 @@ pub(crate) fn benchmarks() -> Result<PathBuf> {
     programs_directory(&executables(build.args(program_packages()))?)
 }
 
-/// Builds the programs and the tests, and fails if clippy has any warning.
+/// Builds the programs and the tests, and checks their lints.
 pub(crate) fn checked_tests(benchmarks: Benchmarks) -> Result<Vec<Executable>> {
-    ensure!(has_clippy(), "the tests need clippy: install it with `rustup component add clippy`");
     announce("Building and checking the programs and the tests", TESTS_CPU_SECONDS);
     let mut build = debug_build("build");
     // `--all-targets` would compile each crate without tests a second time.
@@ -111,9 +110,20 @@ pub(crate) fn checked_tests(benchmarks: Benchmarks) -> Result<Vec<Executable>> {
     if benchmarks == Benchmarks::Omitted {
         build.args(["--exclude", BENCHMARKS_PACKAGE]);
     }
-    let (executables, warning_count) = build_with_messages(&mut build)?;
+    checked_executables(&mut build)
+}
+
+/// Runs a [`debug_build`]. Any warning is a failure in CI, and with the pinned compiler.
+pub(crate) fn checked_executables(build: &mut Command) -> Result<Vec<Executable>> {
+    let lints = Lints::of_installed_clippy()
+        .context("the tests need clippy: install it with `rustup component add clippy`")?;
+    let (executables, warning_count) = build_with_messages(build)?;
     if warning_count > 0 {
-        bail!("the code has {warning_count} warnings: `cargo xtask fix` can repair many of them");
+        ensure!(
+            lints == Lints::Shown && !is_ci(),
+            "the code has {warning_count} warnings: `cargo xtask fix` can repair many of them"
+        );
+        eprintln!("Ignoring {warning_count} warnings, because this is not Rust {RUST_VERSION}");
     }
     Ok(executables)
 }
@@ -123,14 +133,10 @@ pub(crate) fn checked_tests(benchmarks: Benchmarks) -> Result<Vec<Executable>> {
 /// compiler: all debug builds must choose the same one to share their work.
 pub(crate) fn debug_build(subcommand: &str) -> Command {
     let mut command = cargo_with_progress(subcommand);
-    if has_clippy() {
-        command.env(WRAPPER_VAR, CLIPPY);
+    if let Some(lints) = Lints::of_installed_clippy() {
+        lints.apply(command.env(WRAPPER_VAR, CLIPPY));
     }
     command
-}
-
-fn has_clippy() -> bool {
-    succeeds_quietly(Command::new(CLIPPY).arg("--version"))
 }
 
 /// Prints what is built. Before the first build, it adds an estimate of the duration.
@@ -299,6 +305,21 @@ pub(crate) fn run(command: &mut Command) -> Result<()> {
         bail!("{command:?} failed: {status}");
     }
     Ok(())
+}
+
+/// Runs a command and returns its standard output.
+pub(crate) fn output(command: &mut Command) -> Result<String> {
+    let result = command.output().with_context(|| format!("failed to run {command:?}"))?;
+    if !result.status.success() {
+        let error = String::from_utf8_lossy(&result.stderr);
+        bail!("{command:?} failed: {}", error.trim());
+    }
+    Ok(String::from_utf8(result.stdout)?)
+}
+
+/// Whether this is a run of CI, in which no one reads what was skipped.
+pub(crate) fn is_ci() -> bool {
+    std::env::var("CI").is_ok_and(|value| value == "true")
 }
 
 /// Whether a command succeeds. Its output is discarded.

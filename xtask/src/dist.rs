@@ -18,7 +18,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use crate::build::{self, BIN_DIR_VAR};
+use crate::build::{self, BIN_DIR_VAR, output};
 use crate::{arm, packages};
 use tree::Layout;
 
@@ -422,16 +422,6 @@ fn write_checksum(file: &Path) -> Result<()> {
     let sum = output(Command::new("sha256sum").current_dir(directory).arg(name))?;
     let path = directory.join(format!("{}.sha256", name.display()));
     std::fs::write(&path, sum).with_context(|| path.display().to_string())
-}
-
-/// Runs a command and returns its standard output.
-pub(crate) fn output(command: &mut Command) -> Result<String> {
-    let result = command.output().with_context(|| format!("failed to run {command:?}"))?;
-    if !result.status.success() {
-        let error = String::from_utf8_lossy(&result.stderr);
-        bail!("{command:?} failed: {}", error.trim());
-    }
-    Ok(String::from_utf8(result.stdout)?)
 }
 
 #[expect(clippy::cast_precision_loss, reason = "programs are far below 2^52 bytes")]

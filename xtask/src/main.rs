@@ -16,6 +16,7 @@ mod dist;
 mod docs;
 mod features;
 mod fuzz;
+mod lints;
 mod macos;
 mod packages;
 mod record;
@@ -23,8 +24,11 @@ mod recording;
 mod released;
 mod selection;
 mod style;
+#[cfg(test)]
+mod temp_dir;
 mod test;
 mod tidy;
+mod versions;
 mod vm;
 mod wording;
 
@@ -74,7 +78,8 @@ Usage: cargo xtask COMMAND
                     --archive      Only the archive, without packages and debug information
                     --output=DIR   Write to this directory, and replace its files of that architecture
   release         Write target/release-site, which a web server or release page can offer: the files
-                  of `dist` for x86-64 and ARM, the manual, signed checksums and the installer
+                  of `dist` for x86-64 and ARM, the manual, signed checksums and the installer.
+                  Needs a work tree without changes, and a dated section in the changelog
                     --url URL      Address at which the files will be available (required)
                     --key FILE     Private key for the signature [default: ~/.config/swarm/release.key,
                                    which the first release creates]

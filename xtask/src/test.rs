@@ -49,8 +49,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
         println!("{}", describe_omitted(plan.omitted, is_whole_workspace));
     }
     println!("{} in {} s", results.summary(), start.elapsed().as_secs());
-    let is_ci = std::env::var("CI").is_ok_and(|value| value == "true");
-    results.check(if is_ci { Environment::Ci } else { Environment::Local })
+    results.check(if build::is_ci() { Environment::Ci } else { Environment::Local })
 }
 
 /// Separates `--all` from the arguments that select tests.

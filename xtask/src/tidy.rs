@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use crate::{architecture, circles, features, released, style, wording};
+use crate::{architecture, circles, features, released, style, versions, wording};
 
 const FILE_LINES_MAX: usize = 600;
 
@@ -73,6 +73,9 @@ pub(crate) fn check(root: &Path) -> Result<()> {
         check_size(&relative_name(&file), file.metadata()?.len(), &mut errors);
     }
     released::check(root, &mut errors)?;
+    if let Err(error) = versions::check_unused(root, versions::CURRENT) {
+        errors.push(format!("{error:#}"));
+    }
     features::check(&mut errors)?;
     if !errors.is_empty() {
         bail!("tidy:\n  {}", errors.join("\n  "));

@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 use super::{ARCHITECTURES, Release, output, remove_dir_if_exists, tree};
 use crate::build::{self, BIN_DIR_VAR};
-use crate::{arm, docs, macos, packages};
+use crate::{arm, docs, macos, packages, versions};
 
 /// The directory with the results, in `target`. The name `release` is taken by cargo's profile.
 const SITE_DIR: &str = "release-site";
@@ -40,6 +40,7 @@ pub(super) struct Site {
 /// Runs `release --url URL [--key FILE]`.
 pub(crate) fn run(options: &[&str]) -> Result<()> {
     let (url, key_option) = parse(options)?;
+    versions::check_release(&build::root(), versions::CURRENT)?;
     packages::install(packages::RELEASE);
     let key = key_option.map_or_else(default_key, |file| Ok(file.into()))?;
     let site = Site::new(url, &key)?;
@@ -50,12 +51,16 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
         for architecture in ARCHITECTURES {
             let release = site.release(architecture)?;
             if let Err(reason) = prepare_cross_build(&release) {
+                ensure!(!build::is_ci(), "{architecture} needs {reason}");
                 eprintln!("skipped: {architecture} needs {reason}");
             } else {
                 super::create(&release, staging)?;
             }
         }
-        site.add_macos_client(staging)
+        site.add_macos_client(staging)?;
+        let has_macos = staging.join(macos::FILE_NAME).exists();
+        ensure!(has_macos || !build::is_ci(), "with CI=true, a release needs swarmctl for macOS");
+        Ok(())
     })?;
     super::print_sizes(&sorted_files(&directory)?)?;
     println!("Upload these files to {url}. Then this command installs or upgrades swarm:");

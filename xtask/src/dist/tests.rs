@@ -1,39 +1,15 @@
 //! Tests of the packages and of the files in `deploy`, with the tools that read them.
 
-use std::path::PathBuf;
 use std::process::Command;
 
 use super::*;
+use crate::temp_dir::TempDir;
 
 mod host;
 mod installer;
 mod lima;
 mod slow;
 mod systemd;
-
-/// A temporary directory, which is removed when it is dropped.
-struct TempDir {
-    path: PathBuf,
-}
-
-impl TempDir {
-    fn new(name: &str) -> Self {
-        let path = std::env::temp_dir().join(format!("xtask-{name}-{}", std::process::id()));
-        std::fs::create_dir_all(&path).unwrap();
-        Self { path }
-    }
-
-    fn join(&self, name: impl AsRef<Path>) -> PathBuf {
-        self.path.join(name)
-    }
-}
-
-impl Drop for TempDir {
-    fn drop(&mut self) {
-        // A panic would hide the result of the test.
-        let _ = std::fs::remove_dir_all(&self.path);
-    }
-}
 
 /// The part of a script from `first` up to and including the next `last`.
 fn excerpt<'a>(script: &'a str, first: &str, last: &str) -> &'a str {

@@ -9,7 +9,11 @@ concurrency:
   group: change-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 jobs:
-  test:
+  xtask:
+    strategy:
+      fail-fast: false
+      matrix:
+        command: [test, audit]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
@@ -18,4 +22,4 @@ jobs:
           fetch-depth: 0 # The rules compare the version with those of earlier releases.
           persist-credentials: false
       - uses: ./.github/actions/tools
-      - run: sudo --preserve-env env "PATH=$PATH" cargo xtask test
+      - run: sudo --preserve-env env "PATH=$PATH" cargo xtask ${{ matrix.command }}

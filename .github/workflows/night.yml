@@ -10,7 +10,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        command: [test --all, vm host, chaos]
+        command: [test --all, vm host, chaos, audit]
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v6

@@ -1,5 +1,5 @@
 //! Static checks: `rules` runs those that need no build, and `check` all of them. `fix` repairs
-//! what tools can repair. This module also installs cargo-deny.
+//! what tools can repair. `audit` installs and runs cargo-deny.
 
 use std::process::Command;
 
@@ -72,26 +72,31 @@ pub(crate) fn fix() -> Result<()> {
     run(cargo("fmt").arg("--all"))
 }
 
-/// Installs cargo-deny unless it exists. Its build takes several minutes, so only `test --all` does
-/// this. If the installation fails, the checks of cargo-deny are reported as skipped.
-pub(crate) fn install_deny() {
+/// Installs cargo-deny unless it exists. Its build takes several minutes, so only `audit` and
+/// `test --all` do this.
+pub(crate) fn install_deny() -> Result<()> {
     if has_deny() {
-        return;
+        return Ok(());
     }
     eprintln!("Installing cargo-deny");
     let mut install = cargo("install");
     // Cargo runs in `/`, because the workspace's configuration would link the tool statically. A
     // debug build is much quicker to compile.
     install.current_dir("/").args(["--locked", "--debug", "cargo-deny", "--version", DENY_VERSION]);
-    if let Err(error) = run(&mut install) {
-        eprintln!("warning: {error:#}");
-    }
+    run(&mut install)
 }
 
-/// Checks the licenses, sources and security advisories of the dependencies.
+/// Checks the licenses, sources and security advisories of the dependencies. It skips nothing, and
+/// therefore fails if the advisories cannot be downloaded.
+pub(crate) fn audit() -> Result<()> {
+    install_deny()?;
+    run(deny().args(["--log-level", "error", "check"]))
+}
+
+/// Runs those checks of [`audit`] that this machine can run without an installation.
 fn check_with_deny() -> Result<()> {
     if !has_deny() {
-        eprintln!("skipped: cargo-deny is not installed (`cargo xtask test --all` installs it)");
+        eprintln!("skipped: cargo-deny is not installed (`cargo xtask audit` installs it)");
         return Ok(());
     }
     let mut checks = vec!["bans", "licenses", "sources"];

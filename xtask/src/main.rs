@@ -69,6 +69,7 @@ Usage: cargo xtask COMMAND
   check           Run rustfmt, clippy, the project's own rules and cargo-deny; change nothing.
                   Also type-check for ARM if the compiler of `dist aarch64` is installed
   rules           The same without clippy, in seconds
+  audit           Check the licenses and security advisories of dependencies; installs cargo-deny
   fix             Format the code, apply clippy's suggestions, generate code from .proto files
   docs            Build the manual as a site in target/manual, and check its links. Installs mdBook
                   in target unless it is on the PATH
@@ -121,6 +122,7 @@ fn run(args: &[&str]) -> Result<()> {
         }
         ["check"] => check::check(),
         ["rules"] => check::rules(),
+        ["audit"] => check::audit(),
         ["fix"] => check::fix(),
         ["test", options @ ..] => test::run(options),
         ["chaos", options @ ..] => chaos::run(options),

@@ -6,6 +6,7 @@
 
 mod jobs;
 mod results;
+mod skips;
 
 use std::time::Instant;
 
@@ -79,8 +80,10 @@ fn build_and_install(selection: Option<&Selection<'_>>, size: Size) -> Result<Te
 }
 
 fn build_all(size: Size) -> Result<Tests> {
-    if size == Size::Long {
-        check::install_deny();
+    if size == Size::Long
+        && let Err(error) = check::install_deny()
+    {
+        eprintln!("warning: {error:#}");
     }
     check::rules()?;
     if size == Size::Long
@@ -126,7 +129,12 @@ fn run_on_vms(vm_tests: VmTests) -> Result<Results> {
     let name = "cargo xtask vm";
     match vm_tests {
         VmTests::Ready(files) => {
-            jobs::run_command(name, files.command().arg("--basic"), "vm", jobs::LONG_TIME_MAX)
+            let mut results =
+                jobs::run_command(name, files.command().arg("--basic"), "vm", jobs::LONG_TIME_MAX)?;
+            for test in &mut results.failed {
+                *test = format!("{name} {test}");
+            }
+            Ok(results)
         }
         VmTests::Skipped(obstacle, reason) => Ok(Results::skipped(name, obstacle, &reason)),
     }

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
-use crate::{architecture, circles, features, released, style, versions, wording};
+use crate::{architecture, build, circles, features, released, style, versions, wording};
 
 const FILE_LINES_MAX: usize = 600;
 
@@ -212,8 +212,10 @@ fn function_names(text: &str) -> impl Iterator<Item = &str> {
 pub(crate) fn files(root: &Path, patterns: &[&str]) -> Result<Vec<PathBuf>> {
     let mut git = Command::new("git");
     git.current_dir(root).args(["ls-files", "--cached", "--others", "--exclude-standard"]);
-    let output = git.args(patterns).output().context("failed to run git ls-files")?;
-    let list = String::from_utf8(output.stdout)?;
+    let list = build::output(git.args(patterns))
+        .context("the files must be in a clone that git can read")?;
+    // This happens to sources in a directory that an unrelated repository ignores.
+    ensure!(!list.is_empty(), "git lists no files in {}: use a clone", root.display());
     let files = list.lines().map(|line| root.join(line));
     Ok(files.filter(|path| path.is_file()).collect())
 }
@@ -221,6 +223,21 @@ pub(crate) fn files(root: &Path, patterns: &[&str]) -> Result<Vec<PathBuf>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::temp_dir::TempDir;
+
+    #[test]
+    fn files_that_git_cannot_list_are_an_error() {
+        let directory = TempDir::new("unlisted");
+        let list = || files(&directory.path, &["*.rs"]);
+        let write = |name: &str, text: &str| std::fs::write(directory.join(name), text).unwrap();
+        build::output(Command::new("git").arg("init").arg(&directory.path)).unwrap();
+        write("a.rs", "");
+        assert_eq!(list().unwrap(), [directory.join("a.rs")]);
+        write(".gitignore", "*");
+        assert!(list().unwrap_err().to_string().contains("lists no files"));
+        write(".git/index", "damaged");
+        assert!(list().unwrap_err().to_string().contains("a clone that git can read"));
+    }
 
     #[test]
     fn unit_tests_that_do_not_run_are_refused() {

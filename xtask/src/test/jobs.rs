@@ -82,6 +82,20 @@ impl Job<'_> {
         self.filter.as_ref().is_some_and(|filter| filter.contains(SLOW))
     }
 
+    /// The command that repeats `failure`, which is a test or describes a crash of the whole job. It
+    /// uses xtask, because `cargo test` would run the programs of an earlier build.
+    fn repeat_command(&self, failure: &str, size: Size) -> String {
+        let all = if size == Size::Long { " --all" } else { "" };
+        let command = format!("cargo xtask test{all} -p {}", self.program.package);
+        if self.tests.iter().any(|test| test == failure) {
+            return format!("{command} {failure}");
+        }
+        match &self.filter {
+            Some(filter) => format!("{command} {filter}  # {failure}"),
+            None => format!("{command}  # {failure}"),
+        }
+    }
+
     /// Jobs with a lower rank start earlier: [`LONGEST`], slow tests, single tests and modules, and
     /// last whole programs. Most of those finish in a second, so they fill the gaps at the end.
     fn rank(&self) -> (usize, bool, bool) {
@@ -195,14 +209,18 @@ impl Plan<'_> {
         let program = job.program;
         let file_name = program.path.file_name().context("a program has a name")?;
         let mut file_stem = file_name.to_string_lossy().into_owned();
-        let mut shown_command = format!("cargo test -p {} {}", program.package, program.selector);
+        let mut title = format!("{} {}", program.package, program.selector);
         if let Some(filter) = &job.filter {
             file_stem = format!("{file_stem}-{}", filter.replace("::", "-"));
-            shown_command = format!("{shown_command} {filter}");
+            title = format!("{title} {filter}");
         }
         let limit =
             if self.size == Size::Long || job.is_slow() { LONG_TIME_MAX } else { SHORT_TIME_MAX };
-        run_command(&shown_command, &mut self.command(job), &file_stem, limit)
+        let mut results = run_command(&title, &mut self.command(job), &file_stem, limit)?;
+        for failure in &mut results.failed {
+            *failure = job.repeat_command(failure, self.size);
+        }
+        Ok(results)
     }
 
     fn command(&self, job: &Job<'_>) -> Command {
@@ -217,10 +235,10 @@ impl Plan<'_> {
     }
 }
 
-/// Runs a test program, and reports it as the command that a user would type for it. Its output
-/// stays in `test-output/{file_stem}.txt` next to xtask.
+/// Runs a test program, and reports its results under `title`. Its output stays in
+/// `test-output/{file_stem}.txt` next to xtask.
 pub(super) fn run_command(
-    shown_command: &str,
+    title: &str,
     command: &mut Command,
     file_stem: &str,
     limit: Duration,
@@ -243,12 +261,7 @@ pub(super) fn run_command(
             results.failed.push(format!("({status} after {seconds:.0} s)"));
         }
     }
-    println!("{seconds:6.1} s  {shown_command}: {}", results.summary());
-    // Each failed test is listed as the command that repeats it, which may name it already.
-    for test in &mut results.failed {
-        let is_named = shown_command.ends_with(test.as_str());
-        *test = if is_named { shown_command.to_owned() } else { format!("{shown_command} {test}") };
-    }
+    println!("{seconds:6.1} s  {title}: {}", results.summary());
     Ok(results)
 }
 
@@ -320,6 +333,15 @@ mod tests {
             assert_eq!(select_and_order(&mut jobs, size), omitted, "{tests:?} {size:?}");
             assert_eq!(names(&jobs), expected, "{tests:?} {size:?}");
         }
+    }
+
+    #[test]
+    fn failures_are_repeated_with_xtask() {
+        let levels = program(LEVELS_PACKAGE);
+        let job = &jobs(&levels, &["a::b"])[0];
+        assert_eq!(job.repeat_command("a::b", Size::Short), "cargo xtask test -p swarm-tests a::b");
+        let after_crash = job.repeat_command("(signal: 9)", Size::Long);
+        assert_eq!(after_crash, "cargo xtask test --all -p swarm-tests a::  # (signal: 9)");
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
 
+use super::skips;
 use crate::circles::text_before;
 
 /// This heading appears twice: above the output of failed tests, and above their names.
@@ -35,6 +36,10 @@ struct Skipped {
 }
 
 impl Skipped {
+    fn is_permitted_in_ci(&self) -> bool {
+        self.obstacle == Obstacle::Machine && skips::is_permitted(&self.reason)
+    }
+
     /// Reads a line of output, which may be in the captured output of a test.
     fn read(line: &str, capturing_test: Option<&str>) -> Option<Self> {
         // With one thread, the harness prints `test NAME ... ` first, and the reason follows it.
@@ -115,15 +120,14 @@ impl Results {
         self.skipped.iter().map(line).collect()
     }
 
-    /// Fails if a test has failed. In CI no one reads the list of skipped tests, so an incomplete
-    /// installation is a failure there too.
+    /// Fails if a test has failed. In CI no one reads the list of skipped tests, so a skip is a
+    /// failure there too, unless [`skips`] permits it.
     pub(super) fn check(&self, environment: Environment) -> Result<()> {
         let is_ci = environment == Environment::Ci;
-        let missing = self
-            .skipped
-            .iter()
-            .filter(|skipped| is_ci && skipped.obstacle == Obstacle::Installation)
-            .map(|Skipped { test, reason, .. }| format!("{test} must run with CI=true: {reason}"));
+        let missing =
+            self.skipped.iter().filter(|skipped| is_ci && !skipped.is_permitted_in_ci()).map(
+                |Skipped { test, reason, .. }| format!("{test} must run with CI=true: {reason}"),
+            );
         let failed: Vec<String> = self.failed.iter().cloned().chain(missing).collect();
         if !failed.is_empty() {
             bail!("failed tests:\n  {}", failed.join("\n  "));
@@ -219,6 +223,15 @@ test result: FAILED. 3 passed; 1 failed; 0 ignored; 0 measured; 0 filtered out
         missing.check(Environment::Local).unwrap();
         let error = missing.check(Environment::Ci).unwrap_err().to_string();
         assert!(error.ends_with("a must run with CI=true: needs dig"));
-        read("skipped: the kernel has no SCTP").check(Environment::Ci).unwrap();
+    }
+
+    #[test]
+    fn skip_fails_in_ci_unless_it_is_permitted() {
+        let unlisted = Results::read("skipped: needs root (a)\n");
+        unlisted.check(Environment::Local).unwrap();
+        let error = unlisted.check(Environment::Ci).unwrap_err().to_string();
+        assert!(error.ends_with("a must run with CI=true: needs root"), "{error}");
+        let listed = Results::read("skipped: this kernel does not have SCTP (a)\n");
+        listed.check(Environment::Ci).unwrap();
     }
 }

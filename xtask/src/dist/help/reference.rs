@@ -64,7 +64,7 @@ fn program(name: &str) -> Command {
     // By default, the programs are two levels above the test program `PROFILE/deps/TEST`.
     let profile_dir = std::env::current_exe().unwrap().ancestors().nth(2).unwrap().to_owned();
     let path = std::env::var_os(BIN_DIR_VAR).map_or(profile_dir, PathBuf::from).join(name);
-    assert!(path.exists(), "{name} is not built: run `cargo build`");
+    assert!(path.exists(), "{name} is not built: run `cargo xtask test reference_page`");
     let mut command = Command::new(path);
     command.env_clear();
     command

@@ -11,7 +11,7 @@ const SYSTEM_PACKAGES: &str = "openrc,iproute2,kmod,mount,procps,rpm,sudo";
 /// The releases for which the units and the AppArmor profile are checked here: Debian 11 and 13.
 const DEBIAN_CODENAMES: [&str; 2] = ["bullseye", "trixie"];
 
-/// The directory of the programs. Prints why the test is skipped if it lacks them or root.
+/// The directory of the programs. Prints why the test is skipped if it lacks root.
 fn programs_or_skip() -> Option<PathBuf> {
     if !has_root() {
         return None;
@@ -19,10 +19,8 @@ fn programs_or_skip() -> Option<PathBuf> {
     // By default, the programs are two levels above the test program `PROFILE/deps/TEST`.
     let profile_dir = std::env::current_exe().unwrap().ancestors().nth(2).unwrap().to_owned();
     let programs = std::env::var_os(BIN_DIR_VAR).map_or(profile_dir, PathBuf::from);
-    let mut names = PROGRAMS.iter().chain(&DEMO_PROGRAMS);
-    if let Some(missing) = names.find(|name| !programs.join(name).exists()) {
-        println!("missing: {missing} is not built; run `cargo xtask test`");
-        return None;
+    for name in PROGRAMS.iter().chain(&DEMO_PROGRAMS) {
+        assert!(programs.join(name).exists(), "{name} is not built: run `cargo xtask test NAME`");
     }
     Some(programs)
 }

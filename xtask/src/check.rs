@@ -13,10 +13,15 @@ const DENY_VERSION: &str = "0.19.0";
 
 /// Checks everything that needs no build: the format, the project rules and the licenses.
 pub(crate) fn rules() -> Result<()> {
-    eprintln!("Checking format, project rules and licenses");
-    run(cargo("fmt").args(["--all", "--check"]))?;
-    tidy::check(&root())?;
+    own_rules()?;
     check_with_deny()
+}
+
+/// Like [`rules`], but without cargo-deny, which downloads advisories.
+pub(crate) fn own_rules() -> Result<()> {
+    eprintln!("Checking format and project rules");
+    run(cargo("fmt").args(["--all", "--check"]))?;
+    tidy::check(&root())
 }
 
 pub(crate) fn check() -> Result<()> {

@@ -6,6 +6,7 @@
 
 mod deb;
 mod help;
+mod quick;
 mod rpm;
 pub(crate) mod site;
 #[cfg(test)]
@@ -16,7 +17,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::build::{self, BIN_DIR_VAR, output};
 use crate::{arm, packages};
@@ -48,6 +49,8 @@ struct Release {
     compression: u8,
     /// Whether to omit the Debian and RPM packages and the debug information.
     is_archive_only: bool,
+    /// Whether to pack the unoptimized programs of the demo.
+    is_quick: bool,
     /// The URL and the public key of a published release. `swarmctl` contains them, and the programs
     /// report their version without the commit.
     site: Option<(String, String)>,
@@ -63,6 +66,7 @@ impl Release {
             time: release_time()?,
             compression: 6,
             is_archive_only: false,
+            is_quick: false,
             site: None,
             installer: std::fs::read_to_string(build::root().join("deploy/install.sh"))?,
         })
@@ -142,7 +146,7 @@ impl Release {
     }
 }
 
-/// Runs `dist [ARCHITECTURE] [--archive] [--output=DIRECTORY]`.
+/// Runs `dist [ARCHITECTURE] [--archive] [--quick] [--output=DIRECTORY]`.
 pub(crate) fn run(options: &[&str]) -> Result<()> {
     let mut release = Release::new(std::env::consts::ARCH)?;
     let mut directory = target_directory()?.join(OUTPUT_DIR);
@@ -154,14 +158,27 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
         match option {
             _ if option.starts_with("--output=") => directory = option["--output=".len()..].into(),
             "--archive" => release.is_archive_only = true,
+            "--quick" => release.is_quick = true,
             _ if ARCHITECTURES.contains(&option) => option.clone_into(&mut release.architecture),
             _ => bail!(
-                "unknown option {option:?}: valid are x86_64, aarch64, --archive and --output=DIRECTORY"
+                "unknown option {option:?}: valid are x86_64, aarch64, --archive, --quick and --output=DIRECTORY"
             ),
         }
     }
-    let files = create(&release, &std::path::absolute(directory)?)?;
-    print_sizes(&files)
+    if release.is_quick {
+        ensure!(
+            !release.is_foreign(),
+            "--quick only builds for this machine: use --archive for {}",
+            release.architecture
+        );
+        release.is_archive_only = true;
+        release.compression = 1;
+    }
+    print_sizes(&create(&release, &std::path::absolute(directory)?)?)?;
+    if release.is_quick {
+        eprintln!("{}", quick::WARNING);
+    }
+    Ok(())
 }
 
 /// Cargo's directory `target`, three levels above the program `TRIPLE/PROFILE/xtask`.
@@ -190,8 +207,13 @@ fn create(release: &Release, directory: &Path) -> Result<Vec<PathBuf>> {
     release.install_tools();
     let programs = match std::env::var_os(BIN_DIR_VAR) {
         Some(dir) => PathBuf::from(dir),
+        None if release.is_quick => build::programs()?,
         None => compile(release)?,
     };
+    if release.is_quick {
+        // Packing begins with the removal of the previous archive.
+        quick::check_version(&programs)?;
+    }
     let files = pack(&programs, directory, release)?;
     if !release.is_archive_only {
         check_package(&files, release)?;
@@ -313,6 +335,9 @@ fn pack(programs: &Path, output_dir: &Path, release: &Release) -> Result<Vec<Pat
     let stripped = temporary.join("programs");
     let debug = output_dir.join(format!("{name}-debug"));
     split_debug_information(programs, &stripped, &debug, release)?;
+    if release.is_quick {
+        quick::mark_programs(&stripped)?;
+    }
 
     let archive_dir = output_dir.join(&name);
     tree::write(&archive_dir.join("root"), &stripped, &Layout::LOCAL, release)?;

@@ -43,6 +43,8 @@ Usage: cargo xtask COMMAND
                                    Run the commands of a guide there, and compare or write
                                    their output
   test            Run the checks and all but the slow tests, as CI does
+                    --quick        Only the rules, unit tests and simulations. Needs no root, and
+                                   downloads only crates
                     --all          Add the virtual machines, the tests named slow:: and more
                                    repetitions
                     NAME...        Only run the tests whose names contain NAME
@@ -77,6 +79,7 @@ Usage: cargo xtask COMMAND
                     aarch64        Build for 64-bit ARM, with rustup's target if it is installed, or
                                    else with Debian's compiler, which is unpacked in target
                     --archive      Only the archive, without packages and debug information
+                    --quick        Only an archive with the unoptimized programs of the demo
                     --output=DIR   Write to this directory, and replace its files of that architecture
   release         Write target/release-site, which a web server or release page can offer: the files
                   of `dist` for x86-64 and ARM, the manual, signed checksums and the installer.
@@ -124,6 +127,7 @@ fn run(args: &[&str]) -> Result<()> {
         ["rules"] => check::rules(),
         ["audit"] => check::audit(),
         ["fix"] => check::fix(),
+        ["test", "--quick"] => test::run_quick(),
         ["test", options @ ..] => test::run(options),
         ["chaos", options @ ..] => chaos::run(options),
         ["demo", options @ ..] => demo::run(options),

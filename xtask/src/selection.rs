@@ -10,6 +10,10 @@ use crate::build::{self, Executable};
 /// The package with which tests run the programs.
 const HARNESS_PACKAGE: &str = "swarm-harness";
 
+/// The package with one test program for several levels of testing, such as scenarios and
+/// simulation. Each level is a top module, and a job.
+pub(crate) const LEVELS_PACKAGE: &str = "swarm-tests";
+
 /// Source text that shows that a test runs the programs. It is split so that this file lacks it.
 const PROGRAMS_MARKER: &str = concat!("var_os(", "BIN_DIR_VAR)");
 
@@ -18,6 +22,14 @@ struct Target {
     package: String,
     cargo_args: Vec<String>,
     uses_programs: bool,
+    has_harness: bool,
+}
+
+impl Target {
+    /// Whether it has unit tests or simulations. Other tests mostly need root, tools or downloads.
+    fn is_quick(&self) -> bool {
+        !self.has_harness && (self.cargo_args[0] != "--test" || self.package == LEVELS_PACKAGE)
+    }
 }
 
 /// The tests that the command line selects.
@@ -38,7 +50,9 @@ impl<'a> Selection<'a> {
             match *word {
                 "-p" | "--package" => packages.push(*rest.next().context("-p needs a package")?),
                 option if option.starts_with('-') => {
-                    bail!("unknown option {option:?}: valid are --all and -p PACKAGE")
+                    bail!(
+                        "invalid option {option:?}: valid are --all and -p PACKAGE, or --quick alone"
+                    )
                 }
                 name => names.push(name),
             }
@@ -71,6 +85,23 @@ impl<'a> Selection<'a> {
     }
 }
 
+/// Builds the executables of `test --quick`, and checks their lints.
+pub(crate) fn build_quick() -> Result<Vec<Executable>> {
+    eprintln!("Building and checking the unit tests and the simulations");
+    let quick = targets(&[], &[])?.into_iter().filter(Target::is_quick);
+    // `--lib` applies to all packages of a command, also to those whose library has no tests.
+    let (libraries, others): (Vec<_>, _) = quick.partition(|target| target.cargo_args == ["--lib"]);
+    let mut library_build = build::debug_build("test");
+    library_build.arg("--lib").args(libraries.iter().flat_map(|target| ["-p", &target.package]));
+    let mut other_build = build::debug_build("test");
+    for target in others {
+        other_build.args(["-p", &target.package]).args(target.cargo_args);
+    }
+    let mut built = build::checked_executables(library_build.arg("--no-run"))?;
+    built.extend(build::checked_executables(other_build.arg("--no-run"))?);
+    Ok(built)
+}
+
 /// The test executables of these packages, or of all, that may have a test with one of the names.
 fn targets(packages: &[&str], names: &[&str]) -> Result<Vec<Target>> {
     let metadata = build::metadata(&["--no-deps", "--offline"])?;
@@ -101,6 +132,7 @@ fn targets(packages: &[&str], names: &[&str]) -> Result<Vec<Target>> {
                     "lib" | "proc-macro" => vec!["--lib".to_owned()],
                     kind => vec![format!("--{kind}"), target_name.to_owned()],
                 },
+                has_harness,
                 uses_programs: has_harness
                     || sources.iter().any(|text| text.contains(PROGRAMS_MARKER)),
             });
@@ -176,6 +208,21 @@ mod tests {
             ("other::first", false),
         ] {
             assert_eq!(may_match(name, "members/plan", "first"), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn quick_run_has_unit_tests_and_simulations() {
+        for (package, expected) in [
+            ("swarmctl", &["--lib"][..]),
+            ("xtask", &["--bin xtask"]),
+            (LEVELS_PACKAGE, &["--test managers"]),
+            ("swarm-conformance", &[]),
+            ("swarm-e2e", &[]),
+        ] {
+            let quick = targets(&[package], &[]).unwrap().into_iter().filter(Target::is_quick);
+            let selectors: Vec<_> = quick.map(|target| target.cargo_args.join(" ")).collect();
+            assert_eq!(selectors, expected, "{package}");
         }
     }
 

@@ -15,7 +15,7 @@ use anyhow::Result;
 use self::jobs::{Size, Tests};
 use self::results::{Environment, Obstacle, Results};
 use crate::build::{self, Benchmarks, Executable};
-use crate::selection::Selection;
+use crate::selection::{self, Selection};
 use crate::{check, packages, vm};
 
 /// Runs the checks and the tests that `[--all] [-p PACKAGE] [NAME...]` selects.
@@ -30,7 +30,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     let names = selection.map(|selected| selected.names).unwrap_or_default();
 
     let start = Instant::now();
-    let plan = jobs::plan(&tests, &names, size)?;
+    let mut plan = jobs::plan(&tests, &names, size)?;
     // If the user has named only slow tests, they run without `--all` and need their tools.
     if size == Size::Short && plan.has_slow_tests() {
         packages::install(packages::SLOW_TEST);
@@ -51,6 +51,21 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     }
     println!("{} in {} s", results.summary(), start.elapsed().as_secs());
     results.check(if build::is_ci() { Environment::Ci } else { Environment::Local })
+}
+
+/// Runs `test --quick`: the rules, the unit tests and the simulations. It installs nothing, so a test
+/// that lacks root or a tool is skipped, even in CI.
+pub(crate) fn run_quick() -> Result<()> {
+    check::own_rules()?;
+    let tests = Tests { bin_dir: Some(build::programs()?), executables: selection::build_quick()? };
+    let start = Instant::now();
+    let mut plan = jobs::plan(&tests, &[], Size::Short)?;
+    plan.omit_real_time_levels();
+    let results = plan.run()?;
+    print!("{}", results.report());
+    println!("Without `--quick`, the integration tests and the end-to-end tests run too");
+    println!("{} in {} s", results.summary(), start.elapsed().as_secs());
+    results.check(Environment::Local)
 }
 
 /// Separates `--all` from the arguments that select tests.

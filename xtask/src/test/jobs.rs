@@ -9,8 +9,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::results::{self, Results};
+use super::results::{self, Obstacle, Results};
+use super::skips::NEED_ROOT;
 use crate::build::{BIN_DIR_VAR, Executable};
+use crate::packages;
+use crate::selection::LEVELS_PACKAGE;
 
 /// Passes the [`Size`] of the run to the tests, which choose their number of repetitions by it.
 const SIZE_VAR: &str = "SWARM_TEST_SIZE";
@@ -18,9 +21,8 @@ const SIZE_VAR: &str = "SWARM_TEST_SIZE";
 /// The package whose tests run whole swarms. Each of its tests is a job.
 const E2E_PACKAGE: &str = "swarm-e2e";
 
-/// The package with one test program for several levels of testing, such as scenarios and
-/// simulation. Each level is a top module, and a job.
-const LEVELS_PACKAGE: &str = "swarm-tests";
+/// The levels of [`LEVELS_PACKAGE`] that run daemons in real time, instead of simulating them.
+const REAL_TIME_LEVELS: [&str; 2] = ["cluster::", "security::"];
 
 /// The package whose test runs as many daemons as the cores allow. No other job runs beside it.
 const EXCLUSIVE_PACKAGE: &str = "swarm-conformance";
@@ -176,14 +178,34 @@ fn parallel_jobs() -> usize {
 }
 
 impl Plan<'_> {
+    pub(super) fn omit_real_time_levels(&mut self) {
+        self.jobs.retain(|job| {
+            !job.filter.as_deref().is_some_and(|level| REAL_TIME_LEVELS.contains(&level))
+        });
+    }
+
+    /// Removes the tests of [`NEED_ROOT`], and returns them as skipped.
+    fn skip_tests_that_need_root(&mut self) -> Results {
+        let mut skipped = Results::default();
+        for job in &mut self.jobs {
+            for test in job.tests.extract_if(.., |test| NEED_ROOT.contains(&test.as_str())) {
+                skipped.add(Results::skipped(&test, Obstacle::Machine, "needs root"));
+            }
+        }
+        // Without names, a program would run all its tests.
+        self.jobs.retain(|job| !job.tests.is_empty());
+        skipped
+    }
+
     pub(super) fn has_slow_tests(&self) -> bool {
         self.jobs.iter().any(Job::is_slow)
     }
 
-    pub(super) fn run(&self) -> Result<Results> {
+    pub(super) fn run(&mut self) -> Result<Results> {
+        let mut total =
+            if packages::is_root() { Results::default() } else { self.skip_tests_that_need_root() };
         let (exclusive, others): (Vec<_>, Vec<_>) =
             self.jobs.iter().partition(|job| job.program.package == EXCLUSIVE_PACKAGE);
-        let mut total = Results::default();
         for job in exclusive {
             total.add(self.run_job(job)?);
         }
@@ -342,6 +364,17 @@ mod tests {
         assert_eq!(job.repeat_command("a::b", Size::Short), "cargo xtask test -p swarm-tests a::b");
         let after_crash = job.repeat_command("(signal: 9)", Size::Long);
         assert_eq!(after_crash, "cargo xtask test --all -p swarm-tests a::  # (signal: 9)");
+    }
+
+    #[test]
+    fn tests_that_need_root_are_reported_instead_of_run() {
+        let tests = Tests { executables: vec![program("other")], bin_dir: None };
+        let mut all = jobs(&tests.executables[0], &["a", NEED_ROOT[0]]);
+        all.extend(jobs(&tests.executables[0], &[NEED_ROOT[1]]));
+        let mut plan = Plan { tests: &tests, size: Size::Short, jobs: all, omitted: 0 };
+        assert_eq!(plan.skip_tests_that_need_root().summary(), "0 passed, 0 failed, 2 skipped");
+        assert_eq!(plan.jobs.len(), 1);
+        assert_eq!(plan.jobs[0].tests, ["a"]);
     }
 
     #[test]

@@ -12,6 +12,7 @@ const PERMITTED: &[&str] = &[
     "this machine has no IDs for its system and hardware",
     // Networks.
     "needs IPv6",
+    "the kernel has no BPF for traffic control",
     "this kernel does not have SCTP",
     // Security modules.
     "the AppArmor profile swarmd-container is not loaded",

@@ -145,10 +145,26 @@ async fn virtual_ips_published_ports_and_outbound_connections_work() {
     assert!(refused.is_err(), "{refused:?}");
 }
 
+/// Whether the kernel accepts a BPF filter that is not ours, in a new network namespace.
+fn kernel_has_bpf_filters() -> bool {
+    let script =
+        "tc qdisc add dev lo clsact && tc filter add dev lo ingress bpf bytecode '1,6 0 0 0'";
+    let probe = std::process::Command::new("unshare").args(["--net", "sh", "-c", script]).output();
+    // tc exits with 2 if the kernel has reported an error.
+    match probe.as_ref().map(|output| output.status.code()) {
+        Ok(Some(0)) => true,
+        Ok(Some(2)) => false,
+        _ => panic!("failed to probe the kernel: {probe:?}"),
+    }
+}
+
 #[tokio::test]
 async fn tcp_skips_the_bridge_while_the_daemon_runs() {
     if !has_namespaces() || !test_machine::has_package("nft", "nftables") {
         return;
+    }
+    if !kernel_has_bpf_filters() {
+        return test_machine::skip("the kernel has no BPF for traffic control");
     }
     let mut lab = Lab::with_nodes(2, Underlay::Ipv4);
     let web = lab.add_overlay(&["10.0.1.0/24"]);
@@ -157,13 +173,8 @@ async fn tcp_skips_the_bridge_while_the_daemon_runs() {
     lab.await_all_converged().await;
     let links = our_links(&lab.nodes[0].namespace);
     let vxlan = links.iter().find(|name| name.starts_with("sw-x")).unwrap();
-    if !lab.nodes[0]
-        .namespace
-        .run("tc", &format!("filter show dev {vxlan} ingress"))
-        .contains("bpf")
-    {
-        return test_machine::skip("the kernel has no BPF for traffic control");
-    }
+    let filters = lab.nodes[0].namespace.run("tc", &format!("filter show dev {vxlan} ingress"));
+    assert!(filters.contains("bpf"), "{filters}");
     for node in &lab.nodes {
         for command in [
             "add table bridge test",

@@ -67,6 +67,7 @@ pub mod trust;
 pub mod update;
 pub mod volume;
 pub mod volume_move;
+pub mod volume_view;
 
 pub use activity::Activity;
 pub use certificate::Certificate;

@@ -2,6 +2,7 @@
 //! source tree (`new`), and downgraded again.
 
 mod ordinary_use;
+mod volumes;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

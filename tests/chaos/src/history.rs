@@ -194,6 +194,8 @@ pub enum Role {
     /// A task of a canary version of the web service that gets 0 % of the clients' requests.
     Candidate,
     Database,
+    /// A task of the service that shares the volume of the database.
+    Reader,
     /// A task of the service that polls the database, not a worker node.
     Worker,
     /// A task of the job that is scheduled for every minute, with the overlap policy `allow`. It
@@ -218,7 +220,7 @@ pub struct Container {
     pub end: Option<Time>,
     /// It exited by its own decision: a job, or a version that is made to crash.
     pub has_exited: bool,
-    /// It is a database, and has found no rows at its start.
+    /// It mounts the volume of the database, and has found no rows at its start.
     #[serde(default)]
     pub is_empty: bool,
 }

@@ -1,6 +1,6 @@
 //! The application of the chaos tests. The variable `ROLE` selects its part: `Database`, `Worker`
-//! (polls the database), `Job` (exits at once), or any other for a web server. Only `Web` and
-//! `Worker` read the secret, because other web servers, such as local containers, may have none.
+//! (polls the database), `Reader` (shares its volume), `Job` (exits at once), or any other for a web
+//! server. Only `Web` and `Worker` read the secret, because the others may have none.
 //!
 //! A request is one line: `page`, `busy` (uses the processor, for autoscaling), `write NUMBER` or
 //! `rows`. The response ends with `ok` on success; the database answers any other line with `ok`.
@@ -8,7 +8,7 @@
 //! once, with `silent` it never listens on its port, and with `hanging` it never answers.
 //!
 //! Each process stays connected to the witness, a socket on which the test sees it start and end.
-//! It sends `ROLE NODE TASK DATA`, where `DATA` is `empty` for a database without rows and else
+//! It sends `ROLE NODE TASK DATA`, where `DATA` is `empty` for a volume without rows and else
 //! `-`. Later it sends `exit` before it exits by itself, or `terminated` on SIGTERM.
 
 use std::fs::{File, OpenOptions};
@@ -40,7 +40,7 @@ fn main() -> io::Result<()> {
     let mut signals = Signals::new([SIGTERM])?;
     let role = env_or_empty("ROLE");
     let mut witness = UnixStream::connect("/witness/socket")?;
-    let is_empty = role == "Database" && !std::fs::exists(ROWS_FILE)?;
+    let is_empty = (role == "Database" || role == "Reader") && !std::fs::exists(ROWS_FILE)?;
     let volume_state = if is_empty { "empty" } else { "-" };
     let greeting =
         format!("{role} {} {} {volume_state}\n", env_or_empty("NODE"), env_or_empty("TASK"));

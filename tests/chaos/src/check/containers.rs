@@ -1,4 +1,4 @@
-//! Checks that containers never share a volume, stop only for a reason and are replaced in time,
+//! Checks that containers use one copy of the volume, stop only for a reason and are replaced in time,
 //! and that local containers follow their commands.
 //!
 //! *Work* is a planned command of the simulated operator. An *obstacle* is a period in which no
@@ -11,18 +11,25 @@ use super::outages::{self, Effect};
 use crate::history::{Container, Fault, History, Outcome, Role, Span, Time, Work};
 use crate::schedule::{FaultKind, WorkKind};
 
-/// The database never runs twice. The containers are sorted by their start.
+/// The database never runs twice, and the service that shares its volume never runs on another
+/// node. The containers are sorted by their start.
 pub(super) fn check_volume(history: &History) -> Problems {
-    let databases: Vec<&Container> = outages::with_role(history, Role::Database).collect();
+    let users: Vec<&Container> =
+        history.containers.iter().filter(|container| has_volume(container.role)).collect();
     let mut problems = Vec::new();
-    for (index, first) in databases.iter().enumerate() {
-        for second in &databases[index + 1..] {
-            if second.start + NOTICE_DELAY < outages::lifetime(history, first).end {
+    for (index, first) in users.iter().enumerate() {
+        for second in &users[index + 1..] {
+            let may_overlap = first.role != second.role && first.node == second.node;
+            if !may_overlap && second.start + NOTICE_DELAY < outages::lifetime(history, first).end {
                 problems.push((second.start, format!("{second} started while {first} ran")));
             }
         }
     }
     problems
+}
+
+fn has_volume(role: Role) -> bool {
+    matches!(role, Role::Database | Role::Reader)
 }
 
 /// A container stops only for a reason that the manual names.
@@ -93,7 +100,7 @@ fn is_stopped_by_work(history: &History, container: &Container, at: Time, work: 
         WorkKind::Drain | WorkKind::Remove | WorkKind::RebootNode => {
             is_own_node && role != Role::Local
         }
-        WorkKind::MoveVolume => role == Role::Database,
+        WorkKind::MoveVolume => has_volume(role),
         WorkKind::StopLocal => is_own_node && role == Role::Local,
         WorkKind::RotateCa
         | WorkKind::Promote
@@ -129,17 +136,19 @@ fn may_have_been_down(history: &History, container: &Container, at: Time) -> boo
     container.role != Role::Local && absences.iter().any(is_explained_by)
 }
 
-/// Missing tasks are replaced in time. Only the database may wait for a node that has lost power;
-/// other tasks must not, even if that node had the database or built their image.
+/// Missing tasks are replaced in time. Only those with the volume may wait for a node that has lost
+/// power; others must not, even if that node had the database or built their image.
 pub(super) fn check_replacements(history: &History) -> Problems {
     let mut problems = Vec::new();
-    for role in [Role::Web, Role::Worker, Role::Database] {
+    for role in [Role::Web, Role::Worker, Role::Database, Role::Reader] {
         let mut obstacles = outages::disturbed_periods(history, |fault| {
-            role == Role::Database || fault.kind != FaultKind::PowerLoss
+            has_volume(role) || fault.kind != FaultKind::PowerLoss
         });
         // A new image may be only on a lost node, and a volume is locked while it moves.
         let delaying: &[WorkKind] = match role {
-            Role::Database => &[WorkKind::MoveVolume, WorkKind::Drain, WorkKind::Remove],
+            Role::Database | Role::Reader => {
+                &[WorkKind::MoveVolume, WorkKind::Drain, WorkKind::Remove]
+            }
             _ => &[WorkKind::Deploy],
         };
         let delaying_work = history.work.iter().filter(|work| delaying.contains(&work.kind));

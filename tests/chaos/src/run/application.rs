@@ -1,8 +1,9 @@
 //! Builds, deploys and removes the application.
 //!
-//! It consists of the stack `shop` (a web service, a database and a service that polls it), the job
-//! `tick` that runs each minute, the config `register` that clients read and write, and a local
-//! container on each node. All containers report to the *witness*, a socket of the test.
+//! It consists of the stack `shop` (a web service, a database, a service that polls it and one that
+//! shares its volume), the job `tick` that runs each minute, the config `register` that clients read
+//! and write, and a local container on each node. All containers report to the *witness*, a socket
+//! of the test.
 
 use std::time::Duration;
 

@@ -11,19 +11,22 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use harness::Random;
-use serde_json::json;
+use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::application::{WEB_PORT, WORK_TIMEOUT};
-use super::cluster::{Cluster, text};
-use crate::history::{Call, JobRun, LeaderSample, Operation, Outcome, Request, RequestKind, Span};
+use super::application::{VOLUME, WEB_PORT, WORK_TIMEOUT};
+use super::cluster::{Cluster, items, text};
+use crate::history::{
+    Call, JobRun, LeaderSample, Operation, Outcome, Request, RequestKind, Span, node_name,
+};
 
 const STORE_CLIENTS: usize = 2;
 /// The pauses leave the processors to the daemons, also if several runs share a small machine.
 const REQUEST_PAUSE: Duration = Duration::from_millis(250);
 const CALL_PAUSE: Duration = Duration::from_millis(600);
 const OBSERVER_PAUSE: Duration = Duration::from_millis(800);
+const PRUNE_PAUSE: Duration = Duration::from_millis(400);
 /// Timeout of connecting to the application, and of its response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -46,6 +49,29 @@ pub(super) fn start<'scope>(
     let mut observed_manager = 0;
     let observe = move |_| observe_managers(cluster, &mut observed_manager);
     scope.spawn(move || repeat(is_over, OBSERVER_PAUSE, observe));
+    scope.spawn(move || prune_volumes(cluster, is_over));
+}
+
+/// Prunes all unused volumes again and again, so that a prune meets each moment in which no
+/// container protects the data. Every second one goes to the node of the database.
+fn prune_volumes(cluster: &Cluster, is_over: &AtomicBool) {
+    // The filter is `{"all":["true"]}`.
+    const CALL: &str = "POST /volumes/prune?filters=%7B%22all%22:%5B%22true%22%5D%7D";
+    let mut has_succeeded = false;
+    repeat(is_over, PRUNE_PAUSE, |turn| {
+        let database_node = cluster.witness.database_node().filter(|_| turn.is_multiple_of(2));
+        let node = database_node.unwrap_or(turn as usize / 2 % cluster.addresses.len());
+        // A fault can make the call fail.
+        let Ok(pruned) = cluster.call_docker(node, CALL, &Value::Null) else { return };
+        has_succeeded = true;
+        if items(&pruned["VolumesDeleted"]).iter().any(|name| name == VOLUME) {
+            let problem = format!("a prune on {} has deleted {VOLUME}", node_name(node));
+            cluster.history().broken_promises.push((cluster.clock.now(), problem));
+        }
+    });
+    if !has_succeeded {
+        cluster.history().end.unsettled.push("no prune of volumes has succeeded".to_owned());
+    }
 }
 
 /// Calls `action` with the number of each turn, from 1, until `is_over` is set.

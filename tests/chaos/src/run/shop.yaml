@@ -31,6 +31,16 @@ services:
     volumes: ["data:/data", "$WITNESS:/witness:ro"]
     deploy:
       restart_policy: { delay: 1s }
+  reader:
+    image: localhost/shop:1
+    environment:
+      ROLE: Reader
+      NODE: "{{.Node.Hostname}}"
+      TASK: "{{.Task.ID}}"
+    networks: [back]
+    volumes: ["data:/data:ro", "$WITNESS:/witness:ro"]
+    deploy:
+      restart_policy: { delay: 1s }
   worker:
     # No other task spreads this image, so it depends on the copies that the swarm makes.
     image: localhost/shop:0

@@ -104,7 +104,7 @@ impl Drop for Witness {
 }
 
 /// Records one process until its connection closes. Its first line is `ROLE NODE TASK DATA`, where
-/// `DATA` is `empty` for a database without rows. It sends `exit` before it exits by itself, and
+/// `DATA` is `empty` for a volume without rows. It sends `exit` before it exits by itself, and
 /// `terminated` on SIGTERM. A connection without a valid first line, such as the one that wakes the
 /// listener, is not a container: it is ignored, and the result is `None`.
 fn record(stream: UnixStream, processes: &Mutex<Vec<Process>>, clock: &Clock) -> Option<()> {

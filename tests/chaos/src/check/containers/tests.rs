@@ -23,6 +23,16 @@ fn second_database_is_rejected() {
 }
 
 #[test]
+fn reader_on_another_node_than_the_database_is_rejected() {
+    for (node, is_valid) in [(3, true), (4, false)] {
+        let is_accepted = accepts(check_volume, |history| {
+            start_container(history, Role::Reader, node, 20);
+        });
+        assert_eq!(is_accepted, is_valid, "{node}");
+    }
+}
+
+#[test]
 fn only_some_faults_stop_a_container() {
     use FaultKind::{KillContainer, KillDaemon, KillDataPath, Partition, PowerLoss};
     // The faults of node 1 begin at 10 s.

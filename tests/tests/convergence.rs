@@ -1,7 +1,7 @@
 //! Random events in a cluster. The invariants hold at every commit, and the cluster converges to
 //! the declared state once the events stop. A scheduled job keeps its times while leaders fail.
 //!
-//! A failing test prints its seed; `SEED=n cargo test -p swarm-tests convergence::` runs it
+//! A failing test prints its seed; `SEED=n cargo xtask test -p swarm-tests convergence::` runs it
 //! alone. `SEEDS=n` runs the first n.
 
 pub(crate) mod random;
@@ -311,7 +311,7 @@ fn random_histories_converge() {
     let mut failed = Vec::new();
     for seed in seeds {
         if std::panic::catch_unwind(|| run_history(seed)).is_err() {
-            eprintln!("SEED={seed} cargo test -p swarm-tests convergence::");
+            eprintln!("SEED={seed} cargo xtask test -p swarm-tests convergence::");
             failed.push(seed);
         }
     }

@@ -22,7 +22,7 @@ pub(crate) fn run(args: &[&str]) -> Result<()> {
     if !build::succeeds_quietly(Command::new("cargo").args(["+nightly", "fuzz", "--version"])) {
         println!(
             "skipped: cargo-fuzz or a nightly compiler is not installed (cargo install cargo-fuzz; \
-             rustup toolchain install nightly). The same targets run under cargo test -p \
+             rustup toolchain install nightly). The same targets run under cargo xtask test -p \
              swarm-fuzz-targets"
         );
         return Ok(());

@@ -17,6 +17,9 @@ pub(crate) const LEVELS_PACKAGE: &str = "swarm-tests";
 /// Source text that shows that a test runs the programs. It is split so that this file lacks it.
 const PROGRAMS_MARKER: &str = concat!("var_os(", "BIN_DIR_VAR)");
 
+/// Text in the top file of a test executable that shows that all its tests need the programs.
+const TOP_FILE_MARKER: &str = "test_machine::programs_directory()";
+
 /// A test executable that contains selected tests.
 struct Target {
     package: String,
@@ -134,6 +137,7 @@ fn targets(packages: &[&str], names: &[&str]) -> Result<Vec<Target>> {
                 },
                 has_harness,
                 uses_programs: has_harness
+                    || std::fs::read_to_string(source)?.contains(TOP_FILE_MARKER)
                     || sources.iter().any(|text| text.contains(PROGRAMS_MARKER)),
             });
         }

@@ -84,7 +84,7 @@ fn list_entry(route: &Route) -> String {
 mod tests {
     const DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference");
     /// Each page has its generated part between these two lines.
-    const BEGIN: &str = "<!-- tables: written by `SWARM_WRITE_DOCS=1 cargo test -p swarm-api-docker compatibility` -->\n";
+    const BEGIN: &str = "<!-- tables: written by `SWARM_WRITE_DOCS=1 cargo xtask test -p swarm-api-docker compatibility` -->\n";
     const END: &str = "<!-- end of the tables -->\n";
 
     #[test]

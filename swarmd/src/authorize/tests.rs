@@ -13,7 +13,7 @@ use crate::rpcs::ANYONE;
 
 const RPCS_PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/rpcs.md");
 const TABLE_BEGIN: &str =
-    "<!-- rpc table: written by `SWARM_WRITE_DOCS=1 cargo test -p swarmd authorize` -->\n";
+    "<!-- rpc table: written by `SWARM_WRITE_DOCS=1 cargo xtask test -p swarmd authorize` -->\n";
 const TABLE_END: &str = "<!-- end of the rpc table -->\n";
 
 // The numbers from which IDs are made.
@@ -103,7 +103,7 @@ fn reference_page_contains_the_rpc_table() {
     assert!(
         shown == table,
         "docs/reference/rpcs.md shows another table than the code has: run \
-         `SWARM_WRITE_DOCS=1 cargo test -p swarmd authorize` and commit the change"
+         `SWARM_WRITE_DOCS=1 cargo xtask test -p swarmd authorize` and commit the change"
     );
 }
 

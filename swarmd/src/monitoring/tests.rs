@@ -26,7 +26,7 @@ fn reference_page_contains_all_metrics() {
     }
     assert!(
         std::fs::read_to_string(REFERENCE).unwrap() == reference(),
-        "docs/reference/metrics.md is outdated: run `SWARM_WRITE_DOCS=1 cargo test -p swarmd \
+        "docs/reference/metrics.md is outdated: run `SWARM_WRITE_DOCS=1 cargo xtask test -p swarmd \
          monitoring` and commit the change"
     );
 }

@@ -14,10 +14,6 @@ fn swarm_keeps_its_guarantees_in_a_minute_of_chaos() {
     {
         return;
     }
-    if let Err(error) = harness::Programs::find() {
-        harness::missing(&format!("{error:#}; run `cargo xtask test`"));
-        return;
-    }
     let nodes = 5;
     let minutes = 1;
     let schedule = Schedule::generate(SEED, nodes, minutes, None).unwrap();

@@ -140,9 +140,6 @@ mod tests {
         if !harness::has_namespaces() {
             return;
         }
-        if let Err(error) = harness::Programs::find() {
-            return harness::missing(&format!("{error:#}; run `cargo xtask test`"));
-        }
         assert!(super::replay().unwrap() >= 200, "the recording has too few agreeing cases");
     }
 

@@ -1,13 +1,13 @@
 //! The comparison with the recordings, and the checks of the files that it reads.
 
-use harness::{HostOptions, Programs, has_containers, missing};
+use harness::{HostOptions, has_containers};
 
 use crate::compare::compare;
 use crate::engine::clients;
 use crate::{files, replay};
 
 const PAGE: &str = "../../docs/reference/compatibility.md";
-const BEGIN: &str = "<!-- rows: written by `SWARM_WRITE_DOCS=1 cargo test -p swarm-conformance reference_page` -->\n";
+const BEGIN: &str = "<!-- rows: written by `SWARM_WRITE_DOCS=1 cargo xtask test -p swarm-conformance reference_page` -->\n";
 const END: &str = "<!-- end of the rows -->\n";
 
 /// The variable `SCENARIO` limits the test to scenarios whose `FILE/NAME` starts with its value.
@@ -15,9 +15,6 @@ const END: &str = "<!-- end of the rows -->\n";
 fn swarmd_answers_as_docker_did() {
     if !HostOptions::default().is_testable() || !has_containers() {
         return;
-    }
-    if let Err(error) = Programs::find() {
-        return missing(&format!("{error:#}; run `cargo xtask test`"));
     }
     if clients().iter().any(|client| client.install().is_none()) {
         return;

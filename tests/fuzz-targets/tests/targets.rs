@@ -54,7 +54,7 @@ fn every_rpc_is_in_the_corpus() {
         let prefix = [path.as_bytes(), &[0]].concat();
         assert!(
             inputs.iter().any(|input| input.starts_with(&prefix)),
-            "{path}: run `SWARM_WRITE_CORPUS=1 cargo test -p swarm-fuzz-targets`"
+            "{path}: run `SWARM_WRITE_CORPUS=1 cargo xtask test -p swarm-fuzz-targets`"
         );
     }
 }

@@ -35,14 +35,20 @@ impl Programs {
         })
     }
 
-    /// The programs in `SWARM_BIN_DIR`, or next to the running test.
+    /// The programs that `cargo xtask test` has built for the running test.
+    ///
+    /// # Panics
+    /// If one is missing, or with plain `cargo test`, which would test those of an earlier build.
+    #[must_use]
+    pub fn for_test() -> Self {
+        Self::in_dir(&test_machine::programs_directory()).expect("xtask builds all programs")
+    }
+
+    /// Like [`Self::for_test`], for the benchmarks and other programs that xtask starts.
     pub fn find() -> Result<Self> {
-        if let Some(dir) = std::env::var_os(BIN_DIR_VAR) {
-            return Self::in_dir(Path::new(&dir));
-        }
-        let exe = std::env::current_exe().context("looking for the programs next to the test")?;
-        // target/<triple>/<profile>/deps/<test>
-        let dir = exe.ancestors().nth(2).context("a test lies in a target directory")?;
-        Self::in_dir(dir)
+        let dir = std::env::var_os(BIN_DIR_VAR).with_context(|| {
+            format!("{BIN_DIR_VAR} is not set: use xtask, as in `cargo xtask test NAME`")
+        })?;
+        Self::in_dir(Path::new(&dir))
     }
 }

@@ -7,7 +7,7 @@ use std::process::Child;
 use std::time::{Duration, Instant};
 
 use crate::image::ImageRecipe;
-use crate::{HostOptions, Lab, LabOptions, Programs, has_containers, missing};
+use crate::{HostOptions, Lab, LabOptions, Programs, has_containers};
 
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -32,17 +32,10 @@ pub fn lab_on(host: HostOptions, daemon_args: &[&str]) -> Option<Lab> {
     if !host.is_testable() {
         return None;
     }
-    let programs = match Programs::find() {
-        Ok(programs) => programs,
-        Err(error) => {
-            missing(&format!("{error:#}; run `cargo xtask test`"));
-            return None;
-        }
-    };
     let options = LabOptions {
         daemon_args: daemon_args.iter().map(|arg| String::from(*arg)).collect(),
         host,
-        ..LabOptions::new(programs)
+        ..LabOptions::new(Programs::for_test())
     };
     Some(Lab::new(options).expect("this machine can run a lab"))
 }

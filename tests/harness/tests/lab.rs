@@ -9,9 +9,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use swarm_harness::image::WEB_PORT;
-use swarm_harness::{
-    HostOptions, Lab, LabOptions, Programs, Signal, ipv6, missing, wait_ok, wait_until,
-};
+use swarm_harness::{HostOptions, Lab, LabOptions, Programs, Signal, ipv6, wait_ok, wait_until};
 
 const DISK_MIB: u32 = 16;
 
@@ -20,10 +18,7 @@ fn new_lab(host: HostOptions) -> Option<Lab> {
     if !host.is_testable() {
         return None;
     }
-    let Ok(programs) = Programs::find() else {
-        missing("the programs are not built; run `cargo xtask test`");
-        return None;
-    };
+    let programs = Programs::for_test();
     // The example service `web` replaces the daemon: it listens on a port and exits on SIGTERM.
     let programs = Programs { swarmd: programs.web.clone(), ..programs };
     let options = LabOptions { host, ..LabOptions::new(programs) };

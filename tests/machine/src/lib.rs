@@ -9,6 +9,7 @@ pub mod network;
 mod wait;
 
 use std::io::Write as _;
+use std::path::PathBuf;
 use std::process::Command;
 use std::str::FromStr;
 
@@ -34,6 +35,19 @@ pub fn has_program(name: &str) -> bool {
     Command::new(name).arg("--version").output().is_ok()
 }
 
+/// The directory of the programs that `cargo xtask test` has built for the running test.
+///
+/// # Panics
+/// With plain `cargo test`, which builds only the programs of the test's own package.
+pub fn programs_directory() -> PathBuf {
+    let Some(directory) = std::env::var_os("SWARM_BIN_DIR") else {
+        let thread = std::thread::current();
+        let name = thread.name().unwrap_or("NAME");
+        panic!("this test needs the current programs: run `cargo xtask test {name}`");
+    };
+    directory.into()
+}
+
 fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
@@ -57,7 +71,8 @@ pub fn has_containers() -> bool {
     is_root_or_skip() && has_package(busybox::PROGRAM, "busybox-static")
 }
 
-fn is_root_or_skip() -> bool {
+/// Whether the running test has root. If not, prints why it is skipped.
+pub fn is_root_or_skip() -> bool {
     let has_root = is_root();
     if !has_root {
         skip("needs root");

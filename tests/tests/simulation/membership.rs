@@ -1,7 +1,7 @@
 //! Random membership commands and failures with complete managers. `Simulation::start` takes the
 //! number of managers and the number of workers.
 //!
-//! A failing test prints its seed; `SEED=n cargo test -p swarm-tests random_membership` runs it
+//! A failing test prints its seed; `SEED=n cargo xtask test -p swarm-tests random_membership` runs it
 //! alone. `SEEDS=n` runs the first n.
 
 use std::collections::BTreeSet;
@@ -275,7 +275,7 @@ fn run_in_own_runtime(seed: u64) {
         .expect("the system has resources");
     let run = std::panic::AssertUnwindSafe(|| runtime.block_on(run(seed)));
     if let Err(panic) = std::panic::catch_unwind(run) {
-        eprintln!("SEED={seed} cargo test -p swarm-tests random_membership");
+        eprintln!("SEED={seed} cargo xtask test -p swarm-tests random_membership");
         std::panic::resume_unwind(panic);
     }
 }

@@ -44,7 +44,7 @@ fn reference_page_contains_all_keys() {
     }
     assert!(
         std::fs::read_to_string(PAGE).unwrap() == page,
-        "docs/reference/compose.md is outdated: run `SWARM_WRITE_DOCS=1 cargo test -p \
+        "docs/reference/compose.md is outdated: run `SWARM_WRITE_DOCS=1 cargo xtask test -p \
          swarm-compose reference_page` and commit the change"
     );
 }

@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::net::UnixListener;
 use std::process::Command;
 
-use harness::{Programs, missing};
+use harness::Programs;
 use serde_json::{Value, json};
 
 fn service(name: &str, stack: &str, mut task_template: Value) -> Value {
@@ -56,9 +56,7 @@ fn serve_fake_docker(listener: &UnixListener) {
 
 #[test]
 fn docker_check_reports_a_verdict_for_each_object() {
-    let Ok(programs) = Programs::find() else {
-        return missing("the programs are not built: run `cargo xtask test`");
-    };
+    let programs = Programs::for_test();
     let dir = tempfile::tempdir().unwrap();
     let listener = UnixListener::bind(dir.path().join("dockerd.sock")).unwrap();
     std::fs::write(dir.path().join("daemon.json"), r#"{"labels": ["a=b"]}"#).unwrap();

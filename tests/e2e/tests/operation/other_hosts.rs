@@ -7,9 +7,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::ensure;
-use harness::{
-    Programs, busybox, eventually, has_containers, leftovers, missing, run, wait_ok, wait_until,
-};
+use harness::{Programs, busybox, eventually, has_containers, leftovers, run, wait_ok, wait_until};
 use rustix::fs::inotify;
 
 /// Gives a host the interface `eth0`, and creates a swarm on it.
@@ -110,10 +108,7 @@ impl Drop for Host {
 }
 
 fn programs() -> Option<Programs> {
-    if !has_containers() {
-        return None;
-    }
-    Programs::find().map_err(|error| missing(&format!("{error:#}; run `cargo xtask test`"))).ok()
+    has_containers().then(Programs::for_test)
 }
 
 /// Creates a file, and returns a function that tells whether it was opened since the last call.

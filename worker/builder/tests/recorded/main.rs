@@ -93,13 +93,8 @@ fn cases_directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/builds")
 }
 
-/// The shim in `SWARM_BIN_DIR`, or next to the `deps` directory of this test, as Cargo builds it.
 fn shim_path() -> PathBuf {
-    let directory = std::env::var_os("SWARM_BIN_DIR").map(PathBuf::from).unwrap_or_else(|| {
-        let test_program = std::env::current_exe().unwrap();
-        test_program.ancestors().nth(2).unwrap().to_owned()
-    });
-    directory.join("swarm-shim")
+    test_machine::programs_directory().join("swarm-shim")
 }
 
 /// The variable `BUILD_CASE` selects the cases whose names contain its value.

@@ -1,5 +1,5 @@
-//! Random sequences of membership commands and failures on a model: `SEED=n cargo test -p
-//! swarm-manager random_sequences` runs one of them.
+//! Random sequences of membership commands and failures on a model:
+//! `SEED=n cargo xtask test -p swarm-manager random_sequences` runs one of them.
 //!
 //! The model executes single steps in random order, so every command, failure and change of leader
 //! can come between any two steps. The letters of `node(1, "mm-")` are the desired role, the actual
@@ -296,7 +296,7 @@ fn random_sequences_end_with_the_declared_managers() {
         });
         if let Err(panic) = std::panic::catch_unwind(run) {
             eprintln!("{:#?}", model.events);
-            eprintln!("SEED={seed} cargo test -p swarm-manager random_sequences");
+            eprintln!("SEED={seed} cargo xtask test -p swarm-manager random_sequences");
             std::panic::resume_unwind(panic);
         }
     }

@@ -10,7 +10,7 @@ use harness::docker::http;
 use harness::dockerd;
 use harness::http::Response;
 use harness::registry::{LabRegistry, Settings};
-use harness::{HostOptions, Lab, LabOptions, Node, Programs, busybox, has_program, wait_for};
+use harness::{HostOptions, Lab, LabOptions, Node, Programs, busybox, wait_for};
 use serde_json::Value;
 
 use crate::facts::plain;
@@ -68,14 +68,7 @@ pub(crate) struct Engine {
     docker: Docker,
 }
 
-/// The CLI and Compose: fixed versions if they are available, and otherwise Debian's.
-pub(crate) fn clients() -> [Client; 2] {
-    if has_program("micromamba") {
-        [Client::Cli29, Client::Compose]
-    } else {
-        [Client::DebianCli, Client::DebianCompose]
-    }
-}
+pub(crate) const CLIENTS: [Client; 2] = [Client::Cli29, Client::Compose];
 
 impl Engine {
     pub(crate) fn start(daemon: Daemon) -> Result<Self> {
@@ -98,7 +91,7 @@ impl Engine {
                 wait_for("Docker's socket", || http::request(node, "GET /_ping", "").map(Ok))?;
             }
         }
-        let [cli, compose] = clients();
+        let [cli, compose] = CLIENTS;
         let docker = Docker::with(node, cli, &[compose]);
         Ok(Self { docker: docker.context("failed to download Docker's clients")?, registry, lab })
     }
@@ -154,7 +147,7 @@ impl Engine {
 
     /// The build of conda-forge does not know its version, but its directory is named after it.
     fn compose_version(&self) -> Result<String> {
-        let [_cli, compose] = clients();
+        let [_cli, compose] = CLIENTS;
         let path = compose.install().unwrap_or_default();
         let mut dirs = path.iter().filter_map(|name| name.to_str());
         match dirs.find_map(|name| name.strip_prefix("docker-compose-")) {

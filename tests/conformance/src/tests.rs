@@ -3,7 +3,7 @@
 use harness::{HostOptions, has_containers};
 
 use crate::compare::compare;
-use crate::engine::clients;
+use crate::engine::CLIENTS;
 use crate::{files, replay};
 
 const PAGE: &str = "../../docs/reference/compatibility.md";
@@ -16,7 +16,7 @@ fn swarmd_answers_as_docker_did() {
     if !HostOptions::default().is_testable() || !has_containers() {
         return;
     }
-    if clients().iter().any(|client| client.install().is_none()) {
+    if CLIENTS.iter().any(|client| client.install().is_none()) {
         return;
     }
     let prefix = std::env::var("SCENARIO").unwrap_or_default();

@@ -1,10 +1,10 @@
-//! A real S3 server and a registry with an image of the real restic, on the hub of a lab.
+//! A directory or a real S3 server for backups, and a registry with an image of the real restic.
 
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use serde_json::json;
 
 use crate::clients::Client;
@@ -13,14 +13,9 @@ use crate::image::write_image;
 use crate::layer::{Layer, LayerFiles};
 use crate::registry::{LabRegistry, Settings};
 use crate::server::Server;
-use crate::{Lab, applications, eventually};
+use crate::{Lab, applications, eventually, run};
 
 const PORT: u16 = 9000;
-const LOADER: &str = if cfg!(target_arch = "aarch64") {
-    "lib/ld-linux-aarch64.so.1"
-} else {
-    "lib64/ld-linux-x86-64.so.2"
-};
 pub const ACCESS_KEY: &str = "backups";
 /// No log, argument or disk of a node may contain it.
 pub const SECRET_KEY: &str = "credential-of-the-bucket";
@@ -33,22 +28,36 @@ pub struct Storage {
     pub dir: PathBuf,
     /// The program in the image.
     pub restic: PathBuf,
-    minio: PathBuf,
-    endpoint: SocketAddr,
     server: Option<Server>,
     registry: LabRegistry,
 }
 
 impl Storage {
-    /// `None` if the programs cannot be installed, after printing why the test is skipped.
+    /// A directory that all nodes see, with Debian's restic. `None` if that cannot be installed,
+    /// after printing why the test is skipped.
+    pub fn in_directory(lab: &Lab) -> Result<Option<Self>> {
+        let Some(restic) = Client::DebianRestic.install() else { return Ok(None) };
+        let repositories = lab.dir().join("repositories");
+        std::fs::create_dir(&repositories)?;
+        Self::new(lab, restic, repositories.display().to_string()).map(Some)
+    }
+
+    /// Like [`Self::in_directory`], with an S3 server and the version of restic that the official
+    /// image has. Both need micromamba, so this is only for slow tests.
     pub fn start(lab: &Lab) -> Result<Option<Self>> {
-        let (Some(restic), Some(minio)) = (Client::Restic.install(), Client::Minio.install())
-        else {
+        let (Some(restic), Some(_)) = (Client::Restic.install(), Client::Minio.install()) else {
             return Ok(None);
         };
-        let dir = lab.dir().join("root");
+        let mut storage = Self::new(lab, restic, format!("s3:http://{}/acme", endpoint(lab)))?;
         // MinIO takes each directory for a bucket.
-        std::fs::create_dir_all(dir.join("s3/acme"))?;
+        std::fs::create_dir_all(storage.dir.join("s3/acme"))?;
+        storage.resume(lab)?;
+        Ok(Some(storage))
+    }
+
+    fn new(lab: &Lab, restic: PathBuf, address: String) -> Result<Self> {
+        let dir = lab.dir().join("root");
+        std::fs::create_dir_all(&dir)?;
         let variables =
             format!("AWS_ACCESS_KEY_ID={ACCESS_KEY}\nAWS_SECRET_ACCESS_KEY={SECRET_KEY}\n");
         std::fs::write(dir.join("s3.env"), variables)?;
@@ -56,26 +65,12 @@ impl Storage {
         let archive = restic.with_extension("tar");
         if !archive.exists() {
             let partial = archive.with_extension(lab.dir().file_name().unwrap_or_default());
-            // The program uses no library, but names the loader of the C library.
-            let mut files = LayerFiles::default();
-            files.add_file(LOADER, 0o755, &std::fs::read(Path::new("/").join(LOADER))?)?;
-            write_restic_image(&restic, &[], files, &partial)?;
+            write_restic_image(&restic, &[], c_library()?, &partial)?;
             std::fs::rename(partial, &archive)?;
         }
         let registry = LabRegistry::start(lab, Settings::default())?;
-        let endpoint = SocketAddr::new(lab.outside_addresses()[0], PORT);
-        let mut storage = Self {
-            address: format!("s3:http://{endpoint}/acme"),
-            image: registry.add("restic:1", &archive)?,
-            dir,
-            restic,
-            minio,
-            endpoint,
-            server: None,
-            registry,
-        };
-        storage.resume(lab)?;
-        Ok(Some(storage))
+        let image = registry.add("restic:1", &archive)?;
+        Ok(Self { address, image, dir, restic, server: None, registry })
     }
 
     /// Changes to a larger image that has the client of OpenSSH, like the official one.
@@ -97,15 +92,16 @@ impl Storage {
 
     /// Starts the S3 server, with the data that it had.
     pub fn resume(&mut self, lab: &Lab) -> Result<()> {
+        let minio = Client::Minio.install().context("the S3 server is missing")?;
         let command = format!(
             "HOME=$PWD MINIO_ROOT_USER={ACCESS_KEY} MINIO_ROOT_PASSWORD={SECRET_KEY} MINIO_BROWSER=off \
              MINIO_UPDATE=off {} server --quiet --address {} s3",
-            self.minio.display(),
-            self.endpoint
+            minio.display(),
+            endpoint(lab)
         );
         self.server = Some(lab.outside(|| Server::start(&self.dir, "minio", &command))?);
         lab.outside(|| {
-            eventually("the S3 server", || Ok(TcpStream::connect(self.endpoint).is_ok()))
+            eventually("the S3 server", || Ok(TcpStream::connect(endpoint(lab)).is_ok()))
         })
     }
 
@@ -134,6 +130,20 @@ impl Storage {
         command.env("AWS_ACCESS_KEY_ID", ACCESS_KEY).env("AWS_SECRET_ACCESS_KEY", SECRET_KEY);
         command
     }
+}
+
+fn endpoint(lab: &Lab) -> SocketAddr {
+    SocketAddr::new(lab.outside_addresses()[0], PORT)
+}
+
+/// The C library of this host and its loader. Like `true`, restic needs no other library.
+fn c_library() -> Result<LayerFiles> {
+    let mut files = LayerFiles::default();
+    let listed = run(Command::new("ldd").arg("/bin/true"))?;
+    for path in listed.split_whitespace().filter_map(|word| word.strip_prefix('/')) {
+        files.add_file(path, 0o755, &std::fs::read(Path::new("/").join(path))?)?;
+    }
+    Ok(files)
 }
 
 /// Writes an image whose last layer has `files` and restic.

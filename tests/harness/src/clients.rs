@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use crate::{has_program, missing, run, skip};
+use crate::{has_program, missing, run};
 
 const DEBIAN_UNSTABLE: &str = "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] \
                                http://deb.debian.org/debian sid main\n";
@@ -108,20 +108,25 @@ impl Client {
         }
     }
 
+    /// This client, or Debian's build of it on a machine without micromamba, which Debian does not
+    /// package. Only slow tests may use a client from conda-forge that has no such substitute.
+    fn or_substitute(self) -> Self {
+        let substitute = match self {
+            Self::Cli29 => Self::DebianCli,
+            Self::Compose => Self::DebianCompose,
+            Self::Buildx => Self::DebianBuildx,
+            _ => return self,
+        };
+        if has_program("micromamba") { self } else { substitute }
+    }
+
     /// The program, or for a library the value of `PYTHONPATH` or `NODE_PATH`. Prints why the test
     /// is skipped if it cannot be installed.
     #[must_use]
     pub fn install(self) -> Option<PathBuf> {
-        let (source, path) = self.source();
+        let (source, path) = self.or_substitute().source();
         let installed = source.install().inspect_err(|error| {
-            let reason = format!("cannot install {}: {error:#}", source.package());
-            // Unlike `skip`, `missing` fails the run in CI. A machine may lack micromamba, because
-            // Debian does not package it.
-            if matches!(source, Source::CondaForge(_)) && !has_program("micromamba") {
-                skip(&reason);
-            } else {
-                missing(&reason);
-            }
+            missing(&format!("cannot install {}: {error:#}", source.package()));
         });
         Some(installed.ok()?.join(path))
     }

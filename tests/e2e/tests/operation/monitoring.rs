@@ -82,7 +82,7 @@ fn leader_has_every_metric_and_health_follows_the_connection() {
     }
     start_swarm(&mut lab);
     // Some metrics only exist with backups or a route, and others during a canary update.
-    let Some(storage) = harness::backups::Storage::start(&lab).unwrap() else { return };
+    let Some(storage) = harness::backups::Storage::in_directory(&lab).unwrap() else { return };
     storage.set_up(&lab).unwrap();
     use_route(&lab);
     lab.node(0).run("service update -d --env-add VERSION=2 --update-steps 5% web");

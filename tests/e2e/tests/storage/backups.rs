@@ -1,4 +1,4 @@
-//! Scheduled backups with the real restic and a real S3 server.
+//! Scheduled backups with the real restic. The slow tests add a real S3 server.
 
 mod slow;
 
@@ -14,15 +14,14 @@ use harness::{Lab, Node, wait_ok};
 const WRITER: &str = "n=$(cat /first/count || echo 0); while n=$((n + 1)); do \
     echo $n > /first/new; mv /first/new /first/count; echo $n > /second/new; mv /second/new /second/count; done";
 
-fn swarm(managers: usize, workers: usize) -> Option<(Lab, Storage)> {
+fn swarm_without_storage(managers: usize, workers: usize) -> Option<Lab> {
     if !harness::has_containers() {
         return None;
     }
     let mut lab = harness::lab()?;
     lab.form_swarm(managers, workers).unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();
-    let storage = Storage::start(&lab).unwrap()?;
-    Some((lab, storage))
+    Some(lab)
 }
 
 /// Creates the service `db` on a worker, with the volumes `first` and `second`.
@@ -62,9 +61,24 @@ fn restored_counts(lab: &Lab) -> [u64; 2] {
     names.lines().map(count).collect::<Vec<u64>>().try_into().unwrap()
 }
 
+/// Reads a file of the last backup of `db` without swarmctl, as the manual describes it.
+fn read_with_restic(lab: &Lab, storage: &Storage, path: &str) -> String {
+    let script = format!(
+        "printf services/db | openssl dgst -sha256 -hmac \"$(cat backup.key)\" -r | cut -c 1-64 > password
+        {} --no-lock -r {}/services/db -p password dump latest {path}",
+        storage.restic.display(),
+        storage.address
+    );
+    harness::run(storage.command(lab, "sh".as_ref()).args(["-ec", &script])).unwrap()
+}
+
 #[test]
 fn service_returns_with_its_data_after_the_loss_of_its_node() {
-    let Some((mut lab, storage)) = swarm(1, 2) else { return };
+    if !harness::has_package("openssl", "openssl") {
+        return;
+    }
+    let Some(mut lab) = swarm_without_storage(1, 2) else { return };
+    let Some(storage) = Storage::in_directory(&lab).unwrap() else { return };
     let manager = lab.node(0);
     create_db(manager, "", WRITER);
     manager.refuses("service update --backup every=1h db", "backup setup");
@@ -83,6 +97,7 @@ fn service_returns_with_its_data_after_the_loss_of_its_node() {
         first == second || first == second + 1,
         "{first} and {second} are of different moments"
     );
+    assert_eq!(read_with_restic(&lab, &storage, "/volumes/first/row"), "saved\n");
 
     let lost = db_node(&lab);
     shell(manager, "echo unsaved > /first/row; sync");

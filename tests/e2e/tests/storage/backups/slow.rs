@@ -11,6 +11,12 @@ use super::*;
 const IDLE: &str = "sleep 100000";
 const STATES: &str = "backup ls --format {{.Name}}={{.State}}";
 
+fn swarm(managers: usize, workers: usize) -> Option<(Lab, Storage)> {
+    let lab = swarm_without_storage(managers, workers)?;
+    let storage = Storage::start(&lab).unwrap()?;
+    Some((lab, storage))
+}
+
 /// Makes a backup of `db`, and returns the ID of its snapshot.
 fn back_up(manager: &Node) -> String {
     let printed = manager.run("backup run db");

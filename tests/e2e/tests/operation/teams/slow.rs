@@ -70,7 +70,9 @@ fn workflows_are_valid() {
         return;
     };
     let workflows = ["github-release.yml", "github-preview.yml"];
-    run(Command::new(actionlint).args(workflows).current_dir(EXAMPLE)).unwrap();
+    run(Command::new(&actionlint).args(workflows).current_dir(EXAMPLE)).unwrap();
+    // Without arguments, it checks the project's own workflows, and fails if it finds none.
+    run(Command::new(&actionlint).current_dir(env!("CARGO_MANIFEST_DIR"))).unwrap();
     let arguments = words("-m check_jsonschema --builtin-schema vendor.gitlab-ci gitlab-ci.yml");
     run(Command::new("python3").args(arguments).env("PYTHONPATH", schemas).current_dir(EXAMPLE))
         .unwrap();

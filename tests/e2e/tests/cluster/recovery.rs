@@ -413,17 +413,24 @@ fn interrupted_creation_of_a_swarm_is_completed_or_undone() {
         std::thread::sleep(delay);
         node.stop_daemon(Signal::KILL).unwrap();
         // `init` may succeed or fail, depending on the moment of the kill.
-        finish(client, COMMAND_TIMEOUT);
+        let has_succeeded = finish(client, COMMAND_TIMEOUT);
         node.start_daemon().unwrap();
-        wait_ok("a state that is not pending", || {
+        let state = wait_ok("a state that is not pending", || {
             let state = node.ctl(&["info", "--format", "{{.Swarm.LocalNodeState}}"])?;
             ensure!(["active\n", "inactive\n"].contains(&&*state), state);
-            Ok(())
+            Ok(state)
         });
-        // If the key remains, the swarm exists, and `leave` must succeed.
-        if key.exists() {
-            node.run("leave --force");
+        if state == "inactive\n" {
+            assert!(!has_succeeded, "{delay:?}: a confirmed swarm is undone");
+            assert!(!key.exists(), "{delay:?}: the identity remains");
+            node.ctl(&init).unwrap();
         }
+        // Whether it was completed or repeated, the swarm has all its parts and accepts writes.
+        wait_nodes(&lab, index, &[(index, Manager)]);
+        node.wait_output("network ls --format {{.Name}}", "ingress");
+        assert!(node.run("join-token -q worker").starts_with("SWMTKN-1-"));
+        node.run("node update --label-add a=b self");
+        node.run("leave --force");
         node.stop_daemon(Signal::TERM).unwrap();
     }
 }

@@ -2,8 +2,8 @@
 //! them. The test searches daemons, shims, files and logs of all nodes.
 
 use std::fs;
-use std::io::{BufRead as _, Read as _, Seek as _, SeekFrom};
-use std::os::unix::fs::MetadataExt as _;
+use std::io::BufRead as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
@@ -69,23 +69,25 @@ fn contains_bytes(mut haystack: &[u8], needle: &[u8]) -> bool {
     false
 }
 
-/// Whether the readable memory of a process contains the text.
+/// Whether the readable memory of a process contains the text. Fails if a mapping disappears
+/// meanwhile, so that the caller can try again.
 fn memory_contains(pid: u32, needle: &[u8]) -> Result<bool> {
     let maps = fs::read_to_string(format!("/proc/{pid}/maps"))?;
-    let mut memory = fs::File::open(format!("/proc/{pid}/mem"))?;
+    ensure!(!maps.is_empty(), "process {pid} has ended");
+    let memory = fs::File::open(format!("/proc/{pid}/mem"))?;
     for line in maps.lines() {
         let (range, rest) = line.split_once(' ').context("a range and permissions")?;
-        let is_kernel_page = line.ends_with("[vvar]") || line.ends_with("[vsyscall]");
-        if !rest.starts_with('r') || is_kernel_page {
+        let is_kernel_page = line.contains("[vvar") || line.ends_with("[vsyscall]");
+        // The code of a program is large, and equals its file.
+        let is_code = rest.starts_with("r-xp");
+        if !rest.starts_with('r') || is_kernel_page || is_code {
             continue;
         }
         let (start_hex, end_hex) = range.split_once('-').context("a range")?;
         let start = u64::from_str_radix(start_hex, 16)?;
         let length = u64::from_str_radix(end_hex, 16)? - start;
-        memory.seek(SeekFrom::Start(start))?;
-        // Mappings can change, and some are not readable. The bytes before an error are kept.
-        let mut region = Vec::with_capacity(usize::try_from(length)?);
-        drop(memory.by_ref().take(length).read_to_end(&mut region));
+        let mut region = vec![0; usize::try_from(length)?];
+        memory.read_exact_at(&mut region, start).with_context(|| format!("{pid}: {line}"))?;
         if contains_bytes(&region, needle) {
             return Ok(true);
         }
@@ -93,29 +95,33 @@ fn memory_contains(pid: u32, needle: &[u8]) -> Result<bool> {
     Ok(false)
 }
 
-/// Appends all files below a directory that contain the text to `found`. Files may vanish.
-fn collect_files_containing(dir: &Path, needle: &[u8], found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
-        let path = entry.path();
-        let Ok(kind) = entry.file_type() else { continue };
+/// Adds all files below a directory that contain the text to `found`.
+fn search_files(dir: &Path, needle: &[u8], found: &mut Vec<String>) -> Result<()> {
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        let kind = path.symlink_metadata()?.file_type();
         if kind.is_dir() {
-            collect_files_containing(&path, needle, found);
-        } else if kind.is_file()
-            && fs::read(&path).is_ok_and(|bytes| contains_bytes(&bytes, needle))
-        {
-            found.push(path);
+            search_files(&path, needle, found)?;
+        } else if kind.is_file() && contains_bytes(&fs::read(&path)?, needle) {
+            found.push(path.display().to_string());
         }
     }
+    Ok(())
 }
 
 /// The files, daemons and shims that contain the text. The tmpfs of containers is not searched.
+/// Files and processes can vanish, so each search is repeated until it has read everything.
 fn find_copies(lab: &Lab, text: &str) -> Vec<String> {
-    let mut files = vec![];
-    collect_files_containing(lab.dir(), text.as_bytes(), &mut files);
-    let mut copies: Vec<String> = files.iter().map(|path| path.display().to_string()).collect();
-    for program in ["swarmd", "swarm-shim"] {
-        for pid in pids_named(lab, program) {
-            if memory_contains(pid, text.as_bytes()).unwrap_or(false) {
+    let mut copies = vec![];
+    wait_ok("a search of all files", || search_files(lab.dir(), text.as_bytes(), &mut copies));
+    let daemons = pids_named(lab, "swarmd");
+    assert!(daemons.len() >= MANAGERS + WORKERS, "the search finds only {daemons:?}");
+    for (program, pids) in [("swarmd", daemons), ("swarm-shim", pids_named(lab, "swarm-shim"))] {
+        for pid in pids {
+            let has_copy = wait_ok("a search of the memory", || {
+                Ok(fs::exists(format!("/proc/{pid}"))? && memory_contains(pid, text.as_bytes())?)
+            });
+            if has_copy {
                 copies.push(format!("memory of {program} {pid}"));
             }
         }
@@ -130,10 +136,8 @@ fn secrets_are_only_on_nodes_that_use_them() {
     lab.load_examples().unwrap();
     let first_secret = unique_text("first");
     let second_secret = unique_text("second");
-    assert!(
-        memory_contains(std::process::id(), first_secret.as_bytes()).unwrap(),
-        "the search works"
-    );
+    let search = || memory_contains(std::process::id(), first_secret.as_bytes());
+    assert!(wait_ok("a search of this process", search), "the search works");
 
     ctl_with_input(&lab, "secret create db -", &first_secret);
     let template = "user={{.Service.Name}} password={{secret \"db\"}}\n";

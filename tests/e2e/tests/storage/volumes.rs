@@ -26,13 +26,17 @@ fn wait_until_task_lacks_volume(lab: &Lab, service: &str, home: usize) {
     lab.node(0).wait_task_error(service, &expected);
 }
 
-/// Waits until at least `count` tasks have started with the volume. Each appends a line to its log.
-fn wait_for_starts(lab: &Lab, count: usize) {
-    wait_ok("the lines of all tasks", || {
-        let log = lab.node(0).try_run("exec db.1 /bin/busybox cat /data/log")?;
-        ensure!(log.lines().count() >= count, log);
-        Ok(())
+/// Waits until the running task has added its hostname to the log in its volume. The log must
+/// begin with `earlier`, and is returned.
+fn wait_for_start(lab: &Lab, earlier: &str) -> String {
+    let script = r#"/bin/busybox grep -q "$(/bin/busybox hostname)" /data/log && /bin/busybox cat /data/log"#;
+    let log = wait_ok("the line of a new task", || {
+        let log = lab.node(0).ctl(&["exec", "db.1", "/bin/busybox", "sh", "-c", script])?;
+        ensure!(log != earlier, log);
+        Ok(log)
     });
+    assert!(log.starts_with(earlier), "{log:?} has lost lines of {earlier:?}");
+    log
 }
 
 /// Restarts a node without its volumes, and waits until the task of `db` and `doctor` say so.
@@ -57,15 +61,15 @@ fn task_returns_to_its_volume() {
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     let create = "service create --name db --restart-delay 0s --constraint node.role==worker \
                   --mount source=db,target=/data busybox:1 /bin/busybox sh -c";
-    let script = "echo started >>/data/log; exec /bin/busybox sleep 1000";
+    let script = "/bin/busybox hostname >>/data/log; exec /bin/busybox sleep 1000";
     lab.node(0).ctl(&[words(create), vec![script]].concat()).unwrap();
-    wait_for_starts(&lab, 1);
+    let mut log = wait_for_start(&lab, "");
     let home = node_of(&lab, "db");
 
     let node = lab.node(home);
     node.refuses("volume rm db", "volume db is in use by task db.1");
     node.signal(node.container_pids().unwrap()[0], Signal::KILL).unwrap();
-    wait_for_starts(&lab, 2);
+    log = wait_for_start(&lab, &log);
     assert_eq!(node_of(&lab, "db"), home, "after a kill");
 
     // With a short grace period, the node soon counts as down.
@@ -74,7 +78,7 @@ fn task_returns_to_its_volume() {
     wait_until_task_lacks_volume(&lab, "db", home);
     lab.node_mut(home).power_on().unwrap();
     lab.node(home).start_daemon().unwrap();
-    wait_for_starts(&lab, 3);
+    log = wait_for_start(&lab, &log);
     assert_eq!(node_of(&lab, "db"), home, "after a power loss");
 
     // An export serves as the backup for a lost disk.
@@ -83,12 +87,13 @@ fn task_returns_to_its_volume() {
     lose_disk(&mut lab, home);
     let other_worker = if home == 1 { 2 } else { 1 }; // The workers are nodes 1 and 2.
     lab.node(other_worker).run(&format!("volume import db {archive}"));
-    wait_for_starts(&lab, 4);
+    log = wait_for_start(&lab, &log);
     assert_eq!(node_of(&lab, "db"), other_worker, "after a restore");
     lose_disk(&mut lab, other_worker);
-    // Once the lost volume is abandoned, the task starts again.
+    // Once the lost volume is abandoned, the task starts with an empty one.
     lab.node(0).run(&format!("node abandon {} db", lab.node(other_worker).name()));
-    wait_for_starts(&lab, 1);
+    let new_log = wait_for_start(&lab, "");
+    assert!(log.lines().all(|line| !new_log.contains(line)), "{new_log:?} has lines of {log:?}");
 
     // The cases of `moves` reuse the swarm for a service that writes. No node may count as down.
     lab.node(0).run("service rm db");

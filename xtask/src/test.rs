@@ -30,7 +30,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     let names = selection.map(|selected| selected.names).unwrap_or_default();
 
     let start = Instant::now();
-    let mut plan = jobs::plan(&tests, &names, size)?;
+    let plan = jobs::plan(&tests, &names, size)?;
     // If the user has named only slow tests, they run without `--all` and need their tools.
     if size == Size::Short && plan.has_slow_tests() {
         packages::install(packages::SLOW_TEST);

@@ -107,7 +107,7 @@ mod tests {
         }
 
         // A socket without a listener is replaced, and a missing directory is created.
-        let mode = rustix::fs::Mode::RUSR;
+        let mode = rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR;
         let kind = rustix::fs::FileType::Socket;
         rustix::fs::mknodat(rustix::fs::CWD, path("stale"), kind, mode, 0).unwrap();
         for name in ["stale", "new/socket"] {

@@ -9,10 +9,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::results::{self, Obstacle, Results};
-use super::skips::NEED_ROOT;
+use super::results::{self, Results};
 use crate::build::{BIN_DIR_VAR, Executable};
-use crate::packages;
 use crate::selection::LEVELS_PACKAGE;
 
 /// Passes the [`Size`] of the run to the tests, which choose their number of repetitions by it.
@@ -84,8 +82,7 @@ impl Job<'_> {
         self.filter.as_ref().is_some_and(|filter| filter.contains(SLOW))
     }
 
-    /// The command that repeats `failure`, which is a test or describes a crash of the whole job. It
-    /// uses xtask, because `cargo test` would run the programs of an earlier build.
+    /// The command that repeats `failure`, which is a test or describes a crash of the whole job.
     fn repeat_command(&self, failure: &str, size: Size) -> String {
         let all = if size == Size::Long { " --all" } else { "" };
         let command = format!("cargo xtask test{all} -p {}", self.program.package);
@@ -184,26 +181,12 @@ impl Plan<'_> {
         });
     }
 
-    /// Removes the tests of [`NEED_ROOT`], and returns them as skipped.
-    fn skip_tests_that_need_root(&mut self) -> Results {
-        let mut skipped = Results::default();
-        for job in &mut self.jobs {
-            for test in job.tests.extract_if(.., |test| NEED_ROOT.contains(&test.as_str())) {
-                skipped.add(Results::skipped(&test, Obstacle::Machine, "needs root"));
-            }
-        }
-        // Without names, a program would run all its tests.
-        self.jobs.retain(|job| !job.tests.is_empty());
-        skipped
-    }
-
     pub(super) fn has_slow_tests(&self) -> bool {
         self.jobs.iter().any(Job::is_slow)
     }
 
-    pub(super) fn run(&mut self) -> Result<Results> {
-        let mut total =
-            if packages::is_root() { Results::default() } else { self.skip_tests_that_need_root() };
+    pub(super) fn run(&self) -> Result<Results> {
+        let mut total = Results::default();
         let (exclusive, others): (Vec<_>, Vec<_>) =
             self.jobs.iter().partition(|job| job.program.package == EXCLUSIVE_PACKAGE);
         for job in exclusive {
@@ -364,17 +347,6 @@ mod tests {
         assert_eq!(job.repeat_command("a::b", Size::Short), "cargo xtask test -p swarm-tests a::b");
         let after_crash = job.repeat_command("(signal: 9)", Size::Long);
         assert_eq!(after_crash, "cargo xtask test --all -p swarm-tests a::  # (signal: 9)");
-    }
-
-    #[test]
-    fn tests_that_need_root_are_reported_instead_of_run() {
-        let tests = Tests { executables: vec![program("other")], bin_dir: None };
-        let mut all = jobs(&tests.executables[0], &["a", NEED_ROOT[0]]);
-        all.extend(jobs(&tests.executables[0], &[NEED_ROOT[1]]));
-        let mut plan = Plan { tests: &tests, size: Size::Short, jobs: all, omitted: 0 };
-        assert_eq!(plan.skip_tests_that_need_root().summary(), "0 passed, 0 failed, 2 skipped");
-        assert_eq!(plan.jobs.len(), 1);
-        assert_eq!(plan.jobs[0].tests, ["a"]);
     }
 
     #[test]

@@ -38,17 +38,6 @@ const PERMITTED: &[&str] = &[
     "the mounts are not possible here",
 ];
 
-/// Unit tests that only pass as root, but do not check their user. For others, xtask skips them.
-pub(super) const NEED_ROOT: &[&str] = &[
-    "docker_api::socket::tests::sockets_and_files_of_others_are_never_replaced_or_removed",
-    "puller::tests::damaged_layers_are_downloaded_again",
-    "puller::tests::pull_through_caches_may_need_a_minute_for_the_first_bytes",
-    "puller::tests::slow_downloads_do_not_stop_those_from_other_registries",
-    "puller::tests::tasks_do_not_ask_a_broken_registry_one_after_the_other",
-    "transfer::tests::nodes_read_only_permitted_images",
-    "transfer::tests::nodes_read_slow_images_to_their_end",
-];
-
 pub(super) fn is_permitted(reason: &str) -> bool {
     let without_details = reason.split_once(": ").map_or(reason, |(start, _)| start);
     // Some tests put their name before the reason.

@@ -366,6 +366,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn nodes_read_only_permitted_images() {
+        if !test_machine::is_root_or_skip() {
+            return;
+        }
         let dir = tempfile::tempdir().unwrap();
         let images = store(&dir);
         let image = import_image(&images);
@@ -387,6 +390,9 @@ mod tests {
 
     #[tokio::test]
     async fn nodes_read_slow_images_to_their_end() {
+        if !test_machine::is_root_or_skip() {
+            return;
+        }
         // The serving node, with the store `images`, is itself still pulling from `source`.
         let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
         let [source, images] = dirs.each_ref().map(store);

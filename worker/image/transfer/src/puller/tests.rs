@@ -3,6 +3,8 @@
 //! A fault of the registry acts on responses: `cut=50` ends one after 50 bytes, `stall=1` hangs
 //! after one byte, `flip` damages it, and `delay=60` sends it a minute late. `on=blob skip=1`
 //! spares the first blob, which is the image's configuration, and `times=1` limits it to one.
+//!
+//! Tests that unpack a layer need root, because its files belong to root.
 
 use std::net::Ipv4Addr;
 
@@ -102,6 +104,9 @@ async fn errors_of_other_nodes_contain_their_cause() {
 
 #[tokio::test]
 async fn damaged_layers_are_downloaded_again() {
+    if !test_machine::is_root_or_skip() {
+        return;
+    }
     let registry = Registry::start(Settings::default()).await.unwrap();
     registry.push("team/web", "1", &test_image());
     // The download of the layer is interrupted, and the resumed download has damaged bytes.
@@ -118,6 +123,9 @@ async fn damaged_layers_are_downloaded_again() {
 
 #[tokio::test]
 async fn pull_through_caches_may_need_a_minute_for_the_first_bytes() {
+    if !test_machine::is_root_or_skip() {
+        return;
+    }
     let registry = Registry::start(Settings::default()).await.unwrap();
     registry.push("web", "1", &test_image());
     registry.add_fault("delay=60 on=blob skip=1");
@@ -156,6 +164,9 @@ fn the_timeout_restarts_whenever_a_source_makes_progress() {
 
 #[tokio::test]
 async fn tasks_do_not_ask_a_broken_registry_one_after_the_other() {
+    if !test_machine::is_root_or_skip() {
+        return;
+    }
     let registry = Registry::start(Settings::default()).await.unwrap();
     registry.push("web", "1", &test_image());
     registry.push("other", "1", &test_image());
@@ -187,6 +198,9 @@ async fn tasks_do_not_ask_a_broken_registry_one_after_the_other() {
 
 #[tokio::test]
 async fn slow_downloads_do_not_stop_those_from_other_registries() {
+    if !test_machine::is_root_or_skip() {
+        return;
+    }
     let slow = Registry::start(Settings::default()).await.unwrap();
     let fast = Registry::start(Settings::default()).await.unwrap();
     let dir = tempfile::tempdir().unwrap();

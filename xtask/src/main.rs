@@ -16,6 +16,7 @@ mod dist;
 mod docs;
 mod features;
 mod fuzz;
+mod guarantees;
 mod lints;
 mod macos;
 mod packages;

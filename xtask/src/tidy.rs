@@ -1,12 +1,13 @@
 //! Project rules that no other tool checks: headers, sizes, style and wording of files, paths and
 //! tests in documents, architecture, module cycles, features, and compatibility with releases.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 
+use crate::guarantees::{Tests, in_backticks};
 use crate::{architecture, build, circles, features, released, style, versions, wording};
 
 const FILE_LINES_MAX: usize = 600;
@@ -34,7 +35,10 @@ const WORDING_FILES: &[&str] = &[
 pub(crate) fn check(root: &Path) -> Result<()> {
     let mut errors = Vec::new();
     let relative_name = |file: &Path| file.strip_prefix(root).unwrap_or(file).display().to_string();
-    let mut functions = HashSet::new();
+    let mut tests = Tests::default();
+    for file in files(root, &["tests/scenarios/*.txt"])? {
+        tests.add_scenario(&file.file_stem().context("a file has a name")?.to_string_lossy());
+    }
     // The modules of each crate, in which `circles` searches for dependency cycles.
     let mut crates = BTreeMap::new();
     for file in files(root, &["*.rs", ":!proto/src/generated"])? {
@@ -50,7 +54,7 @@ pub(crate) fn check(root: &Path) -> Result<()> {
         }
         architecture::check_source(&name, &text, &mut errors);
         circles::add_file(&mut crates, &name, &text);
-        functions.extend(function_names(&text).map(str::to_owned));
+        tests.add_source(&name, &text);
     }
     for (directory, krate) in &crates {
         circles::check(directory, krate, &mut errors);
@@ -59,11 +63,7 @@ pub(crate) fn check(root: &Path) -> Result<()> {
     for file in files(root, &["*.md"])? {
         let text = std::fs::read_to_string(&file)?;
         check_doc(root, Path::new(&relative_name(&file)), &text, &mut errors);
-        let is_test = |test: &str| {
-            let scenario = root.join("tests/scenarios").join(test);
-            functions.contains(test) || scenario.with_extension("txt").exists()
-        };
-        check_guarantees(&relative_name(&file), &text, is_test, &mut errors);
+        tests.check_guarantees(&relative_name(&file), &text, &mut errors);
     }
     for file in files(root, WORDING_FILES)? {
         let text = std::fs::read_to_string(&file)?;
@@ -179,35 +179,6 @@ fn check_doc(root: &Path, doc: &Path, text: &str, errors: &mut Vec<String>) {
     }
 }
 
-/// In tables whose last column is headed `test`, checks that each test in that column exists.
-fn check_guarantees(
-    name: &str,
-    text: &str,
-    is_test: impl Fn(&str) -> bool,
-    errors: &mut Vec<String>,
-) {
-    let mut in_table = false;
-    for (index, line) in text.lines().enumerate() {
-        in_table = line.starts_with('|') && (in_table || line.ends_with("| test |"));
-        let last_column = line.trim_end_matches(" |").rsplit_once('|').filter(|_| in_table);
-        let Some((_, tests)) = last_column else { continue };
-        // Words in backticks that start with `swarm` are packages, not tests.
-        for test in in_backticks(tests).filter(|word| !word.starts_with("swarm") && !is_test(word))
-        {
-            errors.push(format!("{name}:{}: test {test} does not exist", index + 1));
-        }
-    }
-}
-
-fn in_backticks(line: &str) -> impl Iterator<Item = &str> {
-    line.split('`').skip(1).step_by(2)
-}
-
-fn function_names(text: &str) -> impl Iterator<Item = &str> {
-    let functions = text.split("fn ").skip(1);
-    functions.filter_map(|function| function.split(['(', '<']).next())
-}
-
 /// The files that git tracks or would track: those that match a pattern, or all without patterns.
 pub(crate) fn files(root: &Path, patterns: &[&str]) -> Result<Vec<PathBuf>> {
     let mut git = Command::new("git");
@@ -275,15 +246,5 @@ mod tests {
         check_size("large.xz", FILE_BYTES_MAX + 1, &mut errors);
         assert_eq!(errors.len(), 1, "{errors:#?}");
         assert!(errors[0].starts_with("large.xz: 2000001 bytes"));
-    }
-
-    #[test]
-    fn guarantees_without_a_test_are_reported() {
-        let text = "| guarantee | test |\n|---|---|\n| a | `b` (`swarm-x`), `c` |\n\n| `d` |\n";
-        let mut errors = Vec::new();
-        check_guarantees("x.md", text, |test| test == "b", &mut errors);
-        assert_eq!(errors, ["x.md:3: test c does not exist"]);
-        let names: Vec<_> = function_names("fn f() {}\nasync fn g<T>()").collect();
-        assert_eq!(names, ["f", "g"]);
     }
 }

@@ -11,3 +11,4 @@ mod restart;
 mod rolling;
 mod slow;
 mod stale_managers;
+mod uninstall;

@@ -90,12 +90,7 @@ impl StepCache {
         let now = Timestamp::now();
         let mut steps = self.steps.lock();
         steps.insert(key, CachedStep { result, last_used: now });
-        let expired = steps.extract_if(.., |_, step| now.since(step.last_used) > UNUSED_MAX);
-        let mut removed: Vec<CachedStep> = expired.map(|(_, step)| step).collect();
-        while steps.len() > STEPS_MAX {
-            let oldest = steps.iter().min_by_key(|(_, step)| step.last_used).map(|(key, _)| *key);
-            removed.extend(oldest.and_then(|key| steps.remove(&key)));
-        }
+        let removed = evict(&mut steps, |step| step.last_used, now);
         drop(steps);
         // Dropping results removes their layers, which is too slow to do under the lock.
         drop(removed);
@@ -158,9 +153,38 @@ impl StepCache {
     }
 }
 
+/// Takes out the steps that have expired, and then the least recently used ones above the limit.
+fn evict<T>(
+    steps: &mut BTreeMap<Digest, T>,
+    last_use: fn(&T) -> Timestamp,
+    now: Timestamp,
+) -> Vec<T> {
+    let expired = steps.extract_if(.., |_, step| now.since(last_use(step)) > UNUSED_MAX);
+    let mut removed: Vec<T> = expired.map(|(_, step)| step).collect();
+    while steps.len() > STEPS_MAX {
+        let oldest = steps.iter().min_by_key(|(_, step)| last_use(step)).map(|(key, _)| *key);
+        removed.extend(oldest.and_then(|key| steps.remove(&key)));
+    }
+    removed
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn cache_keeps_10_000_steps_for_60_days() {
+        // Each step is just the second of its last use.
+        let mut steps =
+            (1..=10_001_u64).map(|used| (Digest::of(&used.to_be_bytes()), used)).collect();
+        let mut evict_at = |secs| {
+            evict(&mut steps, |used| Timestamp::from_secs(*used), Timestamp::from_secs(secs))
+        };
+        let sixty_days = 60 * 24 * 3600;
+        assert_eq!(evict_at(10_001), [1]);
+        assert!(evict_at(2 + sixty_days).is_empty());
+        assert_eq!(evict_at(3 + sixty_days), [2]);
+    }
 
     #[test]
     fn steps_of_earlier_versions_are_read() {

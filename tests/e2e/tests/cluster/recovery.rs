@@ -126,61 +126,62 @@ fn preserved_state(node: &Node) -> Vec<String> {
     lines
 }
 
+#[test]
+fn workers_reconnect_to_a_restored_swarm_at_another_address() {
+    let Some(mut lab) = harness::lab() else { return };
+    lab.form_swarm(1, 2).unwrap();
+    run_web(&lab);
+    let key_file = lab.dir().join("key");
+    let wrong_key_file = lab.dir().join("wrong");
+    std::fs::write(&key_file, "correct horse").unwrap();
+    std::fs::write(&wrong_key_file, "battery staple").unwrap();
+    let backup_file = lab.dir().join("swarm.backup");
+    let backup = format!("backup --key-file {} {}", key_file.display(), backup_file.display());
+    lab.node(0).run(&backup);
+    // This service is not in the backup, so it must be missing after the restore.
+    let container_pids = lab.node(1).container_pids().unwrap();
+    lab.node(0).run("service create -d --constraint node.hostname==n2 --name later web:1");
+    lab.wait_running("later", 1);
+    lab.node(1).refuses(&backup, "run this command on a manager");
+    let token = lab.node(0).run("join-token -q manager");
+    lab.node_mut(0).power_off();
+
+    let restored = lab.add_node().unwrap();
+    lab.node(restored).start_daemon().unwrap();
+    let address = lab.node(restored).address();
+    let restore = |key_file: &std::path::Path| {
+        format!(
+            "restore --key-file {} --advertise-addr {address} {}",
+            key_file.display(),
+            backup_file.display()
+        )
+    };
+    lab.node(restored).refuses(&restore(&wrong_key_file), "wrong passphrase");
+    lab.node(1).refuses(&restore(&key_file), "this node is part of swarm");
+    let info = lab.node(restored).run("info --format {{.Swarm.LocalNodeState}}");
+    assert_eq!(info, "inactive\n");
+    lab.node(restored).run(&restore(&key_file));
+    wait_nodes(&lab, restored, &[(1, Worker), (2, Worker), (restored, Manager)]);
+    assert_eq!(lab.node(restored).run("join-token -q manager"), token);
+    let services = lab.node(restored).run("service ls --format {{.Name}}");
+    assert_eq!(services, "web\n", "the backup is older than the other service");
+    wait_until("only the saved task", || Ok(lab.node(1).container_pids()? == container_pids));
+
+    // The workers also follow the new manager after a restart.
+    lab.node(2).stop_daemon(Signal::KILL).unwrap();
+    lab.node(2).start_daemon().unwrap();
+    wait_nodes(&lab, restored, &[(2, Worker)]);
+    // The previous manager returns, and becomes a worker.
+    lab.node_mut(0).power_on().unwrap();
+    lab.node(0).start_daemon().unwrap();
+    wait_nodes(&lab, restored, &[(0, Worker), (1, Worker), (2, Worker), (restored, Manager)]);
+    // As the only member of its old Raft group, it has a quorum. If it did not step down, it
+    // could accept writes that the restored swarm never sees.
+    lab.node(0).wait_printed("node ls", "not a swarm manager");
+}
+
 mod slow {
     use super::*;
-
-    #[test]
-    fn workers_reconnect_to_a_restored_swarm_at_another_address() {
-        let Some(mut lab) = harness::lab() else { return };
-        lab.form_swarm(1, 2).unwrap();
-        run_web(&lab);
-        let key_file = lab.dir().join("key");
-        let wrong_key_file = lab.dir().join("wrong");
-        std::fs::write(&key_file, "correct horse").unwrap();
-        std::fs::write(&wrong_key_file, "battery staple").unwrap();
-        let backup_file = lab.dir().join("swarm.backup");
-        let backup = format!("backup --key-file {} {}", key_file.display(), backup_file.display());
-        lab.node(0).run(&backup);
-        // This service is not in the backup, so it must be missing after the restore.
-        lab.node(0).run("service create -d --replicas 0 --name later web:1");
-        lab.node(1).refuses(&backup, "run this command on a manager");
-        let token = lab.node(0).run("join-token -q manager");
-        let container_pids = lab.node(1).container_pids().unwrap();
-        lab.node_mut(0).power_off();
-
-        let restored = lab.add_node().unwrap();
-        lab.node(restored).start_daemon().unwrap();
-        let address = lab.node(restored).address();
-        let restore = |key_file: &std::path::Path| {
-            format!(
-                "restore --key-file {} --advertise-addr {address} {}",
-                key_file.display(),
-                backup_file.display()
-            )
-        };
-        lab.node(restored).refuses(&restore(&wrong_key_file), "wrong passphrase");
-        lab.node(1).refuses(&restore(&key_file), "this node is part of swarm");
-        let info = lab.node(restored).run("info --format {{.Swarm.LocalNodeState}}");
-        assert_eq!(info, "inactive\n");
-        lab.node(restored).run(&restore(&key_file));
-        wait_nodes(&lab, restored, &[(1, Worker), (2, Worker), (restored, Manager)]);
-        assert_eq!(lab.node(restored).run("join-token -q manager"), token);
-        let services = lab.node(restored).run("service ls --format {{.Name}}");
-        assert_eq!(services, "web\n", "the backup is older than the other service");
-        assert_eq!(lab.node(1).container_pids().unwrap(), container_pids);
-
-        // The workers also follow the new manager after a restart.
-        lab.node(2).stop_daemon(Signal::KILL).unwrap();
-        lab.node(2).start_daemon().unwrap();
-        wait_nodes(&lab, restored, &[(2, Worker)]);
-        // The previous manager returns, and becomes a worker.
-        lab.node_mut(0).power_on().unwrap();
-        lab.node(0).start_daemon().unwrap();
-        wait_nodes(&lab, restored, &[(0, Worker), (1, Worker), (2, Worker), (restored, Manager)]);
-        // As the only member of its old Raft group, it has a quorum. If it did not step down, it
-        // could accept writes that the restored swarm never sees.
-        lab.node(0).wait_printed("node ls", "not a swarm manager");
-    }
 
     #[test]
     fn survivor_recovers_the_swarm_after_each_loss() {

@@ -193,9 +193,14 @@ fn network_commands_do_only_what_was_requested() {
     node.run("network create early");
     // The checks also show that containers start in a swarm that has only a loopback address.
     node.run("init --advertise-addr 127.0.0.1");
-    removal::names_of_both_scopes_are_not_confused(node);
-    removal::network_rm_keeps_other_and_used_networks(node);
-    removal::network_prune_keeps_used_and_unselected_networks(node);
+    harness::cases!(
+        node,
+        [
+            removal::names_of_both_scopes_are_not_confused,
+            removal::network_rm_keeps_other_and_used_networks,
+            removal::network_prune_keeps_used_and_unselected_networks,
+        ]
+    );
     options::unspecified_address_publishes_one_family(&lab);
     options::names_have_only_the_families_of_their_network(&lab);
     options::network_none_excludes_other_networks(node);

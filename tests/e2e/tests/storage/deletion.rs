@@ -79,16 +79,21 @@ fn deletions_keep_everything_else() {
 
     // Each case continues with the objects that the previous ones have left. The first one finds
     // the images `busybox`, `keep` and `app`, the volume `data` and the task of `web`.
-    container_removal_keeps_named_and_shared_volumes(node);
-    link_removal_keeps_both_containers(node);
-    container_prune_keeps_what_runs_or_is_protected(node);
-    volume_prune_keeps_named_used_and_bind_volumes(node);
-    cache_prune_keeps_images(node);
-    image_prune_keeps_what_is_named_protected_or_used(node);
-    system_prune_keeps_named_volumes_and_what_is_used(node);
-    service_removal_keeps_what_the_service_used(node);
-    removal_by_name_keeps_similar_names(node);
-    leaving_keeps_images_and_volumes(node);
+    harness::cases!(
+        node,
+        [
+            container_removal_keeps_named_and_shared_volumes,
+            link_removal_keeps_both_containers,
+            container_prune_keeps_what_runs_or_is_protected,
+            volume_prune_keeps_named_used_and_bind_volumes,
+            cache_prune_keeps_images,
+            image_prune_keeps_what_is_named_protected_or_used,
+            system_prune_keeps_named_volumes_and_what_is_used,
+            service_removal_keeps_what_the_service_used,
+            removal_by_name_keeps_similar_names,
+            leaving_keeps_images_and_volumes,
+        ]
+    );
 }
 
 fn container_removal_keeps_named_and_shared_volumes(node: &Node) {

@@ -5,6 +5,7 @@ mod apparmor;
 mod attach;
 mod cgroups;
 mod changed_limits;
+mod deadlines;
 mod differential;
 mod escape;
 mod exec;

@@ -71,16 +71,21 @@ pub(super) fn check_changes_and_daily_commands(node: &Node, directory: &Path) {
     let archive_and_name = [archive.to_str().unwrap(), "box:1"];
     node.ctl(&[&["image", "import"], &changes[..], &archive_and_name].concat()).unwrap();
     let project = Project { node, directory };
-    up_keeps_what_it_cannot_replace(&project);
-    up_keeps_data_and_drops_mounts(&project);
-    up_recovers_from_an_interruption(&project);
-    containers_without_data_return_after_a_failure(&project);
-    orphan_without_its_name_does_not_block_the_next_up(&project);
-    up_completes_its_step_despite_signals_and_other_commands(&project);
-    dependents_follow_their_dependency(&project);
-    deletions_keep_what_is_not_named(&project);
-    super::daily::check(&project);
-    projects_with_capitals_keep_their_volumes(&project);
+    harness::cases!(
+        &project,
+        [
+            up_keeps_what_it_cannot_replace,
+            up_keeps_data_and_drops_mounts,
+            up_recovers_from_an_interruption,
+            containers_without_data_return_after_a_failure,
+            orphan_without_its_name_does_not_block_the_next_up,
+            up_completes_its_step_despite_signals_and_other_commands,
+            dependents_follow_their_dependency,
+            deletions_keep_what_is_not_named,
+            super::daily::check,
+            projects_with_capitals_keep_their_volumes,
+        ]
+    );
 }
 
 fn up_keeps_what_it_cannot_replace(project: &Project) {

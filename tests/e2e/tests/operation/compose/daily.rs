@@ -20,12 +20,17 @@ pub(super) fn check(project: &Project) {
     one_off_containers_are_only_listed_with_all(project);
     // Commands that create no container must work without the `env_file`.
     std::fs::remove_file(project.directory.join("db.env")).unwrap();
-    lists_describe_the_application(project);
-    services_stop_and_start(project);
-    partial_deletions_keep_other_services(project);
-    up_ends_with_the_code_of_a_service(project);
-    wait_fails_for_a_service_that_ends_while_another_starts(project);
-    network_of_the_user_is_used_and_kept(project);
+    harness::cases!(
+        project,
+        [
+            lists_describe_the_application,
+            services_stop_and_start,
+            partial_deletions_keep_other_services,
+            up_ends_with_the_code_of_a_service,
+            wait_fails_for_a_service_that_ends_while_another_starts,
+            network_of_the_user_is_used_and_kept,
+        ]
+    );
 }
 
 fn running_names(project: &Project) -> String {

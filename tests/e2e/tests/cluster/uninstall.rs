@@ -1,0 +1,53 @@
+//! `node rm ssh://…` and `install.sh --uninstall` delete a machine's programs and data. The slow tests
+//! do the same after the installation of a real archive.
+
+use harness::fleet::Fleet;
+
+/// Links the programs where `install.sh` would copy them, and lists the files as it does.
+const INSTALL: &str = r#"
+    . /run/machine
+    lib=/usr/local/lib/swarmd
+    mkdir -p $lib /usr/local/bin /etc/systemd/system
+    for name in swarmd swarmctl swarm-shim swarm-datapath swarm-proxy; do
+        ln -s "$NODE_DIR/programs/$name" /usr/local/bin
+    done
+    install "$NODE_DIR/install.sh" "$NODE_DIR/cleanup" $lib
+    touch $lib/files /etc/default/swarmd /etc/systemd/system/swarmd.service
+    ls -d /usr/local/bin/* $lib/* > $lib/files
+    systemctl enable swarmd
+    systemctl restart swarmd
+    swarmctl volume create data
+    touch /usr/local/bin/other /var/lib/other
+"#;
+const UNINSTALL: &str = "sh /usr/local/lib/swarmd/install.sh --uninstall";
+const LIST_FILES: &str = "find /usr/local /var/lib -name '*swarm*' -o -name other";
+const OTHER_FILES: &str = "/usr/local/bin/other\n/var/lib/other\n";
+
+#[test]
+fn uninstalling_deletes_programs_and_volumes() {
+    if !harness::has_package("sshd", "openssh-server") {
+        return;
+    }
+    let Some(lab) = harness::lab() else { return };
+    let fleet = Fleet::new(lab, 2).unwrap();
+    for (index, node) in fleet.lab.nodes().iter().enumerate() {
+        let write = |name, script| std::fs::write(node.dir().join(name), script).unwrap();
+        write("install.sh", include_str!("../../../../deploy/install.sh"));
+        write("cleanup", include_str!("../../../../deploy/cleanup.sh"));
+        fleet.shell(index, INSTALL).unwrap();
+    }
+    let address = fleet.lab.node(0).address();
+    fleet.shell(0, &format!("swarmctl init --advertise-addr {address}")).unwrap();
+    let token = fleet.shell(0, "swarmctl join-token -q worker").unwrap();
+    fleet.shell(1, &format!("swarmctl join --token {} {address}", token.trim())).unwrap();
+
+    fleet.swarmctl("-H ssh://root@n1 node rm --yes ssh://root@n2").unwrap();
+    assert_eq!(fleet.shell(0, "swarmctl node ls --format {{.Hostname}}").unwrap(), "n1\n");
+    assert_eq!(fleet.shell(1, LIST_FILES).unwrap(), OTHER_FILES);
+
+    let refused = fleet.shell(0, UNINSTALL).unwrap_err().to_string();
+    assert!(refused.contains("nothing was removed"), "{refused}");
+    assert_eq!(fleet.shell(0, "swarmctl volume ls -q").unwrap(), "data\n");
+    fleet.shell(0, &format!("{UNINSTALL} --force")).unwrap();
+    assert_eq!(fleet.shell(0, LIST_FILES).unwrap(), OTHER_FILES);
+}

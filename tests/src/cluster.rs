@@ -27,10 +27,15 @@ use types::{ClusterSpec, ContainerSpec, NodeId, NodeRole, ServiceSpec, Task, Tas
 use crate::sim_executor::SimExecutor;
 
 /// The time that [`eventually`] waits for a condition.
-pub const TIMEOUT: Duration = Duration::from_secs(30);
-/// The pause between two checks of a condition. Most checks open a connection, which takes
-/// milliseconds of CPU time from the daemons.
+pub const TIMEOUT: Duration = Duration::from_secs(180);
+/// The first pause between two checks of a condition. It grows, because most checks open a
+/// connection, which takes milliseconds of CPU time from the daemons.
 const POLL_INTERVAL: Duration = Duration::from_millis(40);
+
+/// Twice the default. Tests share their cores, and a leader that stalls for half a second would be
+/// replaced, which fails a write. The simulations keep the default.
+const TIMING: RaftTiming =
+    RaftTiming { heartbeat_ms: 200, election_min_ms: 500, election_max_ms: 800 };
 
 /// A loopback address for which the kernel chooses a free port.
 const ANY_PORT: &str = "127.0.0.1:0";
@@ -65,7 +70,7 @@ impl Cluster {
     #[expect(clippy::new_ret_no_self, reason = "reads as a sentence where it is used")]
     #[must_use]
     pub fn new() -> Builder {
-        Builder::default()
+        Builder::default().timing(TIMING)
     }
 
     /// Adds a machine that has not joined a cluster, and returns its index.
@@ -405,7 +410,7 @@ pub async fn eventually<T>(what: &str, check: impl AsyncFn() -> Result<T>) -> Re
             Err(error) if started.elapsed() > TIMEOUT => {
                 return Err(error.context(format!("waited {TIMEOUT:?} for {what}")));
             }
-            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
+            Err(_) => tokio::time::sleep(POLL_INTERVAL.max(started.elapsed() / 20)).await,
         }
     }
 }

@@ -143,7 +143,7 @@ async fn service_is_created_watched_updated_and_removed() {
     changed.labels.insert("a".into(), "b".into());
     let update = update_request(&service.id.to_string(), service.meta.version.index, &changed);
     client.update_service(update.clone()).await.unwrap();
-    let progress = tokio::time::timeout(Duration::from_secs(10), watch.message()).await.unwrap();
+    let progress = tokio::time::timeout(Duration::from_secs(60), watch.message()).await.unwrap();
     let updated_view = progress.unwrap().unwrap().service.unwrap();
     let updated_service = updated_view.service.unwrap();
     assert_eq!(types::Service::try_from(updated_service).unwrap().spec, changed);

@@ -110,7 +110,7 @@ fn in_directory<F: Future<Output = ()>>(test: impl FnOnce(std::path::PathBuf) ->
     let dir = tempfile::tempdir().unwrap();
     let running = test(dir.path().to_owned());
     runtime().block_on(async {
-        tokio::time::timeout(Duration::from_secs(60), running).await.expect("the test hangs");
+        tokio::time::timeout(Duration::from_mins(5), running).await.expect("the test hangs");
     });
 }
 
@@ -410,8 +410,7 @@ fn full_disk_stops_member_without_data_loss() {
         let mut status = raft.status();
         let failure =
             status.wait_for(|status| matches!(status.condition, MemberState::Failed { .. }));
-        let time_limit = Duration::from_secs(10);
-        tokio::time::timeout(time_limit, failure).await.expect("the failure is reported").unwrap();
+        failure.await.unwrap();
         let condition = status.borrow().condition.clone();
         assert!(format!("{condition:?}").contains("No space left on device"), "{condition:?}");
         assert!(matches!(raft.propose(encode_number(0)).await, Err(Error::Failed { .. })));

@@ -28,7 +28,7 @@ const PROPOSAL_BYTES_MAX: usize = 1_536 << 10;
 fn run(test: impl Future<Output = ()>) {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     builder.worker_threads(2).enable_all().build().unwrap().block_on(async {
-        tokio::time::timeout(Duration::from_secs(120), test).await.expect("the test hangs");
+        tokio::time::timeout(Duration::from_mins(5), test).await.expect("the test hangs");
     });
 }
 
@@ -296,7 +296,7 @@ fn successor_connects_before_it_requests_votes() {
         let leader = group.wait_for_leader().await;
         let term = group.nodes[leader].status().term;
         let successor = group.nodes[group.follower_of(leader)].id();
-        group.net.delay_connects(Duration::from_millis(300));
+        group.net.delay_connects(Duration::from_millis(600));
         let transfer = group.nodes[leader].raft.transfer_leadership(Some(successor));
         transfer.await.unwrap();
         let status = group.nodes[group.wait_for_leader().await].status();

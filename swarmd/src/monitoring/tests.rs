@@ -15,7 +15,7 @@ use super::*;
 const REFERENCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/metrics.md");
 
 /// Time limit of a test with a real network.
-const TEST_TIMEOUT: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(180);
 /// Exceeds the socket buffers, so that the server cannot finish a response that is not read.
 const LARGE_BYTES: usize = 8 << 20;
 

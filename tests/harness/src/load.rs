@@ -33,8 +33,14 @@ struct Shared {
     is_over: AtomicBool,
     responses: AtomicU64,
     reconnects: AtomicU64,
-    lost: Mutex<Vec<String>>,
+    lost: Mutex<Vec<Loss>>,
     versions: Mutex<BTreeSet<String>>,
+}
+
+struct Loss {
+    time: Instant,
+    server: SocketAddr,
+    text: String,
 }
 
 #[derive(Debug)]
@@ -85,6 +91,12 @@ impl Load {
         self.shared.versions.lock().clone()
     }
 
+    /// Forgets the requests that one server has lost from `since` until now, because no guarantee
+    /// covers that server for this time.
+    pub fn excuse(&self, server: SocketAddr, since: Instant) {
+        self.shared.lost.lock().retain(|loss| loss.server != server || loss.time < since);
+    }
+
     /// Stops the clients.
     ///
     /// # Panics
@@ -98,7 +110,7 @@ impl Load {
             responses: self.shared.responses.load(Ordering::Relaxed),
             lasted: self.started.elapsed(),
             reconnects: self.shared.reconnects.load(Ordering::Relaxed),
-            lost: self.shared.lost.lock().clone(),
+            lost: self.shared.lost.lock().drain(..).map(|loss| loss.text).collect(),
         })
     }
 }
@@ -117,7 +129,7 @@ impl Shared {
             Err(error) => {
                 let elapsed = started.elapsed();
                 let text = format!("{elapsed:.3?} at {server}: {error:#}");
-                self.lost.lock().push(text);
+                self.lost.lock().push(Loss { time: Instant::now(), server, text });
             }
         }
     }

@@ -11,6 +11,12 @@ use crate::{HostOptions, Lab, LabOptions, Programs, has_containers};
 
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
+/// Twice the default timing of Raft. Tests share their cores, and a leader that stalls for half a
+/// second would be replaced, which fails a write. The chaos test, the playground and the simulations
+/// keep the default.
+const RAFT_TIMING: [&str; 3] =
+    ["--raft-heartbeat=200", "--raft-election-min=500", "--raft-election-max=800"];
+
 /// Creates a lab with default options. Panics if the machine supports labs, but that fails.
 #[must_use]
 pub fn lab() -> Option<Lab> {
@@ -32,8 +38,10 @@ pub fn lab_on(host: HostOptions, daemon_args: &[&str]) -> Option<Lab> {
     if !host.is_testable() {
         return None;
     }
+    let has_own_timing = daemon_args.iter().any(|arg| arg.starts_with("--raft-"));
+    let timing: &[&str] = if has_own_timing { &[] } else { &RAFT_TIMING };
     let options = LabOptions {
-        daemon_args: daemon_args.iter().map(|arg| String::from(*arg)).collect(),
+        daemon_args: daemon_args.iter().chain(timing).map(|arg| String::from(*arg)).collect(),
         host,
         ..LabOptions::new(Programs::for_test())
     };

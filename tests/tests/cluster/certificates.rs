@@ -13,8 +13,8 @@ use test_machine::{number_from_env, short_or_long};
 use types::{ClusterSpec, Task};
 
 /// Validity of certificates in the renewal test in seconds; override with `SWARM_TEST_CERT_LIFE`. A
-/// busy machine needs a second or more for a renewal.
-const VALIDITY_DEFAULT_SECS: u64 = 8;
+/// node has at least a fifth of it for its renewal, for which a busy machine needs a second or more.
+const VALIDITY_DEFAULT_SECS: u64 = 20;
 
 /// Long election timeouts prevent elections on a busy machine, during which writes would fail.
 const TIMING: RaftTiming =
@@ -140,7 +140,7 @@ async fn certificate_renewal_interrupts_no_write() {
             assert_eq!(status.code(), tonic::Code::Aborted, "write {writes}: {status}");
         }
         writes += 1;
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        tokio::time::sleep(Duration::from_millis(100)).await;
     }
     let key_counts: Vec<_> = keys_by_node.values().map(Vec::len).collect();
     println!("{writes} writes, renewals: {key_counts:?}");

@@ -22,7 +22,7 @@ use types::access::ClientRole;
 pub(crate) const INVALID_MESSAGE: &[u8] = &[0xff];
 pub(crate) const EMPTY_MESSAGE: &[u8] = &[];
 
-const CALL_TIMEOUT: Duration = Duration::from_secs(20);
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Downloads the root certificates from a manager, without verifying it.
 pub(crate) async fn fetch_roots(machine: &Machine) -> RootBundle {

@@ -184,7 +184,7 @@ async fn tasks_that_may_have_stopped_unnoticed_are_not_running() {
 }
 
 async fn next_progress(watch: &mut ServiceWatch) -> ServiceProgress {
-    tokio::time::timeout(Duration::from_secs(10), watch.next())
+    tokio::time::timeout(Duration::from_secs(60), watch.next())
         .await
         .expect("a change is reported")
         .expect("the service exists")

@@ -28,10 +28,10 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 /// Time limit for every operation.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
 /// An ID that is larger than those which [`Group::add_voter`] assigns in any test.
 pub(crate) const UNJOINED_ID: u64 = 9;
-const POLL_PERIOD: Duration = Duration::from_millis(5);
+pub(crate) const POLL_PERIOD: Duration = Duration::from_millis(5);
 const ECHOED_BYTES_MAX: usize = 20;
 
 /// Keeps all applied commands in order, and responds with the position and the first bytes of each:
@@ -374,6 +374,10 @@ impl Group {
         // Each member has its own key.
         let key = DataKey::new([u8::try_from(id % 256).unwrap(); 32]);
         let mut options = Options::new(self.dir.path().join(id.to_string()), id, key);
+        // With the defaults, a stall of half a second on a busy machine would replace the leader.
+        options.election_min_ms *= 2;
+        options.election_max_ms *= 2;
+        options.leader_wait_ms *= 2;
         (self.configure)(&mut options);
         options
     }

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt as _;
 
-use super::harness::{Group, KilledNode, listen_again};
+use super::harness::{Group, KilledNode, POLL_PERIOD, TIMEOUT, listen_again};
 
 const OUTAGE_DURATION: Duration = Duration::from_secs(2);
 /// Most connection attempts (*dials*) in an outage: 20 for the heartbeats (one in 100 ms), about 4
@@ -82,6 +82,7 @@ fn leader_limits_calls_to_unreachable_member() {
 
 async fn check_outage(outage: Outage, lines: &CapturedLog) {
     let mut group = Group::new(3).await;
+    lines.take();
     let KilledNode { addr, net, .. } = group.take_follower().await.kill().await;
     // `kill` partitions the address, but connections must reach the socket below.
     net.heal(addr);
@@ -91,14 +92,21 @@ async fn check_outage(outage: Outage, lines: &CapturedLog) {
     }
     // The leader must have an entry to send, besides its heartbeats.
     group.nodes[0].propose("one is away").await;
-    // Only the lines from now on count.
-    lines.take();
+    // Only the lines from now on count towards the limit.
+    let mut all_lines = lines.take();
     let dials_before = net.dials();
     tokio::time::sleep(OUTAGE_DURATION).await;
     let dials = net.dials() - dials_before;
     let logged = lines.take();
     assert!(dials <= DIALS_MAX, "{outage:?}: {dials} connections");
     assert!(logged.len() <= LINES_MAX, "{outage:?}: {logged:#?}");
-    let has_warning = logged.iter().any(|line| line.contains("is unreachable"));
-    assert!(has_warning, "{outage:?}: {logged:#?}");
+    all_lines.extend(logged);
+    let warning = async {
+        while !all_lines.iter().any(|line| line.contains("is unreachable")) {
+            tokio::time::sleep(POLL_PERIOD).await;
+            all_lines.extend(lines.take());
+        }
+    };
+    let has_warning = tokio::time::timeout(TIMEOUT, warning).await.is_ok();
+    assert!(has_warning, "{outage:?}: {all_lines:#?}");
 }

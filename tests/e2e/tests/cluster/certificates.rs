@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use harness::demo::{MANAGERS, WORKERS};
-use harness::{Lab, Node, number_from_env, short_or_long, wait_ok};
+use harness::{Lab, Node, short_or_long, wait_ok};
 
 const NODES: usize = MANAGERS + WORKERS;
 const MANAGER_PORT: u16 = 2377;
@@ -16,11 +15,10 @@ const ONLINE_NODES: usize = NODES - 1;
 /// Index of that last worker.
 const OFFLINE: usize = ONLINE_NODES;
 
-/// Validity of certificates in the renewal test in seconds; override with `SWARM_TEST_CERT_LIFE`.
-const VALIDITY_DEFAULT_S: u64 = 4;
+/// A write can fail during an election. With these timeouts, a busy machine causes none.
+const NO_ELECTIONS: [&str; 2] = ["--raft-election-min=10000", "--raft-election-max=15000"];
 /// Pause between writes: they overlap with every renewal, but do not use all CPU time.
 const WRITE_PAUSE: Duration = Duration::from_millis(20);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The root certificates on a node's disk.
 fn roots(node: &Node) -> Result<Vec<String>> {
@@ -47,65 +45,38 @@ fn write_secret(node: &Node, verb: &str, text: &str) {
     assert_eq!(finished.code, 0, "secret {verb}: {finished:?}");
 }
 
-/// `SWARM_TEST_RENEWALS` overrides the number of renewals that each node must complete.
+/// A rotation makes each node renew its certificate at once, so no certificate has to expire soon.
 #[test]
-fn certificate_renewal_interrupts_no_write() {
-    let validity_s = number_from_env("SWARM_TEST_CERT_LIFE").unwrap_or(VALIDITY_DEFAULT_S);
-    let renewals = number_from_env("SWARM_TEST_RENEWALS").unwrap_or(short_or_long(2, 5));
-    // The daemons accept a validity of as little as one second.
-    let Some(mut lab) = harness::lab_with(&["--cert-expiry-min", "1"]) else { return };
-    lab.form_swarm(MANAGERS, WORKERS).unwrap();
-    lab.wait_nodes_ready(NODES);
-    // A root rotation renews all certificates, with the new short validity.
-    let validity = format!("{validity_s}s");
-    lab.node(0).ctl(&["swarm", "ca", "--rotate", "-q", "--cert-expiry", &validity]).unwrap();
+fn root_rotation_interrupts_no_write() {
+    let Some(mut lab) = harness::lab_with(&NO_ELECTIONS) else { return };
+    lab.form_swarm(MANAGERS, 1).unwrap();
+    lab.wait_nodes_ready(MANAGERS + 1);
     lab.node(0).run("service create -d --name web --replicas 0 --no-resolve-image web:1");
-
-    let stop = AtomicBool::new(false);
-    // This allows for five more periods of validity, and a minute for a busy machine.
-    let deadline = Instant::now() + Duration::from_secs(validity_s * (renewals + 5) + 60);
-    let (writes, counts) = std::thread::scope(|scope| {
-        let writer = scope.spawn(|| write_until(&lab, &stop));
-        let must_end = || stop.load(Ordering::Relaxed) || Instant::now() > deadline;
-        let counts = count_renewals(&lab, renewals, must_end);
-        stop.store(true, Ordering::Relaxed);
-        (writer.join().unwrap(), counts)
-    });
-    println!("validity {validity_s} s: {writes} writes, renewals per node {counts:?}");
-    assert!(counts.iter().all(|count| *count as u64 >= renewals), "{counts:?}");
-    lab.wait_nodes_ready(NODES);
-}
-
-/// Counts the renewals of each node, until all have `renewals` of them or `must_end` is true.
-fn count_renewals(lab: &Lab, renewals: u64, must_end: impl Fn() -> bool) -> Vec<usize> {
-    // The distinct certificates of each node. The first one is not a renewal.
-    let mut seen: Vec<BTreeSet<String>> = vec![BTreeSet::new(); NODES];
-    while seen.iter().any(|certificates| certificates.len() as u64 <= renewals) && !must_end() {
-        for (node, certificates) in lab.nodes().iter().zip(&mut seen) {
-            let path = node.dir().join("state/certificates/swarm-node.crt");
-            // The daemon may be replacing the file, so only a complete certificate counts.
-            certificates.extend(fs::read_to_string(path).ok().filter(|pem| pem.contains("END")));
+    for _ in 0..short_or_long(1, 5) {
+        let before: Vec<String> = lab.nodes().iter().map(certificate).collect();
+        std::thread::scope(|scope| {
+            let rotation = scope.spawn(|| lab.node(0).run("swarm ca --rotate -q"));
+            while !rotation.is_finished() {
+                write_through_each_manager(&lab);
+            }
+        });
+        write_through_each_manager(&lab);
+        for node in lab.nodes() {
+            assert!(!before.contains(&certificate(node)), "{} has not renewed", node.name());
         }
-        std::thread::sleep(POLL_INTERVAL);
     }
-    seen.iter().map(|certificates| certificates.len() - 1).collect()
 }
 
-/// Writes until `stop` is set, and sets it if a write fails. Returns the number of writes.
-fn write_until(lab: &Lab, stop: &AtomicBool) -> usize {
-    let mut writes = 0;
-    while !stop.load(Ordering::Relaxed) {
-        let label = format!("n={writes}");
-        let write = ["service", "update", "-d", "--label-add", &label, "web"];
-        // Use all managers in turn, so that two of three writes are forwarded.
-        if let Err(error) = lab.node(writes % MANAGERS).ctl(&write) {
-            stop.store(true, Ordering::Relaxed);
-            panic!("write {writes}: {error:#}");
-        }
-        writes += 1;
+fn certificate(node: &Node) -> String {
+    let path = node.state_dir().join("certificates/swarm-node.crt");
+    wait_ok("the certificate", || Ok(fs::read_to_string(&path)?))
+}
+
+fn write_through_each_manager(lab: &Lab) {
+    for manager in &lab.nodes()[..MANAGERS] {
+        manager.run(&format!("service update -d --label-add writer={} web", manager.name()));
         std::thread::sleep(WRITE_PAUSE);
     }
-    writes
 }
 
 mod slow {

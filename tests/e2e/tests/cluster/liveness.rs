@@ -120,8 +120,8 @@ fn unresponsive_node_gets_no_connections_until_it_returns() {
     let all: Vec<&Probe> = probes.iter().collect();
     wait_for_tasks(client, web_vip, &all);
 
-    // Disconnect a node without notice. Replacements of its tasks would only start after 10 s.
-    lab.node(MANAGER).run("update --replace-after 10s");
+    // Disconnect a node without notice. Its tasks would only be replaced after an hour.
+    lab.node(MANAGER).run("update --replace-after 1h --disconnect-grace 1h");
     let failing_node = lab.node(FAILING);
     let unplugged_at = Instant::now();
     failing_node.unplug().unwrap();
@@ -137,7 +137,7 @@ fn unresponsive_node_gets_no_connections_until_it_returns() {
     assert_eq!(task_ids(&after_outage), task_ids(&probes), "no task is replaced");
 
     // After the grace period, which is now short, the reports of peers mark the node as down.
-    lab.node(MANAGER).run("update --disconnect-grace 2s");
+    lab.node(MANAGER).run("update --replace-after 10s --disconnect-grace 2s");
     failing_node.unplug().unwrap();
     wait_ok("the managers to mark the node as down", || {
         let status = node_status(&lab, failing_node.name());

@@ -156,10 +156,21 @@ fn check_canary(manager: &Node) {
 }
 
 fn check_crash(manager: &Node) {
-    let create = "service create --name billing --no-resolve-image --constraint node.role==manager \
-                  --restart-delay 1h --wait-timeout 2s busybox:1 /bin/busybox cat /missing";
-    let output = manager.refuses(create, "timed out").text();
-    assert!(output.contains("billing.1 exited with code 1\n  | cat: can't open"), "{output}");
+    // The task must crash before the command gives up, so a slow machine gets more time.
+    let mut seconds = 1;
+    harness::wait_ok("the cause in the output", || {
+        seconds *= 2;
+        let create = format!(
+            "service create --name billing --no-resolve-image --constraint node.role==manager \
+             --restart-delay 1h --wait-timeout {seconds}s busybox:1 /bin/busybox cat /missing"
+        );
+        let output = manager.refuses(&create, "timed out").text();
+        if !output.contains("billing.1 exited with code 1\n  | cat: can't open") {
+            manager.run("service rm billing");
+            anyhow::bail!(output);
+        }
+        Ok(())
+    });
     assert_shows(
         manager,
         "service ps billing",

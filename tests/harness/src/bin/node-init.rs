@@ -35,7 +35,7 @@ use swarm_harness::host;
 
 /// Directory for data that must not be stored on disk.
 const RUN_DIR: &str = "/run/swarm";
-const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(90);
 
 fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();

@@ -15,8 +15,11 @@ use crate::machine::{Machine, advance_to, lines, sh, with_spec};
 const KILLED: i32 = 137;
 /// The handler with which a shell ignores a signal.
 const IGNORE: &str = "";
-/// Just below the default grace period of 10 seconds.
-const BEFORE_GRACE_ENDS: Duration = Duration::from_secs(9);
+
+/// Gives a task a grace period that outlasts the test, which therefore fails if it waits for it.
+fn with_endless_grace(task: Task) -> Task {
+    with_spec(task, |spec| spec.container.stop_grace_period = Some(Duration::from_hours(1)))
+}
 
 /// Starts a task, waits until it has set its trap, and changes its desired state to shutdown.
 async fn start_for_shutdown(machine: &Machine, task: &mut Task) -> Arc<dyn Controller> {
@@ -39,16 +42,14 @@ fn trapping(number: u128, signal: &str, handler: &str) -> Task {
 #[tokio::test]
 async fn stop_signal_is_sent_first() {
     let Some(machine) = Machine::new() else { return };
-    let mut default_signal = trapping(1, "TERM", "exit 4");
-    let mut custom_signal = with_spec(trapping(2, "USR1", "exit 5"), |spec| {
+    let mut default_signal = with_endless_grace(trapping(1, "TERM", "exit 4"));
+    let mut custom_signal = with_spec(with_endless_grace(trapping(2, "USR1", "exit 5")), |spec| {
         spec.container.stop_signal = "SIGUSR1".into();
     });
     // The exit code shows which handler has run.
     for (task, code) in [(&mut default_signal, 4), (&mut custom_signal, 5)] {
         let controller = start_for_shutdown(&machine, task).await;
-        let start = Instant::now();
         advance_to(&*controller, task, TaskState::Shutdown).await;
-        assert!(start.elapsed() < BEFORE_GRACE_ENDS, "it exits within the grace period");
         assert_eq!(task.status.state, TaskState::Shutdown);
         assert!(task.status.err.is_empty(), "{}", task.status.err);
         let status = task.status.container_status.as_ref().unwrap();
@@ -57,45 +58,56 @@ async fn stop_signal_is_sent_first() {
     }
 }
 
+/// If both tasks had the default period, the one that stops first would be killed first.
 #[tokio::test]
 async fn unresponsive_container_is_killed_after_grace_period() {
     let Some(machine) = Machine::new() else { return };
+    let mut patient_task = with_endless_grace(trapping(2, "TERM", "echo signal"));
+    let patient = start_for_shutdown(&machine, &mut patient_task).await;
+    cancel_stop_after_signal(&*patient).await;
     let grace = Duration::from_millis(400);
     let mut task = with_spec(trapping(1, "TERM", IGNORE), |spec| {
         spec.container.stop_grace_period = Some(grace);
     });
     let controller = start_for_shutdown(&machine, &mut task).await;
     let start = Instant::now();
-    advance_to(&*controller, &mut task, TaskState::Shutdown).await;
-    let took = start.elapsed();
-    let tolerance = Duration::from_secs(5);
-    assert!(grace <= took && took < grace + tolerance, "{took:?}");
+    tokio::select! {
+        _ = patient.wait() => panic!("the task with the longer period has ended"),
+        () = advance_to(&*controller, &mut task, TaskState::Shutdown) => {}
+    }
+    assert!(start.elapsed() >= grace, "{:?}", start.elapsed());
     assert_eq!(task.status.container_status.unwrap().exit_code, Some(KILLED));
+    with_timeout(patient.terminate()).await.unwrap();
+}
+
+/// Stops a task whose handler prints a line, and drops the call once that line is there.
+async fn cancel_stop_after_signal(controller: &dyn Controller) {
+    let has_signal = async || lines(controller, LogOptions::default()).await.len() > 1;
+    tokio::select! {
+        stopped = controller.shutdown() => stopped.unwrap(),
+        () = until("the signal", has_signal) => {}
+    }
 }
 
 #[tokio::test]
 async fn canceled_stop_still_kills_after_grace_period() {
     let Some(machine) = Machine::new() else { return };
-    let mut task = with_spec(trapping(1, "TERM", IGNORE), |spec| {
-        spec.container.stop_grace_period = Some(Duration::from_millis(300));
+    let mut task = with_spec(trapping(1, "TERM", "echo signal"), |spec| {
+        spec.container.stop_grace_period = Some(Duration::from_secs(1));
     });
     let controller = start_for_shutdown(&machine, &mut task).await;
-    // The call is dropped before the grace period ends.
-    let stopping = tokio::time::timeout(Duration::from_millis(100), controller.shutdown());
-    assert!(stopping.await.is_err());
+    cancel_stop_after_signal(&*controller).await;
     assert_eq!(with_timeout(controller.wait()).await.unwrap().code, KILLED);
 }
 
 #[tokio::test]
 async fn prepared_container_stops_immediately() {
     let Some(machine) = Machine::new() else { return };
-    let mut task = sh(1, "sleep 1000");
+    let mut task = with_endless_grace(sh(1, "sleep 1000"));
     let controller = machine.controller(&task);
     advance_to(&*controller, &mut task, TaskState::Ready).await;
     task.desired_state = TaskState::Shutdown;
-    let start = Instant::now();
     advance_to(&*controller, &mut task, TaskState::Shutdown).await;
-    assert!(start.elapsed() < BEFORE_GRACE_ENDS);
     assert_eq!(task.status.state, TaskState::Shutdown);
     with_timeout(controller.remove()).await.unwrap();
     assert!(!machine.container_dir(&task).exists());

@@ -18,7 +18,7 @@ use machines::{Family, Machine, Machines, is_link_control, is_underlay, overlay_
 const MIB: usize = 1 << 20;
 const INDEX_A: u32 = 1;
 const INDEX_B: u32 = 2;
-const TIMEOUT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const TCP_PORT: u16 = 7000;
 const UDP_PORT: u16 = 9;
 

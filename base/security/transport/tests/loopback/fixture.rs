@@ -25,7 +25,7 @@ use types::{ClusterId, NodeId, NodeRole, Timestamp};
 use crate::echo::{ANYONE, Echo, RULES, call};
 
 /// Timeout for all expected events.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 /// Lets the kernel choose a free port.
 pub(crate) const ANY_PORT: &str = "127.0.0.1:0";
 

@@ -4,7 +4,6 @@
 
 use std::process::{Command, Stdio};
 use std::sync::Arc;
-use std::time::Instant;
 
 use failure::chain;
 use futures::StreamExt as _;
@@ -274,8 +273,11 @@ async fn openssl_connects_only_with_tls_1_3() {
     assert!(!succeeded && text.contains("protocol version"), "{text}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn silent_connections_do_not_block_others() {
+    // The paused clock stands still while a blocking task runs, so no handshake times out.
+    let (_running, ended) = std::sync::mpsc::sync_channel::<()>(0);
+    let stopped_clock = tokio::task::spawn_blocking(move || ended.recv_timeout(TIMEOUT));
     let cluster = Cluster::generate();
     let server = TestServer::start(cluster.manager(1)).await;
     let mut silent = Vec::new();
@@ -283,16 +285,12 @@ async fn silent_connections_do_not_block_others() {
     for _ in 0..beyond_limit {
         silent.push(TcpStream::connect(server.addr).await.unwrap());
     }
-    let started = Instant::now();
     let channel = dial(&tls(cluster.worker(2)), server.addr).await.unwrap();
     call(&channel, NODES).await.unwrap();
-    let elapsed = started.elapsed();
-    let well_before_timeout = HANDSHAKE_TIMEOUT / 2;
-    assert!(elapsed < well_before_timeout, "{elapsed:?}");
     // More connections than allowed were opened, so the oldest must already be closed.
-    let mut byte = [0];
-    let read = tokio::time::timeout(well_before_timeout, silent[0].read(&mut byte)).await;
-    assert!(matches!(read.unwrap(), Ok(0) | Err(_)), "the oldest is closed or reset");
+    let read = silent[0].read(&mut [0]).await;
+    assert!(matches!(read, Ok(0) | Err(_)), "the oldest is closed or reset");
+    assert!(!stopped_clock.is_finished(), "the test has waited for a timeout");
 }
 
 #[tokio::test(start_paused = true)]

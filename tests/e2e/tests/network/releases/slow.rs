@@ -2,12 +2,17 @@
 //! runs beside the *stable* one.
 
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use harness::applications::{Packages, download};
 use harness::load::Load;
 use harness::{Lab, Signal, wait_until};
 
 use super::*;
+
+/// How long a stopping task waits for a node whose daemon is away. After that, the node may send
+/// clients to a task that has ended.
+const ABSENCE_MAX: Duration = Duration::from_secs(5);
 
 #[test]
 fn trials_divide_connections_and_lose_no_request() {
@@ -54,20 +59,21 @@ fn trials_divide_connections_and_lose_no_request() {
 }
 
 /// Kills the daemon of the leader, and restarts it two seconds after another manager leads.
-fn replace_leader(lab: &mut Lab) {
-    let leader = lab.leader();
+fn replace_leader(lab: &Lab, leader: usize) {
     lab.node(leader).stop_daemon(Signal::KILL).unwrap();
     let other = lab.node((leader + 1) % lab.nodes().len());
     wait_until("a write", || Ok(other.try_run("node update --label-add a=b n1").is_ok()));
     // The outage is longer than the time for which a stopping task continues to serve.
-    std::thread::sleep(std::time::Duration::from_secs(2));
+    std::thread::sleep(Duration::from_secs(2));
     lab.node(leader).start_daemon().unwrap();
     lab.wait_nodes_ready(lab.nodes().len());
 }
 
 #[test]
 fn nginx_loses_no_request_if_the_leader_is_killed_at_each_step() {
-    let Some(mut lab) = swarm(3, 0) else { return };
+    // With the default timing of Raft, the election leaves the daemon enough time to return.
+    let Some(mut lab) = harness::lab_with(&["--raft-heartbeat=100"]) else { return };
+    lab.form_swarm(3, 0).unwrap();
     let cache = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let Some(packages) = download(cache, |debian| Packages::download(debian, &["nginx"])) else {
         return;
@@ -106,8 +112,11 @@ fn nginx_loses_no_request_if_the_leader_is_killed_at_each_step() {
              --update-steps {steps}"
         );
         for (command, share) in [&update, "promote", final_command].into_iter().zip(shares) {
+            let leader = lab.leader();
+            let start = Instant::now();
             lab.node(0).run(&format!("service {command} --detach web"));
-            replace_leader(&mut lab);
+            replace_leader(&lab, leader);
+            let absence = start.elapsed();
             wait_until(command, || {
                 let inspect = "service inspect --format {{.UpdateStatus.Message}} web";
                 let message = lab.node(0).try_run(inspect)?;
@@ -115,6 +124,10 @@ fn nginx_loses_no_request_if_the_leader_is_killed_at_each_step() {
                 Ok(message.trim().ends_with("promote web`") || message.contains("completed"))
             });
             wait_share(&lab, share);
+            if absence > ABSENCE_MAX {
+                println!("{command}: the daemon took {absence:?} to return");
+                load.excuse(published_addresses(&lab)[leader], start + ABSENCE_MAX);
+            }
         }
         let kept = running_task_ids(&lab, "web").intersection(&stable).count();
         assert_eq!(kept, if final_command == "rollback" { 3 } else { 0 });

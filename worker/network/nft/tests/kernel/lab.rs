@@ -21,7 +21,7 @@ pub(crate) const BULK_BYTES: usize = 300_000;
 pub(crate) const SHUFFLE_SEED: u64 = 1;
 
 /// Time limit for expected events.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 /// Shorter limits, because some tests expect a request to fail.
 pub(crate) const TCP_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) const UDP_TIMEOUT: Duration = Duration::from_secs(1);

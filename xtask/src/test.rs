@@ -4,6 +4,7 @@
 //! `--all` adds the virtual machines, the tests in modules named `slow`, and all repetitions of the
 //! others. It also installs cargo-deny, and checks the code of the benchmarks.
 
+mod idle;
 mod jobs;
 mod results;
 mod skips;

@@ -1,14 +1,16 @@
 //! Divides the tests into jobs, orders them, and runs several at the same time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
+use std::panic::{catch_unwind, resume_unwind};
 use std::path::PathBuf;
 use std::process::{Command, ExitStatus};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
+use super::idle::CoreTimes;
 use super::results::{self, Results};
 use crate::build::{BIN_DIR_VAR, Executable};
 use crate::selection::LEVELS_PACKAGE;
@@ -22,8 +24,8 @@ const E2E_PACKAGE: &str = "swarm-e2e";
 /// The levels of [`LEVELS_PACKAGE`] that run daemons in real time, instead of simulating them.
 const REAL_TIME_LEVELS: [&str; 2] = ["cluster::", "security::"];
 
-/// The package whose test runs as many daemons as the cores allow. No other job runs beside it.
-const EXCLUSIVE_PACKAGE: &str = "swarm-conformance";
+/// The package whose test runs as many daemons as the cores allow, so it takes all slots.
+const WIDE_PACKAGE: &str = "swarm-conformance";
 
 /// Part of the name of tests that download much, or for which a short run has no time. Each of them
 /// is a job.
@@ -32,16 +34,24 @@ const SLOW: &str = "slow::";
 /// The packages and tests that take the longest. They start first, so that none of them runs alone
 /// at the end.
 const LONGEST: &[&str] = &[
+    WIDE_PACKAGE,
     "cluster::slow::upgrade::running_swarm_is_upgraded_and_downgraded",
     "cluster::membership::slow::five_daemons_survive_random_membership_commands",
     "swarm-chaos",
+    "operation::manual::tutorial_works_as_written",
     "swarm-shim",
+    "operation::manual::guide_to_backup_files_works_as_written",
     "network::partition::slow::cluster_converges_after_every_partition",
     "swarm-tests",
     "operation::examples::slow::stacks_are_deployed_updated_rolled_back_and_removed",
+    "storage::stored::stored_state_of_earlier_versions_opens",
+    "storage::volumes::task_returns_to_its_volume",
+    "storage::backups::service_returns_with_its_data_after_the_loss_of_its_node",
     "swarm-raft",
     "swarmctl",
+    "operation::exec::command_reaches_every_node_through_every_manager",
     "swarm-network",
+    "network::nat::mesh_connects_workers_behind_different_routers",
     "swarm-nft",
     "swarm-builder",
     "swarm-containers",
@@ -54,6 +64,10 @@ const SHORT_TIME_MAX: Duration = Duration::from_mins(15);
 pub(super) const LONG_TIME_MAX: Duration = Duration::from_mins(45);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The most jobs that run in addition to [`parallel_jobs`], because the cores were idle.
+const EXTRA_JOBS_MAX: usize = 3;
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The extent of a run: `--all` makes it long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,10 +110,10 @@ impl Job<'_> {
     }
 
     /// Jobs with a lower rank start earlier: [`LONGEST`], slow tests, single tests and modules, and
-    /// last whole programs. Most of those finish in a second, so they fill the gaps at the end.
+    /// last whole programs. Most of those finish in a second, so they fill the gaps.
     fn rank(&self) -> (usize, bool, bool) {
         let name = match &self.filter {
-            Some(test) if self.is_slow() => test,
+            Some(test) if self.is_slow() || self.program.package == E2E_PACKAGE => test,
             _ => &self.program.package,
         };
         let position = LONGEST.iter().position(|entry| entry == name).unwrap_or(LONGEST.len());
@@ -167,10 +181,9 @@ fn select_and_order(jobs: &mut Vec<Job<'_>>, size: Size) -> usize {
     count - jobs.len()
 }
 
-/// The number of jobs that run at the same time. It exceeds the cores by two, because some jobs
-/// always wait for timers. With more than eight, daemons could miss their heartbeats.
-fn parallel_jobs() -> usize {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+/// The number of jobs that always run at the same time. It exceeds the cores by two, because some
+/// jobs always wait for timers. With more than eight, daemons could miss their heartbeats.
+fn parallel_jobs(cores: usize) -> usize {
     (cores + 2).min(8)
 }
 
@@ -185,26 +198,43 @@ impl Plan<'_> {
         self.jobs.iter().any(Job::is_slow)
     }
 
+    /// Runs the jobs in their order. Whenever they leave a core idle, for example while their nodes
+    /// wait for grace periods, a short job from the end of the queue fills the gap.
     pub(super) fn run(&self) -> Result<Results> {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let slots = parallel_jobs(cores);
+        let weight = |job: &Job<'_>| if job.program.package == WIDE_PACKAGE { slots } else { 1 };
+        let mut queue: VecDeque<_> = self.jobs.iter().collect();
         let mut total = Results::default();
-        let (exclusive, others): (Vec<_>, Vec<_>) =
-            self.jobs.iter().partition(|job| job.program.package == EXCLUSIVE_PACKAGE);
-        for job in exclusive {
-            total.add(self.run_job(job)?);
-        }
-        let started = AtomicUsize::new(0);
-        let next = || others.get(started.fetch_add(1, Ordering::Relaxed));
-        let run_queue = || -> Result<Results> {
-            let mut thread_total = Results::default();
-            while let Some(job) = next() {
-                thread_total.add(self.run_job(job)?);
-            }
-            Ok(thread_total)
-        };
+        let (sender, finished) = mpsc::sync_channel(self.jobs.len());
         std::thread::scope(|scope| {
-            let runners: Vec<_> = (0..parallel_jobs()).map(|_| scope.spawn(run_queue)).collect();
-            for runner in runners {
-                total.add(runner.join().expect("a runner does not panic")?);
+            let mut used = 0;
+            let mut is_idle = false;
+            while used > 0 || !queue.is_empty() {
+                let next = if used < slots {
+                    queue.pop_front()
+                } else if is_idle && used < slots + EXTRA_JOBS_MAX {
+                    queue.pop_back()
+                } else {
+                    None
+                };
+                is_idle = false;
+                if let Some(job) = next {
+                    used += weight(job);
+                    let sender = sender.clone();
+                    // Without its message, a panic would leave this loop waiting forever.
+                    scope.spawn(move || {
+                        drop(sender.send((job, catch_unwind(|| self.run_job(job)))))
+                    });
+                    continue;
+                }
+                let before = CoreTimes::read(cores);
+                if let Ok((job, outcome)) = finished.recv_timeout(IDLE_CHECK_INTERVAL) {
+                    used -= weight(job);
+                    total.add(outcome.unwrap_or_else(|panic| resume_unwind(panic))?);
+                } else if let Some((earlier, now)) = before.zip(CoreTimes::read(cores)) {
+                    is_idle = now.is_idle_since(earlier);
+                }
             }
             Ok(total)
         })
@@ -354,9 +384,9 @@ mod tests {
         let e2e = program(E2E_PACKAGE);
         let other = program("other");
         let mut all = jobs(&other, &["a"]);
-        all.extend(jobs(&e2e, &["b", LONGEST[0]]));
+        all.extend(jobs(&e2e, &["b", LONGEST[1]]));
         select_and_order(&mut all, Size::Long);
-        assert_eq!(names(&all), [LONGEST[0], "b", "other"]);
+        assert_eq!(names(&all), [LONGEST[1], "b", "other"]);
     }
 
     #[test]

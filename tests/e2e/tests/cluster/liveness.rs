@@ -36,7 +36,7 @@ struct Peers {
 /// `Probe` for each task, which sends requests from inside the task's network namespace.
 fn start(lab: &mut Lab) -> Vec<Probe> {
     lab.form_swarm(1, NODES - 1).unwrap();
-    lab.load_examples().unwrap();
+    lab.load_example("1").unwrap();
     let manager = lab.node(MANAGER);
     for command in [
         "update --dispatcher-heartbeat 5s",

@@ -30,7 +30,7 @@ fn containers_survive_daemon_restarts() {
     let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(MANAGERS, WORKERS).unwrap();
     lab.wait_nodes_ready(NODES);
-    lab.load_examples().unwrap();
+    lab.load_example("1").unwrap();
     // The service `web` of the demo has one task on each node.
     let custom_image = None;
     Demo::new(&mut lab, &mut Silent, custom_image).create_web().unwrap();
@@ -58,7 +58,7 @@ fn container_exit_during_daemon_restart_is_detected() {
     let daemon_args = [];
     let Some(mut lab) = harness::lab_on(HostOptions::real(), &daemon_args) else { return };
     lab.form_swarm(1, 0).unwrap();
-    lab.load_examples().unwrap();
+    lab.load_example("1").unwrap();
     lab.node(0).run("service create -d --name one --restart-delay 0s web:1");
     lab.wait_running("one", 1);
 

@@ -40,7 +40,7 @@ mod slow {
         let worker_index = lab.add_node().unwrap();
         lab.node(worker_index).start_daemon().unwrap();
         lab.wait_nodes_ready(MANAGERS);
-        lab.load_examples().unwrap();
+        lab.load_example("1").unwrap();
         // The long grace period keeps the worker's task from being replaced during the partition.
         let update = format!("update --cert-expiry {VALIDITY} --disconnect-grace 10m");
         lab.node(0).run(&update);

@@ -78,7 +78,7 @@ fn container_traffic_uses_the_data_path_address() {
     }
     add_data_network(&lab);
     form_with_data_path(&lab);
-    lab.load_examples().unwrap();
+    lab.load_example("1").unwrap();
     lab.wait_nodes_ready(2);
     let flags = format!("--constraint node.hostname==n2 --publish {PORT}:{WEB_PORT}");
     lab.node(0).run(&format!("service create -d --name web {flags} web:1"));
@@ -122,7 +122,7 @@ fn nodes_do_not_route_and_ignore_router_advertisements() {
     let Some(mut lab) = harness::lab_on(host, &[]) else { return };
     lab.form_swarm(1, 0).unwrap();
     lab.wait_nodes_ready(1);
-    lab.load_examples().unwrap();
+    lab.load_example("1").unwrap();
     let node = lab.node(0);
     node.run("network create -d overlay --subnet 10.50.0.0/24 --subnet fd50::/64 --ipv6 front");
     node.run(&format!("service create --name web --network front -p {PORT}:{WEB_PORT} web:1"));

@@ -17,7 +17,7 @@ const PORT: u16 = 8080;
 fn form_swarm_with_images(lab: &mut Lab) {
     lab.form_swarm(1, NODES - 1).unwrap();
     lab.wait_nodes_ready(NODES);
-    lab.load_examples().unwrap();
+    lab.load_example("1").unwrap();
     let recipe = ImageRecipe {
         name: "checked:1",
         program: &lab.programs().web,

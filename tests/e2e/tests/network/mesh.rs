@@ -385,7 +385,7 @@ fn large_transfers_work_across_different_mtus() {
     // One node has a smaller MTU than the others, before any task runs.
     lab.node(1).set_mtu(1400).unwrap();
     lab.wait_nodes_ready(3);
-    lab.load_examples().unwrap();
+    lab.load_example("1").unwrap();
     lab.node(0).run("network create -d overlay --ipv6 inner");
     create(&lab, "web", 3, "--mode global --network inner --publish 8080:8080");
     let get = format!("GET /bytes/{BULK_BYTES}");

@@ -90,14 +90,15 @@ fn exchange_images(lab: &Lab) {
     }
 }
 
-/// Moves a volume between each pair of nodes, in both directions.
+/// Moves a volume between each pair of nodes.
 fn move_volume_around(manager: &Node) {
     let flags = "--mount type=volume,source=data,target=/data --stop-grace-period 0s";
     manager.run(&format!("service create --name db {flags} busybox:1 {BUSYBOX} sleep 1000"));
     let write = format!("echo {SECRET} > /data/file");
     manager.ctl(&["exec", "db.1", BUSYBOX, "sh", "-c", &write]).unwrap();
     let mut number: usize = manager.tasks("db").unwrap()[0].node[1..].parse().unwrap();
-    for distance in [1, 1, 1, 2, 2, 2] {
+    // The first round covers each pair of nodes, and the second one the opposite direction.
+    for distance in harness::short_or_long(vec![1, 1, 1], vec![1, 1, 1, 2, 2, 2]) {
         number = (number - 1 + distance) % 3 + 1;
         manager.run(&format!("volume move data --to n{number}"));
         manager.wait_output(&format!("exec db.1 {BUSYBOX} cat /data/file"), SECRET);

@@ -49,7 +49,7 @@ fn bundle_contains_the_state_but_no_secrets() {
     let Some(mut lab) = harness::lab_with(&["--log", "debug"]) else { return };
     lab.form_swarm(1, 1).unwrap(); // One manager and one worker.
     lab.wait_nodes_ready(2);
-    lab.load_examples().unwrap();
+    lab.load_example("1").unwrap();
     ctl_with_input(&lab, "secret create key -", secret);
     ctl_with_input(&lab, "config create settings -", config);
     let node = lab.node(0);

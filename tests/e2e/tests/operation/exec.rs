@@ -209,7 +209,9 @@ fn command_reaches_every_node_through_every_manager() {
     let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(3, 1).unwrap(); // Three managers and one worker.
     lab.load_image(&ImageRecipe::busybox()).unwrap();
-    lab.node(0).run("service create --name web --constraint node.role==worker busybox:1");
+    lab.node(0).run(
+        "service create --name web --constraint node.role==worker --stop-signal KILL busybox:1",
+    );
     let follower = lab.node(1);
     let worker = lab.node(3);
     let failing_command = [&["web"], &FAILING_PROGRAM[..]].concat();
@@ -221,7 +223,7 @@ fn command_reaches_every_node_through_every_manager() {
     wait_event(follower, audit, &["exec_die", "exitCode=7", "name=web.1."]);
     let container_event = ["exec_die", "exitCode=7", "image=busybox:1", "node.name=n4"];
     wait_event(lab.node(2), "type=container", &container_event);
-    let text = "line\n".repeat(1_000_000);
+    let text = "line\n".repeat(harness::short_or_long(400_000, 1_000_000));
     let cat = ["-i", "web.1", BUSYBOX, "cat"];
     assert!(exec(follower, &cat, &text) == printed(0, &text), "the long output differs");
     // The name is not hexadecimal, so it cannot be the start of the ID of a container.

@@ -23,7 +23,7 @@ fn repository_root() -> &'static Path {
 fn start_swarm(lab: &mut Lab) {
     lab.form_swarm(1, 1).unwrap();
     lab.wait_nodes_ready(2);
-    lab.load_examples().unwrap();
+    lab.load_example("1").unwrap();
     for line in [
         "network create -d overlay net",
         "service create -d --name web --replicas 2 --network net --publish 8080:8080 web:1",

@@ -20,7 +20,7 @@ fn start_two_machines(lab: &mut Lab) {
         node.stop_daemon(Signal::TERM).unwrap();
         node.start_daemon().unwrap();
     }
-    lab.load_examples().unwrap();
+    lab.load_example("1").unwrap();
     lab.wait_nodes_ready(2);
     lab.node(0).wait_output("node ls --format {{.Hostname}}", "machine-2");
 }

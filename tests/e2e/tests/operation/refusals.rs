@@ -209,7 +209,7 @@ fn missing_image_rejects_the_task() {
 fn invalid_image_commands_are_refused() {
     let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(1, 0).unwrap();
-    lab.load_examples().unwrap();
+    lab.load_example("1").unwrap();
     lab.wait_nodes_ready(1);
     let node = lab.node(0);
     let good = std::fs::read(lab.dir().join("web-1.tar")).unwrap(); // From `load_examples`.

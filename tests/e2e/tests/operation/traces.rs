@@ -136,7 +136,7 @@ fn trace_connects_a_command_with_the_start_of_its_container() {
     lab.install(harness::with_environment(lab.programs(), lab.dir(), &environment).unwrap());
     lab.form_swarm(2, 1).unwrap(); // Two managers and one worker.
     lab.wait_nodes_ready(3);
-    lab.load_examples().unwrap();
+    lab.load_example("1").unwrap();
 
     let command = |line: &str| lab.node(FOLLOWER).ctl_command(&harness::words(line));
     let create = |name: &str| {

@@ -133,7 +133,7 @@ fn find_copies(lab: &Lab, text: &str) -> Vec<String> {
 fn secrets_are_only_on_nodes_that_use_them() {
     let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(MANAGERS, WORKERS).unwrap();
-    lab.load_examples().unwrap();
+    lab.load_example("1").unwrap();
     let first_secret = unique_text("first");
     let second_secret = unique_text("second");
     let search = || memory_contains(std::process::id(), first_secret.as_bytes());

@@ -67,7 +67,7 @@ fn manager_advertises_a_load_balancer() {
     for name in [manager.name(), worker.name()] {
         let flags = format!("--name on-{name} --constraint node.hostname=={name} --network back");
         manager.run(&format!(
-            "service create -q {flags} --stop-signal KILL --wait-timeout 60s busybox:1"
+            "service create --update-monitor 0s -q {flags} --stop-signal KILL --wait-timeout 60s busybox:1"
         ));
     }
     wait_ok("the other task", || {

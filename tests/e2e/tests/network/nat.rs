@@ -93,7 +93,9 @@ fn exchange_images(lab: &Lab) {
 /// Moves a volume between each pair of nodes.
 fn move_volume_around(manager: &Node) {
     let flags = "--mount type=volume,source=data,target=/data --stop-grace-period 0s";
-    manager.run(&format!("service create --name db {flags} busybox:1 {BUSYBOX} sleep 1000"));
+    manager.run(&format!(
+        "service create --update-monitor 0s --name db {flags} busybox:1 {BUSYBOX} sleep 1000"
+    ));
     let write = format!("echo {SECRET} > /data/file");
     manager.ctl(&["exec", "db.1", BUSYBOX, "sh", "-c", &write]).unwrap();
     let mut number: usize = manager.tasks("db").unwrap()[0].node[1..].parse().unwrap();
@@ -112,7 +114,7 @@ fn request_everywhere(lab: &Lab, entries: &[(&Namespace, IpAddr)]) {
     manager.run("update --route-constraint node.platform.os==linux");
     for (name, port) in lab.nodes().iter().map(Node::name).zip(PORT..) {
         manager.run(&format!(
-            "service create --name at-{name} --constraint node.hostname=={name} \
+            "service create --update-monitor 0s --name at-{name} --constraint node.hostname=={name} \
              -p {port}:{WEB_PORT} --route {name}.test,port={WEB_PORT},tls=off web:1"
         ));
         let site = Site::http(&format!("{name}.test"));

@@ -17,7 +17,7 @@ const FAILING_PROGRAM: [&str; 4] = [BUSYBOX, "sh", "-c", "echo out; exit 7"];
 /// A lab whose only node runs the service `web`.
 fn lab() -> Option<Lab> {
     let lab = harness::lab_with_busybox(HostOptions::default(), &[])?;
-    lab.node(0).run("service create --name web --env LEVEL=info busybox:1");
+    lab.node(0).run("service create --update-monitor 0s --name web --env LEVEL=info busybox:1");
     Some(lab)
 }
 
@@ -143,7 +143,9 @@ fn check_terminal(node: &Node) {
 /// Files move between the tasks of two other nodes. Creates the service `db` for the next check.
 fn check_copy_between_nodes(node: &Node) {
     let on_n3 = "--constraint node.hostname==n3";
-    node.run(&format!("service create --name db {on_n3} --restart-delay 0s busybox:1"));
+    node.run(&format!(
+        "service create --update-monitor 0s --name db {on_n3} --restart-delay 0s busybox:1"
+    ));
     node.ctl(&["cp", "web.1:/bin/busybox", "db.1:/busybox"]).unwrap();
     let compare = ["db.1", "/busybox", "cmp", "/busybox", BUSYBOX];
     assert_eq!(exec(node, &compare, ""), printed(0, ""));
@@ -210,7 +212,8 @@ fn command_reaches_every_node_through_every_manager() {
     lab.form_swarm(3, 1).unwrap(); // Three managers and one worker.
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     lab.node(0).run(
-        "service create --name web --constraint node.role==worker --stop-signal KILL busybox:1",
+        "service create --update-monitor 0s --name web --constraint node.role==worker \
+         --stop-signal KILL busybox:1",
     );
     let follower = lab.node(1);
     let worker = lab.node(3);

@@ -20,7 +20,7 @@ fn path_in(dir: &Path, name: &str) -> String {
 fn files_are_copied_from_and_to_containers() {
     let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else { return };
     let node = lab.node(0);
-    node.run("service create --name web --replicas 2 busybox:1");
+    node.run("service create --update-monitor 0s --name web --replicas 2 busybox:1");
     let dir = tempfile::tempdir().unwrap();
     let local_path = |name: &str| path_in(dir.path(), name);
     std::fs::create_dir_all(local_path("conf/sub")).unwrap();

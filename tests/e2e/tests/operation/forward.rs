@@ -11,7 +11,7 @@ use harness::{HostOptions, Lab, Node, Signal, TIMEOUT, uninterrupted, wait_ok};
 /// A lab whose only node runs the service `web`.
 fn lab() -> Option<Lab> {
     let lab = harness::lab_with_busybox(HostOptions::default(), &[])?;
-    lab.node(0).run("service create --name web --limit-memory 64m busybox:1");
+    lab.node(0).run("service create --update-monitor 0s --name web --limit-memory 64m busybox:1");
     Some(lab)
 }
 

@@ -72,7 +72,7 @@ fn containers_survive_the_daemon_the_swarm_and_a_reboot() {
     }
     node.run(&format!("init --advertise-addr {}", node.address()));
     assert_unchanged(node, "a new swarm");
-    node.run("service create --name web busybox:1");
+    node.run("service create --update-monitor 0s --name web busybox:1");
     assert_eq!(names(node).len(), 4); // The three local containers and the task.
     node.run("leave --force");
     assert_unchanged(node, "without the swarm");

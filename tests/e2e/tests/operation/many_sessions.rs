@@ -30,7 +30,7 @@ fn many_sessions_leave_nothing_behind() {
 /// Runs sessions through `manager` to a container on `node`.
 fn check_sessions(manager: &Node, node: &Node, sessions: usize) {
     let constraint = format!("--constraint=node.hostname=={}", node.name());
-    manager.run(&format!("service create --name=web {constraint} busybox:1"));
+    manager.run(&format!("service create --update-monitor 0s --name=web {constraint} busybox:1"));
     let pid = node.container_pids().unwrap()[0];
     // An echo server in the container, for the sessions that forward a port.
     let listen = || Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 80))?);

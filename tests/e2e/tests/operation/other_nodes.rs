@@ -101,7 +101,8 @@ fn check_remote_clients(lab: &Lab) {
 /// needs its volume.
 pub(super) fn check_lost_node(lab: &mut Lab) {
     let flags = "--constraint node.hostname==n4 --volume data:/data";
-    lab.node(MANAGER).run(&format!("service create --name lost {flags} busybox:1"));
+    lab.node(MANAGER)
+        .run(&format!("service create --update-monitor 0s --name lost {flags} busybox:1"));
     // After a restart, the worker reports its volumes at once, so the managers know of `data`.
     lab.node(WORKER).stop_daemon(Signal::TERM).unwrap();
     lab.node(WORKER).start_daemon().unwrap();

@@ -187,7 +187,9 @@ fn swarm_continues(stored: &Stored, manager: usize, worker: usize) {
     let logs = stored.ctl(manager, "service logs on-worker").unwrap();
     assert!(logs.contains("hello started"), "{logs}");
     // A new service uses the stored image.
-    stored.ctl(manager, &format!("service create -q --name again {IMAGE}")).unwrap();
+    stored
+        .ctl(manager, &format!("service create --update-monitor 0s -q --name again {IMAGE}"))
+        .unwrap();
     stored.ctl(manager, "service rm again").unwrap();
 }
 

@@ -33,7 +33,9 @@ pub(super) fn moved_volume_is_used(stored: &Stored, manager: usize) {
     let volumes = ctl("volume ls -q");
     assert!(volumes.contains("moved.moved-"), "{volumes}");
     let options = "--publish 8087:8080 --mount source=moved,target=/data --stop-grace-period 0s";
-    ctl(&format!("service create -q --name reader --no-resolve-image {options} {IMAGE}"));
+    ctl(&format!(
+        "service create --update-monitor 0s -q --name reader --no-resolve-image {options} {IMAGE}"
+    ));
     // The container responds at the published port with the files of its image and its volume.
     stored.wait_for_response(MANAGER_OCTET, 8087, "image-file\nvolume moved\n");
     ctl("service rm reader");

@@ -1,7 +1,7 @@
 //! Golden tests: the output of each script in `scenarios/` must match its `.golden` file.
 //!
-//! `SCENARIO=drain cargo xtask test -p swarm-tests scenarios::` runs a single script. `UPDATE_GOLDEN=1`
-//! rewrites the golden files. Review the differences before you commit them.
+//! `SCENARIO=drain cargo xtask test -p swarm-tests scenarios::` runs a single script.
+//! `UPDATE_GOLDEN=1` rewrites the golden files. Review the differences before you commit them.
 
 use std::path::{Path, PathBuf};
 

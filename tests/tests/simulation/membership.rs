@@ -1,8 +1,8 @@
 //! Random membership commands and failures with complete managers. `Simulation::start` takes the
 //! number of managers and the number of workers.
 //!
-//! A failing test prints its seed; `SEED=n cargo xtask test -p swarm-tests random_membership` runs it
-//! alone. `SEEDS=n` runs the first n.
+//! A failing test prints its seed; `SEED=n cargo xtask test -p swarm-tests random_membership` runs
+//! it alone. `SEEDS=n` runs the first n.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

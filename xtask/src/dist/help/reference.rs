@@ -61,11 +61,8 @@ fn commands_that_the_compose_page_calls_missing_do_not_exist() {
 
 /// A built program. Its environment is empty, because help texts show the values of variables.
 fn program(name: &str) -> Command {
-    // By default, the programs are two levels above the test program `PROFILE/deps/TEST`.
-    let profile_dir = std::env::current_exe().unwrap().ancestors().nth(2).unwrap().to_owned();
-    let path = std::env::var_os(BIN_DIR_VAR).map_or(profile_dir, PathBuf::from).join(name);
-    assert!(path.exists(), "{name} is not built: run `cargo xtask test reference_page`");
-    let mut command = Command::new(path);
+    let built = std::env::var_os(BIN_DIR_VAR).expect("`cargo xtask test reference_page` runs this");
+    let mut command = Command::new(PathBuf::from(built).join(name));
     command.env_clear();
     command
 }

@@ -13,7 +13,6 @@ use worker::events::Journal;
 use worker::{Files, Images, NodeEvents, PluginOptions, VolumeStore};
 
 use crate::advertise::bind_listener;
-use crate::containers::{ContainerRouter, NodeServices};
 use crate::control_proxy::ControlProxy;
 use crate::docker_api::Listener;
 use crate::environment::Environment;
@@ -22,6 +21,7 @@ use crate::maintenance::MaintenanceService;
 use crate::membership::{Init, Initialized, Join, Membership};
 use crate::options::EngineParts;
 use crate::peers::Peers;
+use crate::router::{ContainerRouter, NodeServices};
 use crate::state_dir::StateDir;
 use crate::{Error, LocalNodeStatus, Options, docker_api, local_socket, monitoring, watchdog};
 

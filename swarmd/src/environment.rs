@@ -16,11 +16,11 @@ use types::{Activity, Timestamp};
 use worker::{Engine, ImageTransferService};
 use worker_api::MachineApi;
 
-use crate::containers::ContainerRouter;
 use crate::control_proxy::ControlProxy;
 use crate::events::EventSource;
 use crate::options::RaftTiming;
 use crate::peers::Peers;
+use crate::router::ContainerRouter;
 use crate::state_dir::StateDir;
 use crate::{Error, LocalNodeStatus, LogLevels, RecentLog, health};
 

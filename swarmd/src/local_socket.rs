@@ -34,10 +34,10 @@ use types::{ClusterSpec, NodeRole};
 use crate::advertise::Addresses;
 use crate::audit::AuthorizeAndAudit;
 use crate::closed_ports;
-use crate::containers::add_services;
 use crate::local_status::LocalNodeState;
 use crate::membership::Membership;
 use crate::recovery::ForceNewCluster;
+use crate::router::add_services;
 use crate::{Error, Init, Join, authorize, backup_images, debug_info};
 
 /// Time limit for running requests when the daemon stops.

@@ -25,7 +25,7 @@ use types::NodeId;
 use types::network::IMAGE_PORT;
 use worker::{Announcement, AnnouncementService, ImageTransferService, VolumeMoves};
 
-use crate::containers::{PermittedContainers, add_services};
+use crate::router::{PermittedContainers, add_services};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 

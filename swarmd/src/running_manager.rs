@@ -32,12 +32,12 @@ use transport::tls::{AcceptPolicy, Connections};
 use types::{NodeId, System, Timestamp};
 
 use crate::audit::AuthorizeAndAudit;
-use crate::containers::{ContainerRouter, add_services};
 use crate::dialer::RaftDialer;
 use crate::environment::ManagerAccess;
 use crate::events::EventSource;
 use crate::key_rotator::{self, KeyRotator};
 use crate::options::RaftTiming;
+use crate::router::{ContainerRouter, add_services};
 use crate::{Error, authorize};
 
 /// Interval of keepalive pings on idle connections, which detect unreachable nodes.

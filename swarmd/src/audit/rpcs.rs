@@ -14,7 +14,7 @@ use transport::authorize::{Authorize, Authorized, CallerIdentity, Origin, Policy
 use types::EventKind;
 
 use super::Audit;
-use crate::containers::peek;
+use crate::router::peek;
 use crate::rpcs::{self, NameDecoder, Recording};
 
 /// `Raft/Vote` for `/swarm.raft.v1.Raft/Vote`.

@@ -12,7 +12,7 @@ use proto::maintenance::InstallRequest;
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::containers::{HEADER_BYTES, peek};
+use crate::router::{HEADER_BYTES, peek};
 
 /// A larger file is not kept, because it stays in memory until the client ends its claim.
 const KEPT_BYTES_MAX: usize = 100 << 20;

@@ -17,10 +17,10 @@ use super::facts::{Certificate, ManagerState, Membership, PAUSE_MIN, RenewalCaus
 use super::repair;
 use crate::advertise::{self, bind_listener};
 use crate::certificate::{self, Issued, RenewError};
-use crate::containers::PermittedContainers;
 use crate::dialer::{AgentDialer, reachable_addr};
 use crate::environment::blocking;
 use crate::peers::Services;
+use crate::router::PermittedContainers;
 use crate::running_manager::{Bootstrap, Context, RunningManager};
 use crate::{Error, disk};
 

@@ -16,10 +16,10 @@
 //! ```
 
 mod first_message;
+mod forward;
 mod local;
 mod permitted;
 mod response;
-mod router;
 mod session;
 
 use std::convert::Infallible;
@@ -42,9 +42,9 @@ use tonic::service::Routes;
 use tower::Service;
 
 pub(crate) use first_message::{HEADER_BYTES, peek};
+pub(crate) use forward::ContainerRouter;
 pub(crate) use local::NodeServices;
 pub(crate) use permitted::PermittedContainers;
-pub(crate) use router::ContainerRouter;
 
 /// A handler for all RPCs of the [`SERVICES`], at the level of HTTP.
 pub(crate) trait Respond: Clone + Send + Sync + 'static {

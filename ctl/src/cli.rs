@@ -8,17 +8,20 @@ pub(crate) mod hints;
 pub(crate) mod names;
 
 use clap::{Parser, Subcommand};
+use ctl_client::connection::connect::Host;
+use ctl_client::connection::context::{ContextStore, DEFAULT as DEFAULT_CONTEXT};
+use ctl_client::connection::daemon_address::HOST_DEFAULT;
+use ctl_client::error::Error;
+use ctl_fleet::upgrade;
+use ctl_local::{
+    build, builder, compose, container, image, manifest, network, plugin, search, volume,
+};
 
 use crate::commands::{
-    backup, build, builder, client, compose, config, container, context, dashboard, debug,
-    docker_check, doctor, events, image, info, inspect, job, manifest, network, node, overview,
-    plugin, port_forward, registry, route, search, secret, service, stack, swarm, system, token,
-    upgrade, version, volume,
+    backup, client, config, context, dashboard, debug, docker_check, doctor, events, info, inspect,
+    job, node, overview, port_forward, registry, route, secret, service, stack, swarm, system,
+    token, version,
 };
-use crate::connection::connect::Host;
-use crate::connection::context::{ContextStore, DEFAULT as DEFAULT_CONTEXT};
-use crate::connection::daemon_address::HOST_DEFAULT;
-use crate::error::Error;
 
 /// The full command line. `Program` is generic so that a container command such as `run` can start
 /// faster, with a parser that lacks all other commands.
@@ -226,7 +229,7 @@ impl Cli {
             Command::Leave(command) => command.run(host).await,
             Command::JoinToken(command) => command.run(host).await,
             Command::Update(command) => command.run(host).await,
-            Command::Upgrade(command) => Box::pin(command.run(host)).await,
+            Command::Upgrade(command) => command.run(host).await,
             Command::Unlock(command) => command.run(host).await,
             Command::Backup(command) => command.run(host).await,
             Command::Restore(command) => Box::pin(command.run(host)).await,
@@ -235,10 +238,10 @@ impl Cli {
             Command::Node { command } => Box::pin(command.run(host)).await,
             Command::Service { command } => Box::pin(command.run(host)).await,
             Command::Stack { command } => Box::pin(command.run(host)).await,
-            Command::Compose(command) => Box::pin(command.run(host)).await,
+            Command::Compose(command) => command.run(host).await,
             Command::Job { command } => command.run(host).await,
-            Command::Container { command } => Box::pin(command.run(host)).await,
-            Command::Containers(command) => Box::pin(command.run(host)).await,
+            Command::Container { command } => command.run(host).await,
+            Command::Containers(command) => command.run(host).await,
             Command::Inspect(command) => Box::pin(command.run(host)).await,
             Command::PortForward(command) => Box::pin(command.run(host)).await,
             Command::Secret { command } => command.run(host).await,
@@ -246,15 +249,15 @@ impl Cli {
             Command::Network { command } => command.run(host).await,
             Command::Image { command } => command.run(host).await,
             Command::Images(command) => command.run(host).await,
-            Command::Build(command) => Box::pin(command.run(host)).await,
+            Command::Build(command) => command.run(host).await,
             Command::Builder { command } => command.run(host).await,
-            Command::Search(command) => Box::pin(command.run()).await,
-            Command::Manifest { command } => Box::pin(command.run()).await,
+            Command::Search(command) => command.run().await,
+            Command::Manifest { command } => command.run().await,
             Command::Volume { node, command } => {
-                Box::pin(command.run(&host.with_node(node.as_deref()))).await
+                command.run(&host.with_node(node.as_deref())).await
             }
             Command::Plugin { node, command } => {
-                Box::pin(command.run(&host.with_node(node.as_deref()))).await
+                command.run(&host.with_node(node.as_deref())).await
             }
             Command::Route { command } => command.run(host).await,
             Command::Registry { command } => command.run(host).await,

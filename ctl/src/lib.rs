@@ -8,12 +8,6 @@
 
 mod cli;
 mod commands;
-mod connection;
-mod error;
-mod flags;
-mod fleet;
-mod home;
-mod output;
 // Compares a command line with that of the last release. The tests of other programs share it.
 #[cfg(test)]
 #[path = "../../tests/released/commands.rs"]
@@ -23,10 +17,11 @@ use std::process::ExitCode;
 use std::sync::atomic::Ordering;
 
 use clap::{ArgMatches, FromArgMatches as _};
+use ctl_client::error::Error;
+use ctl_client::output;
 use trace::Span;
 
 use crate::cli::{command_line, completion, docker, names};
-use crate::error::Error;
 
 /// Runs the command line, in the syntax of Docker if the program was invoked as `docker`.
 #[must_use]

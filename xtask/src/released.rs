@@ -15,6 +15,14 @@ mod compare;
 const FORMATS_PAGE: &str = "docs/design/store.md";
 /// The archives with the state that earlier releases have stored.
 const ARCHIVES_DIR: &str = "tests/e2e/stored";
+/// The directories whose files can define the columns of a list.
+const LIST_DIRS: [&str; 5] = [
+    "ctl/src/commands",
+    "ctl/client/src/flags",
+    "ctl/client/src/output",
+    "ctl/fleet/src",
+    "ctl/local/src",
+];
 
 /// Adds each incompatibility to `errors`. Only fails if a file cannot be read.
 pub(crate) fn check(root: &Path, errors: &mut Vec<String>) -> Result<()> {
@@ -23,11 +31,12 @@ pub(crate) fn check(root: &Path, errors: &mut Vec<String>) -> Result<()> {
         declarations.extend(proto_declarations(&text));
     }
     let mut list_columns = vec![];
-    for (path, text) in read_files(&root.join("ctl/src"), "rs")? {
-        // The column `NAME` in `FOLDER/a/b.rs` is recorded as `a b NAME`, whatever the folder.
-        let (_folder, module) = path.split_once('/').unwrap_or_default();
-        let list = module.trim_end_matches(".rs").replace('/', " ");
-        list_columns.extend(columns(&text).map(|name| format!("{list} {name}")));
+    for directory in LIST_DIRS {
+        for (path, text) in read_files(&root.join(directory), "rs")? {
+            // The column `NAME` in `a/b.rs` is recorded as `a b NAME`, whatever the directory.
+            let list = path.trim_end_matches(".rs").replace('/', " ");
+            list_columns.extend(columns(&text).map(|name| format!("{list} {name}")));
+        }
     }
     // Each of these files lists the released items, which must all still exist.
     errors.extend(compare::check("messages.txt", declarations).err());

@@ -5,12 +5,12 @@ use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory as _, Error, Subcommand as _};
+use ctl_client::error::NOT_EXECUTED;
+use ctl_client::flags::parse::boolean;
+use ctl_local::container::TopCommand;
 
 use crate::cli::groups::with_command_groups;
 use crate::cli::{Cli, Program, hints};
-use crate::commands::container::TopCommand;
-use crate::error::NOT_EXECUTED;
-use crate::flags::parse::boolean;
 
 /// Parses the arguments of this process. On errors, prints the reason and exits.
 pub(crate) fn parse() -> ArgMatches {

@@ -3,10 +3,10 @@
 use clap::{Args, CommandFactory as _};
 use clap_complete::env::Shells;
 use clap_complete::{ArgValueCandidates, CompleteEnv, CompletionCandidate};
+use ctl_client::error::Error;
+use ctl_client::output;
 
 use crate::cli::{Cli, names};
-use crate::error::Error;
-use crate::output;
 
 /// Print the script with which a shell completes commands and names
 #[derive(Args, Debug)]

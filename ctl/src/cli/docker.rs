@@ -7,15 +7,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Parser;
+use ctl_client::connection::connect::open_socket;
+use ctl_client::connection::context::DEFAULT as DEFAULT_CONTEXT;
+use ctl_client::connection::daemon_address::{DaemonAddress, HOST_DEFAULT};
+use ctl_client::error::Error;
+use ctl_client::output;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
 use crate::commands::version::docker_version;
-use crate::connection::connect::open_socket;
-use crate::connection::context::DEFAULT as DEFAULT_CONTEXT;
-use crate::connection::daemon_address::{DaemonAddress, HOST_DEFAULT};
-use crate::error::Error;
-use crate::output;
 
 /// The socket on which every daemon serves Docker's API, unless it has another `--run-dir`.
 const DOCKER_HOST_DEFAULT: &str = "unix:///run/swarm/docker.sock";

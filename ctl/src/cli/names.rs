@@ -4,9 +4,8 @@
 use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
 
+use ctl_client::error::Error;
 use types::similar::similar;
-
-use crate::error::Error;
 
 /// Each kind of object, with the commands that list its names.
 const KINDS: [(&str, &[&str]); 14] = [

@@ -14,17 +14,16 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::flags::secret_input::{self, KeyUse};
+use ctl_client::output;
+use ctl_client::output::human;
 use proto::daemon::{BackupHeader, BackupRequest, BackupResponse, backup_response::Part};
 use proto::rpc::Streaming;
 use types::Timestamp;
 use types::duration;
 use zeroize::Zeroizing;
-
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::flags::secret_input::{self, KeyUse};
-use crate::output;
-use crate::output::human;
 
 /// The file names of repeated backups only differ by their time in seconds.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);

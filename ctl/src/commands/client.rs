@@ -5,6 +5,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
+use ctl_client::connection::connect::Host;
+use ctl_client::connection::context::{Document, Endpoint, write_new};
+use ctl_client::error::Error;
+use ctl_client::output;
+use ctl_client::output::format::{Column, Format, hidden, print_list, row, shown};
+use ctl_client::output::human;
 use proto::control::{CreateClientRequest, ListClientsRequest, RemoveClientRequest};
 use proto::objects;
 use serde_json::Value;
@@ -14,12 +20,6 @@ use types::deployer::Confinement;
 use types::duration;
 
 use super::context::save;
-use crate::connection::connect::Host;
-use crate::connection::context::{Document, Endpoint, write_new};
-use crate::error::Error;
-use crate::output;
-use crate::output::format::{Column, Format, hidden, print_list, row, shown};
-use crate::output::human;
 
 /// The subcommands of `swarmctl client`.
 #[derive(Debug, Subcommand)]

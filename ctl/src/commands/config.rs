@@ -3,14 +3,14 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use ctl_client::connection::connect::Connection;
+use ctl_client::error::Error;
+use ctl_client::flags::parse::key_value;
 use proto::control as wire;
 use types::{Config, ConfigId, ConfigSpec, Service};
 
 use crate::commands::content::commands::{self, ContentKind};
 use crate::commands::content::{self, template_driver};
-use crate::connection::connect::Connection;
-use crate::error::Error;
-use crate::flags::parse::key_value;
 
 /// The subcommands of `swarmctl config`.
 pub(crate) type Command = commands::Command<ConfigId>;

@@ -10,6 +10,13 @@ use std::path::Path;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use ctl_client::connection::connect::Connection;
+use ctl_client::error::Error;
+use ctl_client::output;
+use ctl_client::output::format::{
+    self, Column, Format, Row, hidden, labels, print_objects, row, shown,
+};
+use ctl_client::output::{human, natural};
 use proto::control::{ListServicesRequest, ServiceSelection};
 use serde_json::{Value, json};
 use types::secret::{Content, ContentId, ContentSpec};
@@ -18,11 +25,6 @@ use types::{Labels, Service, Timestamp};
 
 use self::commands::ContentKind;
 use crate::commands::service::{Operation, WaitFlags};
-use crate::connection::connect::Connection;
-use crate::error::Error;
-use crate::output;
-use crate::output::format::{self, Column, Format, Row, hidden, labels, print_objects, row, shown};
-use crate::output::{human, natural};
 
 /// Maximum number of bytes to read from a file. It exceeds the size limit of the cluster, so that a
 /// manager rejects a larger file instead of storing it truncated.

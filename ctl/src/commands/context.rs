@@ -4,16 +4,15 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
-
-use crate::connection::context::{
+use ctl_client::connection::context::{
     ContextStore, DEFAULT, Document, Endpoint, LEN_MAX, read_bounded, write_new,
 };
-use crate::error::Error;
-use crate::output;
-use crate::output::format::{
+use ctl_client::error::Error;
+use ctl_client::output;
+use ctl_client::output::format::{
     Column, Format, hidden, print_list, print_objects, row, shown, table_only,
 };
+use serde_json::{Value, json};
 
 /// The subcommands of `swarmctl context`.
 #[derive(Debug, Subcommand)]

@@ -8,13 +8,13 @@ use std::io::Write as _;
 use std::process::Stdio;
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::output;
 use tempfile::NamedTempFile;
 use tokio::signal::unix::{SignalKind, signal};
 
 pub(super) use self::backend::Client;
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::output;
 
 /// Show the swarm in a web browser
 #[derive(Args, Debug)]

@@ -3,15 +3,14 @@
 mod bundle;
 
 use clap::{Args, Subcommand};
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
+use ctl_client::output;
+use ctl_client::output::format::{Format, print_objects};
+use ctl_client::output::table::table;
 use proto::daemon::{GetDebugInfoRequest, GetDebugInfoResponse, SetLogFilterRequest};
 use serde_json::Value;
 use types::escape;
-
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
-use crate::output;
-use crate::output::format::{Format, print_objects};
-use crate::output::table::table;
 
 /// The subcommands of `swarmctl debug`.
 #[derive(Debug, Subcommand)]

@@ -8,11 +8,11 @@ mod settings;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use ctl_client::error::Error;
+use ctl_client::output;
+use ctl_client::output::format::{Column, Format, print_rows, row, shown};
 use serde_json::Value;
 
-use crate::error::Error;
-use crate::output;
-use crate::output::format::{Column, Format, print_rows, row, shown};
 use finding::Verdict;
 
 const CONFIG_DEFAULT: &str = "/etc/docker/daemon.json";

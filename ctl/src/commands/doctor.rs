@@ -6,6 +6,13 @@ pub(crate) mod node;
 use std::path::Path;
 
 use clap::Args;
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::connection::daemon_address::DaemonAddress;
+use ctl_client::connection::ssh::shell_quote;
+use ctl_client::error::Error;
+use ctl_client::output;
+use ctl_client::output::format::{Column, Format, Row, print_rows, row, shown};
+use ctl_client::output::human::count;
 use findings::NamedFinding;
 use proto::daemon::GetStatusRequest;
 use proto::daemon::get_status_response::State;
@@ -13,14 +20,6 @@ use proto::objects::NodeRole;
 use serde_json::Value;
 use types::Timestamp;
 use types::host_check::Finding;
-
-use crate::connection::connect::{Connection, Host};
-use crate::connection::daemon_address::DaemonAddress;
-use crate::connection::ssh::shell_quote;
-use crate::error::Error;
-use crate::output;
-use crate::output::format::{Column, Format, Row, print_rows, row, shown};
-use crate::output::human::count;
 
 /// The state directory to check if no daemon runs that could report its own.
 const STATE_DIR_DEFAULT: &str = "/var/lib/swarmd";

@@ -1,17 +1,16 @@
 //! `swarmctl events`
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::output;
+use ctl_client::output::format::{Format, json, objects};
+use ctl_client::service_logs::fixed_width;
 use proto::convert::decode_event;
 use proto::events::WatchRequest;
 use serde_json::Value;
 use types::filter::Filter;
 use types::{Event, EventFilter, EventIndex, EventKind, Timestamp, timestamp};
-
-use crate::commands::service::logs::fixed_width;
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::output;
-use crate::output::format::{Format, json, objects};
 
 /// Show events of the swarm and its nodes as they happen
 #[derive(Args, Debug)]

@@ -3,20 +3,19 @@
 mod summary;
 
 use clap::Args;
+use ctl_client::connection::connect::Connection;
+use ctl_client::error::Error;
+use ctl_client::output::format::{
+    Column, Format, Row, hidden, is_default_table, is_for_people, json, print_objects, print_rows,
+    row, shown,
+};
+use ctl_client::output::{self, change_plan, human};
 use proto::control::ListDeploymentsRequest;
 use proto::control::list_deployments_request::Of;
 use proto::events::WatchRequest;
 use tonic::Code;
 use types::Timestamp;
 use types::deployment::{DeploymentView, Outcome};
-
-use crate::connection::connect::Connection;
-use crate::error::Error;
-use crate::output::format::{
-    Column, Format, Row, hidden, is_default_table, is_for_people, json, print_objects, print_rows,
-    row, shown,
-};
-use crate::output::{self, change_plan, human};
 
 /// Limits the wait for the audit log, which lasts longer if this machine's clock is ahead.
 const AUDIT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);

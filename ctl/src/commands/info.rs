@@ -5,19 +5,19 @@ mod health;
 use std::time::Duration;
 
 use clap::Args;
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
+use ctl_client::output;
+use ctl_client::output::format::{Format, print_objects};
+use ctl_client::version::remote_status;
 use proto::control::{
-    GetClusterRequest, GetNodeRequest, ListNetworksRequest, ListNodesRequest, ListServicesRequest,
+    GetClusterRequest, ListNetworksRequest, ListNodesRequest, ListServicesRequest,
 };
 use proto::daemon::get_status_response::State;
 use proto::daemon::{GetStatusRequest, GetStatusResponse};
 use proto::objects::NodeRole;
 use serde_json::{Value, json};
 use types::host_check::Finding;
-
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
-use crate::output;
-use crate::output::format::{Format, print_objects};
 
 /// Display the swarm status of this node
 #[derive(Args, Debug)]
@@ -70,25 +70,6 @@ impl Info {
             }
         }
     }
-}
-
-/// Status of a remote manager, read from the cluster state.
-pub(crate) async fn remote_status(connection: &Connection) -> Result<GetStatusResponse, Error> {
-    let control = connection.control();
-    let key = "self".to_owned();
-    let response = control.get_node(GetNodeRequest { key }).await?;
-    let node = response.node.and_then(|view| view.node).unwrap_or_default();
-    let cluster = control.get_cluster(GetClusterRequest {}).await?.cluster.unwrap_or_default();
-    Ok(GetStatusResponse {
-        state: State::Active.into(),
-        node_id: node.id,
-        cluster_id: cluster.id,
-        role: NodeRole::Manager.into(),
-        advertise_addr: node.manager_status.unwrap_or_default().addr,
-        version: node.description.unwrap_or_default().engine_version,
-        managers: cluster.managers,
-        ..GetStatusResponse::default()
-    })
 }
 
 /// Reads the cluster information. Fails if the swarm has no leader.
@@ -194,7 +175,7 @@ fn cluster_lines(summary: &ClusterSummary) -> Vec<String> {
     }
     if !summary.trusted_keys.is_empty() {
         lines.push(" Trusted Keys:".to_owned());
-        let keys = summary.trusted_keys.iter().map(crate::flags::signing_keys::describe);
+        let keys = summary.trusted_keys.iter().map(ctl_client::flags::signing_keys::describe);
         lines.extend(keys.map(|key| format!("  {key}")));
     }
     if summary.verifies_local_images {

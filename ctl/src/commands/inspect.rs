@@ -1,17 +1,18 @@
 //! `swarmctl inspect`: objects of any type.
 
 use clap::{Args, ValueEnum};
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
+use ctl_client::output::format::{Format, json};
+use ctl_client::output::object::{container as container_json, print_each};
+use ctl_local::{image, network, volume};
 use proto::control::GetTaskRequest;
 use serde_json::Value;
 use tonic::Code;
 use types::docker_names::SERVICE_NAME_LABEL;
 use types::{ConfigId, SecretId};
 
-use crate::commands::{content, image, network, node, service, volume};
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
-use crate::output::format::{Format, json};
-use crate::output::object::{container as container_json, print_each};
+use crate::commands::{content, node, service};
 
 /// Return low-level information on objects of any type
 #[derive(Args, Debug)]

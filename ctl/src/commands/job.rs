@@ -4,10 +4,11 @@ pub(crate) mod ls;
 mod run;
 
 use clap::Subcommand;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::service_logs;
 
-use crate::commands::service::{logs, ps};
-use crate::connection::connect::Host;
-use crate::error::Error;
+use crate::commands::service::ps;
 
 /// The subcommands of `swarmctl job`.
 #[derive(Debug, Subcommand)]
@@ -16,7 +17,7 @@ pub(crate) enum Command {
     #[command(after_help = "Examples:
   swarmctl job logs backup
   swarmctl job logs --since 24h --timestamps backup")]
-    Logs(logs::Logs),
+    Logs(service_logs::Logs),
     #[command(alias = "list")]
     Ls(ls::Ls),
     /// List the tasks of one or more jobs

@@ -6,6 +6,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::output::human::{self, count};
+use ctl_client::output::table::table;
+use ctl_client::output::{self, Screen};
 use dashboard::Backend as _;
 use report::{ServiceView, Snapshot};
 use types::route::Tls;
@@ -13,11 +18,6 @@ use types::{Timestamp, escape};
 
 use self::counters::Counters;
 use super::dashboard::Client;
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::output::human::{self, count};
-use crate::output::table::table;
-use crate::output::{self, Screen};
 
 /// Maximum number of nodes, stacks or problems that are listed.
 const ROWS_MAX: usize = 10;

@@ -9,14 +9,14 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::output;
 use futures::future::join_all;
 use rustix::io::Errno;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio_util::sync::CancellationToken;
 
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::output;
 use ports::Ports;
 use target::{Container, Target};
 

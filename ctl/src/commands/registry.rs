@@ -1,25 +1,22 @@
-//! `swarmctl registry`, which manages the credentials that the nodes use, and the access to the
-//! user's own credentials for all commands that name an image.
+//! `swarmctl registry`, which manages the credentials that the nodes use, and the flags that
+//! send the user's own credentials with a service.
 
 pub(crate) mod login;
 pub(crate) mod logout;
 
 use clap::{Args, Subcommand};
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::credentials::{DOCKER_HUB, credentials, json, read_credentials};
+use ctl_client::error::Error;
+use ctl_client::output;
+use ctl_client::output::format::{Column, Format, print_list, row, shown};
+use ctl_client::output::human;
 use proto::control as wire;
-use registry::{Client, Credentials, DockerConfig, Options};
 use seal::CREDENTIALS_CONTEXT;
 use types::image::ImageName;
 use types::{ServiceSpec, Timestamp};
 
 use crate::commands::secret::{seal_for_manager, seal_key, seal_with};
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
-use crate::output;
-use crate::output::format::{Column, Format, print_list, row, shown};
-use crate::output::human;
-
-/// Registry of images without a registry in their name.
-pub(crate) const DOCKER_HUB: &str = "docker.io";
 
 const COLUMNS: [Column; 3] = [
     shown("Registry", "REGISTRY"),
@@ -63,44 +60,6 @@ impl ImageFlags {
             store_credentials: self.with_registry_auth,
         })
     }
-}
-
-/// A client that reaches a registry without the daemon. `is_insecure` is the flag `--insecure`.
-pub(crate) fn direct_client(registry: &str, is_insecure: bool) -> Client {
-    Client::new(Options {
-        insecure_registries: if is_insecure { vec![registry.to_owned()] } else { vec![] },
-        insecure_advice: |_| "use --insecure".to_owned(),
-        ..Options::default()
-    })
-}
-
-/// The user's credentials for a registry. Most images need none, so a failure to read them is only
-/// a warning: a configuration from another machine often names a missing credential helper.
-pub(crate) fn credentials(registry: &str) -> Option<Credentials> {
-    read_credentials(registry).unwrap_or_else(|error| {
-        output::note(format!("warning: no credentials are used: {error}"));
-        None
-    })
-}
-
-/// The user's credentials for a registry, if there are any. A failure to read them is an error.
-pub(crate) fn read_credentials(registry: &str) -> Result<Option<Credentials>, Error> {
-    let config = match DockerConfig::load() {
-        Ok(config) => config,
-        // System services have no home directory and no credentials.
-        Err(registry::ConfigError::NoHome) => return Ok(None),
-        Err(error) => return Err(config_error(&error)),
-    };
-    config.credentials(registry).map_err(|error| config_error(&error))
-}
-
-/// The credentials as JSON, the form in which requests carry them to the daemon.
-pub(crate) fn json(credentials: &Credentials) -> Vec<u8> {
-    serde_json::to_vec(credentials).expect("texts become JSON")
-}
-
-fn config_error(error: &registry::ConfigError) -> Error {
-    Error::Failed(error.to_string())
 }
 
 /// The subcommands of `swarmctl registry`.

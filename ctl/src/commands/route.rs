@@ -6,16 +6,15 @@ pub(crate) mod logs;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
+use ctl_client::output;
+use ctl_client::output::format::{Column, Format, hidden, print_list, row, shown};
 use findings::routes::{addresses, certificate, of_proxies};
 use proto::control::{ListRoutesRequest, ListRoutesResponse, RetryCertificateRequest};
 use tonic::{Code, Status};
 use types::route::{RouteList, RouteSettings, RouteStatus, Tls};
 use types::{ServiceSpec, Timestamp};
-
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
-use crate::output;
-use crate::output::format::{Column, Format, hidden, print_list, row, shown};
 
 const COLUMNS: [Column; 6] = [
     shown("Route", "ROUTE"),

@@ -3,6 +3,9 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use ctl_client::connection::connect::Connection;
+use ctl_client::error::Error;
+use ctl_client::flags::parse::key_value;
 use proto::control as wire;
 use seal::{Plain, SealKey};
 use types::secret::Driver;
@@ -10,9 +13,6 @@ use types::{Secret, SecretId, SecretSpec, Service};
 
 use crate::commands::content::commands::{self, ContentKind};
 use crate::commands::content::{self, template_driver};
-use crate::connection::connect::Connection;
-use crate::error::Error;
-use crate::flags::parse::key_value;
 
 pub(crate) type Command = commands::Command<SecretId>;
 

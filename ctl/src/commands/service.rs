@@ -10,7 +10,6 @@ pub(crate) mod image_copies;
 pub(crate) mod inspect;
 pub(crate) mod last_output;
 mod local_ports;
-pub(crate) mod logs;
 pub(crate) mod ls;
 mod pretty;
 pub(crate) mod progress;
@@ -29,11 +28,11 @@ pub(crate) mod update_spec;
 pub(crate) mod wait;
 
 use clap::Subcommand;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::service_logs;
 
 pub(crate) use wait::{Operation, WaitFlags};
-
-use crate::connection::connect::Host;
-use crate::error::Error;
 
 /// The subcommands of `swarmctl service`.
 #[derive(Debug, Subcommand)]
@@ -42,7 +41,7 @@ pub(crate) enum Command {
     Exec(exec::Exec),
     History(history::History),
     Inspect(inspect::Inspect),
-    Logs(logs::Logs),
+    Logs(service_logs::Logs),
     #[command(alias = "list")]
     Ls(ls::Ls),
     Promote(promote::Promote),

@@ -18,13 +18,12 @@ mod services;
 
 use clap::Subcommand;
 use compose::Object;
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
 use proto::control::{Filter, ListServicesRequest};
 use proto::convert::ServiceView;
 use types::change_plan::ObjectPlan;
 use types::stack::STACK_LABEL;
-
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
 
 /// The subcommands of `swarmctl stack`.
 #[derive(Debug, Subcommand)]

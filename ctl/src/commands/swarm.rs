@@ -1,5 +1,5 @@
-//! `swarmctl swarm`: membership, settings, CA, join tokens and unlocking, with the flag values and
-//! instructions that these commands share.
+//! `swarmctl swarm`: membership, settings, CA, join tokens and unlocking, with the instructions that
+//! these commands share.
 
 pub(crate) mod ca;
 mod force_new_cluster;
@@ -13,11 +13,9 @@ pub(crate) mod unlock;
 pub(crate) mod unlock_key;
 pub(crate) mod update;
 
-use clap::{Subcommand, ValueEnum};
-use types::node::Availability;
-
-use crate::connection::connect::Host;
-use crate::error::Error;
+use clap::Subcommand;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
 
 /// The subcommands of `swarmctl swarm`.
 #[derive(Debug, Subcommand)]
@@ -47,46 +45,6 @@ impl Command {
     }
 }
 
-/// Node availability, as a flag value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum AvailabilityFlag {
-    Active,
-    Pause,
-    Drain,
-}
-
-impl From<AvailabilityFlag> for Availability {
-    fn from(flag: AvailabilityFlag) -> Self {
-        match flag {
-            AvailabilityFlag::Active => Self::Active,
-            AvailabilityFlag::Pause => Self::Pause,
-            AvailabilityFlag::Drain => Self::Drain,
-        }
-    }
-}
-
-impl AvailabilityFlag {
-    pub(crate) fn to_wire(self) -> i32 {
-        proto::objects::Availability::from(Availability::from(self)).into()
-    }
-}
-
-/// Node role, as a flag or argument value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum RoleFlag {
-    Worker,
-    Manager,
-}
-
-impl From<RoleFlag> for types::NodeRole {
-    fn from(flag: RoleFlag) -> Self {
-        match flag {
-            RoleFlag::Worker => Self::Worker,
-            RoleFlag::Manager => Self::Manager,
-        }
-    }
-}
-
 pub(crate) fn unlock_instructions(key: &str) -> String {
     format!(
         "To unlock a swarm manager after it restarts, run the `swarmctl swarm unlock`\n\
@@ -106,6 +64,6 @@ pub(crate) fn join_instructions(role: &str, token: &str, addr: &str) -> String {
 /// Prints the problems that the daemon has found while it initialized or joined a swarm.
 fn print_warnings(warnings: &[proto::objects::Finding]) {
     for warning in warnings {
-        crate::output::note(format!("warning: {}: {}", warning.problem, warning.remedy));
+        ctl_client::output::note(format!("warning: {}: {}", warning.problem, warning.remedy));
     }
 }

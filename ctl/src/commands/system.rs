@@ -4,13 +4,13 @@ mod df;
 mod prune;
 
 use clap::{Args, Subcommand};
+use ctl_client::connection::connect::Host;
+use ctl_client::connection::daemon_address::DaemonAddress;
+use ctl_client::connection::{connect, ssh};
+use ctl_client::error::Error;
 
 use crate::commands::events::Events;
 use crate::commands::info::Info;
-use crate::connection::connect::Host;
-use crate::connection::daemon_address::DaemonAddress;
-use crate::connection::{connect, ssh};
-use crate::error::Error;
 
 /// The subcommands of `swarmctl system`.
 #[derive(Debug, Subcommand)]

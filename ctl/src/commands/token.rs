@@ -3,6 +3,12 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
+use ctl_client::flags::membership::RoleFlag;
+use ctl_client::output;
+use ctl_client::output::format::{Column, Format, Row, print_list, row, shown};
+use ctl_client::output::human;
 use proto::control::{
     CreateJoinTokenRequest, GetClusterRequest, JoinTokenView, ListJoinTokensRequest,
     RemoveJoinTokenRequest,
@@ -12,12 +18,7 @@ use serde_json::Value;
 use types::Timestamp;
 use types::duration;
 
-use crate::commands::swarm::{RoleFlag, join_instructions};
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
-use crate::output;
-use crate::output::format::{Column, Format, Row, print_list, row, shown};
-use crate::output::human;
+use crate::commands::swarm::join_instructions;
 
 const COLUMNS: [Column; 5] = [
     shown("Name", "NAME"),

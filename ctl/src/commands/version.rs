@@ -3,17 +3,13 @@
 use std::env::consts::{ARCH, OS};
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::output;
+use ctl_client::output::format::{Format, print_objects};
+use ctl_client::version::{RELEASE, of_server};
 use docker_wire::release::{API_VERSION, engine_version};
-use proto::daemon::GetStatusRequest;
 use serde_json::{Value, json};
-
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
-use crate::output;
-use crate::output::format::{Format, print_objects};
-
-/// Version of this program, without the commit.
-pub(crate) const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
 /// Display the versions of the client and the daemon
 #[derive(Args, Debug)]
@@ -76,15 +72,6 @@ impl Version {
 /// The output of `docker --version`, from which scripts take the third word.
 pub(crate) fn docker_version() -> String {
     format!("Docker version {}, build swarmctl", engine_version(RELEASE))
-}
-
-/// Version of the daemon, or of a remote manager.
-pub(crate) async fn of_server(connection: &Connection) -> Result<String, Error> {
-    if connection.is_remote() {
-        return Ok(crate::commands::info::remote_status(connection).await?.version);
-    }
-    let status = connection.daemon()?.get_status(GetStatusRequest {}).await?;
-    Ok(status.version)
 }
 
 fn plain_text(client_version: &str, server_version: Option<&str>) -> String {

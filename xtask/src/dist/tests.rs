@@ -111,7 +111,7 @@ fn shell_scripts_pass_shellcheck() {
         "--",
         "deploy",
         "xtask/*.sh",
-        "ctl/src/fleet",
+        "ctl/fleet",
         "tests/harness/src/fleet",
     ]);
     let files = output(grep.current_dir(build::root())).unwrap();

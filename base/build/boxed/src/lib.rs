@@ -13,20 +13,30 @@ use proc_macro::{Delimiter, Group, Ident, Span, TokenStream, TokenTree};
 /// The functions must not have generic parameters.
 #[proc_macro_attribute]
 pub fn future(_arguments: TokenStream, item: TokenStream) -> TokenStream {
+    box_item(item, "::core::marker::Send + 'future")
+}
+
+/// Like [`macro@future`], for a future that cannot be sent to another thread.
+#[proc_macro_attribute]
+pub fn local_future(_arguments: TokenStream, item: TokenStream) -> TokenStream {
+    box_item(item, "'future")
+}
+
+fn box_item(item: TokenStream, bounds: &str) -> TokenStream {
     let mut tokens: Vec<TokenTree> = item.into_iter().collect();
     // `async` at the top level means a single function. Otherwise the functions are in the braces.
     if tokens.iter().any(|token| is_word(token, "async")) {
-        return box_functions(tokens.into_iter().collect());
+        return box_functions(tokens.into_iter().collect(), bounds);
     }
     if let Some(TokenTree::Group(body)) = tokens.last_mut() {
-        *body = with_content(body, box_functions(body.stream()));
+        *body = with_content(body, box_functions(body.stream(), bounds));
     }
     tokens.into_iter().collect()
 }
 
 /// Turns each `async fn f(x: &X) -> T` into
-/// `fn f<'future>(x: &'future X) -> Pin<Box<dyn Future<Output = T> + Send + 'future>>`.
-fn box_functions(items: TokenStream) -> TokenStream {
+/// `fn f<'future>(x: &'future X) -> Pin<Box<dyn Future<Output = T> + BOUNDS>>`.
+fn box_functions(items: TokenStream, bounds: &str) -> TokenStream {
     let mut items = items.into_iter().peekable();
     let mut rewritten = TokenStream::new();
     while let Some(token) = items.next() {
@@ -57,7 +67,7 @@ fn box_functions(items: TokenStream) -> TokenStream {
         };
         rewritten.extend(parse("-> ::core::pin::Pin<Box<dyn ::core::future::Future<Output ="));
         rewritten.extend(return_type);
-        rewritten.extend(parse("> + ::core::marker::Send + 'future>>"));
+        rewritten.extend(parse(&format!("> + {bounds}>>")));
         rewritten.extend([body_or_semicolon]);
     }
     rewritten

@@ -6,14 +6,13 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
+use ctl_client::error::Error;
 use prost::Message as _;
 use proto::daemon::BackupHeader;
 use proto::store::{Object, Snapshot, object};
 use seal::backup::{Header, ImageDecryptor, Opened};
 use types::{FEATURE_LEVEL, Timestamp};
 use zeroize::Zeroizing;
-
-use crate::error::Error;
 
 /// The form of the time in a file name, such as `2026-12-23T16-45-09`. Each `0` stands for a digit.
 const TIME_PATTERN: &str = "0000-00-00T00-00-00";

@@ -2,6 +2,9 @@
 
 use std::path::Path;
 
+use ctl_client::connection::connect::Connection;
+use ctl_client::error::Error;
+use ctl_client::output;
 use proto::daemon::backup_response::Part;
 use proto::daemon::{BackupHeader, BackupResponse, LoadRequest};
 use proto::rpc::Streaming;
@@ -10,9 +13,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use types::image_copies::NODE_COPIES_MAX;
 
 use super::file::{self, Images};
-use crate::connection::connect::Connection;
-use crate::error::Error;
-use crate::output;
 
 const QUEUED_CHUNKS_MAX: usize = 4;
 

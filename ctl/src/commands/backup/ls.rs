@@ -1,17 +1,16 @@
 //! `swarmctl backup ls`
 
 use clap::Args;
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
+use ctl_client::flags::list::{ListFlags, help};
+use ctl_client::output::format::{Column, Row, hidden, row, shown};
+use ctl_client::output::{self, human, natural};
 use proto::backups::ListSnapshotsRequest;
 use proto::control::ListBackupsRequest;
 use tonic::Code;
 use types::Timestamp;
 use types::backup::{BackupList, BackupView, SWARM_RECORD, Snapshot};
-
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
-use crate::flags::list::{ListFlags, help};
-use crate::output::format::{Column, Row, hidden, row, shown};
-use crate::output::{self, human, natural};
 
 const COLUMNS: [Column; 8] = [
     shown("Name", "NAME"),

@@ -4,12 +4,11 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use ctl_client::error::Error;
+use ctl_client::flags::parse::env;
 use types::SecretBytes;
 use types::backup::Repository;
 use zeroize::Zeroizing;
-
-use crate::error::Error;
-use crate::flags::parse::env;
 
 /// Larger files are refused without reading them. All of them together have a lower limit.
 const FILE_BYTES_MAX: u64 = 1 << 20;

@@ -4,6 +4,10 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
+use ctl_client::flags::secret_input::{self, KeyUse};
+use ctl_client::output;
 use proto::backups::FetchSwarmRequest;
 use proto::daemon::get_status_response::State;
 use proto::daemon::restore_request::Part;
@@ -12,10 +16,6 @@ use types::backup::Repository;
 
 use super::repository::RepositoryFlags;
 use super::{file, images, summary};
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
-use crate::flags::secret_input::{self, KeyUse};
-use crate::output;
 
 /// Maximum number of bytes of the state in one message.
 const CHUNK_BYTES_MAX: usize = 1 << 20;

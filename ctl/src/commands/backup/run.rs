@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use clap::Args;
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
+use ctl_client::output;
 use proto::control::RunBackupRequest;
 use tokio::time::Instant;
 use types::backup::{BackupRecord, BackupView};
 
 use super::ls;
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
-use crate::output;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the command waits for a task that does not run, or for managers that do not respond.

@@ -5,16 +5,16 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::flags::secret_input::{self, KeyUse};
+use ctl_client::output;
 use proto::backups::SetupRequest;
 use types::SecretBytes;
 use types::id::{OsRandom, RandomSource as _};
 use zeroize::Zeroizing;
 
 use super::repository::RepositoryFlags;
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::flags::secret_input::{self, KeyUse};
-use crate::output;
 
 /// Select the place where nodes save their volumes, and the swarm saves itself
 #[derive(Args, Debug)]

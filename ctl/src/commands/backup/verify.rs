@@ -3,15 +3,15 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::flags::secret_input::{self, KeyUse};
+use ctl_client::output;
+use ctl_client::output::human;
 use proto::daemon::GetStatusRequest;
 use types::Timestamp;
 
 use super::{file, images, summary};
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::flags::secret_input::{self, KeyUse};
-use crate::output;
-use crate::output::human;
 
 /// Check that a backup file is complete and can be restored
 #[derive(Args, Debug)]

@@ -4,19 +4,19 @@ use std::fmt::{Debug, Display};
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::{Error, retry_if_stale};
+use ctl_client::flags::filter::checked;
+use ctl_client::flags::list::{ListFlags, help};
+use ctl_client::flags::parse::key_value;
+use ctl_client::output;
+use ctl_client::output::format::Format;
 use proto::control::{Filter as WireFilter, ServiceSelection};
 use types::secret::{Content, ContentId, ContentSpec};
 use types::{Service, Timestamp, filter};
 
 use super::{COLUMNS, RestartFlags, change_labels, read, rows, show, wait_for_services};
 use crate::commands::service::WaitFlags;
-use crate::connection::connect::{Connection, Host};
-use crate::error::{Error, retry_if_stale};
-use crate::flags::filter::checked;
-use crate::flags::list::{ListFlags, help};
-use crate::flags::parse::key_value;
-use crate::output;
-use crate::output::format::Format;
 
 /// The differences between secrets and configs. `SecretId` and `ConfigId` implement it.
 pub(crate) trait ContentKind: Copy + Display + Into<ContentId> {

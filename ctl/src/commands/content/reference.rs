@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use ctl_client::connection::connect::Connection;
+use ctl_client::error::Error;
+use ctl_client::flags::parse::csv;
 use types::secret::{ConfigReference, FileTarget, ReferenceTarget, SecretReference};
 use types::{ConfigId, SecretId, ServiceSpec};
 
 use super::commands::ContentKind as _;
-use crate::connection::connect::Connection;
-use crate::error::Error;
-use crate::flags::parse::csv;
 
 const MODE_DEFAULT: u32 = 0o444;
 /// As the version in a reference, this selects the newest data.

@@ -1,5 +1,8 @@
 //! Plans and applies the actions of the dashboard, with the requests of the equivalent commands.
 
+use ctl_client::connection::connect::Connection;
+use ctl_client::error::Error;
+use ctl_client::node_spec;
 use dashboard::{Action, Verb};
 use proto::control::promote_request::Of;
 use proto::control::{PromoteRequest, RollbackStackRequest, RunBackupRequest, RunJobRequest};
@@ -9,14 +12,12 @@ use types::secret::ContentSpec;
 use types::service::ServiceMode;
 use types::{ChangePlan, ConfigId, NodeSpec, SecretId, Service, ServiceSpec, Timestamp};
 
+use crate::commands::content;
 use crate::commands::content::commands::ContentKind;
 use crate::commands::registry::ImageFlags;
 use crate::commands::service::scale::set_replicas;
 use crate::commands::service::update::apply_flags;
 use crate::commands::service::update_spec::{self, SpecUpdate};
-use crate::commands::{content, node};
-use crate::connection::connect::Connection;
-use crate::error::Error;
 
 /// Returns the changes that [`apply`] would make.
 pub(super) async fn plan(connection: &Connection, action: &Action) -> Result<ChangePlan, Error> {
@@ -38,7 +39,7 @@ pub(super) async fn plan(connection: &Connection, action: &Action) -> Result<Cha
             Ok(connection.control().rollback_stack(request).await?.into_plan()?)
         }
         Verb::Drain | Verb::Activate => {
-            node::update_spec::plan(connection, name, |spec| change_node(action, spec)).await
+            node_spec::plan(connection, name, |spec| change_node(action, spec)).await
         }
         Verb::Promote => plan_promotion(&update_spec::read(connection, name).await?),
         Verb::RunJob => {
@@ -90,7 +91,7 @@ pub(super) async fn apply(
             control.rollback_stack(stack_rollback(action)).await?;
         }
         Verb::Drain | Verb::Activate => {
-            node::update_spec::change(connection, name, |spec| change_node(action, spec)).await?;
+            node_spec::change(connection, name, |spec| change_node(action, spec)).await?;
         }
         Verb::Promote => {
             // Without `all`, the trial only advances to its next step.

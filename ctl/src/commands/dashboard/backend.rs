@@ -3,6 +3,9 @@
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::connection::stale;
+use ctl_client::error::Error;
 use dashboard::{Action, Backend, Call, Feed, LogSource, Machine, Pulse};
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _};
 use proto::containers::{
@@ -27,9 +30,6 @@ use types::{ChangePlan, Event, NodeId, Timestamp};
 use super::{actions, snapshot};
 use crate::commands::route::logs::{Entry, Reading};
 use crate::commands::{doctor, history, route};
-use crate::connection::connect::{Connection, Host};
-use crate::connection::stale;
-use crate::error::Error;
 
 /// Time limit of a pulse, the periodic request for the state version. If it expires, the next pulse
 /// replaces the connection.

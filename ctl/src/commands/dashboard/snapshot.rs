@@ -1,5 +1,7 @@
 //! Reads all objects that the dashboard shows. Their states have the same texts as in the lists.
 
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
 use futures::TryFutureExt as _;
 use proto::control::{
     GetClusterRequest, ListNetworksRequest, ListNodesRequest, ListServicesRequest,
@@ -14,8 +16,6 @@ use types::{ConfigId, SecretId, TaskState, Timestamp};
 
 use crate::commands::content::commands::ContentKind as _;
 use crate::commands::{doctor, job, route};
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
 
 pub(super) async fn read(
     host: &Host,

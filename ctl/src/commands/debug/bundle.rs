@@ -9,16 +9,15 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::PathBuf;
 
 use clap::Args;
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
+use ctl_client::output;
 use proto::control::{ListNodesRequest, ListServicesRequest, ListTasksRequest};
 use proto::convert::{NodeView, ServiceView};
 use proto::daemon::GetStatusRequest;
 use proto::daemon::get_status_response::State;
 use serde_json::{Value, json};
 use types::{Task, Timestamp};
-
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
-use crate::output;
 
 /// Write information for a bug report to a file, without secrets
 #[derive(Args, Debug)]

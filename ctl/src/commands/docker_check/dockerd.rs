@@ -4,12 +4,11 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use ctl_client::error::Error;
+use ctl_client::output;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
-
-use crate::error::Error;
-use crate::output;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 const RESPONSE_BYTES_MAX: u64 = 256 << 20;

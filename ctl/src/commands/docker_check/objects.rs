@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::process::Stdio;
 
+use ctl_client::error::Error;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
@@ -13,7 +14,6 @@ use types::stack::STACK_LABEL;
 
 use super::dockerd::Objects;
 use super::finding::{Finding, Verdict};
-use crate::error::Error;
 
 /// Networks that Docker creates itself.
 const PREDEFINED: [&str; 4] = ["bridge", "docker_gwbridge", "host", "none"];

@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
+use ctl_client::error::Error;
 use serde_json::{Map, Value};
 use syntax::daemon_json::{self, Meaning, plain};
 use types::LogDriver;
 
 use super::finding::{Finding, Verdict};
-use crate::error::Error;
 
 pub(super) fn check_file(path: &Path) -> Result<Vec<Finding>, Error> {
     std::fs::File::open(path)

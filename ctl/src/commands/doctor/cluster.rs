@@ -1,20 +1,20 @@
 //! Reads the objects of a swarm and lets its nodes check themselves, for the crate `findings`.
 
+use ctl_client::connection::connect::Connection;
+use ctl_client::error::Error;
+use ctl_client::node_checks::run_checks;
 use findings::{NamedFinding, Objects};
 use proto::control::{
-    GetClusterRequest, ListClientsRequest, ListNodesRequest, ListRegistriesRequest,
-    ListServicesRequest, ListTasksRequest, VerifyNetworksRequest,
+    GetClusterRequest, ListClientsRequest, ListRegistriesRequest, ListServicesRequest,
+    ListTasksRequest,
 };
-use proto::convert::{NodeView, ServiceView};
+use proto::convert::ServiceView;
 use types::access::Client;
 use types::host_check::Finding;
 use types::login::LoginOwner;
-use types::network_check::NodeCheck;
-use types::{NodeId, Task, Timestamp};
+use types::{Task, Timestamp};
 
 use crate::commands::{backup, route};
-use crate::connection::connect::Connection;
-use crate::error::Error;
 
 /// Returns the number of nodes and the problems.
 pub(super) async fn check(connection: &Connection) -> Result<(usize, Vec<NamedFinding>), Error> {
@@ -85,23 +85,4 @@ pub(crate) async fn of_machines(connection: &Connection) -> Result<Vec<NamedFind
         findings::routes::findings(&route::list_with_dns(connection).await?, Timestamp::now());
     found.extend(route_findings.into_iter().filter(|(_, finding)| finding.check == "dns"));
     Ok(found)
-}
-
-/// The problems of some nodes, and of their connections to all others.
-pub(crate) async fn of_nodes(
-    connection: &Connection,
-    ids: &[NodeId],
-) -> Result<Vec<NamedFinding>, Error> {
-    let (checks, nodes) = run_checks(connection).await?;
-    Ok(findings::nodes::of_some(ids, checks, &nodes))
-}
-
-/// Lets all nodes check themselves. Returns their results, and the nodes from the store.
-async fn run_checks(connection: &Connection) -> Result<(Vec<NodeCheck>, Vec<NodeView>), Error> {
-    let request = VerifyNetworksRequest { with_hosts: true, ..VerifyNetworksRequest::default() };
-    let control = connection.control();
-    let response = control.verify_networks(request).await?;
-    let checks = response.nodes.into_iter().map(NodeCheck::try_from).collect::<Result<_, _>>()?;
-    let views = control.list_nodes(ListNodesRequest::default()).await?.into_views()?;
-    Ok((checks, views))
 }

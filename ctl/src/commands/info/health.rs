@@ -1,5 +1,6 @@
 //! The health of the swarm in one line: the most severe problem, and its remedy.
 
+use ctl_client::error::Error;
 use proto::control::{NetworkView, NodeView, ServiceView};
 use proto::daemon::GetStatusResponse;
 use proto::daemon::get_status_response::State;
@@ -7,7 +8,6 @@ use proto::objects::{NodeRole, NodeState};
 use types::host_check::Finding;
 
 use super::ClusterSummary;
-use crate::error::Error;
 
 /// Formats the health line, which is empty outside a swarm. Only managers have a `summary`.
 pub(super) fn line(

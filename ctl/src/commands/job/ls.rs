@@ -1,17 +1,16 @@
 //! `swarmctl job ls`
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::flags::filter::checked;
+use ctl_client::flags::list::{ListFlags, help};
+use ctl_client::output::format::{Column, Row, hidden, row, shown};
+use ctl_client::output::{human, natural};
 use proto::control::{JobView, ListServicesRequest};
 use proto::convert::ServiceView;
 use types::service::ServiceMode;
 use types::{Service, Timestamp, filter};
-
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::flags::filter::checked;
-use crate::flags::list::{ListFlags, help};
-use crate::output::format::{Column, Row, hidden, row, shown};
-use crate::output::{human, natural};
 
 const COLUMNS: [Column; 6] = [
     hidden("ID", "ID"),
@@ -102,11 +101,11 @@ pub(crate) fn status(service: &Service, job: &JobView, completed_tasks: u64) -> 
 
 #[cfg(test)]
 mod tests {
+    use ctl_client::output::format::list;
     use types::service::JobStatus;
     use types::{Schedule, ServiceId, ServiceSpec};
 
     use super::*;
-    use crate::output::format::list;
 
     /// The last time at which a run was due, a full minute.
     const DUE_SECS: u64 = 33 * 60;

@@ -1,12 +1,12 @@
 //! `swarmctl job run`
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::output;
 use proto::control::RunJobRequest;
 
 use crate::commands::service::{Operation, WaitFlags};
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::output;
 
 /// Run a job now, and wait until it has completed
 #[derive(Args, Debug)]

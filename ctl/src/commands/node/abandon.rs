@@ -1,11 +1,10 @@
 //! `swarmctl node abandon`
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::output;
 use proto::control::AbandonVolumesRequest;
-
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::output;
 
 /// Give up volumes that were lost with a node or its disk, so that their tasks start without the data
 #[derive(Args, Debug)]

@@ -1,11 +1,10 @@
 //! `swarmctl node demote`
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::node_spec::set_role;
 use types::NodeRole;
-
-use super::update_spec::set_role;
-use crate::connection::connect::Host;
-use crate::error::Error;
 
 /// Demote one or more managers to workers
 #[derive(Args, Debug)]

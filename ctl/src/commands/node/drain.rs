@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
+use ctl_client::connection::connect::Connection;
+use ctl_client::error::Error;
+use ctl_client::node_spec::read;
+use ctl_client::output;
 use proto::control::ListTasksRequest;
 use types::Task;
 use types::node::{Availability, NodeState};
-
-use super::update_spec::read;
-use crate::connection::connect::Connection;
-use crate::error::Error;
-use crate::output;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of tasks that a progress line names.

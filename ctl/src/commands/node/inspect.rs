@@ -2,18 +2,18 @@
 
 use base64::Engine as _;
 use clap::Args;
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
+use ctl_client::output;
+use ctl_client::output::format::{Format, json, print_objects};
+use ctl_client::output::human;
+use ctl_client::output::task_list::capital;
 use docker_wire::swarm::TlsInfo;
 use proto::control::{ClusterView, GetClusterRequest, GetNodeRequest};
 use proto::convert::NodeView;
 use serde_json::{Value, json};
 
 use super::ls::manager_status;
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
-use crate::output;
-use crate::output::format::{Format, json, print_objects};
-use crate::output::human;
-use crate::output::task_list::capital;
 
 /// Display detailed information on one or more nodes
 #[derive(Args, Debug)]

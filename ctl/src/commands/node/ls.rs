@@ -1,18 +1,17 @@
 //! `swarmctl node ls`
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::flags::filter::checked;
+use ctl_client::flags::list::{ListFlags, help};
+use ctl_client::output::format::{Column, Row, hidden, row, shown, table_only};
+use ctl_client::output::natural;
+use ctl_client::output::task_list::capital;
 use proto::control::ListNodesRequest;
 use proto::convert::NodeView;
 use serde_json::Value;
 use types::filter;
-
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::flags::filter::checked;
-use crate::flags::list::{ListFlags, help};
-use crate::output::format::{Column, Row, hidden, row, shown, table_only};
-use crate::output::natural;
-use crate::output::task_list::capital;
 
 const COLUMNS: [Column; 8] = [
     // An asterisk marks the current node. Templates and JSON lack this column.
@@ -88,11 +87,11 @@ pub(super) fn manager_status(view: &NodeView) -> &'static str {
 
 #[cfg(test)]
 mod tests {
+    use ctl_client::output::format::{Format, list};
     use types::node::{ManagerStatus, NodeDescription, NodeState, NodeStatus};
     use types::{Node, NodeId, NodeRole, NodeSpec};
 
     use super::*;
-    use crate::output::format::{Format, list};
 
     /// Node 1 is the leader, and only nodes 1 and 2 are reachable.
     fn view(number: u128, name: &str, role: NodeRole, state: NodeState) -> NodeView {

@@ -1,11 +1,10 @@
 //! `swarmctl node ps`
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::output::task_list::TaskListOptions;
 use proto::control::GetNodeRequest;
-
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::output::task_list::TaskListOptions;
 
 /// List tasks on one or more nodes, defaults to the current node
 #[derive(Args, Debug)]

@@ -1,13 +1,13 @@
 //! `swarmctl node rm`
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::output;
 use proto::control::RemoveNodeRequest;
 use types::cluster::{LostVolume, abandon_command};
 
 use super::uninstall::{self, Confirmation};
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::output;
 
 /// Remove one or more nodes from the swarm
 #[derive(Args, Debug)]
@@ -40,7 +40,7 @@ impl Rm {
                     "{name:?} is no ssh:// URL: remove nodes and machines in separate commands"
                 )));
             }
-            let machines = crate::fleet::machine::parse_hosts(&self.nodes)?;
+            let machines = ctl_fleet::machine::parse_hosts(&self.nodes)?;
             let confirmation = if self.yes { Confirmation::Given } else { Confirmation::Needed };
             return Box::pin(uninstall::run(host, machines, confirmation)).await;
         }

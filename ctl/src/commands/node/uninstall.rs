@@ -5,20 +5,21 @@
 
 use std::time::Duration;
 
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::connection::daemon_address::SshHost;
+use ctl_client::error::Error;
+use ctl_client::node_spec;
+use ctl_client::output;
+use ctl_fleet::machine::Machine;
+use ctl_fleet::swarm::{Swarm, retry};
+use ctl_local::volume::mv::needed_volumes;
 use proto::control::RemoveNodeRequest;
 use proto::daemon::get_status_response::State;
 use proto::daemon::{GetStatusRequest, LeaveRequest, ListVolumesRequest};
 use types::node::{Availability, NodeState};
 use types::{Node, NodeRole};
 
-use super::{drain, update_spec};
-use crate::commands::volume::mv::needed_volumes;
-use crate::connection::connect::{Connection, Host};
-use crate::connection::daemon_address::SshHost;
-use crate::error::Error;
-use crate::fleet::machine::Machine;
-use crate::fleet::swarm::{Swarm, retry};
-use crate::output;
+use super::drain;
 
 /// Time limit for a demotion, and for the swarm to notice that a node has left.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -62,8 +63,7 @@ pub(super) async fn run(
         return Err(Error::Failed(problem.to_owned()));
     }
     // The manager that serves this command cannot finish its own removal.
-    let serving =
-        swarm.call(async |connection| update_spec::read(connection, "self").await).await?;
+    let serving = swarm.call(async |connection| node_spec::read(connection, "self").await).await?;
     if is_removed(serving.id) {
         return Err(Error::Failed(format!(
             "this command is connected to {}: select another manager with -H or `swarmctl context update`",
@@ -141,7 +141,7 @@ async fn remove_node(swarm: &Swarm, machine: &Machine, node: &Node) -> Result<()
     let key = node.id.as_str();
     let connection = swarm.connection().await?;
     if machine.membership().is_some() {
-        update_spec::change(&connection, key, |spec| {
+        node_spec::change(&connection, key, |spec| {
             spec.availability = Availability::Drain;
             Ok(())
         })
@@ -150,7 +150,7 @@ async fn remove_node(swarm: &Swarm, machine: &Machine, node: &Node) -> Result<()
         drain::wait(&connection, key).await?;
         // A task can have created a volume since the first check.
         check_not_needed(&connection, node).await?;
-        update_spec::change(&connection, key, |spec| {
+        node_spec::change(&connection, key, |spec| {
             spec.role = NodeRole::Worker;
             Ok(())
         })

@@ -3,19 +3,20 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::flags::membership::{AvailabilityFlag, RoleFlag};
+use ctl_client::flags::parse::key_value;
+use ctl_client::flags::wait_timeout::WaitTimeout;
+use ctl_client::node_spec;
+use ctl_client::output;
+use ctl_client::output::change_plan::PlanFlags;
+use ctl_local::volume::mv::{empty_node as move_volumes_away, needed_volumes};
 use types::NodeSpec;
 use types::node::NodeVolume;
 use types::volume::is_old_copy_name;
 
-use super::{drain, update_spec};
-use crate::commands::swarm::{AvailabilityFlag, RoleFlag};
-use crate::commands::volume::mv::{empty_node as move_volumes_away, needed_volumes};
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::flags::parse::key_value;
-use crate::flags::wait_timeout::WaitTimeout;
-use crate::output;
-use crate::output::change_plan::PlanFlags;
+use super::drain;
 
 /// Update a node
 #[derive(Args, Debug)]
@@ -74,31 +75,31 @@ impl Update {
         }
         let apply = |spec: &mut NodeSpec| self.apply(spec);
         if self.plan.plan {
-            let plan = update_spec::plan(&connection, &self.node, apply).await?;
+            let plan = node_spec::plan(&connection, &self.node, apply).await?;
             return self.plan.print(&plan);
         }
         let mut moved_volumes = BTreeSet::new();
         if self.move_volumes {
             // Planning validates the change, so that an invalid one moves no volume.
-            update_spec::plan(&connection, &self.node, apply).await?;
+            node_spec::plan(&connection, &self.node, apply).await?;
             // The volumes move before the drain: services keep running during the copy, and can
             // start on this node again if a move fails.
             moved_volumes = move_volumes_away(&connection, &self.node).await?;
         }
         // The plan only provides warnings. Older managers cannot plan, so a failure must not
         // prevent the change.
-        let mut warnings = match update_spec::plan(&connection, &self.node, apply).await {
+        let mut warnings = match node_spec::plan(&connection, &self.node, apply).await {
             Ok(plan) => plan.warnings,
             Err(error) if is_drain => {
                 vec![format!("failed to check which services stay down: {error}")]
             }
             Err(_) => vec![],
         };
-        update_spec::change(&connection, &self.node, apply).await?;
+        node_spec::change(&connection, &self.node, apply).await?;
         if self.move_volumes {
             // A task can have created another volume on the node during the first moves.
             moved_volumes.extend(move_volumes_away(&connection, &self.node).await?);
-            let description = update_spec::read(&connection, &self.node).await?.description;
+            let description = node_spec::read(&connection, &self.node).await?.description;
             let volumes = description.unwrap_or_default().volumes;
             warnings.extend(volumes_warning(&self.node, &volumes, &moved_volumes));
         } else if is_drain && !warnings.is_empty() {

@@ -3,14 +3,13 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use ctl_client::output::human;
 use dashboard::Backend;
 use futures::TryStreamExt as _;
 use proto::containers::RoutedRequests;
 use report::Snapshot;
 use report::services::Traffic;
 use types::{NodeId, Service, ServiceId, Timestamp};
-
-use crate::output::human;
 
 /// A proxy that does not respond in this time is not counted.
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -3,6 +3,8 @@
 use std::error::Error as _;
 use std::sync::Arc;
 
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
 use proto::containers::forward_request::Request;
 use proto::containers::{
     ForwardRequest, ForwardResponse, ListProcessesRequest, StartForward, WaitRequest,
@@ -13,8 +15,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
 use super::ports::Ports;
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
 
 /// Small, so that a slow container holds back its local client instead of filling memory.
 const QUEUED_REQUESTS_MAX: usize = 2;

@@ -12,6 +12,8 @@
 use std::io;
 use std::time::Duration;
 
+use ctl_client::error::Error;
+use ctl_client::output;
 use proto::containers::{ForwardRequest, ForwardResponse};
 use proto::rpc::Streaming;
 use rustix::net::sockopt::set_socket_linger;
@@ -23,8 +25,6 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::target::{Target, data_request};
-use crate::error::Error;
-use crate::output;
 
 const READ_BUFFER_BYTES: usize = 32 << 10;
 

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use ctl_client::error::Error;
+use ctl_client::output;
 use proto::containers::ForwardRequest;
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
@@ -13,8 +15,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::target::{Target, data_request};
-use crate::error::Error;
-use crate::output;
 
 /// Maximum number of clients, by source address. DNS resolvers use a new port for each query.
 const CLIENTS_MAX: usize = 100;

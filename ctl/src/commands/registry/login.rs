@@ -1,14 +1,13 @@
 //! `swarmctl login`
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::credentials::{DOCKER_HUB, config_error, json as credentials_json};
+use ctl_client::error::{Error, texts};
+use ctl_client::flags::secret_input;
+use ctl_client::output;
 use proto::daemon::LoginRequest;
 use registry::{Client, Credentials, DockerConfig, Options};
-
-use super::{DOCKER_HUB, config_error, json as credentials_json};
-use crate::connection::connect::Host;
-use crate::error::{Error, texts};
-use crate::flags::secret_input;
-use crate::output;
 
 /// Log in to a registry
 #[derive(Args, Debug)]

@@ -1,11 +1,12 @@
 //! `swarmctl logout`
 
 use clap::Args;
+use ctl_client::credentials::{DOCKER_HUB, config_error};
+use ctl_client::error::Error;
+use ctl_client::output;
 use registry::DockerConfig;
 
-use super::{DOCKER_HUB, config_error, login};
-use crate::error::Error;
-use crate::output;
+use super::login;
 
 /// Log out from a registry
 #[derive(Args, Debug)]

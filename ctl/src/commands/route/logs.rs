@@ -3,6 +3,9 @@
 use std::time::Duration;
 
 use clap::Args;
+use ctl_client::connection::connect::Connection;
+use ctl_client::error::Error;
+use ctl_client::output;
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::{self, LocalBoxStream};
@@ -10,10 +13,6 @@ use proto::containers::{WatchRequestsRequest, WatchRequestsResponse};
 use tonic::Code;
 use types::Node;
 use types::route::{LoggedRequest, ProxyStatus, RouteList, host_and_path};
-
-use crate::connection::connect::Connection;
-use crate::error::Error;
-use crate::output;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -132,7 +131,7 @@ pub(crate) async fn read(
         let what = if host.is_empty() { "the swarm" } else { host };
         return Err(Error::Failed(format!("{what} has no route: see `swarmctl route ls`")));
     }
-    let mut nodes = crate::flags::node::nodes(connection).await?;
+    let mut nodes = ctl_client::flags::node::nodes(connection).await?;
     let targets = proxies.into_iter().map(|proxy| (take_id(&mut nodes, &proxy), proxy));
     let opening = targets.map(async |(id, proxy)| {
         let request = WatchRequestsRequest { host: host.to_owned(), follow };

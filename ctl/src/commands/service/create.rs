@@ -3,6 +3,16 @@
 use std::sync::Arc;
 
 use clap::{Args, ValueEnum};
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::flags::container::dns::DnsFlags;
+use ctl_client::flags::container::lists::ContainerLists;
+use ctl_client::flags::parse::device::generic_resource;
+use ctl_client::flags::parse::network::attachment;
+use ctl_client::flags::parse::port::ports;
+use ctl_client::flags::parse::{env, key_value, placement_preference};
+use ctl_client::output;
+use ctl_client::output::change_plan::PlanFlags;
 use proto::control::plan_service_request::Change;
 use proto::control::{CreateServiceRequest, PlanServiceRequest};
 use types::ServiceSpec;
@@ -19,16 +29,6 @@ use super::wait::{Operation, WaitFlags};
 use crate::commands::content::reference::{Changes as ContentChanges, Reference, reference};
 use crate::commands::registry::ImageFlags;
 use crate::commands::route;
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::flags::container::dns::DnsFlags;
-use crate::flags::container::lists::ContainerLists;
-use crate::flags::parse::device::generic_resource;
-use crate::flags::parse::network::attachment;
-use crate::flags::parse::port::ports;
-use crate::flags::parse::{env, key_value, placement_preference};
-use crate::output;
-use crate::output::change_plan::PlanFlags;
 
 /// Create a service
 #[derive(Args, Debug)]

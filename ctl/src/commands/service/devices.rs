@@ -1,14 +1,13 @@
 //! Flags of `service update` for lists of devices, generic resources and kernel parameters.
 
 use clap::Args;
+use ctl_client::flags::container::lists::to_sysctls;
+use ctl_client::flags::edit::{edit_by_key, edit_list};
+use ctl_client::flags::parse::device::{device, generic_resource};
+use ctl_client::flags::parse::key_value;
 use types::container_spec::{Device, DeviceRule, Sysctl};
 use types::resources::GenericResources;
 use types::{TaskSpec, Text};
-
-use crate::flags::container::lists::to_sysctls;
-use crate::flags::edit::{edit_by_key, edit_list};
-use crate::flags::parse::device::{device, generic_resource};
-use crate::flags::parse::key_value;
 
 #[derive(Args, Clone, Debug, Default)]
 pub(super) struct DeviceUpdateFlags {

@@ -3,11 +3,10 @@
 use std::net::IpAddr;
 
 use clap::Args;
+use ctl_client::flags::edit::edit_list;
+use ctl_client::flags::parse::host::{HostMatch, host, host_match};
 use types::ContainerSpec;
 use types::container_spec::HostAlias;
-
-use crate::flags::edit::edit_list;
-use crate::flags::parse::host::{HostMatch, host, host_match};
 
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "DNS")]

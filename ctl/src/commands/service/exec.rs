@@ -3,17 +3,16 @@
 use std::io;
 
 use clap::Args;
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::connection::session::{SessionEnd, message};
+use ctl_client::error::Error;
+use ctl_client::output::{self, Stream};
+use ctl_local::exec::ExecOptions;
 use futures::StreamExt as _;
 use proto::containers::exec_request::Request;
 use proto::containers::exec_response::Response;
 use proto::control::{GetServiceRequest, ListTasksRequest};
 use types::{Task, task_key};
-
-use crate::commands::exec::ExecOptions;
-use crate::connection::connect::{Connection, Host};
-use crate::connection::session::{SessionEnd, message};
-use crate::error::Error;
-use crate::output::{self, Stream};
 
 /// Maximum number of tasks in which the command runs at the same time.
 const CONCURRENT_TASKS_MAX: usize = 32;

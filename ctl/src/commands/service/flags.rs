@@ -4,6 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use ctl_client::error::Error;
+use ctl_client::flags::container::ContainerFlags;
+use ctl_client::flags::container::health::HealthFlags;
+use ctl_client::flags::edit::set;
+use ctl_client::flags::parse::{count, key_value, words};
 use types::duration;
 use types::network::{Affinity, EndpointMode};
 use types::service::ServiceMode;
@@ -14,11 +19,6 @@ use types::{LogDriver, ServiceSpec, TaskSpec};
 use super::resources::ResourceFlags;
 use super::schedule::ScheduleFlags;
 use super::settings::SettingFlags;
-use crate::error::Error;
-use crate::flags::container::ContainerFlags;
-use crate::flags::container::health::HealthFlags;
-use crate::flags::edit::set;
-use crate::flags::parse::{count, key_value, words};
 
 /// Flags that replace a setting as a whole. A flag that is not given does not change the spec.
 #[derive(Args, Clone, Debug, Default)]

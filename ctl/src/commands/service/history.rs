@@ -1,11 +1,11 @@
 //! `swarmctl service history`
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
 use proto::control::list_deployments_request::Of;
 
 use crate::commands::history::HistoryFlags;
-use crate::connection::connect::Host;
-use crate::error::Error;
 
 /// List the last deployments of a service
 #[derive(Args, Debug)]

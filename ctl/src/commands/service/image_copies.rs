@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
+use ctl_client::connection::connect::Connection;
+use ctl_client::error::Error;
+use ctl_client::flags::node;
+use ctl_client::output;
 use tokio::time::Instant;
 use types::Node;
 use types::feature_level::{IMAGE_COPIES_LEVEL, unsupporting_manager};
 use types::image::Reference;
 use types::image_copies::Holders;
-
-use crate::connection::connect::Connection;
-use crate::error::Error;
-use crate::flags::node;
-use crate::output;
 
 /// Time after which the command fails, because a node with a full disk never gets its copy.
 const WAIT_MAX: Duration = Duration::from_secs(120);

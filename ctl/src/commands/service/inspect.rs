@@ -1,16 +1,16 @@
 //! `swarmctl service inspect`
 
 use clap::Args;
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
+use ctl_client::output;
+use ctl_client::output::format::{self, Format, print_objects};
 use proto::control::ListNetworksRequest;
 use serde_json::{Map, Value, json};
 use types::{Service, Timestamp};
 
 use super::pretty::{NetworkNames, pretty};
 use super::update_spec;
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
-use crate::output;
-use crate::output::format::{self, Format, print_objects};
 
 /// Display detailed information on one or more services
 #[derive(Args, Debug)]

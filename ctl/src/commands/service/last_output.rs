@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
+use ctl_client::connection::connect::Connection;
+use ctl_client::error::Error;
+use ctl_client::output;
 use proto::control::{ListTasksRequest, ServiceLogsRequest};
 use proto::logs::LogOptions;
 use types::{Service, TaskId};
-
-use crate::connection::connect::Connection;
-use crate::error::Error;
-use crate::output;
 
 const LINES: u64 = 10;
 const LINE_CHARS_MAX: usize = 500;

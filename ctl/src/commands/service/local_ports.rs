@@ -1,11 +1,10 @@
 //! Warns if a service publishes a port that a container of this node already uses.
 
+use ctl_client::connection::connect::Connection;
+use ctl_client::output;
 use proto::local::{Container, ListRequest};
 use types::Service;
 use types::network::{PublishMode, PublishedPort};
-
-use crate::connection::connect::Connection;
-use crate::output;
 
 /// Warns if a local container of this node occupies a published port of the service, so that
 /// clients reach the container instead. `swarmctl doctor` reports this for other nodes.

@@ -1,21 +1,20 @@
 //! `swarmctl service ls`
 
 use clap::Args;
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
+use ctl_client::flags::filter::checked;
+use ctl_client::flags::list::{ListFlags, help};
+use ctl_client::flags::parse::port;
+use ctl_client::output::format::{Column, Row, is_default_table, is_for_people, row, shown};
+use ctl_client::output::natural;
+use ctl_client::output::task_list::without_digest;
 use proto::control::{ListServicesRequest, ListTasksRequest};
 use proto::convert::ServiceView;
 use types::id::short_id;
 use types::network::PublishMode;
 use types::service::ServiceMode;
 use types::{Service, filter};
-
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
-use crate::flags::filter::checked;
-use crate::flags::list::{ListFlags, help};
-use crate::flags::parse::port;
-use crate::output::format::{Column, Row, is_default_table, is_for_people, row, shown};
-use crate::output::natural;
-use crate::output::task_list::without_digest;
 
 const COLUMNS: [Column; 6] = [
     shown("ID", "ID"),
@@ -139,10 +138,10 @@ fn task_counts(view: &ServiceView) -> String {
 mod tests {
     use std::sync::Arc;
 
+    use ctl_client::output::format::list;
     use types::{ServiceId, ServiceSpec};
 
     use super::*;
-    use crate::output::format::list;
 
     fn view(number: u128, name: &str, mode: ServiceMode, max_replicas: u64) -> ServiceView {
         let mut spec = ServiceSpec { name: name.into(), mode, ..ServiceSpec::default() };

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use ctl_client::output;
+use ctl_client::output::human::{self, go_duration};
 use types::container_spec::{Mount, Privileges, SeccompMode, SelinuxContext};
 use types::network::{Affinity, EndpointMode, PublishMode};
 use types::resources::{GenericResources, Resources};
@@ -9,9 +11,6 @@ use types::schedule::Overlap;
 use types::service::ServiceMode;
 use types::update::{FailureAction, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus};
 use types::{ContainerSpec, Schedule, Service, TaskSpec, Timestamp};
-
-use crate::output;
-use crate::output::human::{self, go_duration};
 
 const NANOS_PER_CPU: u64 = 1_000_000_000;
 

@@ -4,14 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ctl_client::error::Error;
 use proto::control::{ServiceProgress, TaskProgress};
 use proto::convert::ServiceView;
 use types::service::ServiceMode;
 use types::trial::TrialState;
 use types::update::{UpdateConfig, UpdateState};
 use types::{Service, TaskState};
-
-use crate::error::Error;
 
 #[derive(Debug)]
 pub(crate) struct Progress {

@@ -1,14 +1,14 @@
 //! `swarmctl service promote`
 
 use clap::Args;
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
+use ctl_client::output;
 use proto::control::PromoteRequest;
 use proto::control::promote_request::Of as PromoteTarget;
 use types::Service;
 
 use super::wait::{Operation, WaitFlags};
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
-use crate::output;
 
 /// Continue an update with its next step, or resume a paused step
 #[derive(Args, Debug)]

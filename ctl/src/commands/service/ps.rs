@@ -1,11 +1,10 @@
 //! `swarmctl service ps`
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::output::task_list::TaskListOptions;
 use proto::control::GetServiceRequest;
-
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::output::task_list::TaskListOptions;
 
 /// List the tasks of one or more services
 #[derive(Args, Debug)]

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::output;
 use proto::control::{PlannedMove, RebalanceRequest, RebalanceResponse};
 
 use super::update_spec;
 use super::wait::{Operation, WaitFlags};
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::output;
 
 /// Move running tasks to nodes with fewer tasks
 #[derive(Args, Debug)]

@@ -1,12 +1,11 @@
 //! Flags for resources that `service create` and `service update` share.
 
 use clap::Args;
+use ctl_client::flags::container::limits::{RateFlags, WeightFlags};
+use ctl_client::flags::edit::set;
+use ctl_client::flags::parse::amount::{bytes, nano_cpus};
+use ctl_client::flags::parse::count;
 use types::TaskSpec;
-
-use crate::flags::container::limits::{RateFlags, WeightFlags};
-use crate::flags::edit::set;
-use crate::flags::parse::amount::{bytes, nano_cpus};
-use crate::flags::parse::count;
 
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Resources")]

@@ -3,6 +3,10 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
+use ctl_client::output::{self, human};
+use ctl_local::volume::mv;
 use proto::control::RestoreServiceRequest;
 use proto::convert::MoveView;
 use types::Timestamp;
@@ -10,10 +14,6 @@ use types::volume::old_copy_name;
 use types::volume_move::MovePhase;
 
 use crate::commands::backup::ls;
-use crate::commands::volume::mv;
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
-use crate::output::{self, human};
 
 /// Restore the volumes of a service from its backup
 #[derive(Args, Debug)]

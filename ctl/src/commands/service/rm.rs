@@ -1,11 +1,10 @@
 //! `swarmctl service rm`
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::output;
 use proto::control::RemoveServiceRequest;
-
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::output;
 
 /// Remove one or more services
 #[derive(Args, Debug)]

@@ -1,15 +1,15 @@
 //! `swarmctl service rollback`
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::output;
 use proto::control::list_deployments_request::Of;
 
 use super::update_spec::{self, SpecUpdate};
 use super::wait::{Operation, WaitFlags};
 use crate::commands::history::deployments;
 use crate::commands::registry::ImageFlags;
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::output;
 
 /// Revert changes to a service's configuration
 #[derive(Args, Debug)]

@@ -1,16 +1,16 @@
 //! `swarmctl service scale`
 
 use clap::Args;
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
+use ctl_client::flags::parse;
+use ctl_client::output;
 use types::service::ServiceMode;
 use types::{Service, ServiceSpec};
 
 use super::update_spec::{self, SpecUpdate};
 use super::wait::{Operation, WaitFlags};
 use crate::commands::registry::ImageFlags;
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
-use crate::flags::parse;
-use crate::output;
 
 /// Scale one or more replicated services
 #[derive(Args, Debug)]

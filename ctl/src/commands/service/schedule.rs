@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use ctl_client::error::Error;
+use ctl_client::flags::edit::set;
 use types::schedule::Overlap;
 use types::{ServiceSpec, duration};
-
-use crate::error::Error;
-use crate::flags::edit::set;
 
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Schedule")]

@@ -2,6 +2,9 @@
 //! the old ones), autoscaling, rebalancing and backups. This module edits them, and checks their conditions.
 
 use clap::Args;
+use ctl_client::connection::connect::Connection;
+use ctl_client::error::Error;
+use ctl_client::flags::node;
 use types::ServiceSpec;
 use types::feature_level::{RELEASE_LEVEL, required_level, unsupporting_manager};
 use types::route::{Route, host_and_path};
@@ -9,10 +12,6 @@ use types::service::labels::{
     self, AUTOSCALE, BACKUP, BACKUP_COMMAND, REBALANCE, ROUTE, UPDATE_LISTEN_TIMEOUT, UPDATE_MATCH,
     UPDATE_MAX_ERROR_RATE, UPDATE_STEPS,
 };
-
-use crate::connection::connect::Connection;
-use crate::error::Error;
-use crate::flags::node;
 
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Releases and scaling")]

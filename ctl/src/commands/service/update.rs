@@ -4,6 +4,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use clap::Args;
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
+use ctl_client::flags::edit::{edit_by_key, edit_list};
+use ctl_client::flags::parse::mount::mount;
+use ctl_client::flags::parse::network::attachment;
+use ctl_client::flags::parse::port::ports;
+use ctl_client::flags::parse::ulimit::ulimit;
+use ctl_client::flags::parse::volume::volume;
+use ctl_client::flags::parse::{env, key_value, placement_preference};
+use ctl_client::output;
+use ctl_client::output::change_plan::PlanFlags;
 use proto::control::GetNetworkRequest;
 use types::constraint::Constraint;
 use types::container_spec::{Capability, Mount, MountTarget, Ulimit, UlimitName};
@@ -20,17 +31,6 @@ use super::update_spec::{self, SpecUpdate};
 use super::wait::{Operation, WaitFlags};
 use crate::commands::content::reference::{Changes, Reference, reference};
 use crate::commands::registry::ImageFlags;
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
-use crate::flags::edit::{edit_by_key, edit_list};
-use crate::flags::parse::mount::mount;
-use crate::flags::parse::network::attachment;
-use crate::flags::parse::port::ports;
-use crate::flags::parse::ulimit::ulimit;
-use crate::flags::parse::volume::volume;
-use crate::flags::parse::{env, key_value, placement_preference};
-use crate::output;
-use crate::output::change_plan::PlanFlags;
 
 /// Update a service
 #[derive(Args, Clone, Debug)]

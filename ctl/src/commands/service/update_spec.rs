@@ -1,5 +1,8 @@
 //! Updates service specs. Retries if the service changes concurrently.
 
+use ctl_client::connection::connect::Connection;
+use ctl_client::error::{Error, retry_if_stale};
+use ctl_client::output;
 use proto::control::plan_service_request::Change;
 use proto::control::{GetServiceRequest, PlanServiceRequest, UpdateServiceRequest};
 use types::{ChangePlan, Service, ServiceSpec};
@@ -7,9 +10,6 @@ use types::{ChangePlan, Service, ServiceSpec};
 use super::{local_ports, settings};
 use crate::commands::registry::ImageFlags;
 use crate::commands::route;
-use crate::connection::connect::Connection;
-use crate::error::{Error, retry_if_stale};
-use crate::output;
 
 pub(crate) enum SpecUpdate<'a> {
     /// The current spec with a change.

@@ -17,6 +17,11 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use clap::Args;
+use ctl_client::connection::connect::Connection;
+use ctl_client::error::Error;
+use ctl_client::flags::wait_timeout::WaitTimeout;
+use ctl_client::output;
+use ctl_client::output::human::go_duration;
 use proto::control::WatchServiceRequest;
 use tokio::time::Instant;
 use types::deployment::Outcome;
@@ -25,11 +30,6 @@ use types::{Service, TaskId};
 
 use super::progress::{Convergence, Progress, Slot, SlotStage};
 use super::{image_copies, last_output};
-use crate::connection::connect::Connection;
-use crate::error::Error;
-use crate::flags::wait_timeout::WaitTimeout;
-use crate::output;
-use crate::output::human::go_duration;
 
 const SLOTS_SHOWN_MAX: usize = 20;
 /// Maximum number of reasons below the first line of a summary.

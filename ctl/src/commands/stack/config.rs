@@ -1,10 +1,10 @@
 //! `swarmctl stack config`
 
 use clap::Args;
+use ctl_client::error::Error;
+use ctl_client::output;
 
 use super::files::FileFlags;
-use crate::error::Error;
-use crate::output;
 
 /// Print the merged and checked Compose files
 #[derive(Args, Debug)]

@@ -2,16 +2,16 @@
 
 use clap::Args;
 use compose::Project;
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
+use ctl_local::build::project::{BuiltServices, build, needs_build};
 use types::StackSpec;
 
 use super::progress::WaitFlags;
 use super::report;
 use super::request::{DeployFlags, plan_or_problems};
-use crate::commands::build::project::{BuiltServices, build, needs_build};
 use crate::commands::route;
 use crate::commands::service::Operation;
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
 
 /// Deploy a new stack or update an existing stack
 #[derive(Args, Debug)]

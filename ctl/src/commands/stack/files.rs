@@ -2,9 +2,8 @@
 
 use clap::Args;
 use compose::{Input, Project};
-
-use crate::commands::compose::files::{Machine, current_directory};
-use crate::error::Error;
+use ctl_client::error::Error;
+use ctl_local::compose::files::{Machine, current_directory};
 
 #[derive(Args, Debug)]
 pub(crate) struct FileFlags {

@@ -1,13 +1,13 @@
 //! `swarmctl stack history`
 
 use clap::Args;
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
 use proto::control::list_deployments_request::Of;
 
 use super::files::StackName;
 use crate::commands::history::HistoryFlags;
 use crate::commands::route;
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
 
 /// List the last deployments of a stack
 #[derive(Args, Debug)]

@@ -1,11 +1,11 @@
 //! `swarmctl stack logs`
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::service_logs;
 
 use super::service_ids;
-use crate::commands::service::logs;
-use crate::connection::connect::Host;
-use crate::error::Error;
 
 /// Fetch the logs of all services in the stack
 #[derive(Args, Debug)]
@@ -18,7 +18,7 @@ use crate::error::Error;
 )]
 pub(crate) struct Logs {
     #[command(flatten)]
-    logs: logs::Logs,
+    logs: service_logs::Logs,
 }
 
 impl Logs {

@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::output::format::{Column, Format, Row, print_rows, row, shown};
+use ctl_client::output::natural;
 use proto::control::{ListServicesRequest, ServiceView};
 use types::stack::STACK_LABEL;
-
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::output::format::{Column, Format, Row, print_rows, row, shown};
-use crate::output::natural;
 
 const COLUMNS: [Column; 2] = [shown("Name", "NAME"), shown("Services", "SERVICES")];
 
@@ -50,10 +49,10 @@ fn rows(views: Vec<ServiceView>) -> Vec<Row> {
 
 #[cfg(test)]
 mod tests {
+    use ctl_client::output::format::list;
     use types::{Service, ServiceId, ServiceSpec};
 
     use super::*;
-    use crate::output::format::list;
 
     #[test]
     fn stacks_are_counted_by_label() {

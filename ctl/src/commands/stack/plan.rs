@@ -4,6 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::output::change_plan;
+use ctl_client::output::format::Format;
+use ctl_local::build::project::needs_build;
 use proto::control::{ObjectProblem, ResolveImages};
 use report::changes::IMAGE_FIELD;
 use types::ChangePlan;
@@ -12,11 +17,6 @@ use types::deployer::PENDING_BUILD_LABEL as BUILD_LABEL;
 
 use super::is_service;
 use super::request::{DeployFlags, plan_or_problems};
-use crate::commands::build::project::needs_build;
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::output::change_plan;
-use crate::output::format::Format;
 
 /// Show what `stack deploy` would change, which tasks would stop and start, and what could not run
 #[derive(Args, Debug)]

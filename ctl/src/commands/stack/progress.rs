@@ -6,6 +6,8 @@ use std::task::Poll;
 use std::time::Duration;
 
 use clap::Args;
+use ctl_client::connection::connect::Connection;
+use ctl_client::error::Error;
 use futures::TryStreamExt as _;
 use futures::stream::FuturesUnordered;
 use types::change_plan::ObjectEffect;
@@ -16,8 +18,6 @@ use super::{all_services, is_service};
 use crate::commands::service::progress::Progress;
 use crate::commands::service::wait::{ProgressDisplay, ProgressOutput, watch};
 use crate::commands::service::{Operation, image_copies, last_output};
-use crate::connection::connect::Connection;
-use crate::error::Error;
 
 const SERVICES_SHOWN_MAX: usize = 20;
 /// Number of failed tasks in one slot at which the wait fails. A few failures are normal, because

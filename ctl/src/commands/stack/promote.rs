@@ -1,6 +1,8 @@
 //! `swarmctl stack promote`
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
 use proto::control::promote_request::Of as PromoteTarget;
 use types::ChangePlan;
 use types::change_plan::{ObjectEffect, ObjectPlan};
@@ -9,8 +11,6 @@ use super::files::StackName;
 use super::progress::WaitFlags;
 use crate::commands::service::Operation;
 use crate::commands::service::promote::promote;
-use crate::connection::connect::Host;
-use crate::error::Error;
 
 /// Continue all updates of a stack that wait at a step
 #[derive(Args, Debug)]

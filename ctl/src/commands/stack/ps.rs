@@ -1,12 +1,12 @@
 //! `swarmctl stack ps`
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::output::task_list::TaskListOptions;
 
 use super::files::StackName;
 use super::service_ids;
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::output::task_list::TaskListOptions;
 
 /// List the tasks in the stack
 #[derive(Args, Debug)]

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use ctl_client::connection::connect::Connection;
+use ctl_client::error::Error;
+use ctl_client::output;
 use types::ChangePlan;
 use types::change_plan::{ObjectEffect, ObjectPlan};
 
 use super::{all_services, is_service};
-use crate::connection::connect::Connection;
-use crate::error::Error;
-use crate::output;
 
 /// Prints the warnings of an applied plan, and one line for each changed object, as Docker does, or
 /// else that the stack is up to date.

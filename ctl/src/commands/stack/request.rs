@@ -5,6 +5,11 @@ use std::sync::Arc;
 
 use clap::{Args, ValueEnum};
 use compose::{Object, Project};
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::credentials::{
+    credentials as credentials_or_warn, json as credentials_json, read_credentials,
+};
+use ctl_client::error::Error;
 use prost::Message as _;
 use proto::control::{DeployStackRequest, DeployStackResponse, ObjectProblem, ResolveImages};
 use seal::CREDENTIALS_CONTEXT;
@@ -15,13 +20,8 @@ use types::stack::STACK_IMAGE_LABEL;
 use types::{ChangePlan, ServiceSpec, StackSpec};
 
 use super::files::FileFlags;
-use crate::commands::registry::{
-    credentials as credentials_or_warn, json as credentials_json, read_credentials,
-};
 use crate::commands::secret::{seal_key, seal_with};
 use crate::commands::service::settings::check_settings_supported;
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
 
 /// Maximum size of a request that managers accept, in bytes.
 const REQUEST_BYTES_MAX: usize = 3 << 20;

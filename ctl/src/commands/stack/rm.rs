@@ -1,13 +1,13 @@
 //! `swarmctl stack rm`, and the flags with which all stack commands choose whether to wait.
 
 use clap::{ArgAction, Args};
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::flags::wait_timeout::WaitTimeout;
+use ctl_client::output;
 use proto::control::RemoveStackRequest;
 
 use super::report;
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::flags::wait_timeout::WaitTimeout;
-use crate::output;
 
 /// Remove one or more stacks
 #[derive(Args, Debug)]

@@ -1,6 +1,8 @@
 //! `swarmctl stack rollback`
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
 use proto::control::RollbackStackRequest;
 use proto::control::list_deployments_request::Of as HistoryOf;
 
@@ -9,8 +11,6 @@ use super::progress::WaitFlags;
 use super::report;
 use crate::commands::history::deployments;
 use crate::commands::service::Operation;
-use crate::connection::connect::Host;
-use crate::error::Error;
 
 /// Return a stack to the latest earlier deployment that worked
 #[derive(Args, Debug)]

@@ -1,16 +1,16 @@
 //! `swarmctl stack services`
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::flags::filter::checked;
+use ctl_client::flags::list::{ListFlags, help};
+use ctl_client::output;
 use types::filter;
 
 use super::files::StackName;
 use super::matching_services;
 use crate::commands::service::ls;
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::flags::filter::checked;
-use crate::flags::list::{ListFlags, help};
-use crate::output;
 
 /// List the services in the stack
 #[derive(Args, Debug)]

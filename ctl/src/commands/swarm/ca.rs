@@ -6,16 +6,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
+use ctl_client::flags::parse::csv;
+use ctl_client::flags::wait_timeout::WaitTimeout;
+use ctl_client::output;
 use proto::control::{ClusterView, GetClusterRequest, ListNodesRequest, RotateRootRequest};
 use proto::objects::{Node, NodeState, TlsInfo};
 use types::cluster::{ExternalCa, ExternalCaProtocol};
 use types::duration;
-
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
-use crate::flags::parse::csv;
-use crate::flags::wait_timeout::WaitTimeout;
-use crate::output;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Time in which an external CA must sign the certificate of the first node.

@@ -1,12 +1,11 @@
 //! `swarmctl init --force-new-cluster`: continues with a single manager after the others were lost.
 
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::output;
+use ctl_client::output::human;
 use proto::daemon::{ForceNewClusterRequest, ForceNewClusterResponse};
 use types::Timestamp;
-
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::output;
-use crate::output::human;
 
 /// Describes the consequences, prompts unless confirmed by `--yes`, and replaces the lost managers.
 pub(super) async fn run(

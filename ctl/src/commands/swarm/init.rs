@@ -5,6 +5,13 @@ mod remote;
 use std::time::Duration;
 
 use clap::Args;
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
+use ctl_client::flags::edit::set;
+use ctl_client::flags::membership::AvailabilityFlag;
+use ctl_client::flags::parse::network::subnet;
+use ctl_client::output;
+use ctl_fleet::release::ReleaseFlags;
 use ipnet::{IpNet, Ipv4Net};
 use proto::daemon::{
     ForceNewClusterRequest, GetStatusRequest, InitRequest, InitResponse, LeaveRequest,
@@ -14,13 +21,7 @@ use types::cluster::{ExternalCa, SubnetPool};
 use types::duration;
 use types::feature_level::MESH_LEVEL;
 
-use super::{AvailabilityFlag, force_new_cluster, join_instructions, unlock_instructions};
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
-use crate::flags::edit::set;
-use crate::flags::parse::network::subnet;
-use crate::fleet::release::ReleaseFlags;
-use crate::output;
+use super::{force_new_cluster, join_instructions, unlock_instructions};
 
 const LISTEN_ADDR_DEFAULT: &str = "0.0.0.0:2377";
 
@@ -149,7 +150,7 @@ async fn check_supports_mesh(connection: &Connection) -> Result<(), Error> {
 impl Init {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         if let Some(machine) = &self.machine {
-            let ssh_host = crate::fleet::machine::parse_host(machine)?;
+            let ssh_host = ctl_fleet::machine::parse_host(machine)?;
             return Box::pin(remote::run(self, ssh_host)).await;
         }
         if self.release.is_set() {

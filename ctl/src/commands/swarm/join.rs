@@ -3,14 +3,13 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::flags::membership::AvailabilityFlag;
+use ctl_client::flags::secret_input;
+use ctl_client::output;
 use proto::daemon::JoinRequest;
 use proto::objects::NodeRole;
-
-use super::AvailabilityFlag;
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::flags::secret_input;
-use crate::output;
 
 const DEFAULT_PORT: u16 = 2377;
 

@@ -1,14 +1,15 @@
 //! `swarmctl join-token`
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::flags::membership::RoleFlag;
+use ctl_client::output;
 use proto::control::{GetClusterRequest, RotateJoinTokenRequest};
 use proto::daemon::GetStatusRequest;
 use types::NodeRole;
 
-use super::{RoleFlag, join_instructions};
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::output;
+use super::join_instructions;
 
 /// Display or rotate join tokens
 #[derive(Args, Debug)]

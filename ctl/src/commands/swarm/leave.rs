@@ -1,11 +1,10 @@
 //! `swarmctl leave`
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::output;
 use proto::daemon::LeaveRequest;
-
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::output;
 
 /// Leave the swarm
 #[derive(Args, Debug)]

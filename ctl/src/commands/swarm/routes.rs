@@ -5,10 +5,9 @@ use std::io::{self, Read as _};
 use std::net::IpAddr;
 
 use clap::Args;
+use ctl_client::error::Error;
 use ipnet::IpNet;
 use types::route::RouteSettings;
-
-use crate::error::Error;
 
 /// Managers accept less than this of a root certificate, so they reject a truncated file.
 const ROOT_BYTES_MAX: u64 = 128 << 10;
@@ -103,7 +102,7 @@ pub(super) fn confirm_stored(
     let Some(new) = new else { return Err(Error::Failed(problem.to_owned())) };
     let terms = new.acme_terms;
     if !terms.is_empty() && old.is_none_or(|old| old.acme_terms != terms) {
-        crate::output::line(format!("Accepted the terms of service: {terms}"))?;
+        ctl_client::output::line(format!("Accepted the terms of service: {terms}"))?;
     }
     Ok(())
 }

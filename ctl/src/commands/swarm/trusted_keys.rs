@@ -3,10 +3,9 @@
 use std::path::Path;
 
 use clap::Args;
+use ctl_client::error::Error;
+use ctl_client::flags::signing_keys;
 use types::trust::{InvalidScope, Scope, TrustedKey};
-
-use crate::error::Error;
-use crate::flags::signing_keys;
 
 #[derive(Args, Debug)]
 pub(super) struct TrustedKeyFlags {

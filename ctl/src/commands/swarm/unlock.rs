@@ -1,13 +1,12 @@
 //! `swarmctl unlock`
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::flags::secret_input;
+use ctl_client::output;
 use proto::daemon::get_status_response::State;
 use proto::daemon::{GetStatusRequest, UnlockRequest};
-
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::flags::secret_input;
-use crate::output;
 
 /// Unlock a locked manager
 #[derive(Args, Debug)]

@@ -1,12 +1,12 @@
 //! `swarmctl unlock-key`
 
 use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::output;
 use proto::control::{GetUnlockKeyRequest, UpdateClusterRequest};
 
 use super::unlock_instructions;
-use crate::connection::connect::Host;
-use crate::error::Error;
-use crate::output;
 
 /// Display or rotate the unlock key
 #[derive(Args, Debug)]

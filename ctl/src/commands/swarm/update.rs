@@ -3,6 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::{Error, retry_if_stale};
+use ctl_client::flags::edit::set;
+use ctl_client::flags::signing_keys;
+use ctl_client::output;
+use ctl_client::output::human::go_duration;
 use proto::control::{GetClusterRequest, GetUnlockKeyRequest, UpdateClusterRequest};
 use types::ClusterSpec;
 use types::cluster::ExternalCa;
@@ -12,12 +18,6 @@ use super::routes::RouteFlags;
 use super::trusted_keys::TrustedKeyFlags;
 use super::unlock_instructions;
 use crate::commands::route;
-use crate::connection::connect::{Connection, Host};
-use crate::error::{Error, retry_if_stale};
-use crate::flags::edit::set;
-use crate::flags::signing_keys;
-use crate::output;
-use crate::output::human::go_duration;
 
 /// Update the swarm
 #[derive(Args, Debug)]

@@ -1,6 +1,15 @@
 //! `swarmctl system df`
 
 use clap::Args;
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
+use ctl_client::flags::node::{NodesFlags, Sizes};
+use ctl_client::output;
+use ctl_client::output::format::{Column, Format, Row, print_rows, row, shown};
+use ctl_client::output::human;
+use ctl_client::output::table::table;
+use ctl_client::output::task_list::without_digest;
+use ctl_local::container::is_running;
 use proto::builds::{GetUsageRequest, GetUsageResponse};
 use proto::daemon::{
     ImageSummary, ListImagesRequest, ListImagesResponse, ListVolumesRequest, Volume,
@@ -8,16 +17,6 @@ use proto::daemon::{
 use proto::local::{Container, ListRequest};
 use types::escape;
 use types::id::short_id;
-
-use crate::commands::container::is_running;
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
-use crate::flags::node::{NodesFlags, Sizes};
-use crate::output;
-use crate::output::format::{Column, Format, Row, print_rows, row, shown};
-use crate::output::human;
-use crate::output::table::table;
-use crate::output::task_list::without_digest;
 
 const COLUMNS: [Column; 5] = [
     shown("Type", "TYPE"),

@@ -3,6 +3,13 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
+use ctl_client::flags::node::NodeFlag;
+use ctl_client::flags::prune::{PruneFlags, help, print_deleted, print_reclaimed};
+use ctl_client::output;
+use ctl_client::output::human;
+use ctl_local::volume::{filter_properties, prunable_names};
 use proto::builds;
 use proto::daemon::{
     ImageSummary, ListImagesRequest, ListVolumesRequest, PruneImagesRequest, PruneImagesResponse,
@@ -15,14 +22,6 @@ use proto::local::{
 use selection::prune::{KEYS, Selection};
 use types::Timestamp;
 use types::id::short_id;
-
-use crate::commands::volume::{filter_properties, prunable_names};
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
-use crate::flags::node::NodeFlag;
-use crate::flags::prune::{PruneFlags, help, print_deleted, print_reclaimed};
-use crate::output;
-use crate::output::human;
 
 /// Maximum number of names of each kind that the confirmation prompt lists.
 const NAMES_MAX: usize = 20;

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use clap::Parser as _;
+use ctl_client::flags::parse::words::words;
 use types::container_spec::{AppArmorMode, MountKind, SeccompMode};
 use types::network::NetworkTarget;
 use types::task::RestartCondition;
 use types::update::{FailureAction, UpdateOrder};
 
 use super::*;
-use crate::flags::parse::words::words;
 
 #[derive(clap::Parser)]
 struct CommandLine {

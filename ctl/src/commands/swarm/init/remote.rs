@@ -2,19 +2,19 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use ctl_client::connection::context::{ContextStore, DEFAULT, Document, Endpoint};
+use ctl_client::connection::daemon_address::SshHost;
+use ctl_client::error::Error;
+use ctl_client::output;
+use ctl_fleet::machine::Machine;
+use ctl_fleet::progress::Progress;
+use ctl_fleet::swarm::{OUTAGE_MAX, list_nodes, retry};
 use proto::daemon::get_status_response::State;
 use proto::objects::NodeRole;
 use types::node::{NodeState, is_public};
 
 use super::Init;
 use crate::commands::swarm::unlock_instructions;
-use crate::connection::context::{ContextStore, DEFAULT, Document, Endpoint};
-use crate::connection::daemon_address::SshHost;
-use crate::error::Error;
-use crate::fleet::machine::Machine;
-use crate::fleet::progress::Progress;
-use crate::fleet::swarm::{OUTAGE_MAX, list_nodes, retry};
-use crate::output;
 
 /// The part of a hostname that becomes the name of a context.
 const NAME_CHARS_MAX: usize = 40;

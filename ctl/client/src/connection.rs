@@ -1,0 +1,8 @@
+//! Connections to a daemon, and to the programs in its containers.
+
+pub mod connect;
+pub mod context;
+pub mod daemon_address;
+pub mod session;
+pub mod ssh;
+pub mod stale;

@@ -1,0 +1,463 @@
+//! Connections to a daemon through its Unix socket, also over SSH, or to remote managers.
+
+use std::io::ErrorKind;
+use std::path::Path;
+use std::sync::Arc;
+
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+use proto::backups::backups_client::BackupsClient;
+use proto::builds::builds_client::BuildsClient;
+use proto::containers::containers_client::ContainersClient;
+use proto::control::control_client::ControlClient;
+use proto::daemon::GetStatusRequest;
+use proto::daemon::daemon_client::DaemonClient;
+use proto::daemon::images_client::ImagesClient;
+use proto::daemon::plugins_client::PluginsClient;
+use proto::daemon::volumes_client::VolumesClient;
+use proto::events::events_client::EventsClient;
+use proto::local::local_containers_client::LocalContainersClient;
+use proto::local::local_networks_client::LocalNetworksClient;
+use proto::maintenance::maintenance_client::MaintenanceClient;
+use proto::rpc;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::UnixStream;
+use tonic::metadata::{Ascii, MetadataValue};
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Status};
+use types::NodeId;
+use types::access::ClientRole;
+use types::feature_level::MACHINE_REQUESTS_LEVEL;
+
+use crate::connection::context::{self, Document};
+use crate::connection::daemon_address::{DaemonAddress, HOST_DEFAULT};
+use crate::connection::ssh::SshStream;
+use crate::connection::stale::ControlChannel;
+use crate::error::Error;
+
+/// Maximum size of a response, in bytes. A list of 100 000 tasks fits.
+const RESPONSE_BYTES_MAX: usize = 512 << 20;
+
+/// The HTTP/2 connection window: the maximum size of unread responses, in bytes. Each stream has
+/// its own smaller window, so that a slow one does not delay the others.
+const UNREAD_BYTES_MAX: u32 = 1 << 30;
+
+/// The choice of server for the requests of a command. It connects only when needed, so that usage
+/// errors are reported first.
+#[derive(Clone, Debug)]
+pub struct Host {
+    transport: Transport,
+    permits_stale: bool,
+    /// The node that the user has selected for commands about containers, images and volumes.
+    node: Option<String>,
+}
+
+#[derive(Clone)]
+enum Transport {
+    /// The address of a daemon, such as `unix:///path` or `ssh://host`.
+    Address(String),
+    /// A context: a saved daemon address, or saved addresses of managers with credentials.
+    Context(Box<Document>),
+}
+
+impl std::fmt::Debug for Transport {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Address(host) => f.write_str(host),
+            Self::Context(document) => document.fmt(f),
+        }
+    }
+}
+
+impl Host {
+    pub fn at_address(address: String) -> Self {
+        Self::new(Transport::Address(address))
+    }
+
+    pub fn context(document: Document) -> Self {
+        Self::new(Transport::Context(Box::new(document)))
+    }
+
+    fn new(transport: Transport) -> Self {
+        Self { transport, permits_stale: false, node: None }
+    }
+
+    pub fn with_stale(self, permits_stale: bool) -> Self {
+        Self { permits_stale, ..self }
+    }
+
+    /// Selects the node whose containers, images and volumes the command manages.
+    pub fn with_node(&self, node: Option<&str>) -> Self {
+        Self { node: node.map(str::to_owned), ..self.clone() }
+    }
+
+    pub fn selected_node(&self) -> Option<&str> {
+        self.node.as_deref()
+    }
+
+    /// The name and the value of the flag that selects this host.
+    pub fn flag(&self) -> (&'static str, &str) {
+        match &self.transport {
+            Transport::Address(host) if host == HOST_DEFAULT => ("--context", context::DEFAULT),
+            Transport::Address(host) => ("-H", host),
+            Transport::Context(document) => ("--context", &document.name),
+        }
+    }
+
+    /// The role in the certificate of the context; `None` for a socket.
+    pub fn role(&self) -> Result<Option<ClientRole>, Error> {
+        let Transport::Context(document) = &self.transport else { return Ok(None) };
+        Ok(document.endpoint.credential()?.map(|credential| credential.identity().role))
+    }
+
+    /// The address of the daemon. `None` for remote managers.
+    pub fn daemon(&self) -> Result<Option<DaemonAddress>, Error> {
+        let host = match &self.transport {
+            Transport::Address(host) => host,
+            Transport::Context(document) => match &document.endpoint {
+                context::Endpoint::Socket { host } => host,
+                context::Endpoint::Remote { .. } => return Ok(None),
+            },
+        };
+        DaemonAddress::parse(host).map(Some)
+    }
+
+    #[boxed::future]
+    pub async fn connect(&self) -> Result<Connection, Error> {
+        let established = match &self.transport {
+            Transport::Address(host) => Connection::to_daemon(host).await?,
+            Transport::Context(document) => match &document.endpoint {
+                context::Endpoint::Socket { host } => Connection::to_daemon(host).await?,
+                context::Endpoint::Remote { managers, .. } => {
+                    Connection::to_managers(document, managers).await?
+                }
+            },
+        };
+        let connection = Connection { permits_stale: self.permits_stale, ..established };
+        let Some(node) = &self.node else { return Ok(connection) };
+        connection.check_reaches_nodes().await?;
+        Ok(connection.on_node(node))
+    }
+}
+
+/// Makes requests a part of the command's trace, if there is one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Traced;
+
+impl Interceptor for Traced {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        if let Some(header) = trace::header()
+            && let Ok(value) = MetadataValue::try_from(header)
+        {
+            request.metadata_mut().insert(trace::HEADER, value);
+        }
+        Ok(request)
+    }
+}
+
+/// The header that routes a request to a container or node, with its value. With `None`, the node
+/// that receives the request handles it.
+#[derive(Clone, Debug)]
+pub(crate) struct Target(Option<(&'static str, MetadataValue<Ascii>)>);
+
+impl Target {
+    fn new(header: &'static str, key: &str) -> Result<Self, Error> {
+        let invalid = || Error::Usage(format!("{key:?} is not a name or an ID"));
+        // `try_from` also accepts bytes above 127, which the receiver could not read as a text.
+        if !key.is_ascii() {
+            return Err(invalid());
+        }
+        let value = MetadataValue::try_from(key).map_err(|_| invalid())?;
+        Ok(Self(Some((header, value))))
+    }
+}
+
+impl Interceptor for Target {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        if let Some((header, key)) = &self.0 {
+            request.metadata_mut().insert(*header, key.clone());
+        }
+        Traced.call(request)
+    }
+}
+
+/// Clients of the daemon's services over one connection.
+#[derive(Clone, Debug)]
+pub struct Connection {
+    channel: Channel,
+    /// Name of the context if the server is a remote manager.
+    remote_context: Option<String>,
+    permits_stale: bool,
+    /// The selected node. Otherwise, requests concern the machine of the daemon.
+    node: Option<String>,
+}
+
+impl Connection {
+    /// Connects to the first manager that responds.
+    async fn to_managers(document: &Document, managers: &[String]) -> Result<Self, Error> {
+        let Some(credential) = document.endpoint.credential()? else {
+            return Err(Error::Failed("the context has no certificate".to_owned()));
+        };
+        let mut problems = vec![];
+        for addr in managers {
+            match transport::tls::client_channel(addr, &credential).await {
+                Ok(channel) => {
+                    let remote_context = Some(document.name.clone());
+                    return Ok(Self { channel, remote_context, permits_stale: false, node: None });
+                }
+                Err(error) => problems.push(failure::chain(&error)),
+            }
+        }
+        Err(Error::Connect(format!(
+            "cannot connect to any manager of context {}: {}",
+            document.name,
+            problems.join("; ")
+        )))
+    }
+
+    async fn to_daemon(host: &str) -> Result<Self, Error> {
+        let connected = match DaemonAddress::parse(host)? {
+            DaemonAddress::Socket(path) => {
+                let stream = open_socket(&path).await?;
+                connect_with(stream, move || UnixStream::connect(path.clone())).await
+            }
+            DaemonAddress::Ssh(ssh_host) => {
+                return Self::over_ssh(ssh_host.connect().await?, host).await;
+            }
+        };
+        Self::on_channel(connected, host)
+    }
+
+    /// Uses a stream to the daemon of `host`. It is not opened again after an interruption.
+    pub async fn over_ssh(stream: SshStream, host: &str) -> Result<Self, Error> {
+        let refuse = || std::future::ready(Err(ErrorKind::ConnectionAborted.into()));
+        Self::on_channel(connect_with(stream, refuse).await, host)
+    }
+
+    fn on_channel(
+        connected: Result<Channel, tonic::transport::Error>,
+        host: &str,
+    ) -> Result<Self, Error> {
+        let channel = connected.map_err(|error| {
+            Error::Connect(format!("the daemon at {host} closed the connection: {error}"))
+        })?;
+        Ok(Self { channel, remote_context: None, permits_stale: false, node: None })
+    }
+
+    pub fn control(&self) -> ControlClient {
+        let channel =
+            ControlChannel { channel: self.channel.clone(), permits_stale: self.permits_stale };
+        ControlClient::new(rpc::Channel::new(InterceptedService::new(channel, Traced)))
+            .max_decoding_message_size(RESPONSE_BYTES_MAX)
+    }
+
+    /// The same connection, on which a manager may answer from its own, possibly stale, state.
+    pub fn with_stale(self) -> Self {
+        Self { permits_stale: true, ..self }
+    }
+
+    pub fn is_remote(&self) -> bool {
+        self.remote_context.is_some()
+    }
+
+    /// Fails if the daemon is too old to forward requests to other nodes: it would change its own
+    /// objects instead. Remote managers need no check, because old ones deny such requests.
+    pub async fn check_reaches_nodes(&self) -> Result<(), Error> {
+        if self.is_remote() {
+            return Ok(());
+        }
+        let status = self.daemon()?.get_status(GetStatusRequest {}).await?;
+        if status.feature_level >= MACHINE_REQUESTS_LEVEL {
+            return Ok(());
+        }
+        let problem = "the daemon has an earlier version, which does not reach the objects of other \
+                       nodes: upgrade it, or run the command on the node";
+        Err(Error::Failed(problem.to_owned()))
+    }
+
+    /// The same connection, for the containers, images, volumes and networks of another node. Call
+    /// [`Self::check_reaches_nodes`] first.
+    pub fn on_node(&self, node: &str) -> Self {
+        Self { node: Some(node.to_owned()), ..self.clone() }
+    }
+
+    pub fn node(&self) -> Option<&str> {
+        self.node.as_deref()
+    }
+
+    /// Client for the local node.
+    pub fn daemon(&self) -> Result<DaemonClient, Error> {
+        self.check_is_local()?;
+        Ok(DaemonClient::new(self.channel.clone()))
+    }
+
+    pub fn backups(&self) -> BackupsClient {
+        BackupsClient::new(self.channel.clone())
+    }
+
+    pub fn images(&self) -> Result<ImagesClient, Error> {
+        let client = ImagesClient::new(self.channel_to(self.machine_target()?));
+        Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
+    }
+
+    /// Like [`Self::images`], for requests whose node the daemon selects unless the user has.
+    pub fn images_of_any_node(&self) -> Result<ImagesClient, Error> {
+        if self.node.is_some() {
+            return self.images();
+        }
+        let client = ImagesClient::new(self.channel_to(Target(None)));
+        Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
+    }
+
+    /// Client for image builds on a node; `None` for the one that receives the requests.
+    pub fn builds(&self, node: Option<&str>) -> Result<BuildsClient, Error> {
+        let target = match node {
+            Some(node) => Target::new(proto::NODE_KEY, node)?,
+            None => Target(None),
+        };
+        let client = BuildsClient::new(self.channel_to(target));
+        Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
+    }
+
+    pub fn build_cache(&self) -> Result<BuildsClient, Error> {
+        Ok(BuildsClient::new(self.channel_to(self.machine_target()?)))
+    }
+
+    pub fn volumes(&self) -> Result<VolumesClient, Error> {
+        let client = VolumesClient::new(self.channel_to(self.machine_target()?));
+        Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
+    }
+
+    pub fn plugins(&self) -> Result<PluginsClient, Error> {
+        let client = PluginsClient::new(self.channel_to(self.machine_target()?));
+        Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
+    }
+
+    /// Client for upgrades and reboots of a node.
+    pub fn maintenance(&self, node: NodeId) -> Result<MaintenanceClient, Error> {
+        Ok(MaintenanceClient::new(self.channel_to(Target::new(proto::NODE_KEY, node.as_str())?)))
+    }
+
+    pub fn local_networks(&self) -> Result<LocalNetworksClient, Error> {
+        Ok(LocalNetworksClient::new(self.channel_to(self.machine_target()?)))
+    }
+
+    /// Client for the containers of the node that belong to no task.
+    pub fn local_containers(&self) -> Result<LocalContainersClient, Error> {
+        Ok(self.local_containers_at(self.machine_target()?))
+    }
+
+    /// Client for `commit` and `export` of the container of a task, wherever it runs.
+    pub fn files_of_task(&self, key: &str) -> Result<LocalContainersClient, Error> {
+        Ok(self.local_containers_at(Target::new(proto::CONTAINER_KEY, key)?))
+    }
+
+    fn local_containers_at(&self, target: Target) -> LocalContainersClient {
+        let client = LocalContainersClient::new(self.channel_to(target));
+        client.max_decoding_message_size(RESPONSE_BYTES_MAX)
+    }
+
+    pub fn events(&self) -> EventsClient {
+        EventsClient::new(self.channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX)
+    }
+
+    /// Client for a container, wherever it runs.
+    pub fn container(&self, key: &str) -> Result<ContainersClient, Error> {
+        Ok(self.containers_at(Target::new(proto::CONTAINER_KEY, key)?))
+    }
+
+    pub fn containers_of(&self, node: &str) -> Result<ContainersClient, Error> {
+        Ok(self.containers_at(Target::new(proto::NODE_KEY, node)?))
+    }
+
+    /// Client for the containers of the node that receives the requests.
+    pub fn containers_here(&self) -> ContainersClient {
+        self.containers_at(Target(None))
+    }
+
+    fn containers_at(&self, target: Target) -> ContainersClient {
+        let client = ContainersClient::new(self.channel_to(target));
+        client.max_decoding_message_size(RESPONSE_BYTES_MAX)
+    }
+
+    fn channel_to(&self, target: Target) -> rpc::Channel {
+        rpc::Channel::new(InterceptedService::new(self.channel.clone(), target))
+    }
+
+    /// The selected node, or else the machine of the daemon. A remote context has several managers
+    /// and therefore no default node, so it fails without a selected one.
+    fn machine_target(&self) -> Result<Target, Error> {
+        match (&self.node, &self.remote_context) {
+            (Some(node), _) => Target::new(proto::NODE_KEY, node),
+            (None, None) => Ok(Target(None)),
+            (None, Some(context)) => Err(Error::Usage(format!(
+                "this command manages one node, but context {context} is a remote cluster: use --node \
+                 if the command has it, run it on that node, or use --context default"
+            ))),
+        }
+    }
+
+    /// Fails for a remote context, because requests about the daemon must be sent to its socket.
+    fn check_is_local(&self) -> Result<(), Error> {
+        match &self.remote_context {
+            None => Ok(()),
+            Some(context) => Err(Error::Usage(format!(
+                "this command manages the local node, but context {context} is a remote cluster: \
+                 run it on that node, or use --context default"
+            ))),
+        }
+    }
+}
+
+/// Creates a channel on an open connection. After an interruption, it calls `reconnect`.
+async fn connect_with<S, F>(
+    initial_stream: S,
+    reconnect: impl Fn() -> F + Send + 'static,
+) -> Result<Channel, tonic::transport::Error>
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    F: Future<Output = std::io::Result<S>> + Send + 'static,
+{
+    let initial_stream = Arc::new(Mutex::new(Some(initial_stream)));
+    let connect = move |_: tonic::transport::Uri| {
+        // The first call takes the open stream. For later calls, `Err` is a future that reconnects.
+        let stream_or_future = initial_stream.lock().take().ok_or_else(&reconnect);
+        async move {
+            match stream_or_future {
+                Ok(stream) => Ok(TokioIo::new(stream)),
+                Err(reconnecting) => reconnecting.await.map(TokioIo::new),
+            }
+        }
+    };
+    // The URI is a placeholder, which the connector ignores. Large frames speed up archives.
+    let endpoint = Endpoint::from_static("http://swarmd")
+        .initial_connection_window_size(UNREAD_BYTES_MAX)
+        .max_frame_size(transport::tls::BULK_BYTES);
+    let connector = tower::service_fn(connect);
+    endpoint.connect_with_connector(connector).await
+}
+
+pub async fn open_socket(path: &Path) -> Result<UnixStream, Error> {
+    UnixStream::connect(path).await.map_err(|error| socket_error(path, &error))
+}
+
+fn socket_error(path: &Path, error: &std::io::Error) -> Error {
+    let path = path.display();
+    Error::Connect(match error.kind() {
+        ErrorKind::NotFound => format!(
+            "socket {path} does not exist: start swarmd, or set its socket with -H unix:///PATH \
+             or SWARM_HOST"
+        ),
+        ErrorKind::ConnectionRefused => format!(
+            "connection to {path} refused: swarmd is not running; start it, or set another socket \
+             with -H unix:///PATH or SWARM_HOST"
+        ),
+        ErrorKind::PermissionDenied => format!(
+            "permission denied for socket {path}: run swarmctl as root or as the owner of the \
+             socket"
+        ),
+        _ => format!("cannot connect to socket {path}: {error}"),
+    })
+}

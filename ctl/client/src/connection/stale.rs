@@ -1,0 +1,70 @@
+//! Stale reads, which a manager answers from its own copy of the state. Users request them with
+//! `--stale`. A manager without a leader answers in this way anyway, which causes a warning.
+
+use std::sync::Once;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use tonic::body::Body;
+use tonic::codegen::http::{HeaderValue, Request, Response};
+use tonic::transport::{Channel, Error};
+use tower::Service;
+
+use crate::output;
+use crate::output::human;
+
+/// Limits the warning to one per command.
+static WARNED: Once = Once::new();
+
+/// A channel for the control API that requests stale reads if permitted, and warns of stale data.
+#[derive(Clone, Debug)]
+pub(crate) struct ControlChannel {
+    pub(crate) channel: Channel,
+    /// Whether the manager may answer from its own state, without consulting the other managers.
+    pub(crate) permits_stale: bool,
+}
+
+impl Service<Request<Body>> for ControlChannel {
+    type Response = Response<Body>;
+    type Error = Error;
+    type Future = BoxFuture<'static, Result<Self::Response, Error>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        self.channel.poll_ready(context)
+    }
+
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        if self.permits_stale {
+            let value = HeaderValue::from_static("true");
+            request.headers_mut().insert(proto::STALE_KEY, value);
+        }
+        let call = self.channel.call(request);
+        async move {
+            let response = call.await?;
+            if let Some(time) = leaderless_time(&response) {
+                WARNED.call_once(|| output::note(format!("warning: {}", warning(time))));
+            }
+            Ok(response)
+        }
+        .boxed()
+    }
+}
+
+/// The time from a header that only responses without the confirmation of a quorum have.
+fn leaderless_time(response: &Response<Body>) -> Option<Duration> {
+    let millis = response.headers().get(proto::AGE_KEY)?.to_str().ok()?;
+    millis.parse().ok().map(Duration::from_millis)
+}
+
+/// The warning about stale data. `leaderless_for` is zero if a leader exists but does not respond.
+pub fn warning(leaderless_for: Duration) -> String {
+    let cause = if leaderless_for.is_zero() {
+        "the leader does not respond".to_owned()
+    } else {
+        let time = human::duration(leaderless_for).to_lowercase();
+        format!("this manager has had no leader for {time}")
+    };
+    format!("the data can be old, because {cause}")
+}

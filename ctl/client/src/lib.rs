@@ -1,0 +1,16 @@
+//! What the commands of `swarmctl` share: connections, errors, flags, output, and the requests that
+//! commands of several crates make.
+
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+
+pub mod connection;
+pub mod credentials;
+pub mod error;
+pub mod flags;
+pub mod home;
+pub mod node_checks;
+pub mod node_spec;
+pub mod output;
+pub mod service_logs;
+pub mod upload;
+pub mod version;

@@ -1,0 +1,81 @@
+//! Updates node specs. Retries if the node changes concurrently.
+
+use proto::control::{GetNodeRequest, PlanNodeRequest, UpdateNodeRequest};
+use types::{ChangePlan, Node, NodeRole, NodeSpec};
+
+use crate::connection::connect::Connection;
+use crate::error::{Error, retry_if_stale};
+use crate::output;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UpdateOutcome {
+    Updated,
+    Unchanged,
+}
+
+/// Applies `edit` to the spec of the node with this name or ID.
+pub async fn change(
+    connection: &Connection,
+    key: &str,
+    edit: impl Fn(&mut NodeSpec) -> Result<(), Error>,
+) -> Result<UpdateOutcome, Error> {
+    retry_if_stale(async || {
+        let node = read(connection, key).await?;
+        let mut spec = node.spec.clone();
+        edit(&mut spec)?;
+        if spec == node.spec {
+            return Ok(UpdateOutcome::Unchanged);
+        }
+        let request = UpdateNodeRequest {
+            id: node.id.to_string(),
+            version: node.meta.version.index,
+            spec: Some((&spec).into()),
+        };
+        connection.control().update_node(request).await?;
+        Ok(UpdateOutcome::Updated)
+    })
+    .await
+}
+
+/// Returns the effects that [`change`] would have.
+pub async fn plan(
+    connection: &Connection,
+    key: &str,
+    edit: impl Fn(&mut NodeSpec) -> Result<(), Error>,
+) -> Result<ChangePlan, Error> {
+    let mut node = read(connection, key).await?;
+    edit(&mut node.spec)?;
+    let request = PlanNodeRequest { key: node.id.to_string(), spec: Some((&node.spec).into()) };
+    Ok(connection.control().plan_node(request).await?.into_plan()?)
+}
+
+pub async fn read(connection: &Connection, key: &str) -> Result<Node, Error> {
+    let request = GetNodeRequest { key: key.to_owned() };
+    Ok(connection.control().get_node(request).await?.into_view()?.node)
+}
+
+/// Sets the role of nodes and prints the result for each. A failure does not stop the others.
+pub async fn set_role(
+    connection: &Connection,
+    keys: &[String],
+    role: NodeRole,
+) -> Result<(), Error> {
+    let mut errors = vec![];
+    for key in keys {
+        let assign_role = |spec: &mut NodeSpec| {
+            spec.role = role;
+            Ok(())
+        };
+        match change(connection, key, assign_role).await {
+            Ok(UpdateOutcome::Updated) => output::line(match role {
+                NodeRole::Manager => format!("Node {key} promoted to a manager in the swarm."),
+                NodeRole::Worker => format!("Manager {key} demoted in the swarm."),
+            })?,
+            Ok(UpdateOutcome::Unchanged) => {
+                output::line(format!("Node {key} is already a {role}."))?
+            }
+            Err(error) => errors.push(error),
+        }
+    }
+    Error::join(errors)
+}

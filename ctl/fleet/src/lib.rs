@@ -1,0 +1,17 @@
+//! The commands for whole machines, `node add`, `node reboot` and `upgrade`, and the parts that
+//! they share with `init ssh://` and `node rm ssh://`.
+//!
+//! The client drives these operations, and keeps no state of its own. It reads each step from the
+//! machines, so repeating an interrupted command continues it.
+
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+
+pub mod add;
+mod facts;
+mod health;
+pub mod machine;
+pub mod progress;
+pub mod reboot;
+pub mod release;
+pub mod swarm;
+pub mod upgrade;

@@ -1,0 +1,293 @@
+//! A machine on which the client runs commands as root through SSH.
+//!
+//! If sudo needs a password, the client prompts for it once, and sends it as the first line of each
+//! command's input. A remote terminal would let the machine write to the user's terminal directly.
+
+use std::io::IsTerminal as _;
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use ctl_client::connection::connect::Connection;
+use ctl_client::connection::daemon_address::SshHost;
+use ctl_client::connection::ssh::{SharedSsh, shell_quote};
+use ctl_client::error::Error;
+use ctl_client::flags::secret_input;
+use proto::daemon::get_status_response::State;
+use proto::daemon::{GetStatusRequest, GetStatusResponse};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::process::Child;
+use types::Timestamp;
+use types::node::is_public;
+use zeroize::Zeroizing;
+
+use crate::facts::Facts;
+use crate::progress::Line;
+use crate::release::Release;
+use crate::swarm::retry;
+
+/// sudo and the shells of other users lack some of these directories.
+const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/// Prints the user and the addresses of the connection, and whether sudo needs no password.
+const LOGIN: &str =
+    r#"echo "swarm-login $(id -u) $(id -un) $SSH_CONNECTION"; [ "$(id -u)" = 0 ] || sudo -n true"#;
+const OUTPUT_BYTES_MAX: u64 = 1 << 20;
+/// Number of lines at the end of a command's error output that explain its failure.
+const ERROR_LINES: usize = 3;
+/// Exit code of `setup.sh` if the machine cannot download the release.
+const DOWNLOAD_FAILED: i32 = 3;
+const DAEMON_START_TIMEOUT: Duration = Duration::from_secs(60);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(20);
+
+pub struct Machine {
+    ssh: SharedSsh,
+    /// The name of the user, unless that is root.
+    user: Option<String>,
+    sudo_password: Option<Zeroizing<String>>,
+    /// The address of the machine's own interface on which the connection has arrived.
+    local_address: Option<IpAddr>,
+    pub facts: Facts,
+    /// The status of its daemon before any change; `None` if none responds.
+    pub status: Option<GetStatusResponse>,
+}
+
+/// The result of a remote command.
+struct Finished {
+    code: Option<i32>,
+    output: String,
+    errors: String,
+}
+
+impl Finished {
+    fn check(self) -> Result<String, Error> {
+        if self.code == Some(0) {
+            return Ok(self.output);
+        }
+        let lines: Vec<&str> =
+            self.errors.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+        let last_lines = lines[lines.len().saturating_sub(ERROR_LINES)..].join("; ");
+        Err(Error::Failed(if lines.is_empty() {
+            "a command has failed without a message".to_owned()
+        } else {
+            last_lines
+        }))
+    }
+}
+
+/// Parses the URLs of machines. A URL that is repeated counts once.
+pub fn parse_hosts(urls: &[String]) -> Result<Vec<SshHost>, Error> {
+    let mut seen = std::collections::BTreeSet::new();
+    urls.iter().filter(|url| seen.insert(*url)).map(|url| parse_host(url)).collect()
+}
+
+/// Unlike the address of a daemon, that of a machine has no path of a socket.
+pub fn parse_host(url: &str) -> Result<SshHost, Error> {
+    let host = url.parse::<SshHost>().ok().filter(|host| host.socket.is_none());
+    host.ok_or_else(|| {
+        Error::Usage(format!("invalid machine {url:?}: use ssh://[USER@]HOST[:PORT]"))
+    })
+}
+
+impl Machine {
+    /// Logs in, and reads the facts. Changes nothing. It can prompt, so machines take turns.
+    #[boxed::local_future]
+    pub async fn open(host: SshHost) -> Result<Self, Error> {
+        let ssh = SharedSsh::new(host)?;
+        let login = finish(ssh.spawn(&format!("sh -c {}", shell_quote(LOGIN)))?, None).await?;
+        let line = login.output.lines().find_map(|line| line.strip_prefix("swarm-login "));
+        let words: Vec<&str> = line.unwrap_or_default().split(' ').collect();
+        let [uid, name, ref connection @ ..] = words[..] else {
+            let problem = login.check().err().map(|error| error.to_string());
+            return Err(Error::Failed(format!(
+                "cannot log in with ssh: {}",
+                problem.unwrap_or_default()
+            )));
+        };
+        let mut machine = Self {
+            ssh,
+            user: (uid != "0").then(|| name.to_owned()),
+            sudo_password: None,
+            // The variable has the address and the port of the client, and then of the server.
+            local_address: connection.get(2).and_then(|address| address.parse().ok()),
+            facts: Facts::default(),
+            status: None,
+        };
+        if login.code != Some(0) {
+            machine.sudo_password = Some(prompt_for_sudo(name, &machine.name())?);
+        }
+        let output = machine.run(include_str!("probe.sh"), &[]).await?;
+        machine.facts = Facts::parse(&output, Timestamp::now());
+        machine.status = machine.connect().await.ok().map(|(_, status)| status);
+        Ok(machine)
+    }
+
+    /// The host as the user has named it.
+    pub fn name(&self) -> String {
+        self.ssh.host.to_string()
+    }
+
+    /// The status before any change, if the machine is in a swarm.
+    pub fn membership(&self) -> Option<&GetStatusResponse> {
+        self.status.as_ref().filter(|status| status.state() != State::Inactive)
+    }
+
+    /// The address of the machine's own interface that SSH has reached, if other nodes can use it.
+    pub fn local_address(&self) -> Option<IpAddr> {
+        self.local_address
+            .map(|address| address.to_canonical())
+            .filter(|address| !address.is_loopback())
+    }
+
+    /// The public address that SSH has reached, if a NAT has it instead of the machine.
+    #[boxed::local_future]
+    pub async fn translated_address(&self) -> Option<IpAddr> {
+        let local = self.local_address().filter(|address| !is_public(*address))?;
+        let host = self.ssh.real_host().await?;
+        let addresses = tokio::net::lookup_host((host, 0)).await.ok()?;
+        let mut ips = addresses.map(|address| address.ip());
+        ips.find(|address| is_public(*address) && address.is_ipv4() == local.is_ipv4())
+    }
+
+    /// Decides whether the machine needs the release, and returns its version then. Fails if the
+    /// machine cannot be a node, or the release has no valid file for it.
+    #[boxed::local_future]
+    pub async fn needed_version(&self, release: &Release) -> Result<Option<String>, Error> {
+        let facts = &self.facts;
+        let mut problems = facts.problems();
+        if self.status.is_none() && facts.has_membership && !facts.is_incomplete {
+            problems
+                .push("it is in a swarm, but its daemon does not respond: start swarmd".to_owned());
+        }
+        Error::join(problems.into_iter().map(Error::Failed).collect())?;
+        let installed = self.status.as_ref().map_or("", |status| &status.version);
+        let variant = facts.variant();
+        let version = release.version(&variant, installed).await?;
+        if version == installed && !facts.is_incomplete {
+            return Ok(None);
+        }
+        if let Some(obstacle) = facts.obstacle() {
+            return Err(Error::Failed(obstacle));
+        }
+        if release.url(&variant).is_none() {
+            release.package(&variant).await?;
+        }
+        Ok(Some(version))
+    }
+
+    /// Installs a release. The machine downloads it if it can; otherwise the client uploads it.
+    #[boxed::local_future]
+    pub async fn install(&self, release: &Release, line: Line<'_>) -> Result<(), Error> {
+        let script = include_str!("setup.sh");
+        let variant = self.facts.variant();
+        if let Some((url, digest)) = release.url(&variant) {
+            line.show("downloading and installing");
+            let child = self.spawn(script, &[variant.format(), &digest.hex(), &url]).await?;
+            let finished = finish(child, None).await?;
+            if finished.code != Some(DOWNLOAD_FAILED) {
+                return finished.check().map(drop);
+            }
+        }
+        line.show("uploading and installing");
+        let package = release.package(&variant).await?;
+        let child = self.spawn(script, &[variant.format(), &package.digest.hex(), ""]).await?;
+        finish(child, Some(&package.path)).await?.check().map(drop)
+    }
+
+    /// Lets a user other than root reach the daemon without sudo, as a context does.
+    #[boxed::local_future]
+    pub async fn admit_user(&self) -> Result<(), Error> {
+        let Some(user) = &self.user else { return Ok(()) };
+        self.run(include_str!("group.sh"), &[user]).await.map(drop)
+    }
+
+    #[boxed::local_future]
+    pub async fn uninstall(&self) -> Result<(), Error> {
+        self.run(include_str!("uninstall.sh"), &[]).await.map(drop)
+    }
+
+    /// Connects to the daemon, which may still be starting, and returns its status too.
+    #[boxed::local_future]
+    pub async fn daemon(&self) -> Result<(Connection, GetStatusResponse), Error> {
+        retry(DAEMON_START_TIMEOUT, async || self.connect().await).await
+    }
+
+    async fn connect(&self) -> Result<(Connection, GetStatusResponse), Error> {
+        let host = &self.ssh.host;
+        let connecting = async {
+            let child =
+                self.spawn(&format!("exec {} system dial-stdio", host.swarmctl()), &[]).await?;
+            let connection =
+                Connection::over_ssh(host.await_daemon(child).await?, &host.host).await?;
+            let status = connection.daemon()?.get_status(GetStatusRequest {}).await?;
+            Ok((connection, status))
+        };
+        let silent = |_| Error::Connect("the daemon does not respond".to_owned());
+        tokio::time::timeout(STATUS_TIMEOUT, Box::pin(connecting)).await.map_err(silent)?
+    }
+
+    /// Runs a shell script as root, and returns its output.
+    async fn run(&self, script: &str, arguments: &[&str]) -> Result<String, Error> {
+        finish(self.spawn(script, arguments).await?, None).await?.check()
+    }
+
+    async fn spawn(&self, script: &str, arguments: &[&str]) -> Result<Child, Error> {
+        let sudo = match (&self.user, &self.sudo_password) {
+            (None, _) => "",
+            (Some(_), None) => "sudo -n ",
+            // With `-k`, sudo always reads the password, which therefore never reaches the script.
+            (Some(_), Some(_)) => "sudo -k -S -p '' ",
+        };
+        // The second word after `-c` is the name of the script in the messages of the shell.
+        let words = [script, "swarmctl"].into_iter().chain(arguments.iter().copied());
+        let quoted: Vec<String> = words.map(shell_quote).collect();
+        let mut child =
+            self.ssh.spawn(&format!("{sudo}env PATH={PATH} sh -c {}", quoted.join(" ")))?;
+        if let (Some(password), Some(stdin)) = (&self.sudo_password, &mut child.stdin) {
+            // If `ssh` has ended, its exit code explains why.
+            drop(stdin.write_all(password.as_bytes()).await);
+        }
+        Ok(child)
+    }
+}
+
+/// Returns the password with its line break.
+fn prompt_for_sudo(user: &str, host: &str) -> Result<Zeroizing<String>, Error> {
+    if !std::io::stdin().is_terminal() {
+        return Err(Error::Failed(format!(
+            "user {user} cannot use sudo without a password: run this command in a terminal, or log in as root"
+        )));
+    }
+    let line = Zeroizing::new(secret_input::prompt(&format!(
+        "the password of {user} for sudo on {host}"
+    ))?);
+    Ok(Zeroizing::new(format!("{}\n", line.trim_end_matches(['\r', '\n']))))
+}
+
+/// Sends a file as the input of a remote command, and waits for its end.
+async fn finish(mut child: Child, input: Option<&Path>) -> Result<Finished, Error> {
+    let mut file = None;
+    if let Some(path) = input {
+        let opened = tokio::fs::File::open(path).await;
+        file = Some(opened.map_err(|source| Error::File { path: path.to_owned(), source })?);
+    }
+    let stdin = child.stdin.take();
+    let send = async move {
+        if let (Some(mut file), Some(mut stdin)) = (file, stdin) {
+            // After an incomplete copy, the remote command fails because of the checksum.
+            drop(tokio::io::copy(&mut file, &mut stdin).await);
+        }
+    };
+    let ((), output, errors) =
+        tokio::join!(send, read_text(child.stdout.take()), read_text(child.stderr.take()));
+    let status = child.wait().await.map_err(|error| Error::Connect(format!("ssh: {error}")))?;
+    Ok(Finished { code: status.code(), output, errors })
+}
+
+/// Reads a pipe up to its end, an error, or the limit.
+async fn read_text(pipe: Option<impl AsyncRead + Unpin>) -> String {
+    let mut bytes = vec![];
+    if let Some(pipe) = pipe {
+        drop(pipe.take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes).await);
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}

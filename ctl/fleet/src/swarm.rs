@@ -1,0 +1,256 @@
+//! The client's connection to a swarm whose daemons restart, and its claim on that swarm.
+//!
+//! Two clients that each restart one manager could cost the quorum. So a client *claims* all
+//! managers, and renews that while it works. A claim expires by itself if the client is killed.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::connection::daemon_address::DaemonAddress;
+use ctl_client::connection::ssh::SharedSsh;
+use ctl_client::error::Error;
+use futures::future::join_all;
+use proto::control::{GetClusterRequest, GetUnlockKeyRequest, ListNodesRequest};
+use proto::convert::NodeView;
+use proto::maintenance::{ClaimRequest, GetStatusRequest, GetStatusResponse};
+use tokio::time::{Instant, sleep};
+use tonic::Code;
+use types::feature_level::{MAINTENANCE_LEVEL, supports};
+use types::node::NodeState;
+use types::{ClusterSpec, NodeId};
+
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a request is repeated. It covers an election, and the restart of a daemon.
+pub const OUTAGE_MAX: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a client waits for the claim of another. That of a killed one expires after 10 seconds.
+const CLAIM_WAIT_MAX: Duration = Duration::from_secs(12);
+const CLAIM_RENEWAL_PERIOD: Duration = Duration::from_secs(2);
+
+/// Repeats an attempt until it succeeds. After `limit`, it returns the last error.
+pub async fn retry<T>(
+    limit: Duration,
+    mut attempt: impl AsyncFnMut() -> Result<T, Error>,
+) -> Result<T, Error> {
+    let start = Instant::now();
+    loop {
+        match Box::pin(attempt()).await {
+            Err(error) if start.elapsed() < limit && !error.has_code(Code::PermissionDenied) => {
+                sleep(POLL_INTERVAL).await;
+            }
+            result => return result,
+        }
+    }
+}
+
+pub struct Swarm {
+    host: Host,
+    /// Set if the daemon is reached through SSH.
+    ssh: Option<SharedSsh>,
+    /// `None` after an interruption.
+    connection: RefCell<Option<Connection>>,
+    /// Identifies this client in claims.
+    client_id: String,
+    pub cluster_id: String,
+    pub spec: ClusterSpec,
+    /// The addresses of the managers, starting with the leader.
+    pub(crate) managers: Vec<String>,
+}
+
+impl Swarm {
+    #[boxed::local_future]
+    pub async fn open(host: &Host) -> Result<Self, Error> {
+        let ssh = match host.daemon()? {
+            Some(DaemonAddress::Ssh(remote)) => Some(SharedSsh::new(remote)?),
+            Some(DaemonAddress::Socket(_)) | None => None,
+        };
+        let connection = match connect(host, ssh.as_ref()).await {
+            Err(Error::Connect(problem)) if ssh.is_none() => {
+                return Err(Error::Connect(format!(
+                    "{problem}; from another computer, begin with `swarmctl init ssh://USER@HOST` or `swarmctl context use`"
+                )));
+            }
+            connected => connected?,
+        };
+        let cluster = connection
+            .control()
+            .get_cluster(GetClusterRequest {})
+            .await?
+            .cluster
+            .unwrap_or_default();
+        Ok(Self {
+            host: host.clone(),
+            ssh,
+            connection: RefCell::new(Some(connection)),
+            client_id: format!("{:x}{:x}", failure::random(), failure::random()),
+            cluster_id: cluster.id,
+            spec: cluster.spec.unwrap_or_default().try_into()?,
+            managers: cluster.managers,
+        })
+    }
+
+    /// The current connection, for requests without a time limit.
+    #[boxed::local_future]
+    pub async fn connection(&self) -> Result<Connection, Error> {
+        let current = self.connection.borrow().clone();
+        if let Some(connection) = current {
+            return Ok(connection);
+        }
+        let connection = Box::pin(connect(&self.host, self.ssh.as_ref())).await?;
+        self.connection.replace(Some(connection.clone()));
+        Ok(connection)
+    }
+
+    /// Makes one attempt with a time limit. After an interruption, the next one connects again.
+    pub async fn call<T>(
+        &self,
+        request: impl AsyncFnOnce(&Connection) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let attempt = async { request(&self.connection().await?).await };
+        let timed_out = |_| Error::Connect("the manager does not respond".to_owned());
+        let result = tokio::time::timeout(REQUEST_TIMEOUT, Box::pin(attempt))
+            .await
+            .map_err(timed_out)
+            .flatten();
+        if result
+            .as_ref()
+            .is_err_and(|error| matches!(error, Error::Connect(_)) || error.is_lost_connection())
+        {
+            self.connection.replace(None);
+        }
+        result
+    }
+
+    /// Repeats a request during an outage.
+    pub(crate) async fn persist<T>(
+        &self,
+        request: impl AsyncFn(&Connection) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        retry(OUTAGE_MAX, async || self.call(&request).await).await
+    }
+
+    #[boxed::local_future]
+    pub async fn nodes(&self) -> Result<Vec<NodeView>, Error> {
+        self.persist(list_nodes).await
+    }
+
+    /// The nodes with these names or IDs; all nodes if there are no keys.
+    pub(crate) async fn select(&self, keys: &[String]) -> Result<Vec<NodeView>, Error> {
+        let connection = self.connection().await?;
+        let mut ids = vec![];
+        for key in keys {
+            let request = proto::control::GetNodeRequest { key: key.clone() };
+            ids.push(connection.control().get_node(request).await?.into_view()?.node.id);
+        }
+        let mut nodes = self.nodes().await?;
+        nodes.retain(|view| keys.is_empty() || ids.contains(&view.node.id));
+        Ok(nodes)
+    }
+
+    /// The state of a node's upgrade and boot, with one attempt.
+    #[boxed::local_future]
+    pub async fn status(&self, node: NodeId) -> Result<GetStatusResponse, Error> {
+        let request = GetStatusRequest { with_installation: false };
+        self.call(async |connection| Ok(connection.maintenance(node)?.get_status(request).await?))
+            .await
+    }
+
+    /// The complete status of a node, or the reason why a client cannot maintain it now. Fails if a
+    /// node that is not down does not respond, because an upgrade may just have broken it.
+    pub(crate) async fn inspect(
+        &self,
+        view: &NodeView,
+    ) -> Result<Result<GetStatusResponse, &'static str>, Error> {
+        let node = &view.node;
+        if node.status.state == NodeState::Down || node.description.is_none() {
+            return Ok(Err("it is down"));
+        }
+        if !supports(node, MAINTENANCE_LEVEL) {
+            return Ok(Err(
+                "its version lacks this command: upgrade it once with `swarmctl node add ssh://HOST`",
+            ));
+        }
+        let request = GetStatusRequest { with_installation: true };
+        let status = self
+            .persist(async |connection| {
+                Ok(connection.maintenance(node.id)?.get_status(request).await?)
+            })
+            .await;
+        status.map(Ok).map_err(|error| error.about(&node.hostname()))
+    }
+
+    /// The key that unlocks a restarted manager; empty without autolock.
+    pub(crate) async fn unlock_key(&self) -> Result<String, Error> {
+        if !self.spec.autolock_managers {
+            return Ok(String::new());
+        }
+        self.persist(async |connection| {
+            Ok(connection.control().get_unlock_key(GetUnlockKeyRequest {}).await?.unlock_key)
+        })
+        .await
+    }
+
+    /// Runs `work` while no other client upgrades or reboots nodes.
+    pub(crate) async fn exclusively<T>(
+        &self,
+        work: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let nodes = self.nodes().await?;
+        let managers = nodes
+            .iter()
+            .map(|view| &view.node)
+            .filter(|node| node.manager_status.is_some() && supports(node, MAINTENANCE_LEVEL));
+        let mut ids: Vec<NodeId> = managers.map(|node| node.id).collect();
+        // Of two clients that start together, the second fails at the first manager.
+        ids.sort_unstable();
+        let claim = async |node: NodeId, release: bool| {
+            let request = ClaimRequest { client: self.client_id.clone(), release };
+            let claimed = self
+                .call(async |connection| Ok(connection.maintenance(node)?.claim(request).await?))
+                .await;
+            // A manager that does not respond has forgotten all claims, or cannot grant any.
+            claimed.err().filter(|error| error.has_code(Code::Aborted))
+        };
+        let release_all = async || drop(join_all(ids.iter().map(|node| claim(*node, true))).await);
+        retry(CLAIM_WAIT_MAX, async || {
+            for node in &ids {
+                if let Some(refusal) = claim(*node, false).await {
+                    release_all().await;
+                    return Err(refusal);
+                }
+            }
+            Ok(())
+        })
+        .await?;
+        let renew = async {
+            loop {
+                sleep(CLAIM_RENEWAL_PERIOD).await;
+                let refusals = join_all(ids.iter().map(|node| claim(*node, false))).await;
+                // Another client can hold a restarted manager for a moment, but not all of them.
+                if let Some(refusal) =
+                    refusals.into_iter().collect::<Option<Vec<_>>>().and_then(|mut all| all.pop())
+                {
+                    return refusal;
+                }
+            }
+        };
+        let result = tokio::select! {
+            result = Box::pin(work) => result,
+            refusal = Box::pin(renew) => Err(refusal),
+        };
+        release_all().await;
+        result
+    }
+}
+
+async fn connect(host: &Host, ssh: Option<&SharedSsh>) -> Result<Connection, Error> {
+    let Some(ssh) = ssh else { return host.connect().await };
+    let child = ssh.spawn(&format!("{} system dial-stdio", ssh.host.swarmctl()))?;
+    Connection::over_ssh(ssh.host.await_daemon(child).await?, &ssh.host.host).await
+}
+
+#[boxed::local_future]
+pub async fn list_nodes(connection: &Connection) -> Result<Vec<NodeView>, Error> {
+    Ok(connection.control().list_nodes(ListNodesRequest::default()).await?.into_views()?)
+}

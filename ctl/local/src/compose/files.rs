@@ -1,0 +1,58 @@
+//! Reads the files of an application on this machine.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+
+use compose::{Input, Project, Source};
+use ctl_client::error::Error;
+use ctl_client::output;
+
+pub fn current_directory() -> Result<PathBuf, Error> {
+    std::env::current_dir().map_err(|source| Error::File { path: ".".into(), source })
+}
+
+/// The files and environment variables of this machine. The path `-` means standard input.
+#[derive(Default)]
+pub struct Machine {
+    /// The files read so far, by path and size limit, because a pipe can only be read once.
+    contents: RefCell<BTreeMap<(PathBuf, usize), Vec<u8>>>,
+}
+
+impl Machine {
+    /// Reads an application, and prints its warnings.
+    pub fn load(&self, input: &Input) -> Result<Project, Error> {
+        let project = compose::load(input, self).map_err(|compose::Errors(problems)| {
+            let errors = problems.iter().map(|problem| Error::Failed(problem.to_string()));
+            Error::Several(errors.collect())
+        })?;
+        for warning in &project.warnings {
+            output::note(format_args!("warning: {warning}"));
+        }
+        Ok(project)
+    }
+}
+
+impl Source for Machine {
+    fn read(&self, path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
+        let key = (path.to_owned(), bytes_max);
+        if let Some(bytes) = self.contents.borrow().get(&key) {
+            return Ok(bytes.clone());
+        }
+        let mut bytes = vec![];
+        let limit = bytes_max as u64;
+        if path == Path::new("-") {
+            io::stdin().take(limit).read_to_end(&mut bytes)?;
+        } else {
+            File::open(path)?.take(limit).read_to_end(&mut bytes)?;
+        }
+        self.contents.borrow_mut().insert(key, bytes.clone());
+        Ok(bytes)
+    }
+
+    fn variable(&self, name: &str) -> Option<String> {
+        std::env::var(name).ok()
+    }
+}

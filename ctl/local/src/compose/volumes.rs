@@ -1,0 +1,144 @@
+//! Volumes of an application on this node.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use compose::{PROJECT_LABEL, Project};
+use ctl_client::connection::connect::Connection;
+use ctl_client::error::Error;
+use ctl_client::output;
+use ctl_client::output::object;
+use proto::daemon::{ListVolumesRequest, RemoveVolumeRequest, Volume};
+use proto::local::Container;
+use types::container_spec::{Mount, MountKind, clean_path, plain_path};
+use types::local::LocalSpec;
+use types::volume::ANONYMOUS_LABEL;
+
+use super::application::is_of_project;
+use crate::container::new::Image;
+
+pub(super) async fn list(connection: &Connection) -> Result<Vec<Volume>, Error> {
+    Ok(connection.volumes()?.list(ListVolumesRequest::default()).await?.volumes)
+}
+
+/// Checks that external volumes exist, because a container would create an empty one.
+pub(super) async fn check_external(
+    connection: &Connection,
+    project: &Project,
+) -> Result<(), Error> {
+    let existing = list(connection).await?;
+    for (name, is_external) in project.local_volumes() {
+        if is_external && existing.iter().all(|volume| volume.name != name) {
+            return Err(Error::Failed(format!(
+                "volume {name:?} does not exist: create it with \"swarmctl volume create {name}\""
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Gives a new container the anonymous volumes of the container that it replaces, at each path
+/// where it would otherwise get a new, empty volume.
+pub(super) async fn inherit(
+    connection: &Connection,
+    old_id: &str,
+    spec: &mut LocalSpec,
+    image: &Image,
+) -> Result<(), Error> {
+    // A missing image counts as one that declares no volumes.
+    let image_json = image.inspect().await?.unwrap_or_default();
+    let mut declared: BTreeSet<String> = image_json["Config"]["Volumes"]
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(path, _)| clean_path(path))
+        .collect();
+    // Paths that `volumes_from` provides get no anonymous volume, even if the image declares one.
+    for source in &spec.volumes_from {
+        let container = source.split_once(':').map_or(source.as_str(), |(name, _mode)| name);
+        for (target, _) in mounts_of(connection, container).await? {
+            declared.remove(&target);
+        }
+    }
+    let mut anonymous = list(connection).await?;
+    anonymous.retain(is_anonymous);
+    let mounts = &mut Arc::make_mut(&mut spec.task).container.mounts;
+    for (target, name) in mounts_of(connection, old_id).await? {
+        if anonymous.iter().all(|volume| volume.name != name) {
+            continue;
+        }
+        match mounts.iter_mut().find(|mount| plain_path(&mount.target) == target) {
+            Some(mount) if mount.kind == MountKind::Volume && mount.source.is_empty() => {
+                mount.source = name;
+            }
+            None if declared.contains(&target) => mounts.push(Mount {
+                kind: MountKind::Volume,
+                source: name,
+                target: target.into(),
+                ..Mount::default()
+            }),
+            Some(_) | None => {}
+        }
+    }
+    Ok(())
+}
+
+/// The target path and the volume name of each mount. The name is empty for other kinds of mounts.
+async fn mounts_of(connection: &Connection, key: &str) -> Result<Vec<(String, String)>, Error> {
+    let inspected = object::described(&connection.container(key)?).await?;
+    let mounts =
+        inspected.mounts.into_iter().map(|mount| (plain_path(&mount.destination), mount.name));
+    Ok(mounts.collect())
+}
+
+fn is_anonymous(volume: &Volume) -> bool {
+    volume.labels.contains_key(ANONYMOUS_LABEL)
+}
+
+/// Removes the volumes that a project has created and that its enabled services use, or all of its
+/// volumes if its files cannot be read (`project` is `None`). Also removes the anonymous volumes of
+/// removed containers. A volume stays if a remaining container or another service uses it.
+pub(super) async fn remove(
+    connection: &Connection,
+    project_name: &str,
+    project: Option<&Project>,
+    mounts_of_removed: &BTreeSet<String>,
+    remaining_containers: &[Container],
+    of_other_services: &[String],
+) -> Result<(), Error> {
+    let used = project.map(Project::local_volumes).unwrap_or_default();
+    let mut errors = vec![];
+    for volume in list(connection).await? {
+        let is_own = is_of_project(project_name, volume.labels.get(PROJECT_LABEL));
+        let should_remove = match used.iter().find(|(name, _)| *name == volume.name) {
+            Some((_, is_external)) if !is_external && !is_own => {
+                let reason = "the project has not created it";
+                output::note(format_args!("Volume {} remains: {reason}", volume.name));
+                false
+            }
+            Some((_, is_external)) => !is_external,
+            None if is_anonymous(&volume) => {
+                mounts_of_removed.contains(&volume.name) && volume.tasks.is_empty()
+            }
+            None => is_own && project.is_none(),
+        };
+        if !should_remove {
+            continue;
+        }
+        let is_user = |container: &&Container| container.mounts.contains(&volume.name);
+        let user = match remaining_containers.iter().find(is_user) {
+            Some(container) => Some(format!("container {}", container.name)),
+            None => of_other_services.contains(&volume.name).then(|| "another service".to_owned()),
+        };
+        if let Some(user) = user {
+            output::note(format_args!("Volume {} remains: {user} uses it", volume.name));
+            continue;
+        }
+        let request = RemoveVolumeRequest { name: volume.name.clone() };
+        match connection.volumes()?.remove(request).await {
+            Ok(_) => output::note(format_args!("Volume {} removed", volume.name)),
+            Err(status) => errors.push(status.into()),
+        }
+    }
+    Error::join(errors)
+}

@@ -1,0 +1,92 @@
+//! Parses the two arguments of `swarmctl cp` with Docker's rules.
+
+use std::ffi::OsStr;
+use std::fmt;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::PathBuf;
+
+use ctl_client::error::Error;
+
+/// The source or the destination of a copy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Location {
+    /// An archive on standard input or output.
+    Stream,
+    Local(PathBuf),
+    Container {
+        /// Name or ID of the container.
+        key: String,
+        path: String,
+    },
+}
+
+impl Location {
+    /// Parses `CONTAINER:PATH`, `-` or a local path. Errors name the argument as `argument_name`.
+    pub(super) fn parse(text: &OsStr, argument_name: &str) -> Result<Self, Error> {
+        let bytes = text.as_bytes();
+        let colon = bytes.iter().position(|byte| *byte == b':');
+        match (bytes, colon) {
+            (b"", _) => Err(Error::Usage(format!("{argument_name} can not be empty"))),
+            (b"-", _) => Ok(Self::Stream),
+            // As in Docker, a path that starts with `/` or `.` is local even if it has a colon.
+            ([b'/' | b'.', ..], _) | (_, None) => Ok(Self::Local(text.into())),
+            (_, Some(colon)) => {
+                let key = str::from_utf8(&bytes[..colon]);
+                let path = str::from_utf8(&bytes[colon + 1..]);
+                let (Ok(key), Ok(path)) = (key, path) else {
+                    let problem = format!("{}: the path is not valid UTF-8", text.display());
+                    return Err(Error::Usage(problem));
+                };
+                if path.is_empty() {
+                    let problem = format!("{key}: the path can not be empty: use {key}:/");
+                    return Err(Error::Usage(problem));
+                }
+                Ok(Self::Container { key: key.to_owned(), path: path.to_owned() })
+            }
+        }
+    }
+
+    pub(super) fn is_container(&self) -> bool {
+        matches!(self, Self::Container { .. })
+    }
+}
+
+impl fmt::Display for Location {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Stream => f.write_str("-"),
+            Self::Local(path) => path.display().fmt(f),
+            Self::Container { key, path } => write!(f, "{key}:{path}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn arguments_are_parsed_with_dockers_rules() {
+        let container = |key: &str, path: &str| Location::Container {
+            key: key.to_owned(),
+            path: path.to_owned(),
+        };
+        let local = |path: &str| Location::Local(path.into());
+        for (text, expected) in [
+            ("web:/a", Some(container("web", "/a"))),
+            ("web.1:a:b", Some(container("web.1", "a:b"))),
+            ("-", Some(Location::Stream)),
+            ("./-", Some(local("./-"))),
+            ("a", Some(local("a"))),
+            ("./a:b", Some(local("./a:b"))),
+            ("../a:b", Some(local("../a:b"))),
+            (".a:b", Some(local(".a:b"))),
+            ("/a:b", Some(local("/a:b"))),
+            ("a/b:c", Some(container("a/b", "c"))),
+            ("web:", None),
+            ("", None),
+        ] {
+            assert_eq!(Location::parse(text.as_ref(), "source").ok(), expected, "{text}");
+        }
+    }
+}

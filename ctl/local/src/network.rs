@@ -1,0 +1,45 @@
+//! `swarmctl network`: networks of the swarm and of the local node.
+
+mod connect;
+mod create;
+pub mod inspect;
+mod ls;
+mod prune;
+mod rm;
+pub(crate) mod scopes;
+mod verify;
+
+use clap::Subcommand;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+
+/// The subcommands of `swarmctl network`.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    Connect(connect::Connect),
+    Create(create::Create),
+    Disconnect(connect::Disconnect),
+    Inspect(inspect::Inspect),
+    #[command(alias = "list")]
+    Ls(ls::Ls),
+    Prune(prune::Prune),
+    #[command(alias = "remove")]
+    Rm(rm::Rm),
+    Verify(verify::Verify),
+}
+
+impl Command {
+    #[boxed::local_future]
+    pub async fn run(self, host: &Host) -> Result<(), Error> {
+        match self {
+            Self::Connect(command) => command.run(host).await,
+            Self::Create(command) => command.run(host).await,
+            Self::Disconnect(command) => command.run(host).await,
+            Self::Inspect(command) => command.run(host).await,
+            Self::Ls(command) => command.run(host).await,
+            Self::Prune(command) => command.run(host).await,
+            Self::Rm(command) => command.run(host).await,
+            Self::Verify(command) => command.run(host).await,
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! `swarmctl volume`: volumes of a node.
+
+mod create;
+mod export;
+mod import;
+pub mod inspect;
+mod ls;
+pub mod mv;
+mod progress;
+mod prune;
+mod rm;
+mod update;
+
+use clap::Subcommand;
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
+use ctl_client::flags::filter::Filters;
+use proto::daemon::{ListVolumesRequest, Volume};
+use selection::volume::Candidate;
+
+/// The subcommands of `swarmctl volume`.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    Create(create::Create),
+    Export(export::Export),
+    Import(import::Import),
+    Inspect(inspect::Inspect),
+    #[command(alias = "list")]
+    Ls(ls::Ls),
+    #[command(alias = "mv")]
+    Move(mv::Move),
+    Prune(prune::Prune),
+    #[command(alias = "remove")]
+    Rm(rm::Rm),
+    Update(update::Update),
+}
+
+impl Command {
+    #[boxed::local_future]
+    pub async fn run(self, host: &Host) -> Result<(), Error> {
+        match self {
+            Self::Create(command) => command.run(host).await,
+            Self::Export(command) => command.run(host).await,
+            Self::Import(command) => command.run(host).await,
+            Self::Inspect(command) => command.run(host).await,
+            Self::Ls(command) => command.run(host).await,
+            Self::Move(command) => command.run(host).await,
+            Self::Prune(command) => command.run(host).await,
+            Self::Rm(command) => command.run(host).await,
+            Self::Update(command) => command.run(host).await,
+        }
+    }
+}
+
+/// The properties of a volume that filters compare.
+pub fn filter_properties(volume: &Volume) -> Candidate<'_> {
+    Candidate {
+        name: &volume.name,
+        driver: &volume.driver,
+        options: &volume.options,
+        labels: &volume.labels,
+        is_used: !volume.tasks.is_empty(),
+    }
+}
+
+/// The names of the unused volumes that pruning with these filters removes. Without
+/// `includes_named`, only anonymous volumes count.
+#[boxed::local_future]
+pub async fn prunable_names(
+    connection: &Connection,
+    includes_named: bool,
+    filters: &Filters<'_>,
+) -> Result<Vec<String>, Error> {
+    let response = connection.volumes()?.list(ListVolumesRequest::default()).await?;
+    let mut volumes = response.volumes;
+    volumes.retain(|volume| filter_properties(volume).is_pruned(includes_named, filters));
+    Ok(volumes.into_iter().map(|volume| volume.name).collect())
+}
+
+/// Docker's scope of a volume: `global` if all nodes can reach its data, otherwise `local`.
+fn scope(volume: &Volume) -> &'static str {
+    if volume.is_shared { "global" } else { "local" }
+}

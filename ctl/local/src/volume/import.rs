@@ -1,0 +1,126 @@
+//! `swarmctl volume import`
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::Args;
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
+use ctl_client::flags::node;
+use ctl_client::output;
+use ctl_client::upload::Upload;
+use proto::control::GetNodeRequest;
+use proto::daemon::ImportVolumeRequest;
+use types::Node;
+use types::node::NodeState;
+
+use super::progress::Progress;
+
+/// Time limit for listing the nodes, to find other volumes with the same name.
+const NODE_LIST_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Create a volume from a tar archive
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl volume import db db.tar
+  gunzip < uploads.tar.gz | swarmctl volume import --replace uploads -
+
+A task that waits for a volume with this name then starts on this node.")]
+pub struct Import {
+    /// Volume name
+    #[arg(value_name = "VOLUME")]
+    name: String,
+    /// Archive file, or - for standard input
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Replace the files of an existing volume
+    #[arg(long)]
+    replace: bool,
+}
+
+impl Import {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let upload = Upload::open(&self.file).await?;
+        let connection = host.connect().await?;
+        let volumes = connection.volumes()?;
+        let progress = Progress::new();
+        let activity = format!("importing volume {}", self.name);
+        let to_request = |chunk: Option<Bytes>| match chunk {
+            // `Upload::run` passes `None` for the first request, which names the volume.
+            None => ImportVolumeRequest {
+                name: self.name.clone(),
+                replace: self.replace,
+                chunk: vec![],
+            },
+            Some(chunk) => {
+                progress.count(&activity, chunk.len());
+                ImportVolumeRequest { chunk: chunk.into(), ..ImportVolumeRequest::default() }
+            }
+        };
+        upload.run(to_request, async |requests| volumes.import(requests).await).await?;
+        // Erases the progress line before other output follows.
+        drop(progress);
+        // An import also works on a worker, without a swarm and without a leader. The nodes cannot
+        // be listed then, so a failure only skips the warning.
+        let others = tokio::time::timeout(NODE_LIST_TIMEOUT, other_nodes(&connection)).await;
+        if let Ok(Ok(others)) = others
+            && let Some(warning) = other_copy_warning(&self.name, &others)
+        {
+            output::note(warning);
+        }
+        Ok(output::line(&self.name)?)
+    }
+}
+
+/// All nodes but the one that has received the archive.
+async fn other_nodes(connection: &Connection) -> Result<Vec<Node>, Error> {
+    // The key `self` selects the node that receives the request.
+    let key = connection.node().unwrap_or("self").to_owned();
+    let response = connection.control().get_node(GetNodeRequest { key }).await?;
+    let own_id = response.into_view()?.node.id;
+    let mut nodes = node::nodes(connection).await?;
+    nodes.retain(|node| node.id != own_id);
+    Ok(nodes)
+}
+
+/// A warning if another node has a volume with this name, because the tasks there keep using that
+/// copy. Nodes that are down are ignored: their tasks use the imported volume instead.
+fn other_copy_warning(name: &str, others: &[Node]) -> Option<String> {
+    let holder = others.iter().find(|node| {
+        let mut volumes = node.description.iter().flat_map(|description| &description.volumes);
+        node.status.state != NodeState::Down
+            && volumes.any(|volume| volume.name == name && !volume.is_shared)
+    });
+    let hostname = holder?.hostname();
+    Some(format!(
+        "warning: node {hostname} also has a volume {name}, and tasks there keep using it. To \
+         restore that one, stop them and import with --node {hostname} --replace. If the node is \
+         lost and its task still waits when it is down, repeat this import with --replace."
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use types::node::NodeVolume;
+
+    use super::*;
+
+    #[test]
+    fn copy_on_another_node_is_named_unless_that_is_down() {
+        for (name, state, warns) in [
+            ("db", NodeState::Ready, true),
+            ("db", NodeState::Unknown, true),
+            ("db", NodeState::Down, false),
+            ("other", NodeState::Ready, false),
+        ] {
+            let mut node = types::testing::node(4);
+            node.status.state = state;
+            node.description.as_mut().unwrap().volumes =
+                vec![NodeVolume { name: name.to_owned(), ..NodeVolume::default() }];
+            let warning = other_copy_warning("db", &[node]);
+            assert_eq!(warning.is_some(), warns, "{name} {state}");
+            assert!(warning.is_none_or(|text| text.contains("--node n4 --replace")));
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! `swarmctl volume rm`
+
+use clap::Args;
+use ctl_client::connection::connect::Host;
+use ctl_client::error::Error;
+use ctl_client::output;
+use proto::daemon::RemoveVolumeRequest;
+
+/// Remove one or more volumes, with their data
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl volume rm db
+  swarmctl volume rm --force db cache")]
+pub struct Rm {
+    /// Volume name
+    #[arg(required = true, value_name = "VOLUME")]
+    volumes: Vec<String>,
+    /// Do not error if the volume does not exist
+    #[arg(short, long)]
+    force: bool,
+}
+
+impl Rm {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let volumes = host.connect().await?.volumes()?;
+        let mut errors = vec![];
+        for name in self.volumes {
+            let request = RemoveVolumeRequest { name: name.clone() };
+            match volumes.remove(request).await {
+                Ok(_) => output::line(name)?,
+                Err(status) if self.force && status.code() == tonic::Code::NotFound => {}
+                Err(status) => errors.push(status.into()),
+            }
+        }
+        Error::join(errors)
+    }
+}

@@ -1,5 +1,5 @@
-//! What the commands of `swarmctl` share: connections, errors, flags, output, and the requests that
-//! commands of several crates make.
+//! The parts that the commands of `swarmctl` share: connections, errors, flags, output, and the
+//! requests that commands of several crates make.
 
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 

@@ -12,7 +12,6 @@
 //! bridge, 0.0.0.0, destination MAC     port, with the bit `TO_PEER` for a container
 //! ```
 
-mod bpf;
 mod program;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -94,11 +93,11 @@ impl Loaded {
     fn new() -> io::Result<Self> {
         let table = bpf::Map::hash::<Key>(ENTRIES_MAX)?;
         let slot = bpf::Map::for_one_program()?;
-        let forwarding = bpf::load(&program::forward(&table))?;
+        let forwarding = bpf::load_classifier(&program::forward(&table))?;
         slot.insert(&0_u32.to_ne_bytes(), forwarding.as_raw_fd().cast_unsigned())?;
         Ok(Self {
             table,
-            entry_point: bpf::load(&program::jump_to(&slot))?,
+            entry_point: bpf::load_classifier(&program::jump_to(&slot))?,
             _slot: slot,
             socket: Socket::open()?,
             entries: Entries::new(),

@@ -1,7 +1,7 @@
 //! System calls that `std` and `rustix` lack, and small wrappers that several modules share.
 #![allow(unsafe_code, reason = "raw system calls are kept in this module")]
 
-use std::ffi::{CStr, CString, c_void};
+use std::ffi::{CStr, CString};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -504,60 +504,4 @@ pub(crate) fn release_unused_memory() {
     let start = std::ptr::without_provenance_mut(end - STACK_BYTES);
     // SAFETY: no frame uses these pages. The kernel maps nothing directly below the main stack.
     unsafe { libc::madvise(start, STACK_BYTES, libc::MADV_DONTNEED) };
-}
-
-/// Loads a device program and attaches it to a version 2 cgroup until the cgroup is removed.
-/// `instructions` is an eBPF program of 8-byte instructions.
-pub(crate) fn attach_device_program(
-    cgroup: impl AsFd,
-    instructions: &[u64],
-) -> rustix::io::Result<()> {
-    const PROG_LOAD: libc::c_long = 5;
-    const PROG_ATTACH: libc::c_long = 8;
-    const TYPE_CGROUP_DEVICE: u32 = 15;
-    const ATTACH_CGROUP_DEVICE: u32 = 6;
-    const ALLOW_MULTI: u32 = 2;
-    #[repr(C)]
-    struct Load {
-        program_type: u32,
-        instruction_count: u32,
-        instructions: *const c_void,
-        license: *const libc::c_char,
-        // The rest of the kernel's structure: log level and buffer, flags and later additions.
-        rest: [u64; 12],
-    }
-    #[repr(C)]
-    struct Attach {
-        target: i32,
-        program: i32,
-        attach_type: u32,
-        flags: u32,
-        rest: [u64; 4],
-    }
-    let load = Load {
-        program_type: TYPE_CGROUP_DEVICE,
-        instruction_count: u32::try_from(instructions.len()).map_err(|_| Errno::INVAL)?,
-        instructions: instructions.as_ptr().cast(),
-        // The kernel requires a license, but only checks it for helpers, and none is called.
-        license: c"Apache-2.0".as_ptr(),
-        rest: [0; 12],
-    };
-    // SAFETY: the pointers in `load` are valid for the call, and the size given is the structure's.
-    let program = unsafe {
-        let program =
-            check(libc::syscall(libc::SYS_bpf, PROG_LOAD, &raw const load, size_of::<Load>()))?;
-        OwnedFd::from_raw_fd(i32::try_from(program).map_err(|_| Errno::RANGE)?)
-    };
-    let attach = Attach {
-        target: cgroup.as_fd().as_raw_fd(),
-        program: program.as_raw_fd(),
-        attach_type: ATTACH_CGROUP_DEVICE,
-        flags: ALLOW_MULTI,
-        rest: [0; 4],
-    };
-    // SAFETY: both descriptors are open, and the size given is the structure's.
-    check(unsafe {
-        libc::syscall(libc::SYS_bpf, PROG_ATTACH, &raw const attach, size_of::<Attach>())
-    })
-    .map(drop)
 }

@@ -3,7 +3,7 @@
 //! Functions take their arguments in the registers 1 to 5 and return in register 0. They keep the
 //! registers from 6. A program starts with its `struct __sk_buff` in register 1.
 
-use super::bpf::{Instruction, Map};
+use bpf::{Instruction, Map};
 
 // Registers.
 const RESULT: u8 = 0;
@@ -124,14 +124,7 @@ struct Program {
 
 impl Program {
     fn add(&mut self, code: u8, target: u8, source: u8, offset: i16, number: i32) {
-        let registers = if cfg!(target_endian = "little") {
-            target | source << 4
-        } else {
-            target << 4 | source
-        };
-        let [o0, o1] = offset.to_ne_bytes();
-        let [n0, n1, n2, n3] = number.to_ne_bytes();
-        self.instructions.push([code, registers, o0, o1, n0, n1, n2, n3]);
+        self.instructions.push(Instruction::new(code, target, source, offset, number));
     }
 
     fn load_map(&mut self, target: u8, map: &Map) {
@@ -173,7 +166,7 @@ impl Program {
         let end = self.instructions.len();
         for &jump in &self.jumps {
             let distance = i16::try_from(end - jump - 1).expect("the programs are short");
-            self.instructions[jump][2..4].copy_from_slice(&distance.to_ne_bytes());
+            self.instructions[jump].offset = distance;
         }
         self.add(MOVE_NUMBER, RESULT, 0, 0, TC_ACT_UNSPEC);
         self.add(EXIT, 0, 0, 0, 0);

@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use bpf::Instruction;
+
 use crate::spec::{DeviceKind, DeviceRule};
 
 // Registers of the eBPF program. The kernel defines the meaning of the first two.
@@ -66,13 +68,14 @@ pub(super) fn rules(container_rules: &[DeviceRule]) -> impl Iterator<Item = &Dev
 
 /// The rules as an eBPF program for cgroup v2. For each access, the kernel passes it three 32-bit
 /// words: kind (low half) and access (high half), major number, and minor number.
-pub(super) fn program(container_rules: &[DeviceRule]) -> Vec<u64> {
-    let load_word = |to: u8, index: u16| instruction(LOAD_WORD, to, CONTEXT, index * 4, 0);
-    let operation = |code: u8, to: u8, value: u32| instruction(code, to, 0, 0, value);
-    let exit_with = |result: u32| [operation(MOVE_VALUE, RESULT, result), u64::from(EXIT)];
+pub(super) fn program(container_rules: &[DeviceRule]) -> Vec<Instruction> {
+    let load_word = |to: u8, index: i16| Instruction::new(LOAD_WORD, to, CONTEXT, index * 4, 0);
+    let operation =
+        |code: u8, to: u8, value: u32| Instruction::new(code, to, 0, 0, value.cast_signed());
+    let exit_with = |result: u32| [operation(MOVE_VALUE, RESULT, result), operation(EXIT, 0, 0)];
     let mut program = vec![
         load_word(KIND, 0),
-        instruction(MOVE, ACCESS, KIND, 0, 0),
+        Instruction::new(MOVE, ACCESS, KIND, 0, 0),
         operation(AND_VALUE, KIND, 0xffff),
         operation(SHIFT_RIGHT_VALUE, ACCESS, 16),
         load_word(MAJOR, 1),
@@ -91,8 +94,8 @@ pub(super) fn program(container_rules: &[DeviceRule]) -> Vec<u64> {
         checks.extend(rule.minor.map(|minor| (JUMP_NOT_EQUAL, MINOR, minor)));
         let rule_length = checks.len() + permit.len();
         for (index, (code, register, value)) in checks.into_iter().enumerate() {
-            let to_next_rule = u16::try_from(rule_length - index - 1).expect("4 checks at most");
-            program.push(instruction(code, register, 0, to_next_rule, value));
+            let to_next_rule = i16::try_from(rule_length - index - 1).expect("4 checks at most");
+            program.push(Instruction::new(code, register, 0, to_next_rule, value.cast_signed()));
         }
         program.extend(permit);
     }
@@ -119,33 +122,23 @@ fn kind_code(kind: DeviceKind) -> u32 {
     }
 }
 
-/// Encodes an instruction for little-endian machines. `to` and `from` are registers; 0 if unused.
-fn instruction(code: u8, to: u8, from: u8, offset: u16, value: u32) -> u64 {
-    u64::from(code)
-        | u64::from(to) << 8
-        | u64::from(from) << 12
-        | u64::from(offset) << 16
-        | u64::from(value) << 32
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     /// Interprets the program like the kernel, which has eleven registers, and returns its result.
-    fn run(program: &[u64], kind: u32, access: u32, major: u32, minor: u32) -> u64 {
+    fn run(program: &[Instruction], kind: u32, access: u32, major: u32, minor: u32) -> u64 {
         let context = [kind | access << 16, major, minor];
         let mut registers = [0u64; 11];
         let mut next_index = 0usize;
         loop {
-            let word = program[next_index];
-            let code = (word & 0xff) as u8;
-            let to = (word >> 8 & 0xf) as usize;
-            let from = (word >> 12 & 0xf) as usize;
-            let offset = (word >> 16 & 0xffff) as usize;
-            let value = word >> 32;
+            let instruction = program[next_index];
+            let to = usize::from(instruction.target());
+            let from = usize::from(instruction.source());
+            let offset = usize::try_from(instruction.offset).unwrap();
+            let value = u64::try_from(instruction.number).unwrap();
             next_index += 1;
-            match code {
+            match instruction.code {
                 LOAD_WORD => registers[to] = u64::from(context[offset / 4]),
                 MOVE => registers[to] = registers[from],
                 MOVE_VALUE => registers[to] = value,

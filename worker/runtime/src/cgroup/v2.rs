@@ -7,7 +7,6 @@ use super::hierarchy::Hierarchy;
 use super::{Cgroup, CgroupDir, Unsupported, device};
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::spec::{IoKind, Resources};
-use crate::syscall;
 
 /// Control files with a line for each block device, and the value that removes such a line.
 pub(super) const DISK_RESETS: &[(&str, &str)] = &[
@@ -65,7 +64,7 @@ pub(super) fn enable_controllers(
 
 pub(super) fn limit_devices(cgroup: &Cgroup, resources: &Resources) -> Result<()> {
     let Some(dir) = cgroup.dirs.first() else { return Ok(()) };
-    syscall::attach_device_program(&dir.fd, &device::program(&resources.devices))
+    bpf::limit_devices(&dir.fd, &device::program(&resources.devices))
         .during(Step::Cgroup, "device program")
 }
 

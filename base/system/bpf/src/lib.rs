@@ -1,23 +1,59 @@
-//! The few commands of bpf(2) that the shortcut needs. The numbers are those of `linux/bpf.h`.
+//! The few commands of bpf(2) that swarm needs, for the devices of containers and for the shortcut
+//! of overlay networks. The numbers are those of `linux/bpf.h`.
+//!
+//! Each command passes only the start of `union bpf_attr`. The kernel takes the rest as zero.
 #![allow(unsafe_code, reason = "rustix has no wrapper for bpf(2)")]
 
 use std::io;
-use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
 
 const MAP_CREATE: u32 = 0;
 const MAP_UPDATE_ELEM: u32 = 2;
 const MAP_DELETE_ELEM: u32 = 3;
 const PROG_LOAD: u32 = 5;
+const PROG_ATTACH: u32 = 8;
 const MAP_TYPE_HASH: u32 = 1;
 const MAP_TYPE_PROG_ARRAY: u32 = 3;
 const F_NO_PREALLOC: u32 = 1;
+const F_ALLOW_MULTI: u32 = 2;
 const PROG_TYPE_SCHED_CLS: u32 = 3;
+const PROG_TYPE_CGROUP_DEVICE: u32 = 15;
+const ATTACH_CGROUP_DEVICE: u32 = 6;
 const VALUE_BYTES: u32 = 4;
 
-pub(super) type Instruction = [u8; 8];
+/// An instruction in the encoding of RFC 9669, as `struct bpf_insn`.
+#[derive(Clone, Copy, Debug)]
+#[repr(C)]
+pub struct Instruction {
+    pub code: u8,
+    registers: u8,
+    pub offset: i16,
+    pub number: i32,
+}
+
+impl Instruction {
+    /// The two registers share a byte, in an order that depends on the machine.
+    const TARGET_SHIFT: u8 = if cfg!(target_endian = "little") { 0 } else { 4 };
+    const SOURCE_SHIFT: u8 = 4 - Self::TARGET_SHIFT;
+
+    /// `target` and `source` are registers. Operands that the operation does not use are 0.
+    #[must_use]
+    pub fn new(code: u8, target: u8, source: u8, offset: i16, number: i32) -> Self {
+        let registers = target << Self::TARGET_SHIFT | source << Self::SOURCE_SHIFT;
+        Self { code, registers, offset, number }
+    }
+
+    pub fn target(self) -> u8 {
+        self.registers >> Self::TARGET_SHIFT & 0xf
+    }
+
+    pub fn source(self) -> u8 {
+        self.registers >> Self::SOURCE_SHIFT & 0xf
+    }
+}
 
 /// A map in the kernel, whose values are 32-bit numbers.
-pub(super) struct Map {
+pub struct Map {
     descriptor: OwnedFd,
     key_bytes: usize,
 }
@@ -32,12 +68,12 @@ struct Element {
 }
 
 impl Map {
-    pub(super) fn hash<Key>(entries_max: u32) -> io::Result<Self> {
+    pub fn hash<Key>(entries_max: u32) -> io::Result<Self> {
         Self::create(MAP_TYPE_HASH, size_of::<Key>(), entries_max, F_NO_PREALLOC)
     }
 
     /// Its key is the number 0, and its value the descriptor of a program.
-    pub(super) fn for_one_program() -> io::Result<Self> {
+    pub fn for_one_program() -> io::Result<Self> {
         Self::create(MAP_TYPE_PROG_ARRAY, size_of::<u32>(), 1, 0)
     }
 
@@ -49,15 +85,15 @@ impl Map {
         Ok(Self { descriptor, key_bytes })
     }
 
-    pub(super) fn descriptor(&self) -> RawFd {
+    pub fn descriptor(&self) -> RawFd {
         self.descriptor.as_raw_fd()
     }
 
-    pub(super) fn insert(&self, key: &[u8], value: u32) -> io::Result<()> {
+    pub fn insert(&self, key: &[u8], value: u32) -> io::Result<()> {
         self.change(MAP_UPDATE_ELEM, key, Some(&value))
     }
 
-    pub(super) fn remove(&self, key: &[u8]) -> io::Result<()> {
+    pub fn remove(&self, key: &[u8]) -> io::Result<()> {
         self.change(MAP_DELETE_ELEM, key, None)
     }
 
@@ -72,7 +108,31 @@ impl Map {
 }
 
 /// Loads a program for traffic control, which the kernel verifies.
-pub(super) fn load(program: &[Instruction]) -> io::Result<OwnedFd> {
+pub fn load_classifier(program: &[Instruction]) -> io::Result<OwnedFd> {
+    load(PROG_TYPE_SCHED_CLS, program)
+}
+
+/// Lets a program decide on each access to a device in a cgroup of version 2, until that is removed.
+pub fn limit_devices(cgroup: impl AsFd, program: &[Instruction]) -> io::Result<()> {
+    #[repr(C)]
+    struct Attach {
+        target: RawFd,
+        program: RawFd,
+        kind: u32,
+        flags: u32,
+    }
+    let loaded = load(PROG_TYPE_CGROUP_DEVICE, program)?;
+    let arguments = Attach {
+        target: cgroup.as_fd().as_raw_fd(),
+        program: loaded.as_raw_fd(),
+        kind: ATTACH_CGROUP_DEVICE,
+        flags: F_ALLOW_MULTI,
+    };
+    // SAFETY: the arguments contain no pointers.
+    unsafe { call(PROG_ATTACH, &arguments) }.map(drop)
+}
+
+fn load(kind: u32, program: &[Instruction]) -> io::Result<OwnedFd> {
     #[repr(C)]
     struct Load {
         kind: u32,
@@ -81,10 +141,11 @@ pub(super) fn load(program: &[Instruction]) -> io::Result<OwnedFd> {
         license: u64,
     }
     let arguments = Load {
-        kind: PROG_TYPE_SCHED_CLS,
+        kind,
         count: u32::try_from(program.len()).map_err(io::Error::other)?,
         instructions: program.as_ptr() as u64,
-        license: c"".as_ptr() as u64,
+        // The kernel only checks the license for functions that these programs do not call.
+        license: c"Apache-2.0".as_ptr() as u64,
     };
     // SAFETY: the kernel only reads the program and the text, and the result is a new descriptor.
     Ok(unsafe { OwnedFd::from_raw_fd(call(PROG_LOAD, &arguments)?) })

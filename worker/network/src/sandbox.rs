@@ -274,8 +274,7 @@ fn free_name(prefix: &str, others: &[Interface]) -> String {
 fn free_port(task: TaskId, others: &[Interface]) -> LinkName {
     let mut ports = (0..=others.len()).map(|number| LinkName::port(task, number));
     let is_free = |port: &LinkName| others.iter().all(|other| other.port() != Some(port));
-    // `LinkName::port` has only 36 names per task. Beyond them, a name in use is returned.
-    ports.find(is_free).unwrap_or_else(|| LinkName::port(task, others.len()))
+    ports.find(is_free).expect("there are more names than interfaces")
 }
 
 /// The outbound interface; `None` if the container has no addresses on the outbound bridge.

@@ -92,9 +92,12 @@ impl LinkName {
     /// The bridge port that is the host side of a task's interface with this number.
     #[must_use]
     pub fn port(task: TaskId, number: usize) -> Self {
-        // The name has room for one base-36 digit, so names repeat after 36 interfaces.
-        let digit = char::from_digit(number as u32 % 36, 36).unwrap_or('z');
-        Self::from(format!("{LINK_PREFIX}{digit}{}", tail(task.as_str())))
+        // The number is decimal, because rules recognize other links by a letter at its place. A
+        // number with several digits shortens the ID, and a hyphen shows where it ends.
+        let separator = if number < 10 { "" } else { "-" };
+        let start = format!("{LINK_PREFIX}{number}{separator}");
+        let surplus = (start.len() + TAIL_LENGTH).saturating_sub(NAME_BYTES_MAX);
+        Self::from(start + &tail(task.as_str())[surplus.min(TAIL_LENGTH)..])
     }
 
     /// Any given name, such as that of a link that the kernel has reported.
@@ -128,6 +131,9 @@ impl LinkName {
         self.text.starts_with(LINK_PREFIX)
     }
 }
+
+/// The limit of Linux: `IFNAMSIZ` without the final zero.
+const NAME_BYTES_MAX: usize = 15;
 
 /// With this many characters of an ID, the names of links fit into 15 bytes.
 const TAIL_LENGTH: usize = 10;
@@ -278,5 +284,22 @@ impl BridgePort {
 
     pub(crate) fn is_tunnel(&self) -> bool {
         self.suppresses_discovery
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ports_have_distinct_names_that_no_bridge_has() {
+        let mut names = BTreeSet::new();
+        for task in [0, 1].map(TaskId::from_number) {
+            for name in (0..2000).map(|number| LinkName::port(task, number)) {
+                assert!(name.as_str().len() <= NAME_BYTES_MAX, "{name}");
+                assert!(!name.is_overlay() && !name.is_local_bridge(), "{name}");
+                assert!(names.insert(name.clone()), "{name} is repeated");
+            }
+        }
     }
 }

@@ -72,6 +72,24 @@ async fn overlay_connects_nodes_over_ipv6() {
 }
 
 #[tokio::test]
+async fn task_is_reachable_on_as_many_networks_as_a_service_may_have() {
+    if !has_namespaces() {
+        return;
+    }
+    let mut lab = Lab::with_nodes(1, Underlay::Ipv4);
+    let addresses: Vec<_> = (0..64).map(|number| format!("10.1.{number}.5/24")).collect();
+    let mut attachments = Vec::new();
+    for (number, address) in addresses.iter().enumerate() {
+        attachments.push((lab.add_overlay(&[&format!("10.1.{number}.0/24")]), address.as_str()));
+    }
+    let server = lab.run_task(0, &attachments).await;
+    let (last_network, _) = attachments[63];
+    let client = lab.run_task(0, &[(last_network, "10.1.63.6/24")]).await;
+    lab.await_all_converged().await;
+    assert_reaches(&lab, client, server, "10.1.63.5");
+}
+
+#[tokio::test]
 async fn subnets_are_connected_and_networks_isolated() {
     if !has_namespaces() {
         return;

@@ -75,7 +75,11 @@ impl Dispatcher {
             self.set_leadership(Some(leadership.clone()));
             loops.spawn(copy_planner.run(leadership.clone(), planner_watch));
             let leading = lead(&leadership, watch, &monitor);
-            shutdown.run_until_cancelled(leading).await;
+            tokio::select! {
+                biased;
+                _ = shutdown.run_until_cancelled(leading) => {}
+                () = pass_on_panics(&mut loops) => {}
+            }
         }
         // Dropping the guard ends all sessions. The writer must run until they have finished.
         drop(guard);
@@ -129,6 +133,14 @@ impl Drop for LeadershipGuard<'_> {
         self.dispatcher.set_leadership(None);
         self.leadership.ended.cancel();
     }
+}
+
+/// Panics when one of the loops does, and never returns.
+async fn pass_on_panics(loops: &mut JoinSet<()>) {
+    while let Some(ended) = loops.join_next().await {
+        background::joined(ended);
+    }
+    std::future::pending().await
 }
 
 /// Sessions end with their leader, so a new one marks ready nodes as unknown until they register.

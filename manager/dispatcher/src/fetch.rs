@@ -64,26 +64,44 @@ impl Fetches {
         if self.calls.contains_key(&key) {
             return;
         }
-        // Frees the spawned calls that have ended. They have left their results in `results`.
-        while self.running.try_join_next().is_some() {}
         let drivers = self.drivers.clone();
+        let fetch = Arc::new(make_fetch());
+        self.repeat(key, fetch.task, move || {
+            let drivers = drivers.clone();
+            let fetch = fetch.clone();
+            async move {
+                let plain = secret_driver::call(&drivers, &fetch.driver, &fetch.request).await?;
+                fetch.seal_key.seal(&key.context(), plain).map_err(|error| error.to_string())
+            }
+        });
+    }
+
+    /// Repeats an attempt until it succeeds. A panic is a failure, which the task then shows.
+    fn repeat<Attempt: Future<Output = FetchResult> + Send>(
+        &mut self,
+        key: ContentKey,
+        task: TaskId,
+        mut attempt: impl FnMut() -> Attempt + Send + 'static,
+    ) {
+        // Frees the spawned calls that have ended. They have left their results in `results`.
+        while let Some(ended) = self.running.try_join_next() {
+            background::joined(ended);
+        }
         let mailbox = self.mailbox.clone();
         let results = self.results.clone();
-        let fetch = make_fetch();
         let handle = self.running.spawn(async move {
             let mut backoff = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
             loop {
-                let content = secret_driver::call(&drivers, &fetch.driver, &fetch.request).await;
-                let sealed = content.and_then(|plain| {
-                    fetch.seal_key.seal(&key.context(), plain).map_err(|error| error.to_string())
+                let sealed = background::caught(attempt()).await.unwrap_or_else(|| {
+                    Err("the call of the secret driver panicked: see the leader's log".to_owned())
                 });
                 let is_done = sealed.is_ok();
                 if let Err(problem) = &sealed {
-                    tracing::warn!(task = %fetch.task, error = problem, "failed to fetch secret from driver");
+                    tracing::warn!(%task, error = problem, "failed to fetch secret from driver");
                 }
                 results.lock().insert(key, sealed);
                 mailbox.mark(|dirty| {
-                    dirty.tasks.insert(fetch.task);
+                    dirty.tasks.insert(task);
                 });
                 if is_done {
                     return;
@@ -104,5 +122,37 @@ impl Fetches {
             is_wanted
         });
         self.results.lock().retain(|key, _| wanted.contains(key));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Instant;
+    use tokio_util::sync::CancellationToken;
+    use types::SecretId;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn call_that_panics_is_reported_and_repeated() {
+        let mailbox = Arc::new(Mailbox::new(&CancellationToken::new()));
+        let mut fetches = Fetches::new(Arc::default(), mailbox.clone());
+        let task = TaskId::from_number(1);
+        let key = ContentKey { id: SecretId::from_number(1).into(), version: 1, task: Some(task) };
+        let mut attempts = 0;
+        fetches.repeat(key, task, move || {
+            attempts += 1;
+            async move {
+                assert!(attempts > 1, "the first attempt panics on purpose");
+                Ok(vec![7])
+            }
+        });
+        let mut next_result = async || {
+            let notified = tokio::time::timeout(RETRY_PAUSE_MAX, mailbox.next(Instant::now()));
+            assert!(notified.await.unwrap().tasks.contains(&task));
+            fetches.take_result(&key).unwrap()
+        };
+        assert!(next_result().await.unwrap_err().contains("panicked"));
+        assert_eq!(next_result().await, Ok(vec![7]));
     }
 }

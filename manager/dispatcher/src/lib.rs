@@ -10,6 +10,9 @@
 //! | waits until nodes have removed stopping tasks | `stops` | with their confirmations, a time limit or the session |
 //! | one per session | `session` | with its stream, a newer session, expiry or `run` |
 //!
+//! A panic in the call of a secret driver is a failed call. Any other panic in a session ends that
+//! session, and its node registers again. The panics of the other tasks continue in `run`.
+//!
 //! Writes use a bounded queue. A commit only notes in the mailbox of a session which objects have
 //! changed; the session then reads their current state.
 

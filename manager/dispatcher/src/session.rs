@@ -149,7 +149,9 @@ impl Session {
         let end = tokio::select! {
             biased;
             status = mailbox.ended() => End::Closed(status),
-            end = self.serve(&mut incoming) => end,
+            end = background::caught(self.serve(&mut incoming)) => {
+                end.unwrap_or_else(|| End::Closed(Status::internal("the session panicked")))
+            }
         };
         let now = Instant::now();
         let limits = self.leadership.limits();
@@ -201,6 +203,10 @@ impl Session {
                 dirty = mailbox.next(self.next_endpoints_at) => self.send_changes(dirty).await,
                 released = self.stops.released() => {
                     self.send_changes(Dirty { released, ..Dirty::default() }).await
+                }
+                Some(ended) = self.attaching.join_next() => {
+                    background::joined(ended);
+                    Ok(())
                 }
                 () = self.network_checks.due() => self.continue_check().await,
                 done = statuses_stored(&mut self.statuses) => self.acknowledge_statuses(done).await,

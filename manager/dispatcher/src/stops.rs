@@ -117,9 +117,9 @@ impl HeldStops {
 
     /// Waits for tasks that may stop now. Cancel safe.
     pub(crate) async fn released(&mut self) -> BTreeSet<TaskId> {
-        // The waits neither panic nor are aborted, so each one returns its tasks.
+        // The waits are never aborted, so each one returns its tasks.
         let Some(tasks) = self.waits.join_next().await else { return std::future::pending().await };
-        let tasks = tasks.unwrap_or_default().into_iter();
+        let tasks = background::joined(tasks).unwrap_or_default().into_iter();
         tasks.filter(|task| self.tasks.remove(task)).collect()
     }
 }

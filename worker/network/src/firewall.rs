@@ -13,6 +13,7 @@ mod iptables;
 
 use std::collections::BTreeSet;
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
@@ -54,7 +55,12 @@ impl Admission {
         let (named_interfaces, interface_updates) = watch::channel(named_interfaces);
         let builder = std::thread::Builder::new().name("firewall".to_owned());
         builder.spawn(move || match integration {
-            FirewallIntegration::On => keep_admitted(&wake_ups, &interface_updates),
+            FirewallIntegration::On => {
+                let mut in_firewalld = BTreeSet::new();
+                keep_admitted(&wake_ups, &interface_updates, |interfaces| {
+                    admit(interfaces, &mut in_firewalld)
+                });
+            }
             FirewallIntegration::Off => withdraw(),
         })?;
         Ok(Self { named_interfaces, wake })
@@ -76,13 +82,20 @@ impl Admission {
     }
 }
 
-fn keep_admitted(wake_ups: &Receiver<()>, named_interfaces: &watch::Receiver<BTreeSet<String>>) {
+/// Calls `admit` after each wake-up and each failure. A panic counts as a failure: `admit` reads the
+/// output of other programs, which a restart of the daemon would not change.
+fn keep_admitted(
+    wake_ups: &Receiver<()>,
+    named_interfaces: &watch::Receiver<BTreeSet<String>>,
+    mut admit: impl FnMut(&BTreeSet<String>) -> io::Result<()>,
+) {
     let mut retry_delay = None;
-    let mut in_firewalld = BTreeSet::new();
     loop {
         let start = Instant::now();
         let interfaces = interface_patterns(&named_interfaces.borrow());
-        retry_delay = match (admit(&interfaces, &mut in_firewalld), retry_delay) {
+        let admitted = catch_unwind(AssertUnwindSafe(|| admit(&interfaces)))
+            .unwrap_or_else(|_| Err(io::Error::other("the attempt panicked")));
+        retry_delay = match (admitted, retry_delay) {
             (Ok(()), _) => None,
             (Err(_), Some(delay)) => Some(CHECK_INTERVAL.min(delay * 2)),
             // Only the first of a series of failures is logged.
@@ -243,6 +256,21 @@ fn contains_port(range: &str, port: u16) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn admission_is_repeated_after_a_panic() {
+        let (wake, wake_ups) = sync_channel(1);
+        let (_interfaces, interface_updates) = watch::channel(BTreeSet::new());
+        let mut handle = Some(wake);
+        let mut attempts = 0;
+        keep_admitted(&wake_ups, &interface_updates, |_| {
+            attempts += 1;
+            assert!(attempts > 1, "the first attempt panics on purpose");
+            drop(handle.take()); // This ends the loop.
+            Ok(())
+        });
+        assert_eq!(attempts, 2);
+    }
 
     #[test]
     fn names_of_bridges_never_become_patterns_or_options() {

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use proto::raft as pb;
+use proto::raft::refusal::{FailedCall, Reason, Values, Voters};
 
 /// An error from a `Dialer` or a `StateMachine`, which the user of this crate implements.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -104,10 +105,9 @@ impl Error {
         }
     }
 
-    /// Converts the error for another member, which receives only its kind and its text. Refusals
-    /// that name another leader are not errors of this type: the module `propose` creates them.
+    /// Converts the error for another member. Refusals that name another leader are not errors of
+    /// this type: the module `propose` creates them.
     pub(crate) fn to_refusal(&self) -> pb::Refusal {
-        use pb::refusal::Reason;
         let reason = match self {
             Self::NoLeader => Reason::NoLeader,
             Self::Indeterminate { .. } => Reason::Indeterminate,
@@ -130,29 +130,65 @@ impl Error {
             | Self::Options { .. }
             | Self::Refused { .. } => Reason::Unspecified,
         };
-        pb::Refusal { reason: reason.into(), detail: self.to_string(), leader: None }
+        let values = match self {
+            &Self::QuorumLoss { reachable, quorum, .. } => {
+                Some(Values::Voters(Voters { reachable: reachable as u64, quorum: quorum as u64 }))
+            }
+            Self::Unreachable { addr, reason } => {
+                Some(Values::FailedCall(FailedCall { addr: addr.clone(), error: reason.clone() }))
+            }
+            _ => None,
+        };
+        pb::Refusal { reason: reason.into(), detail: self.to_string(), leader: None, values }
     }
 
     /// Converts the error of another member. `subject` is the ID that was to be added or removed,
-    /// otherwise 0. Durations, counts and addresses are not transmitted, so they are zero or empty.
-    /// The caller sets the time that it has waited itself, with [`Self::with_waited`].
+    /// otherwise 0. The caller sets the time that it has waited itself, with [`Self::with_waited`].
     pub(crate) fn from_refusal(refusal: pb::Refusal, subject: u64) -> Self {
-        use pb::refusal::Reason;
-        match refusal.reason() {
-            Reason::NoLeader | Reason::NotLeader => Self::NoLeader,
-            Reason::Indeterminate => Self::Indeterminate { waited_ms: 0 },
-            Reason::Timeout => Self::Timeout { what: "the leader", waited_ms: 0 },
-            Reason::MemberRemoved => Self::MemberRemoved { id: subject },
-            Reason::LastMember => Self::LastMember { id: subject },
-            Reason::QuorumLoss => Self::QuorumLoss { id: subject, reachable: 0, quorum: 0 },
-            Reason::UnknownMember => Self::UnknownMember { id: subject },
-            Reason::Unreachable => {
-                Self::Unreachable { addr: String::new(), reason: refusal.detail }
+        match (refusal.reason(), refusal.values) {
+            (Reason::NoLeader | Reason::NotLeader, _) => Self::NoLeader,
+            (Reason::Indeterminate, _) => Self::Indeterminate { waited_ms: 0 },
+            (Reason::Timeout, _) => Self::Timeout { what: "the leader", waited_ms: 0 },
+            (Reason::MemberRemoved, _) => Self::MemberRemoved { id: subject },
+            (Reason::LastMember, _) => Self::LastMember { id: subject },
+            (Reason::UnknownMember, _) => Self::UnknownMember { id: subject },
+            (Reason::QuorumLoss, Some(Values::Voters(voters))) => Self::QuorumLoss {
+                id: subject,
+                reachable: voters.reachable as usize,
+                quorum: voters.quorum as usize,
+            },
+            (Reason::Unreachable, Some(Values::FailedCall(call))) => {
+                Self::Unreachable { addr: call.addr, reason: call.error }
             }
-            // These lack their details, or describe the other member, so only the text is kept.
-            Reason::Unspecified | Reason::TooLarge | Reason::WrongMember | Reason::Stopped => {
-                Self::Refused { reason: refusal.detail }
-            }
+            // These lack their values, or describe the other member, so only the text is kept.
+            (
+                Reason::QuorumLoss
+                | Reason::Unreachable
+                | Reason::Unspecified
+                | Reason::TooLarge
+                | Reason::WrongMember
+                | Reason::Stopped,
+                _,
+            ) => Self::Refused { reason: refusal.detail },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn forwarded_errors_keep_their_values() {
+        let id = 7;
+        for error in [
+            Error::QuorumLoss { id, reachable: 1, quorum: 2 },
+            Error::Unreachable { addr: "m3:2377".to_owned(), reason: "refused".to_owned() },
+        ] {
+            let received = |refusal| Error::from_refusal(refusal, id).to_string();
+            assert_eq!(received(error.to_refusal()), error.to_string());
+            let of_older_member = pb::Refusal { values: None, ..error.to_refusal() };
+            assert_eq!(received(of_older_member), format!("rejected by the leader: {error}"));
         }
     }
 }

@@ -392,7 +392,7 @@ impl Inner {
         self.check_size(&data).map_err(|error| error.to_refusal())?;
         if let Err(error) = self.state_machine.check(&data) {
             let reason = pb::refusal::Reason::Unspecified.into();
-            return Err(pb::Refusal { reason, detail: error.to_string(), leader: None });
+            return Err(pb::Refusal { reason, detail: error.to_string(), ..Default::default() });
         }
         let _in_progress = self.proposals.token();
         if self.shutdown.is_cancelled() {
@@ -443,6 +443,7 @@ fn attempt_from_refusal<T>(refusal: pb::Refusal, leader: u64) -> Attempt<T> {
 fn refusal_from_error(error: CoreError) -> pb::Refusal {
     use pb::refusal::Reason;
     let refusal = |reason: Reason, detail: &str, leader: Option<Member>| pb::Refusal {
+        values: None,
         reason: reason.into(),
         detail: detail.to_owned(),
         leader: leader.map(|member| crate::transport::member_to_pb(member.id, &member.addr)),

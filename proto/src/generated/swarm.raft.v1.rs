@@ -196,9 +196,26 @@ pub struct Refusal {
     /// The leader, if the rejecting member knows it.
     #[prost(message, optional, tag = "3")]
     pub leader: ::core::option::Option<Member>,
+    /// The values in `detail`. Members before version 0.4 do not send them.
+    #[prost(oneof = "refusal::Values", tags = "4, 5")]
+    pub values: ::core::option::Option<refusal::Values>,
 }
 /// Nested message and enum types in `Refusal`.
 pub mod refusal {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Voters {
+        #[prost(uint64, tag = "1")]
+        pub reachable: u64,
+        #[prost(uint64, tag = "2")]
+        pub quorum: u64,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct FailedCall {
+        #[prost(string, tag = "1")]
+        pub addr: ::prost::alloc::string::String,
+        #[prost(string, tag = "2")]
+        pub error: ::prost::alloc::string::String,
+    }
     #[derive(
         Clone,
         Copy,
@@ -268,6 +285,16 @@ pub mod refusal {
                 _ => None,
             }
         }
+    }
+    /// The values in `detail`. Members before version 0.4 do not send them.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Values {
+        /// With QUORUM_LOSS.
+        #[prost(message, tag = "4")]
+        Voters(Voters),
+        /// With UNREACHABLE.
+        #[prost(message, tag = "5")]
+        FailedCall(FailedCall),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

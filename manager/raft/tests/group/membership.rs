@@ -94,7 +94,10 @@ fn removal_that_would_lose_quorum_is_rejected() {
         let survivor = &group.nodes[group.follower_of(leader)];
         // The remaining follower requests its own removal, so the error crosses the network.
         let refused = survivor.raft.remove_member(survivor.id()).await;
-        assert!(matches!(refused, Err(Error::QuorumLoss { .. })), "{refused:?}");
+        assert!(
+            matches!(refused, Err(Error::QuorumLoss { reachable: 1, quorum: 2, .. })),
+            "{refused:?}"
+        );
         group.nodes[leader].raft.remove_member(dead_id).await.unwrap();
     });
 }

@@ -1,27 +1,35 @@
 //! Warns a new node if its firewall blocks the other nodes.
 
 use proto::objects;
-use types::cluster::ClusterNetworkSpec;
 use types::host_check::Finding;
-use types::network::{ENCRYPTED_PORT, GOSSIP_PORT, IMAGE_PORT};
+use types::network::{DATA_PATH_PORT_DEFAULT, ENCRYPTED_PORT, GOSSIP_PORT, IMAGE_PORT};
 
 /// Placeholder for the addresses of the other nodes in the suggested firewall command.
 const NODES: &str = "NODES";
+
+/// The settings of a swarm that decide on which ports its nodes reach each other.
+#[derive(Clone, Copy)]
+pub(crate) struct NodeTraffic {
+    pub(crate) is_mesh: bool,
+    /// `None` if the manager is too old to name it. The default port is checked then.
+    pub(crate) data_path_port: Option<u16>,
+}
 
 /// Returns a warning if the firewall blocks ports that other nodes must reach. `manager_addr` is
 /// the address of this node if it is a manager.
 pub(crate) async fn warnings(
     manager_addr: Option<&str>,
-    network: &ClusterNetworkSpec,
+    traffic: NodeTraffic,
 ) -> Vec<objects::Finding> {
     let manager_port = manager_addr.and_then(|addr| addr.rsplit(':').next()?.parse().ok());
     let mut ports: Vec<String> =
         manager_port.iter().map(|port: &u16| format!("{port}/tcp")).collect();
-    if network.mesh {
+    if traffic.is_mesh {
         // All other traffic passes WireGuard, to whose port only managers must admit packets.
         ports.extend(manager_port.map(|_| format!("{ENCRYPTED_PORT}/udp")));
     } else {
-        let udp = [GOSSIP_PORT, network.data_path_port, ENCRYPTED_PORT];
+        let data_path_port = traffic.data_path_port.unwrap_or(DATA_PATH_PORT_DEFAULT);
+        let udp = [GOSSIP_PORT, data_path_port, ENCRYPTED_PORT];
         ports.push(format!("{IMAGE_PORT}/tcp"));
         ports.extend(udp.map(|port| format!("{port}/udp")));
     }

@@ -27,7 +27,6 @@ use transport::Tls;
 use transport::authorize::Policy;
 use transport::tls::CertificateStatus;
 use transport::unix::Access;
-use types::cluster::ClusterNetworkSpec;
 use types::node::Availability;
 use types::{ClusterSpec, NodeRole};
 
@@ -173,12 +172,14 @@ impl DaemonRpcs for DaemonService {
                 .map_err(|error| Status::invalid_argument(error.to_string()))?
                 .unwrap_or_default(),
         };
-        let network = init.spec.network.clone();
+        let traffic = closed_ports::NodeTraffic {
+            is_mesh: init.spec.network.mesh,
+            data_path_port: Some(init.spec.network.data_path_port),
+        };
         let membership = self.membership.clone();
         let initialized =
             self.membership.run_to_end(async move { membership.init(init).await }).await?;
-        let mut warnings =
-            closed_ports::warnings(Some(&initialized.advertise_addr), &network).await;
+        let mut warnings = closed_ports::warnings(Some(&initialized.advertise_addr), traffic).await;
         warnings.extend(initialized.warning.as_ref().map(Into::into));
         Ok(Response::new(InitResponse {
             warnings,
@@ -211,10 +212,7 @@ impl DaemonRpcs for DaemonService {
         let role = member.as_ref().map(|member| member.role).unwrap_or_default();
         let manager_addr =
             member.filter(|_| role == NodeRole::Manager).map(|member| member.advertise_addr);
-        // The node does not know the swarm's port of VXLAN yet, so it checks the default port.
-        // `swarmctl doctor` tests the actual one.
-        let network = ClusterNetworkSpec { mesh: joined.is_mesh, ..ClusterNetworkSpec::default() };
-        let mut warnings = closed_ports::warnings(manager_addr.as_deref(), &network).await;
+        let mut warnings = closed_ports::warnings(manager_addr.as_deref(), joined.traffic).await;
         warnings.extend(joined.warning.as_ref().map(Into::into));
         Ok(Response::new(JoinResponse {
             node_id: joined.node_id.to_string(),

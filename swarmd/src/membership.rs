@@ -14,6 +14,7 @@ use worker::Files;
 
 use crate::advertise::{self, Addresses, bind_listener, manager_port, resolve};
 use crate::certificate::{self, Issued, JOIN_TIMEOUT};
+use crate::closed_ports::NodeTraffic;
 use crate::environment::Environment;
 use crate::local_status::LocalNodeState;
 use crate::machine_identity::MachineIdentity;
@@ -69,7 +70,7 @@ pub struct Join {
 /// Result of joining a swarm.
 pub(crate) struct Joined {
     pub(crate) node_id: NodeId,
-    pub(crate) is_mesh: bool,
+    pub(crate) traffic: NodeTraffic,
     pub(crate) warning: Option<Finding>,
 }
 
@@ -305,7 +306,10 @@ impl Membership {
         self.wait_until_ready().await?;
         Ok(Joined {
             node_id,
-            is_mesh: response.is_mesh,
+            traffic: NodeTraffic {
+                is_mesh: response.is_mesh,
+                data_path_port: response.data_path_port.and_then(|port| port.try_into().ok()),
+            },
             warning: addresses.warning(&response, &machine),
         })
     }

@@ -255,6 +255,7 @@ impl Ca for Signer {
                 .map(|origin| source_address(origin).to_canonical().to_string())
                 .unwrap_or_default(),
             is_mesh: state.is_mesh(),
+            data_path_port: Some(cluster.spec.network.data_path_port.into()),
         }))
     }
 

@@ -18,6 +18,9 @@ pub struct GetRootCertificateResponse {
     pub caller_addr: ::prost::alloc::string::String,
     #[prost(bool, tag = "162")]
     pub is_mesh: bool,
+    /// The UDP port of overlay networks. Managers before version 0.4 do not send it.
+    #[prost(uint32, optional, tag = "163")]
+    pub data_path_port: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReissueNodeCertificateRequest {

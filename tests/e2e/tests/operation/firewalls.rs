@@ -19,11 +19,13 @@ fn closed_ports_are_named_with_commands_that_open_them() {
     if !harness::has_package("iptables", "iptables") || !harness::has_package("nft", "nftables") {
         return;
     }
-    lab.form_swarm(1, 0).unwrap(); // One manager and no workers.
+    // One manager and no workers.
+    lab.form_swarm_with(1, 0, &["--data-path-port", "7789"]).unwrap();
     let worker_index = lab.add_node().unwrap();
     let manager = lab.node(0);
     let worker = lab.node(worker_index);
     worker.start_daemon().unwrap();
+    assert!(worker.finish("doctor", "").output.contains("This machine is in no swarm"));
     let close_all_ports = "iptables -A INPUT -m conntrack --ctstate ESTABLISHED -j ACCEPT
         iptables -A INPUT -i lo -j ACCEPT
         iptables -A INPUT -p icmp -j ACCEPT
@@ -38,7 +40,7 @@ fn closed_ports_are_named_with_commands_that_open_them() {
     worker.refuses(&join, "port port=2377 protocol=tcp accept");
     shell(manager, &format!("iptables -D {reject}"));
     let join_output = worker.finish(&join, "").text();
-    let warning = "iptables blocks 7946/tcp, 7946/udp, 4789/udp, 51820/udp";
+    let warning = "iptables blocks 7946/tcp, 7946/udp, 7789/udp, 51820/udp";
     assert!(join_output.contains(warning), "{join_output}");
     // The warning ends with a command that opens the ports, with NODES for the other addresses.
     let (_, after_hint) = join_output.split_once("NODES: ").unwrap();

@@ -19,7 +19,7 @@ use crate::{Finished, Lab, eventually, run, words};
 pub const CRASH: &str = "printf '#!/bin/sh\\nexit 1\\n' > swarmd";
 
 const PUBLISHED_PORT: u16 = 8093;
-const SSH_SERVER: &str = "/usr/sbin/sshd";
+pub(crate) const SSH_SERVER: &str = "/usr/sbin/sshd";
 const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
 pub struct Fleet {

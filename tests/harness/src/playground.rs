@@ -2,6 +2,7 @@
 //! certificate authority and a mirror of Docker Hub. The tutorial and the tests of pages use them.
 
 mod images;
+mod packages;
 mod screenshots;
 
 use std::fs;
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 
+pub use self::packages::check_packages;
 use crate::applications::report_failed_download;
 use crate::authority::Authority;
 use crate::clients::Client;

@@ -6,7 +6,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail};
 use swarm_harness::demo::{Demo, Reporter};
 use swarm_harness::pages::{Mode, run_page};
-use swarm_harness::playground::Playground;
+use swarm_harness::playground::{Playground, check_packages};
 use swarm_harness::programs::BIN_DIR_VAR;
 use swarm_harness::{Lab, LabOptions, Programs};
 
@@ -86,11 +86,13 @@ fn main() -> Result<()> {
 }
 
 fn start_playground() -> Result<Playground> {
-    Playground::start(Lab::new(LabOptions::new(programs()?))?)
+    check_packages()?;
+    let lab = Lab::new(LabOptions::new(programs()?))?;
+    println!("Starting the playground. Its first start downloads about 35 MB of Debian packages.");
+    Playground::start(lab)
 }
 
 fn open_shell() -> Result<()> {
-    println!("Starting the playground. Its first start downloads about 35 MB of Debian packages.");
     let mut playground = start_playground()?;
     println!("{WELCOME}");
     // The exit code of a shell is that of the user's last command.

@@ -5,6 +5,7 @@ mod durability;
 mod limits;
 mod linearizability;
 mod managers;
+mod notifications;
 mod outages;
 mod releases;
 mod requests;
@@ -45,6 +46,7 @@ const CHECKERS: &[(&str, Checker)] = &[
     ("local", containers::check_local),
     ("requests", requests::check),
     ("releases", releases::check),
+    ("notifications", notifications::check),
     ("work", work::check),
     ("progress", progress),
     ("convergence", convergence),

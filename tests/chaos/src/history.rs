@@ -45,12 +45,14 @@ pub struct History {
     /// The start of each request for a page, and the version that has answered it.
     #[serde(default)]
     pub versions: Vec<(Time, usize)>,
-    /// Results of the operator's commands that contradict the manual.
+    /// Results of the operator's and the deployer's commands that contradict the manual.
     #[serde(default)]
     pub broken_promises: Vec<(Time, String)>,
     /// The nodes whose daemon was launched again, with the span until it accepted connections.
     #[serde(default)]
     pub daemon_starts: Vec<(usize, Span)>,
+    #[serde(default)]
+    pub notifications: Vec<Notification>,
     /// The audit log of each manager at the end.
     pub audit: BTreeMap<usize, Vec<AuditEntry>>,
     pub end: FinalObservations,
@@ -232,6 +234,14 @@ pub struct JobRun {
     pub id: String,
     /// The scheduled time, since 1970.
     pub scheduled: Duration,
+}
+
+/// A message that the swarm has sent to its webhook.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Notification {
+    /// Its arrival, which can precede [`History::epoch`].
+    pub unix_time: Duration,
+    pub text: String,
 }
 
 /// The result of a query for the leader, about once per second.

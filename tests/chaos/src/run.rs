@@ -7,19 +7,21 @@ mod application;
 mod clients;
 mod cluster;
 mod convergence;
+mod deployer;
 mod end;
 mod failover;
 mod faults;
 mod installation;
 mod lost_disk;
 mod machine;
+mod notifications;
 mod operator;
 mod resources;
 mod witness;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 
@@ -57,10 +59,32 @@ pub fn run(schedule: &Schedule, dir: &Path) -> Result<History> {
 }
 
 fn execute(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
+    // With notifications, each new leader verifies and repairs the networks, which can hide an error
+    // from the check at the end. Every third seed therefore runs without them.
+    if schedule.seed.is_multiple_of(3) {
+        return run_application(cluster, schedule);
+    }
+    let is_over = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let _stop_receiver = StopClientsOnDrop(&is_over);
+        notifications::start(scope, cluster, &is_over)?;
+        run_application(cluster, schedule)?;
+        // The pause after a failed message would double the time of the shortest run.
+        if schedule.length > Duration::from_mins(1) {
+            cluster.record_error("notifications", notifications::wait_for_news(cluster));
+        }
+        Ok(())
+    })
+}
+
+fn run_application(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
     application::prepare(cluster)?;
     let baseline = resources::baseline(cluster)?; // The use of resources without the application.
     println!("Deploying the application");
-    application::install(cluster)?;
+    std::thread::scope(|scope| {
+        let news = scope.spawn(|| notifications::create_news(cluster));
+        application::install(cluster).and(news.join().expect("the commands do not panic"))
+    })?;
     cluster.retry(harness::TIMEOUT, || convergence::check(cluster))?;
     let mut injector = Injector::new(cluster)?;
     cluster.history().epoch = UNIX_EPOCH.elapsed()?; // The Unix time at which the clock starts.
@@ -69,6 +93,7 @@ fn execute(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         clients::start(scope, cluster, &is_over);
+        scope.spawn(|| deployer::run(cluster, &is_over));
         let _stop_clients = StopClientsOnDrop(&is_over);
         run_steps(cluster, schedule, &mut injector)?;
         cluster.history().healed = cluster.clock.now();

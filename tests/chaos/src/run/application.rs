@@ -17,7 +17,7 @@ use crate::history::node_name;
 pub(super) const WEB_PORT: u16 = 8080;
 pub(super) const VOLUME: &str = "shop_data";
 /// The index of a node that is a manager until the faults begin.
-const FIRST_MANAGER: usize = 0;
+pub(super) const FIRST_MANAGER: usize = 0;
 pub(super) const SECRET_PREFIX: &str = "secret-of-the-shop-";
 /// Timeout of a command that waits for tasks.
 pub(super) const WORK_TIMEOUT: Duration = Duration::from_secs(45);
@@ -28,7 +28,7 @@ const IMAGE_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The program of all containers, which is built into the same directory as the daemon.
 pub(super) const PROGRAM: &str = "chaos-app";
 /// The image of the local containers. No registry listens at this name.
-const LOCAL_IMAGE: &str = "localhost/local:1";
+pub(super) const LOCAL_IMAGE: &str = "localhost/local:1";
 
 const DOCKERFILE: &str =
     "FROM scratch\nCOPY app /\nARG VERSION\nENV VERSION=$VERSION\nENTRYPOINT [\"/app\"]\n";

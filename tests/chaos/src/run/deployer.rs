@@ -1,0 +1,134 @@
+//! A CI system, which deploys its own stack with the key of a deployer.
+//!
+//! Each *job* gets a new key, because a rotation of the CA ends all earlier ones. It deploys the
+//! stack, makes two requests that the managers must refuse, and has its key revoked. A job may fail
+//! during the faults, but no forbidden request may succeed. After the faults, a job must succeed,
+//! and all revoked keys must have stayed revoked.
+//!
+//! The stack has no replicas, because a deployer's containers cannot mount the witness.
+
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+
+use super::application::{LOCAL_IMAGE, WORK_TIMEOUT};
+use super::cluster::Cluster;
+
+const STACK: &str = "guest";
+const JOB_PAUSE: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Runs jobs until the faults have ended, or until `is_over` shows that the run has failed.
+pub(super) fn run(cluster: &Cluster, is_over: &AtomicBool) {
+    let mut deployer = Deployer { cluster, job: 0, revoked: Vec::new() };
+    let mut next_job_at = Instant::now();
+    while cluster.history().healed.is_zero() {
+        if is_over.load(Ordering::Relaxed) {
+            return;
+        }
+        if next_job_at <= Instant::now() {
+            if let Err(error) = deployer.run_job() {
+                cluster.print(&format!("job {} of the deployer failed: {error:#}", deployer.job));
+            }
+            next_job_at = Instant::now() + JOB_PAUSE;
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    let last_job = cluster.retry(harness::TIMEOUT, || deployer.run_job());
+    cluster.record_error("the deployer's last job", last_job);
+    cluster.record_error("revoked keys", cluster.retry(WORK_TIMEOUT, || deployer.check_revoked()));
+}
+
+struct Deployer<'a> {
+    cluster: &'a Cluster,
+    /// The number of the present job.
+    job: usize,
+    /// The keys whose revocation a manager has confirmed.
+    revoked: Vec<String>,
+}
+
+impl Deployer<'_> {
+    /// The name of the present job's client and context.
+    fn key(&self) -> String {
+        format!("ci-{}", self.job)
+    }
+
+    fn run_job(&mut self) -> Result<()> {
+        self.job += 1;
+        let cluster = self.cluster;
+        let key = self.key();
+        let (manager, _nodes) = cluster.list_nodes(self.job % cluster.addresses.len())?;
+        let file = format!("{}/{key}.context", cluster.dir.display());
+        let role = format!(
+            "--role deployer --stack {STACK} --allow image=localhost/local --allow managers"
+        );
+        cluster.ctl(manager, &format!("client create {role} --output {file} {key}"))?;
+        self.ctl(&format!("context import {key} {file}"))?;
+
+        self.deploy(STACK, "")?;
+        let spec = &cluster.get(manager, &format!("services/{STACK}_idle"))?["Spec"];
+        if spec["TaskTemplate"]["ContainerSpec"]["Labels"]["swarm.blocked"] != "nodes,link-local" {
+            self.record_breach(&format!("a service without a firewall: {spec}"));
+        }
+        // This is no breach, because the request of an earlier job can arrive after its timeout.
+        ensure!(spec["Labels"]["key"] == key, "the service is not that of this job: {spec}");
+        self.expect_refusal("other", "", "cannot use stack other")?;
+        self.expect_refusal(STACK, "cap_add: [NET_ADMIN]", "a deployer cannot")?;
+
+        cluster.ctl(manager, &format!("client rm {key}"))?;
+        self.revoked.push(key);
+        Ok(())
+    }
+
+    /// Deploys one service, whose entry in the Compose file ends with `setting`.
+    fn deploy(&self, stack: &str, setting: &str) -> Result<()> {
+        let key = self.key();
+        let deploy = format!("{{replicas: 0, labels: {{key: {key}}}}}");
+        let service = format!("{{image: '{LOCAL_IMAGE}', deploy: {deploy}, {setting}}}");
+        std::fs::write(
+            self.cluster.dir.join("guest.yaml"),
+            format!("services: {{idle: {service}}}"),
+        )?;
+        self.ctl(&format!(
+            "--context {key} stack deploy --resolve-image changed -c guest.yaml {stack}"
+        ))
+    }
+
+    /// Fails if the deployment fails for another reason, such as an outage.
+    fn expect_refusal(&self, stack: &str, setting: &str, reason: &str) -> Result<()> {
+        match self.deploy(stack, setting) {
+            Ok(()) => self.record_breach(&format!("the stack {stack} with {{{setting}}}")),
+            Err(error) => ensure!(error.to_string().contains(reason), error),
+        }
+        Ok(())
+    }
+
+    fn record_breach(&self, deployed: &str) {
+        let breach = (self.cluster.clock.now(), format!("the deployer has deployed {deployed}"));
+        self.cluster.history().broken_promises.push(breach);
+    }
+
+    fn check_revoked(&self) -> Result<()> {
+        let managers = self.cluster.roles().managers.clone();
+        for manager in managers {
+            let clients = self.cluster.ctl(manager, "client ls --format {{.Name}}")?;
+            for key in &self.revoked {
+                ensure!(clients.lines().all(|name| name != key), "{key} is listed again");
+            }
+        }
+        let key = self.key();
+        ensure!(self.ctl(&format!("--context {key} stack ls")).is_err(), "{key} still works");
+        Ok(())
+    }
+
+    /// Runs `swarmctl` outside of the swarm, with the contexts in the directory of the lab.
+    fn ctl(&self, line: &str) -> Result<()> {
+        let dir = &self.cluster.dir;
+        let mut command = Command::new("timeout");
+        command.args(["--foreground", "--signal=KILL", &WORK_TIMEOUT.as_secs().to_string()]);
+        command.arg(&self.cluster.lab().programs().swarmctl).args(harness::words(line));
+        harness::run(command.env_clear().env("HOME", dir).current_dir(dir)).map(drop)
+    }
+}

@@ -62,13 +62,13 @@ impl Doctor {
             }
             return remote.run(&arguments).await;
         }
-        let (node_count, findings) = match host.connect().await {
+        let (scope, findings) = match host.connect().await {
             Ok(connection) => check(&connection).await?,
             // A dead local socket is a finding. Missing permissions or an unreachable remote
             // manager say nothing about this machine, so the command fails.
             Err(error) => match host.daemon()? {
                 Some(DaemonAddress::Socket(path)) if !is_denied(&path) => {
-                    (1, check_without_daemon(&error).await)
+                    (Scope::Nodes(1), check_without_daemon(&error).await)
                 }
                 _ => return Err(error),
             },
@@ -79,7 +79,7 @@ impl Doctor {
                 print_rows(&COLUMNS, rows, Some(&format))?;
             }
             None => output::write(&page(
-                node_count,
+                scope,
                 &findings,
                 output::terminal_width().unwrap_or(usize::MAX),
             ))?,
@@ -139,11 +139,20 @@ fn with_hostname(findings: Vec<Finding>) -> Vec<NamedFinding> {
     findings.into_iter().map(|finding| (hostname.clone(), finding)).collect()
 }
 
+/// What the command has checked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    Nodes(usize),
+    /// A machine that is in no swarm. That is no finding, because local containers need none.
+    NoSwarm,
+}
+
 /// Checks the swarm through a manager, which includes its own machine, and otherwise only this
-/// node. Returns the number of checked nodes, and the findings.
-async fn check(connection: &Connection) -> Result<(usize, Vec<NamedFinding>), Error> {
+/// node.
+async fn check(connection: &Connection) -> Result<(Scope, Vec<NamedFinding>), Error> {
     if connection.is_remote() {
-        return cluster::check(connection).await;
+        let (node_count, found) = cluster::check(connection).await?;
+        return Ok((Scope::Nodes(node_count), found));
     }
     let status = connection.daemon()?.get_status(GetStatusRequest {}).await?;
     let mut node_findings = node::check(&status);
@@ -153,7 +162,7 @@ async fn check(connection: &Connection) -> Result<(usize, Vec<NamedFinding>), Er
         match cluster::check(connection).await {
             Ok((node_count, found)) => {
                 findings.extend(found);
-                return Ok((node_count, findings));
+                return Ok((Scope::Nodes(node_count), findings));
             }
             Err(error) => {
                 let remedy = "start the other managers: more than half of them must run";
@@ -163,9 +172,10 @@ async fn check(connection: &Connection) -> Result<(usize, Vec<NamedFinding>), Er
         }
     }
     findings.extend(with_hostname(node::ignored_settings(&status)));
-    let ports = if status.state() == State::Inactive { Ports::MustBeFree } else { Ports::InUse };
+    let scope = if status.state() == State::Inactive { Scope::NoSwarm } else { Scope::Nodes(1) };
+    let ports = if scope == Scope::NoSwarm { Ports::MustBeFree } else { Ports::InUse };
     findings.extend(with_hostname(check_machine(status.state_dir, ports).await));
-    Ok((1, findings))
+    Ok((scope, findings))
 }
 
 fn level(finding: &Finding) -> &'static str {
@@ -184,7 +194,7 @@ fn to_row((subject, finding): &NamedFinding) -> Row {
 }
 
 /// Formats each problem with its remedy below, followed by a summary line.
-fn page(node_count: usize, findings: &[NamedFinding], width: usize) -> String {
+fn page(scope: Scope, findings: &[NamedFinding], width: usize) -> String {
     let mut page = String::new();
     for (subject, finding) in findings {
         let Finding { check, problem, remedy, .. } = finding;
@@ -193,6 +203,14 @@ fn page(node_count: usize, findings: &[NamedFinding], width: usize) -> String {
             page += &output::wrap(&types::escape::line(&text), width);
         }
     }
+    let node_count = match scope {
+        Scope::Nodes(node_count) => node_count,
+        Scope::NoSwarm => {
+            let note = "This machine is in no swarm: see `swarmctl init` and `swarmctl join`.";
+            page += &output::wrap(note, width);
+            1
+        }
+    };
     let problems = count(findings.len(), "problem");
     let nodes = count(node_count, "node");
     output::push_line(&mut page, format!("Checked {nodes}: {problems}"));
@@ -208,10 +226,11 @@ mod tests {
         let finding = Finding::warning("disk", "full", "clean\nup");
         let findings = [("n1".to_owned(), finding)];
         assert_eq!(
-            page(2, &findings, usize::MAX),
+            page(Scope::Nodes(2), &findings, usize::MAX),
             "n1: warning: disk: full\n    clean\\nup\nChecked 2 nodes: 1 problem\n"
         );
-        assert_eq!(page(1, &[], usize::MAX), "Checked 1 node: 0 problems\n");
+        assert_eq!(page(Scope::Nodes(1), &[], usize::MAX), "Checked 1 node: 0 problems\n");
+        assert!(page(Scope::NoSwarm, &[], usize::MAX).starts_with("This machine is in no swarm."));
     }
 
     #[test]

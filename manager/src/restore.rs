@@ -158,7 +158,7 @@ fn predecessor<'a>(state: &'a State, hostname: &str, volumes: &[NodeVolume]) -> 
         nodes.filter(|node| node.spec.role == NodeRole::Manager && node.hostname() == hostname);
     let found = managers.next()?;
     let is_here = |name: &String| volumes.iter().any(|volume| volume.name == *name);
-    let has_data = scheduler::needed_volumes(state, found).iter().all(is_here);
+    let has_data = volumes::Volumes::new(state).needed_on(found).iter().all(is_here);
     (managers.next().is_none() && has_data).then_some(found)
 }
 

@@ -44,9 +44,10 @@ const ALLOWED_INTERNAL: &[(&str, &[&str])] = &[
     // Several planners need the sealed settings of backups, so the store opens them.
     ("swarm-store", &["swarm-types", "swarm-proto", "swarm-seal"]),
     ("swarm-allocator", &["swarm-types", "swarm-store"]),
-    ("swarm-scheduler", &["swarm-types", "swarm-store", "swarm-template"]),
+    ("swarm-volumes", &["swarm-types", "swarm-store", "swarm-template"]),
+    ("swarm-scheduler", &["swarm-types", "swarm-store", "swarm-volumes"]),
     // An automatic rollback asks the scheduler whether its tasks would find a node.
-    ("swarm-orchestrator", &["swarm-types", "swarm-store", "swarm-scheduler"]),
+    ("swarm-orchestrator", &["swarm-types", "swarm-store", "swarm-scheduler", "swarm-volumes"]),
     ("swarm-executor", &["swarm-types", "swarm-seal", "swarm-failure"]),
     ("swarm-archive", &["swarm-this-process", "swarm-oci", "swarm-files"]),
     ("swarm-tls-client", &[]),
@@ -294,6 +295,7 @@ const ALLOWED_EXTERNAL: &[(&str, &[&str])] = &[
     ),
     ("swarm-allocator", &["ipnet"]),
     ("swarm-scheduler", &[]),
+    ("swarm-volumes", &[]),
     // jiff reads no files here, because the time zones are compiled into the program.
     ("swarm-orchestrator", &["croner", "jiff"]),
     (
@@ -340,9 +342,16 @@ const BANS: &[Ban] = &[
             "manager/orchestrator/src",
             "manager/scheduler/src",
             "manager/store/src",
+            "manager/volumes/src",
         ],
         // This file divides work among threads, which does not change the results.
         except: &["manager/store/src/cores.rs"],
+    },
+    Ban {
+        reason: "planners ask `volumes::Volumes` for the state of a volume",
+        expressions: &["description.volumes", ".missing_volumes", ".lost_volumes"],
+        within: &["manager/orchestrator/src", "manager/scheduler/src"],
+        except: &[],
     },
     Ban {
         reason: "managers use the clock and the random source of their `System`, which tests simulate",

@@ -16,6 +16,7 @@
 //! * Stack: `deployment`, its history, `is_firewalled`, and `credentials` and `removed` of its
 //!   previous objects.
 //! * Task: `routes` and `listen_timeout`.
+//! * The `slots` of the volumes of a node.
 //! * The table of the tags of images.
 
 use crate::bandwidth::Bandwidth;

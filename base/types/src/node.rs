@@ -248,6 +248,16 @@ pub struct NodeVolume {
     /// Time at which a user restored it from an archive; zero if it was not restored.
     #[serde(skip)]
     pub imported_at: Timestamp,
+    /// The slots that have last used it. The leader sets them, and they outlast their tasks.
+    #[serde(skip)]
+    pub slots: Vec<SlotName>,
+}
+
+/// A slot such as `db.1`. It stays the same when its service is removed and created again.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SlotName {
+    pub slot: u64,
+    pub service: String,
 }
 
 /// An image on a node.

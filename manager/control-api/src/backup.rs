@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use scheduler::RestoreRequest;
-use scheduler::backups::{is_current, may_renew, saved_mounts};
+use scheduler::backups::{is_current, may_renew};
 use store::{Action, State};
 use types::backup::{
     BackupList, BackupRecord, BackupResult, Backups, Lease, Repository, RestoreKind, Subject,
@@ -12,6 +12,7 @@ use types::feature_level::BACKUP_LEVEL;
 use types::node::NodeState;
 use types::volume::can_name;
 use types::{Cluster, NodeId, Service, Task, TaskId, Timestamp};
+use volumes::{Volumes, saved_mounts};
 
 use crate::{ControlApi, Error, Invalid, key};
 
@@ -297,7 +298,7 @@ fn select_slot(state: &State, service: &Service, requested: Option<u64>) -> Resu
     if service.spec.mode.replicas().is_none() {
         return Err(Error::Precondition("only replicated services have backups".to_owned()));
     }
-    let slots = Vec::from_iter(scheduler::backups::slots(state, service));
+    let slots = Vec::from_iter(Volumes::new(state).slots(service));
     match (requested, &slots[..]) {
         (Some(slot), _) if slots.is_empty() || slots.contains(&slot) => Ok(slot),
         (None, []) => Ok(1),

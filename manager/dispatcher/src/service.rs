@@ -189,18 +189,13 @@ async fn mark_ready(
         tracing::warn!(%node, foreign_keys = dropped, "dropped WireGuard keys of other nodes");
     }
     // Sets `description.missing_volumes`.
-    scheduler::note_missing_volumes(
-        &state,
-        stored,
-        &mut description,
-        scheduler::Occasion::Registration,
-    );
+    volumes::note_description(&state, stored, &mut description, volumes::Occasion::Registration);
     let mut actions = vec![];
     if !description.missing_volumes.is_empty() {
         let volumes = &description.missing_volumes;
         tracing::warn!(%node, ?volumes, "a node has returned without volumes");
         let returned = Node { description: Some(description.clone()), ..Node::clone(stored) };
-        actions = scheduler::reject_without_volumes(&state, &returned, leadership.system.now());
+        actions = volumes::reject_without_volumes(&state, &returned, leadership.system.now());
     }
     let addr = observed_address(stored, source_addr).map(|observed| {
         let manager_ips = state.managers().filter_map(|manager| manager.advertised_ip());

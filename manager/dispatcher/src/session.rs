@@ -536,12 +536,7 @@ impl Session {
         wireguard_keys::keep_own_keys(&mut description, self.node, &state);
         // The session of a removed node is about to end.
         let Some(node) = state.node(self.node) else { return Ok(()) };
-        scheduler::note_missing_volumes(
-            &state,
-            node,
-            &mut description,
-            scheduler::Occasion::Change,
-        );
+        volumes::note_description(&state, node, &mut description, volumes::Occasion::Change);
         if node.description.as_ref() != Some(&description) {
             let status = node.status.clone();
             let action =

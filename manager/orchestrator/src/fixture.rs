@@ -7,7 +7,7 @@ use store::{Action, Object, Plan, PlanContext, Planner, State, Transaction};
 use types::id::RandomSource;
 use types::node::{Availability, NodeState};
 use types::service::{JobIteration, ServiceMode};
-use types::task::{RestartCondition, RestartPolicy};
+use types::task::{ContainerStatus, RestartCondition, RestartPolicy};
 use types::{
     Node, NodeId, Service, ServiceId, ServiceSpec, Task, TaskId, TaskSpec, TaskState, TaskStatus,
     Timestamp, Version,
@@ -53,6 +53,7 @@ pub(crate) struct TaskBuilder {
     /// For this and for `spec`, `None` uses the value of the service.
     spec_version: Option<u64>,
     spec: Option<TaskSpec>,
+    container: Option<ContainerStatus>,
 }
 
 /// A task in this slot that runs on node 1.
@@ -66,6 +67,7 @@ pub(crate) fn slot(slot: u64) -> TaskBuilder {
         reached_secs: 0,
         spec_version: None,
         spec: None,
+        container: None,
     }
 }
 
@@ -75,6 +77,9 @@ impl TaskBuilder {
     }
     pub(crate) fn unassigned(self) -> Self {
         Self { node: None, state: TaskState::Pending, ..self }
+    }
+    pub(crate) fn with_container(self) -> Self {
+        Self { container: Some(ContainerStatus::default()), ..self }
     }
     pub(crate) fn is(self, state: TaskState) -> Self {
         Self { state, ..self }
@@ -206,6 +211,7 @@ impl Fixture {
             job_iteration: service.job_status.map(|_| JobIteration::default()),
             status: TaskStatus {
                 state: builder.state,
+                container_status: builder.container,
                 timestamp: at(builder.reached_secs),
                 applied_at: at(builder.reached_secs),
                 ..TaskStatus::default()

@@ -9,7 +9,6 @@ use store::{
     Action, Change, Object, ObjectId, Plan, PlanContext, Planner, State, TASKS_PER_PLAN,
     without_delaying_raft,
 };
-use types::container_spec::{Mount, MountKind};
 use types::update::UpdateState;
 use types::{ClusterSpec, NodeId, Service, ServiceId, Task, TaskId, TaskState, Timestamp};
 
@@ -218,9 +217,7 @@ fn surplus_of(state: &State, service: &Service, mut tasks: Vec<&Task>) -> Vec<Ta
 /// The last task with a container, if its successors depend on it: it shows where the volumes of
 /// the slot are, and that the slot no longer waits for other services.
 fn last_start(service: &Service, tasks: &[&Task]) -> Option<TaskId> {
-    let is_named_volume =
-        |mount: &Mount| mount.kind == MountKind::Volume && !mount.source.is_empty();
-    let has_volumes = service.spec.task.container.mounts.iter().any(is_named_volume);
+    let has_volumes = store::volume_mounts(&service.spec.task).next().is_some();
     if !has_volumes && service.spec.depends_on.is_empty() {
         return None;
     }

@@ -1,9 +1,10 @@
 //! Replicated services: one slot per replica, using the lowest free numbers.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use types::{NodeId, Task, TaskState};
+use volumes::Volumes;
 
 use crate::held::Contexts;
 use crate::service_context::{ServiceContext, SlotState};
@@ -112,7 +113,8 @@ fn worth_of(context: &ServiceContext<'_>, task: &Task) -> Worth {
 
 /// Selects the slots to remove when scaling down: those of the least worth. Among equals, slots
 /// with no node or several tasks come first, then those on the nodes with the most tasks, then
-/// those with higher numbers.
+/// those with higher numbers. Slots with data in local volumes come after all others, the youngest
+/// first: an empty database that runs is worth less than a full one that waits for its node.
 fn surplus_slots(context: &ServiceContext<'_>, filled: &Slots<'_>, count: usize) -> Vec<SlotKey> {
     let mut slots = Vec::new();
     for (key, slot) in filled {
@@ -135,6 +137,10 @@ fn surplus_slots(context: &ServiceContext<'_>, filled: &Slots<'_>, count: usize)
         ranked.push((worth, position, key));
     }
     ranked.sort_unstable_by_key(|&(worth, position, key)| (worth, Reverse(position), Reverse(key)));
+    let youngest_first =
+        Volumes::new(context.state).slots_by_age(context.service).into_iter().rev();
+    let ages: BTreeMap<SlotKey, usize> = youngest_first.map(SlotKey::Number).zip(0..).collect();
+    ranked.sort_by_key(|(.., key)| ages.get(key));
     ranked.into_iter().take(count).map(|(.., key)| key).collect()
 }
 

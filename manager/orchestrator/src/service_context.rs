@@ -109,17 +109,11 @@ impl<'s> ServiceContext<'s> {
         cannot_start || !can_keep_tasks(node)
     }
 
-    /// True if the volumes of the task are leaving its node. Without mounts, no search is needed.
-    fn has_lost_volumes(&self, task: &Task) -> bool {
-        !task.spec.container.mounts.is_empty()
-            && self.state.volume_moves().iter().any(|moving| moving.evicts(task.id))
-    }
-
     /// True if nothing forces the task to be replaced, apart from an update.
     pub(crate) fn can_continue(&self, task: &Task) -> bool {
         !has_ended(task)
             && !self.has_lost_node(task)
-            && !self.has_lost_volumes(task)
+            && !volumes::is_evicted(self.state, task)
             && !is_misplaced(task)
     }
 
@@ -132,7 +126,7 @@ impl<'s> ServiceContext<'s> {
         self.service.spec.update_config.order == UpdateOrder::StartFirst
             && task.status.state == TaskState::Running
             && self.node_of(task).is_some_and(is_drained)
-            && !self.has_lost_volumes(task)
+            && !volumes::is_evicted(self.state, task)
     }
 
     /// True if the node of a canceled task is about to stop it, so that its replacement must wait.

@@ -17,9 +17,11 @@ use std::time::Duration;
 use store::{Action, Change, Object, Plan, PlanContext, Planner, State};
 use types::backup::{BackupRecord, BackupSettings, Backups, RestoreKind, SWARM_RECORD, Subject};
 use types::volume_move::{MovePhase, VolumeMove};
+use types::volume_view::VolumeState;
 use types::{Cluster, NodeId, Timestamp};
+use volumes::Volumes;
 
-use crate::backups::{holder, is_ready, latest_task, slots};
+use crate::backups::{is_ready, latest_task};
 use crate::moves::{RestoreRequest, plan_restore};
 
 /// Added to a lease, for clocks that run at different speeds and for the kill itself.
@@ -66,10 +68,11 @@ impl Planner for BackupWatch {
         {
             plan.wake_at_latest(late_at);
         }
+        let model = Volumes::new(state);
         let mut failover = None;
         for record in &records {
             // Each slot is examined, so that all timers run, but one plan starts only one restore.
-            let kind = self.due_restore(state, record, context.now, &mut plan);
+            let kind = self.due_restore(state, &model, record, context.now, &mut plan);
             if let (Some(kind), None) = (kind, &failover) {
                 let request =
                     RestoreRequest { subject: record.subject, snapshot: "", to: None, kind };
@@ -98,6 +101,7 @@ impl BackupWatch {
     fn due_restore(
         &mut self,
         state: &State,
+        model: &Volumes<'_>,
         record: &BackupRecord,
         now: Timestamp,
         plan: &mut Plan,
@@ -108,11 +112,11 @@ impl BackupWatch {
             return None;
         }
         let volumes = &record.result.volumes;
-        let node_id = holder(state, subject, volumes.first()?)?;
+        let node_id = model.holder(subject, volumes.first()?)?;
         let (kind, mut due_at) =
             if let Some(node) = state.node(node_id).filter(|node| is_ready(node)) {
                 // A node that has returned without the data has no copy that could be live.
-                node.missing_volumes().iter().find(|name| volumes.contains(*name))?;
+                volumes.iter().find(|name| model.state(name, node.id) == VolumeState::Missing)?;
                 (RestoreKind::Replace, now)
             } else {
                 let lease = record.lease?;
@@ -168,7 +172,7 @@ fn current_records(state: &State, backups: &Backups, now: Timestamp) -> Vec<Back
     add(Subject::SWARM, SWARM_RECORD.to_owned(), BackupSettings::HOURLY, true);
     for service in state.services() {
         let Some(settings) = service.spec.backup() else { continue };
-        let expected = slots(state, service);
+        let expected = Volumes::new(state).slots(service);
         let stored = backups.records.iter().map(|record| record.subject);
         let mut all = expected.clone();
         all.extend(

@@ -1,33 +1,17 @@
-//! Decides which volumes are saved, and where the data of a slot is.
+//! Decides which volumes are saved.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use store::State;
 use types::backup::{BackupOrder, BackupView, Backups, Lease, Repository, RestoreKind, Subject};
-use types::container_spec::Mount;
 use types::node::NodeState;
 use types::service::labels::BACKUP_COMMAND;
-use types::{Node, NodeId, Service, Task, TaskSpec, TaskState};
-
-use crate::holders::{current_node, hostname, volumes_of};
-use crate::missing::directory_mounts;
-use crate::volumes::{fixed_name, has_node_in_name, has_task_in_name};
-
-/// The mounts that a backup covers: local named volumes, whose names stay when a task is replaced.
-pub fn saved_mounts(spec: &TaskSpec) -> impl Iterator<Item = &Mount> {
-    directory_mounts(spec).filter(|mount| !has_task_in_name(mount) && !has_node_in_name(mount))
-}
+use types::{Node, NodeId, Task, TaskState};
+use volumes::{Volumes, fixed_name, hostname, is_evicted, saved_mounts};
 
 fn saved_volumes(task: &Task) -> BTreeSet<String> {
     saved_mounts(&task.spec).filter_map(|mount| fixed_name(mount, task)).collect()
-}
-
-/// The slots that a service has, also if their tasks wait or have failed.
-#[must_use]
-pub fn slots(state: &State, service: &Service) -> BTreeSet<u64> {
-    let tasks = state.tasks_of_service(service.id);
-    tasks.filter(|task| task.desired_state < TaskState::Remove).map(|task| task.slot).collect()
 }
 
 /// The latest task of a slot that meets a condition.
@@ -43,31 +27,13 @@ pub(crate) fn latest_task(
 /// Whether a task shall run, and has the valid copy of its volumes.
 #[must_use]
 pub fn is_current(state: &State, task: &Task) -> bool {
-    task.is_runnable() && !state.volume_moves().iter().any(|moving| moving.evicts(task.id))
+    task.is_runnable() && !is_evicted(state, task)
 }
 
 fn running_task(state: &State, subject: Subject) -> Option<&Task> {
     latest_task(state, subject, |task| {
         task.status.state == TaskState::Running && is_current(state, task)
     })
-}
-
-/// The node that has or had the valid copy of a slot's volume. It may have been removed.
-pub(crate) fn holder(state: &State, subject: Subject, volume: &str) -> Option<NodeId> {
-    let has_volume = |task: &Task| task.node_id.is_some() && saved_volumes(task).contains(volume);
-    // A task that was rejected has never had the data.
-    let has_had_data =
-        |task: &Task| task.holds_resources() || task.status.container_status.is_some();
-    if let Some(task) = latest_task(state, subject, |task| has_volume(task) && has_had_data(task)) {
-        return current_node(state, task, volume);
-    }
-    let saved_on = state.backup_record(subject).and_then(|record| record.result.node);
-    let nodes = state.nodes().filter(|node| volumes_of(state, node).contains(volume));
-    let holders: Vec<NodeId> = nodes.map(|node| node.id).collect();
-    match holders[..] {
-        [only] => Some(only),
-        _ => saved_on,
-    }
 }
 
 pub(crate) fn is_ready(node: &Node) -> bool {
@@ -77,6 +43,7 @@ pub(crate) fn is_ready(node: &Node) -> bool {
 /// The state of all backups, for users.
 #[must_use]
 pub fn views(state: &State) -> Vec<BackupView> {
+    let model = Volumes::new(state);
     let records = state.backups().into_iter().flat_map(|backups| &backups.records);
     let views = records.filter_map(|record| {
         let mut view =
@@ -86,14 +53,13 @@ pub fn views(state: &State) -> Vec<BackupView> {
         let running = running_task(state, record.subject);
         let volumes =
             latest_task(state, record.subject, |_| true).map(saved_volumes).unwrap_or_default();
-        let holder = volumes.first().and_then(|volume| holder(state, record.subject, volume));
+        let holder = volumes.first().and_then(|volume| model.holder(record.subject, volume));
         let ready_holder = holder.and_then(|id| state.node(id)).filter(|node| is_ready(node));
         view.service.clone_from(&spec.name);
         view.node = holder.map(|id| hostname(state, id)).unwrap_or_default();
         view.is_running = running.is_some() && ready_holder.is_some();
         let has_data = ready_holder.is_some_and(|node| {
-            volumes.is_subset(&volumes_of(state, node))
-                && !node.missing_volumes().iter().any(|name| volumes.contains(name))
+            volumes.iter().all(|name| model.copy(name, node.id).has_local_data())
         });
         view.is_lost = holder.is_some() && !view.is_running && !has_data;
         view.lacks_lease = spec.backup().is_some_and(|settings| !settings.failover.is_zero())

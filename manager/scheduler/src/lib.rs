@@ -3,7 +3,8 @@
 //!
 //! [`Scheduler`] keeps the nodes ordered by their load. The cost of a plan depends on the number of
 //! waiting tasks, not on the number of nodes or of all tasks. It only sets the state ASSIGNED, and
-//! SHUTDOWN for tasks that were canceled before that. [`reject_without_volumes`] sets REJECTED.
+//! SHUTDOWN for tasks that were canceled before that. The crate `volumes` says where the data of a
+//! task is.
 //!
 //! [`VolumeMover`] advances the move of a volume between nodes from phase to phase. [`Rebalancer`]
 //! selects running tasks to move to nodes with fewer tasks.
@@ -12,9 +13,8 @@ mod backup_watch;
 pub mod backups;
 mod failures;
 mod filter;
-mod holders;
+mod groups;
 mod load;
-mod missing;
 mod moves;
 mod order;
 mod pass;
@@ -23,18 +23,17 @@ mod rebalance;
 mod rollback;
 mod scheduler;
 mod spread;
-mod volumes;
+mod waiting;
 
 #[cfg(test)]
 mod fixture;
 
 pub use backup_watch::BackupWatch;
 pub use filter::is_eligible;
-pub use missing::{Occasion, note_missing_volumes, reject_without_volumes};
+pub use groups::{Unfit, UnfitGroup, unfit_groups};
 pub use moves::{
     MoveRequest, RestoreRequest, VolumeMover, cancel_move, movable_volumes, plan_move, plan_restore,
 };
 pub use rebalance::{Rebalancer, expected_moves, rebalancing_obstacle};
 pub use rollback::rollback_obstacle;
 pub use scheduler::Scheduler;
-pub use volumes::{named_volumes, needed_volumes};

@@ -1,27 +1,30 @@
 //! A pass computes one plan of the scheduler: it assigns tasks, or explains why they wait. It
-//! handles them in groups of equal tasks, until its budget is used up.
+//! handles them in batches of equal tasks, until its budget is used up.
+
+use std::collections::{BTreeSet, HashMap};
 
 use store::{Action, State, TASKS_PER_PLAN};
 use types::{NodeId, Task, TaskState, TaskStatus, Timestamp};
+use volumes::{Bond, Placement, Volumes, has_volumes};
 
 use crate::failures::Failures;
 use crate::filter::{RejectionCounts, Requirements, trusted_keys};
+use crate::groups::{Demand, Groups};
 use crate::load::{Loads, PlannedNode};
-use crate::missing;
 use crate::order::Orders;
-use crate::queue::{Group, GroupKey};
+use crate::queue::{Batch, BatchKey};
 use crate::spread::{SelectionInputs, Spread};
-use crate::volumes::{Volumes, has_volumes};
+use crate::waiting;
 
 /// Number of nodes whose evaluation takes as long as the assignment of a task.
 const NODES_PER_TASK: usize = 4;
 
-/// When a group needs the next pass.
+/// When a batch needs the next pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Retry {
-    /// The group is checked again, because the store ignores an assignment if the node has changed.
+    /// The batch is checked again, because the store ignores an assignment if the node has changed.
     InNextPlan,
-    /// There was nothing to do, so the group waits for a change of a node or its load.
+    /// There was nothing to do, so the batch waits for a change of a node or its load.
     AfterChange,
 }
 
@@ -33,6 +36,7 @@ pub(crate) struct Pass<'a> {
     orders: &'a mut Orders,
     failures: &'a Failures,
     volumes: Volumes<'a>,
+    groups: Groups<'a>,
     /// The assignments, which count in the loads until the pass ends.
     assignments: Vec<(NodeId, &'a Task)>,
     actions: Vec<Action>,
@@ -55,6 +59,7 @@ impl<'a> Pass<'a> {
             orders,
             failures,
             volumes: Volumes::new(state),
+            groups: Groups::new(state),
             assignments: vec![],
             actions: vec![],
             budget: TASKS_PER_PLAN,
@@ -65,27 +70,43 @@ impl<'a> Pass<'a> {
         self.budget == 0
     }
 
-    /// Assigns the tasks of a group, or stores why they wait.
-    pub(crate) fn decide(&mut self, key: GroupKey, group: &'a Group) -> Retry {
-        let Some(oldest) = group.tasks().next() else { return Retry::AfterChange };
-        let mut requirements =
-            Requirements::new(oldest.service_id, &oldest.spec, &oldest.host_ports)
-                .with_trusted_keys(trusted_keys(self.state), &oldest.spec);
+    /// Lets the members of a group follow its first one at once, so that no other task takes the
+    /// room for which their node was selected.
+    pub(crate) fn with_groups_together(
+        &mut self,
+        due: Vec<(BatchKey, &'a Batch)>,
+    ) -> Vec<(BatchKey, &'a Batch)> {
+        let mut first_of_group = HashMap::new();
+        let mut ranked = vec![];
+        for (position, (key, batch)) in due.into_iter().enumerate() {
+            let task = batch.tasks().next();
+            let group = task.and_then(|task| self.groups.find(&self.volumes, task, Bond::Volumes));
+            let rank =
+                group.map_or(position, |group| *first_of_group.entry(group).or_insert(position));
+            ranked.push((rank, (key, batch)));
+        }
+        ranked.sort_by_key(|(rank, _)| *rank);
+        ranked.into_iter().map(|(_, entry)| entry).collect()
+    }
+
+    /// Assigns the tasks of a batch, or stores why they wait.
+    pub(crate) fn decide(&mut self, key: BatchKey, batch: &'a Batch) -> Retry {
+        let Some(oldest) = batch.tasks().next() else { return Retry::AfterChange };
+        let requirements = Requirements::new(oldest.service_id, &oldest.spec, &oldest.host_ports)
+            .with_trusted_keys(trusted_keys(self.state), &oldest.spec);
         let count_before = self.assignments.len();
         // A task of another service or slot may still have to release a volume.
-        let wait_reason = if let Some(reason) = self.volumes.leaving_task_reason(oldest) {
-            Some(reason)
+        let wait_reason = if let Some(obstacle) = self.volumes.leaving_user(oldest) {
+            Some(obstacle.to_string())
         } else if let Some(node) = key.node {
             self.confirm_preassigned(oldest, node, &requirements)
         } else {
-            let nodes_with_volumes = self.volumes.nodes_for(oldest);
-            requirements.volumes = nodes_with_volumes.as_ref();
-            self.spread(group, oldest, &requirements)
+            self.place(batch, oldest, requirements)
         };
         let placed_count = self.assignments.len() - count_before;
         let Some(reason) = wait_reason else { return Retry::InNextPlan };
-        if !group.all_wait_for(&reason) {
-            let rest = group.tasks().skip(placed_count);
+        if !batch.all_wait_for(&reason) {
+            let rest = batch.tasks().skip(placed_count);
             // Finding the reason may have used up the budget. Half a plan of tasks gets the reason
             // anyway, or the next pass would repeat the same work without progress.
             let limit = self.budget.max(TASKS_PER_PLAN / 2);
@@ -115,8 +136,10 @@ impl<'a> Pass<'a> {
         requirements: &Requirements<'_>,
     ) -> Option<String> {
         let planned = self.state.node(node).map(|node| PlannedNode::new(node, self.loads));
-        if let Some(reason) = planned.and_then(|planned| missing::wait_reason(planned.node, task)) {
-            return Some(reason);
+        if let Some(obstacle) =
+            planned.and_then(|planned| self.volumes.obstacle_on(planned.node, task))
+        {
+            return Some(obstacle.to_string());
         }
         if planned.is_none_or(|planned| requirements.check(planned).is_err()) {
             self.budget = self.budget.saturating_sub(1);
@@ -128,40 +151,100 @@ impl<'a> Pass<'a> {
         None
     }
 
-    /// Assigns as many tasks of a group as fit and as the budget allows. If one does not fit,
-    /// neither does the rest of the group, and this returns the reason.
-    fn spread(
+    /// Assigns tasks to the nodes that their volumes and groups allow, or returns why they wait.
+    fn place(
         &mut self,
-        group: &'a Group,
+        batch: &'a Batch,
         oldest: &Task,
-        requirements: &Requirements<'_>,
+        requirements: Requirements<'_>,
     ) -> Option<String> {
+        let placement = self.volumes.placement(oldest);
+        let nodes = placement.as_ref().map(|placement| &placement.nodes);
+        let own = requirements.within(nodes);
+        let preferred = match self.nodes_of_groups(oldest, &own) {
+            Ok(preferred) => preferred,
+            Err(awaited) => return Some(self.explain(oldest, Some(&awaited), &requirements)),
+        };
+        let narrowed = requirements.within(preferred.as_ref().or(nodes));
+        let has_unplaced_task = self.spread(batch, oldest, &narrowed);
+        has_unplaced_task.then(|| self.explain(oldest, placement.as_ref(), &own))
+    }
+
+    /// Those of the suitable nodes that the groups of a task prefer; `None` if they prefer none.
+    /// The error is what its group waits for.
+    fn nodes_of_groups(
+        &mut self,
+        task: &Task,
+        requirements: &Requirements<'_>,
+    ) -> Result<Option<BTreeSet<NodeId>>, Box<Placement>> {
+        // The task's own volumes leave no choice.
+        if requirements.nodes.is_some_and(|nodes| nodes.len() <= 1) {
+            return Ok(None);
+        }
+        let mut selected: Option<BTreeSet<NodeId>> = None;
+        for bond in [Bond::Volumes, Bond::Socket] {
+            let preferences = match self.groups.demand(&self.volumes, self.loads, task, bond) {
+                Demand::Wait(awaited) => return Err(Box::new(awaited)),
+                Demand::Prefer(preferences) => preferences,
+            };
+            for mut nodes in preferences {
+                nodes.retain(|id| {
+                    let planned =
+                        self.state.node(*id).map(|node| PlannedNode::new(node, self.loads));
+                    // Only data is worth a node on which the service keeps failing.
+                    let is_failing =
+                        self.failures.penalty(*id, task.service_id, task.spec_version) > 0;
+                    selected.as_ref().is_none_or(|selected| selected.contains(id))
+                        && planned.is_some_and(|planned| requirements.check(planned).is_ok())
+                        && (bond == Bond::Volumes || !is_failing)
+                });
+                if !nodes.is_empty() {
+                    selected = Some(nodes);
+                }
+            }
+        }
+        Ok(selected)
+    }
+
+    /// Assigns as many tasks of a batch as fit and as the budget allows. If one does not fit,
+    /// neither does the rest of the batch, and this returns true.
+    fn spread(&mut self, batch: &'a Batch, oldest: &Task, requirements: &Requirements<'_>) -> bool {
         let failures = self.failures;
         let penalty = &|node| failures.penalty(node, oldest.service_id, oldest.spec_version);
         let order = self.orders.get(&oldest.spec.placement, self.state, self.loads);
         let inputs =
             SelectionInputs { state: self.state, loads: self.loads, requirements, penalty };
         let mut spread = Spread::new(order, inputs);
-        let tasks = || group.tasks().take(self.budget);
+        let tasks = || batch.tasks().take(self.budget);
         // `place` also adds each task to the loads.
         let placed: Vec<_> = tasks().map_while(|task| Some((task, spread.place(task)?))).collect();
         let has_unplaced_task = tasks().nth(placed.len()).is_some();
+        if let Some(&(task, node)) = placed.first() {
+            self.groups.assign(&self.volumes, task, node);
+        }
         for (task, node) in placed {
             if has_volumes(&task.spec) {
                 self.volumes.assign(task, node);
             }
             self.assign(task, node, "scheduler assigned task to node");
         }
-        has_unplaced_task.then(|| self.explain(requirements))
+        has_unplaced_task
     }
 
     /// The reason why no node is suitable. Checking all nodes is charged to the budget.
-    fn explain(&mut self, requirements: &Requirements<'_>) -> String {
+    fn explain(
+        &mut self,
+        task: &Task,
+        placement: Option<&Placement>,
+        requirements: &Requirements<'_>,
+    ) -> String {
         let nodes = self.state.nodes();
         let planned: Vec<_> = nodes.map(|node| PlannedNode::new(node, self.loads)).collect();
         self.budget = self.budget.saturating_sub(1 + planned.len() / NODES_PER_TASK);
-        match requirements.volumes {
-            Some(nodes) => nodes.explain(requirements, &planned),
+        match placement {
+            Some(placement) => {
+                waiting::explain(self.state, task, placement, requirements, &planned)
+            }
             None => RejectionCounts::of(requirements, planned).explain(),
         }
     }

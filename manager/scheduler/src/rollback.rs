@@ -7,10 +7,11 @@ use store::State;
 use types::constraint::all_match;
 use types::node::{Availability, NodeState};
 use types::{Node, Service, ServiceSpec, Task, TaskId, TaskSpec, TaskState};
+use volumes::Volumes;
 
 use crate::filter::{RejectionCounts, Requirements, has_platform};
 use crate::load::{Loads, PlannedNode};
-use crate::volumes::Volumes;
+use crate::waiting;
 
 /// The reason why a slot of the service could not run with the spec `earlier`, if there is one.
 ///
@@ -29,7 +30,7 @@ pub fn rollback_obstacle(
             slots.entry(task.slot).or_default().push(task);
         }
     }
-    let mut volumes = Volumes::new(state);
+    let volumes = Volumes::new(state);
     for tasks in slots.values() {
         if tasks.iter().any(|task| survives_rollback(state, task, &earlier.task)) {
             continue;
@@ -39,7 +40,7 @@ pub fn rollback_obstacle(
             Task { id: TaskId::MIN, spec: earlier.task.clone(), ..Task::clone(tasks[0]) };
         let is_global = successor.slot == 0;
         // `None` if any node will do. Global tasks belong to their node, and follow no volumes.
-        let volume_nodes = if is_global { None } else { volumes.nodes_for(&successor) };
+        let placement = if is_global { None } else { volumes.placement(&successor) };
         let is_up = |node: &Node| node.status.state != NodeState::Down;
         let is_slot_serving = tasks.iter().any(|task| {
             task.status.state == TaskState::Running && node_of(state, task).is_some_and(is_up)
@@ -48,7 +49,7 @@ pub fn rollback_obstacle(
             let is_available = is_up(node) && node.spec.availability == Availability::Active;
             matches_placement(&earlier.task, node)
                 && (is_available || !is_slot_serving)
-                && volume_nodes.as_ref().is_none_or(|volume_nodes| volume_nodes.contains(node.id))
+                && placement.as_ref().is_none_or(|placement| placement.nodes.contains(&node.id))
         };
         if state.nodes().any(|node| is_suitable(node)) {
             continue;
@@ -57,8 +58,14 @@ pub fn rollback_obstacle(
         let loads = Loads::default();
         let planned = state.nodes().map(|node| PlannedNode::new(node, &loads));
         let requirements = Requirements::new(service.id, &earlier.task, &[]);
-        return Some(match volume_nodes {
-            Some(volume_nodes) => volume_nodes.explain(&requirements, &planned.collect::<Vec<_>>()),
+        return Some(match placement {
+            Some(placement) => waiting::explain(
+                state,
+                &successor,
+                &placement,
+                &requirements,
+                &planned.collect::<Vec<_>>(),
+            ),
             None => RejectionCounts::of(&requirements, planned).explain(),
         });
     }

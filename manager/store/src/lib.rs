@@ -26,6 +26,7 @@ mod progress;
 mod propose;
 mod record;
 mod routes;
+mod service_index;
 mod state;
 mod store;
 pub mod subnets;
@@ -45,6 +46,7 @@ pub use progress::{LoopMonitor, Progress};
 pub use propose::{Propose, ProposeError};
 pub use record::EventRecord;
 pub use routes::SealedChain;
+pub use service_index::volume_mounts;
 pub use state::State;
 pub use store::{Commit, Event, RestoreError, Store, Watch};
 pub use transaction::{

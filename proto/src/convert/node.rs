@@ -3,7 +3,7 @@
 use types::image_tag::{ImageTag, NodeTag, TagOrigin, Visibility};
 use types::node::{
     Availability, ManagerStatus, NodeCertificate, NodeDescription, NodeImage, NodeNetwork,
-    NodeState, NodeStatus, NodeVolume, TlsInfo,
+    NodeState, NodeStatus, NodeVolume, SlotName, TlsInfo,
 };
 use types::resources::Resources;
 use types::{Node, NodeRole, NodeSpec, Platform};
@@ -41,7 +41,8 @@ messages! {
     }
     default NodeTag = objects::NodeTag { position, origin, tagged_at }
     default ImageTag = objects::ImageTag { digest, origin, platforms, tagged_at }
-    default NodeVolume = objects::NodeVolume { name, is_shared, imported_at }
+    default NodeVolume = objects::NodeVolume { name, is_shared, imported_at, slots }
+    default SlotName = objects::SlotName { service, slot }
     default TlsInfo = objects::TlsInfo {
         trust_root_digest, cert_issuer_subject, cert_issuer_public_key,
     }

@@ -749,7 +749,7 @@ pub struct NodeDescription {
     pub volume_drivers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A volume on a node.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeVolume {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
@@ -759,6 +759,17 @@ pub struct NodeVolume {
     /// Time at which a user restored it from an archive; 0 otherwise.
     #[prost(uint64, tag = "3")]
     pub imported_at: u64,
+    /// The slots that have last used it. Only the leader sets them.
+    #[prost(message, repeated, tag = "4")]
+    pub slots: ::prost::alloc::vec::Vec<SlotName>,
+}
+/// A slot of the service with this name.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SlotName {
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub slot: u64,
 }
 /// An image on a node.
 #[derive(Clone, PartialEq, ::prost::Message)]

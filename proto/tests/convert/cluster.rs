@@ -57,6 +57,7 @@ fn node_roundtrips() {
                 name: "db".into(),
                 is_shared: true,
                 imported_at: Timestamp(4),
+                slots: vec![types::node::SlotName { service: "db".into(), slot: 2 }],
             }],
             network: Default::default(),
             tls: Some(TlsInfo {

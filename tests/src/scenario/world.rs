@@ -304,7 +304,7 @@ impl World {
     /// Removes a node. Its tasks become ORPHANED, and its volumes are recorded as lost.
     pub fn remove_node(&mut self, id: NodeId) {
         let node = self.state.node(id).expect("only existing nodes are removed");
-        let names = scheduler::needed_volumes(&self.state, node).into_iter();
+        let names = volumes::Volumes::new(&self.state).needed_on(node).into_iter();
         let lost: Vec<_> =
             names.map(|name| LostVolume { name, node: id, hostname: node.hostname() }).collect();
         if !lost.is_empty() {

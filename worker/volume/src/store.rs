@@ -277,6 +277,7 @@ impl VolumeStore {
         }
         let to_node_volume = |volume: &Volume| NodeVolume {
             name: volume.name.clone(),
+            slots: vec![],
             is_shared: volume.is_shared,
             imported_at: Timestamp(volume.imported_at.unwrap_or_default()),
         };

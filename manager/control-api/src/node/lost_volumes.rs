@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use store::{Action, Kind, State};
 use types::cluster::LostVolume;
 use types::{Cluster, Node, NodeId};
+use volumes::{Volumes, abandon_lost, abandon_missing};
 
 use crate::{ControlApi, Error, Invalid, key};
 
@@ -16,8 +17,7 @@ impl ControlApi {
     /// The volumes of a removed node that were not abandoned.
     pub fn lost_volumes(&self, node_id: NodeId) -> Vec<LostVolume> {
         let state = self.state();
-        let volumes = state.cluster().into_iter().flat_map(|cluster| &cluster.lost_volumes);
-        volumes.filter(|lost| lost.node == node_id).cloned().collect()
+        Volumes::new(&state).lost_on(node_id).cloned().collect()
     }
 
     /// Abandons volumes of a removed node, or volumes that an existing node reports as missing, so
@@ -31,15 +31,16 @@ impl ControlApi {
         }
         let state = self.state();
         if let Ok(node) = key::node(&state, key, self.membership.self_id())
-            && !node.missing_volumes().is_empty()
+            && let missing = self.abandonable_on(node.id)
+            && !missing.is_empty()
         {
-            check_all_lost(key, names, node.missing_volumes())?;
-            let mut description = node.description.clone().unwrap_or_default();
-            description.missing_volumes.retain(|name| !names.contains(name));
-            let changed = Node { description: Some(description), ..Node::clone(node) };
+            check_all_lost(key, names, &missing)?;
+            let stored = self.stored_cluster()?;
+            let mut cluster = Cluster::clone(&stored);
+            let mut changed = Node::clone(node);
+            abandon_missing(&mut cluster, &mut changed, names);
             let mut actions = vec![Action::Update(changed.into())];
-            let mut cluster = Cluster::clone(&*self.stored_cluster()?);
-            if forget_saved_volumes(&mut cluster, node.id, names) {
+            if cluster != *stored {
                 actions.push(Action::Update(cluster.into()));
             }
             return self.propose(actions).await.map(drop);
@@ -47,11 +48,8 @@ impl ControlApi {
         // The key selects no existing node with missing volumes, but it may select a removed one.
         self.change_cluster(|cluster| {
             let id = removed_node(cluster, key)?.ok_or_else(|| self.no_lost_volumes_error(key))?;
-            let node_volumes = cluster.lost_volumes.iter().filter(|lost| lost.node == id);
-            let lost_names: Vec<_> = node_volumes.map(|lost| lost.name.clone()).collect();
-            check_all_lost(key, names, &lost_names)?;
-            cluster.lost_volumes.retain(|lost| lost.node != id || !names.contains(&lost.name));
-            forget_saved_volumes(cluster, id, names);
+            check_all_lost(key, names, &self.abandonable_on(id))?;
+            abandon_lost(cluster, id, names);
             Ok(())
         })
         .await
@@ -61,12 +59,14 @@ impl ControlApi {
     pub(super) async fn abandon_all_volumes(&self, key: &str) -> Result<NodeId, Error> {
         self.change_cluster(|cluster| {
             let id = removed_node(cluster, key)?.ok_or_else(|| key::not_found(Kind::Node, key))?;
-            let lost = cluster.lost_volumes.extract_if(.., |lost| lost.node == id);
-            let names: Vec<_> = lost.map(|lost| lost.name).collect();
-            forget_saved_volumes(cluster, id, &names);
+            abandon_lost(cluster, id, &self.abandonable_on(id));
             Ok(id)
         })
         .await
+    }
+
+    fn abandonable_on(&self, node: NodeId) -> Vec<String> {
+        Vec::from_iter(Volumes::new(&self.state()).abandonable_on(node))
     }
 
     fn no_lost_volumes_error(&self, key: &str) -> Error {
@@ -82,19 +82,6 @@ impl ControlApi {
             )
         })
     }
-}
-
-/// Lets tasks start without these volumes of a node, although they have a backup. Returns whether
-/// any had one.
-fn forget_saved_volumes(cluster: &mut Cluster, node: NodeId, names: &[String]) -> bool {
-    let records = cluster.backups.iter_mut().flat_map(|backups| &mut backups.records);
-    let mut has_changed = false;
-    for record in records.filter(|record| record.result.node == Some(node)) {
-        for name in names {
-            has_changed |= record.result.volumes.remove(name);
-        }
-    }
-    has_changed
 }
 
 /// Fails if one of `names` is not in `lost_names`. `node_key` is only for the message.
@@ -114,7 +101,7 @@ pub(super) fn record_lost_volumes(
     state: &State,
     node: &Node,
 ) -> Result<(), Error> {
-    let names = scheduler::needed_volumes(state, node);
+    let names = Volumes::new(state).needed_on(node);
     cluster.lost_volumes.extend(names.into_iter().map(|name| LostVolume {
         name,
         node: node.id,

@@ -162,7 +162,7 @@ fn autoscale_problem(spec: &ServiceSpec, settings: Autoscale) -> Option<String> 
             cpus::decimal(cpu_target_max)
         ));
     }
-    scheduler::named_volumes(&spec.task).next().map(|mount| {
+    volumes::named_volumes(&spec.task).next().map(|mount| {
         format!("volume {} is local, so tasks on other nodes would not have its data", mount.source)
     })
 }

@@ -3,8 +3,11 @@
 //! and `outdated` gives it another spec. Tasks are numbered from 1 as they are added. "2 remove"
 //! sets the desired state of task 2; "create 1 ready" creates a READY task in slot 1.
 
+use std::sync::Arc;
+
 use types::TaskState::{Complete, Failed, Preparing, Remove, Running, Shutdown};
 use types::Timestamp;
+use types::container_spec::{Mount, MountKind};
 use types::task::RestartCondition::{None as Never, OnFailure};
 use types::update::{UpdateState, UpdateStatus};
 
@@ -129,5 +132,21 @@ fn slots_per_plan_are_limited() {
             Fixture::replicated(replicas, 1).plan(crate::Orchestrator::default());
         assert_eq!(actions.len(), super::NEW_SLOTS_MAX);
         assert_eq!(wake_at, expected, "{replicas} replicas");
+    }
+}
+
+#[test]
+fn scale_down_keeps_the_slot_that_waits_for_older_data() {
+    for (read_only, expected) in [(false, "3 remove"), (true, "1 remove")] {
+        let mount =
+            Mount { kind: MountKind::Volume, source: "db".into(), read_only, ..Mount::default() };
+        let fixture = Fixture::replicated(1, 3)
+            .service(|service| Arc::make_mut(&mut service.spec.task).container.mounts = vec![mount])
+            .tasks([
+                slot(1).on(1).is(Shutdown).desired(Shutdown).with_container(),
+                slot(1).unassigned().created(1),
+                slot(2).on(2).created(2).with_container(),
+            ]);
+        assert_eq!(fixture.now(3).actions()[0], expected);
     }
 }

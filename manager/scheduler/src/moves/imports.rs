@@ -7,11 +7,10 @@
 use store::State;
 use types::feature_level::{VOLUME_MOVE_LEVEL, supports, unsupporting_manager};
 use types::volume_move::{MovePhase, VolumeMove};
-use types::{Node, Task, Timestamp};
+use types::{Task, Timestamp};
+use volumes::{Volumes, named_volumes};
 
 use super::phases::tasks_with_volumes;
-use crate::holders::{current_node, volumes_of};
-use crate::volumes::{has_node_in_name, name_on, named_volumes, predecessor};
 
 /// The move to record for a task whose node has an import of a volume that the previous task of its
 /// slot used on another node, the source. `None` if there is no such volume, if the source or a
@@ -27,16 +26,9 @@ pub(super) fn import_move(
     if is_global || !task.is_runnable() {
         return None;
     }
-    let mounts = named_volumes(&task.spec).filter(|mount| !has_node_in_name(mount));
-    let mut replaced = mounts.filter_map(|mount| {
-        let name = name_on(target, mount, task).filter(|name| is_imported(target, name))?;
-        let previous_task = predecessor(state, task, mount)?;
-        let source = state.node(current_node(state, previous_task, &name)?)?;
-        // A source that has lost its disk may still return with it.
-        let had_copy =
-            volumes_of(state, source).contains(&name) || source.missing_volumes().contains(&name);
-        (had_copy && source.id != target.id).then_some((source, name))
-    });
+    let model = Volumes::new(state);
+    let mut replaced =
+        named_volumes(&task.spec).filter_map(|mount| model.replaced_by_import(task, mount));
     let (source, first_volume) = replaced.next()?;
     let nodes = state.nodes().map(AsRef::as_ref);
     if !supports(source, VOLUME_MOVE_LEVEL)
@@ -59,9 +51,4 @@ pub(super) fn import_move(
         changed_at: now,
         restore: None,
     })
-}
-
-fn is_imported(node: &Node, name: &str) -> bool {
-    let mut volumes = node.description.iter().flat_map(|description| &description.volumes);
-    volumes.any(|volume| volume.name == name && volume.imported_at.is_set())
 }

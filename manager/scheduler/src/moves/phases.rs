@@ -11,12 +11,11 @@ use types::image_copies::Holders;
 use types::node::{Availability, NodeState};
 use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
 use types::{Cluster, Node, NodeId, Task, TaskId, Timestamp};
+use volumes::{has_volumes, hostname, name_on, named_volumes, note_restore};
 
 use super::imports::import_move;
 use super::restores;
-use super::start::{Group, MoveRequest};
-use crate::holders::hostname;
-use crate::volumes::{has_volumes, name_on, named_volumes};
+use super::start::{Bundle, MoveRequest};
 
 /// Time for which clients can read the result of a move.
 const RESULT_KEPT: Duration = Duration::from_secs(600);
@@ -94,7 +93,7 @@ impl Planner for VolumeMover {
                 ..Cluster::clone(cluster)
             };
             for moving in &switched {
-                restores::note_switch(&mut cluster, moving);
+                note_restore(&mut cluster, moving);
             }
             plan.transactions.push(vec![Action::Update(cluster.into())]);
         }
@@ -198,7 +197,7 @@ fn begin_stop(state: &State, moving: &mut VolumeMove, now: Timestamp) -> Result<
         return Ok(());
     }
     // Services and nodes can have changed during the copy.
-    unchanged_group(state, source, moving)?.check_target(state, target)?;
+    unchanged_bundle(state, source, moving)?.check_target(state, target)?;
     let mut images = state.images_of_move(moving).into_iter();
     if let Some(image) = images.find(|name| !Holders::of(name, [target]).contains(target)) {
         if now < moving.changed_at.plus(IMAGE_WAIT_MAX) {
@@ -217,7 +216,7 @@ fn begin_stop(state: &State, moving: &mut VolumeMove, now: Timestamp) -> Result<
 fn switch(state: &State, moving: &mut VolumeMove) -> Result<(), String> {
     let target = working_target(state, moving)?;
     if let Some(source) = state.node(moving.from) {
-        unchanged_group(state, source, moving)?;
+        unchanged_bundle(state, source, moving)?;
         // The scheduler can have assigned another task to the source before it saw this phase.
         moving.tasks.extend(tasks_with_volumes(state, source, &moving.volumes));
     }
@@ -271,16 +270,16 @@ pub(super) fn working_target<'s>(
 }
 
 /// The volumes of the move with their services. Fails if tasks now need further volumes with them.
-fn unchanged_group<'s>(
+fn unchanged_bundle<'s>(
     state: &'s State,
     source: &Node,
     moving: &VolumeMove,
-) -> Result<Group<'s>, String> {
-    let group = Group::of(state, source, moving.volumes.clone())?;
-    if let Some(other) = group.volumes.difference(&moving.volumes).next() {
+) -> Result<Bundle<'s>, String> {
+    let bundle = Bundle::of(state, source, moving.volumes.clone())?;
+    if let Some(other) = bundle.volumes.difference(&moving.volumes).next() {
         return Err(format!("a service now also needs volume {other}: try again"));
     }
-    Ok(group)
+    Ok(bundle)
 }
 
 /// The present and earlier tasks on the source that mount one of the volumes.

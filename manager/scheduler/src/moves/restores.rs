@@ -17,12 +17,12 @@ use types::feature_level::{BACKUP_LEVEL, supports};
 use types::node::{Availability, NodeState};
 use types::volume::restored_name;
 use types::volume_move::{MovePhase, MoveStep, VolumeMove};
-use types::{Cluster, Node, NodeId, Service, TaskId, Timestamp};
+use types::{Node, NodeId, Service, TaskId, Timestamp};
+use volumes::{Bond, Volumes, fixed_name, saved_mounts};
 
 use super::phases::{connected_node, step_of, tasks_with_volumes, working_target};
-use super::start::{Group, best_target, check_room};
-use crate::backups::{holder, latest_task, saved_mounts};
-use crate::volumes::fixed_name;
+use super::start::{Bundle, best_target, check_room};
+use crate::backups::latest_task;
 
 #[derive(Clone, Copy, Debug)]
 pub struct RestoreRequest<'a> {
@@ -49,7 +49,7 @@ pub fn plan_restore(
         subject.service.and_then(|id| state.service(id)).ok_or("the service was removed")?;
     let volumes = volumes_of_slot(state, service, subject)?;
     let mut names: BTreeSet<String> = volumes.iter().map(|volume| volume.name.clone()).collect();
-    let source = holder(state, subject, &volumes[0].name);
+    let source = Volumes::new(state).holder(subject, &volumes[0].name);
     if kind == RestoreKind::Copy {
         names = names.iter().map(|name| restored_name(name, id)).collect();
     }
@@ -137,7 +137,15 @@ fn select_target(
     match own_node {
         // The other requirements are not checked, because the slot's own task may be in their way.
         Some(node) if requested.is_none_or(|to| to == node.id) => Ok(node.id),
-        Some(_) | None => best_target(state, &Group::of_restore(service, names.clone()), requested),
+        Some(_) | None => {
+            let target_for = |services: &[&Service]| {
+                best_target(state, &Bundle::of_restore(services, names), requested)
+            };
+            // The services that share the volumes follow them, but must not prevent the restore.
+            let group = Volumes::new(state).group_of(service, Bond::Volumes);
+            let for_group = group.and_then(|group| target_for(&group.members).ok());
+            for_group.map_or_else(|| target_for(&[service]), Ok)
+        }
     }
 }
 
@@ -187,22 +195,4 @@ fn tasks_of_slot(state: &State, subject: Subject) -> impl Iterator<Item = TaskId
     let tasks =
         subject.service.into_iter().flat_map(move |id| state.tasks_in_slot(id, subject.slot));
     tasks.filter(|task| task.node_id.is_some()).map(|task| task.id)
-}
-
-/// Records in the cluster that a restore has switched: its volumes are no longer lost, and a backup
-/// follows.
-pub(super) fn note_switch(cluster: &mut Cluster, moving: &VolumeMove) {
-    let Some(restore) = moving.restore.as_ref().filter(|restore| restore.kind != RestoreKind::Copy)
-    else {
-        return;
-    };
-    cluster
-        .lost_volumes
-        .retain(|lost| lost.node != moving.from || !moving.volumes.contains(&lost.name));
-    if let Some(record) =
-        cluster.backups.as_mut().and_then(|backups| backups.record_mut(restore.subject))
-    {
-        record.requests += 1;
-        record.lease = None;
-    }
 }

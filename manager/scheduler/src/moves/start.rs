@@ -7,15 +7,17 @@ use types::constraint::all_match;
 use types::feature_level::{BACKUP_LEVEL, VOLUME_MOVE_LEVEL, supports};
 use types::network::PublishedPort;
 use types::node::{Availability, NodeState};
+use types::resources::Resources;
 use types::task::RestartCondition;
-use types::volume::can_name;
 use types::volume_move::{MovePhase, VolumeMove};
 use types::{Node, NodeId, Service, TaskSpec, Timestamp};
+use volumes::{
+    Effect, Event, VolumeCopy, Volumes, has_node_in_name, has_task_in_name, hostname, is_single,
+    name_on, named_volumes,
+};
 
 use crate::filter::{RejectionCounts, Requirements, trusted_keys};
-use crate::holders::{hostname, volumes_of};
 use crate::load::{Loads, PlannedNode};
-use crate::volumes::{has_node_in_name, has_task_in_name, name_on, named_volumes, needed_volumes};
 
 /// Maximum number of stored moves. They are in the cluster object, which updates write as a whole.
 const MOVES_MAX: usize = 1_000;
@@ -43,11 +45,15 @@ pub fn plan_move(
     now: Timestamp,
 ) -> Result<VolumeMove, String> {
     let volume = request.volume;
-    let source = find_source(state, request)?;
-    if let Some(moving) = unfinished_move(state, source.id, volume) {
+    let model = Volumes::new(state);
+    let (source, copy) = find_source(state, &model, request)?;
+    let effect = Event::Move.effect(copy.state);
+    if effect != Effect::Begin
+        && let Some(moving) = model.open_moves_of(volume, source.id).last()
+    {
         let target = hostname(state, moving.to);
-        if !moving.phase.is_decided()
-            && moving.restore.is_none()
+        if effect == Effect::Join
+            && !moving.phase.is_decided()
             && request.to.is_none_or(|to| to == moving.to)
         {
             return Ok(moving.clone());
@@ -61,19 +67,20 @@ pub fn plan_move(
     }
     let cannot_move = |problem: String| format!("cannot move volume {volume}: {problem}");
     check_can_move_volumes(source).map_err(cannot_move)?;
-    let group = Group::of(state, source, [volume.to_owned()].into())?;
-    let is_moving = |name: &&String| unfinished_move(state, source.id, name).is_some();
-    if let Some(other) = group.volumes.iter().find(is_moving) {
+    let bundle = Bundle::of(state, source, [volume.to_owned()].into())?;
+    let is_moving =
+        |name: &&String| Event::Move.effect(model.state(name, source.id)) != Effect::Begin;
+    if let Some(other) = bundle.volumes.iter().find(is_moving) {
         return Err(format!(
             "a task needs volume {volume} together with {other}, whose move has not ended: try \
              again later"
         ));
     }
-    let to = best_target(state, &group, request.to).map_err(cannot_move)?;
+    let to = best_target(state, &bundle, request.to).map_err(cannot_move)?;
     check_room(state)?;
     Ok(VolumeMove {
         id,
-        volumes: group.volumes,
+        volumes: bundle.volumes,
         from: source.id,
         to,
         phase: MovePhase::Copying,
@@ -99,39 +106,35 @@ pub(super) fn check_room(state: &State) -> Result<(), String> {
 /// The volumes that must leave a node so that their services can run without it.
 #[must_use]
 pub fn movable_volumes(state: &State, node: &Node) -> BTreeSet<String> {
-    let mounts: Vec<_> = state
-        .services()
-        .flat_map(|service| named_volumes(&service.spec.task))
-        .filter(|mount| !has_node_in_name(mount))
-        .collect();
-    // `can_name` also accepts a source whose placeholders can expand to the name.
-    let is_mounted = |name: &&String| mounts.iter().any(|mount| can_name(&mount.source, name));
-    let on_node = volumes_of(state, node);
-    needed_volumes(state, node).intersection(&on_node).filter(is_mounted).cloned().collect()
+    let model = Volumes::new(state);
+    let mut names = model.needed_on(node);
+    names.retain(|name| {
+        model.copy(name, node.id).has_local_data()
+            && model.needs(name, node.id).any(|(_, mount)| !has_node_in_name(mount))
+    });
+    names
 }
 
-/// A move of a volume that a node has not finished.
-fn unfinished_move<'s>(state: &'s State, node: NodeId, volume: &str) -> Option<&'s VolumeMove> {
-    let mut moves = state.volume_moves().iter();
-    moves.find(|moving| {
-        // The source of a restore only becomes pending at the switch.
-        let is_source = moving.from == node && !moving.phase.is_decided();
-        (is_source || moving.pending.contains(&node)) && moving.volumes.contains(volume)
-    })
-}
-
-fn find_source<'s>(state: &'s State, request: MoveRequest<'_>) -> Result<&'s Node, String> {
+fn find_source<'s>(
+    state: &'s State,
+    model: &Volumes<'s>,
+    request: MoveRequest<'_>,
+) -> Result<(&'s Node, VolumeCopy<'s>), String> {
     let volume = request.volume;
-    let nodes = state.nodes().filter(|node| request.from.is_none_or(|from| from == node.id));
-    let holders: Vec<_> = nodes.filter(|node| volumes_of(state, node).contains(volume)).collect();
+    let copies = model
+        .copies(volume)
+        .into_iter()
+        .filter(|copy| copy.has_local_data() && request.from.is_none_or(|from| from == copy.node));
+    let holders: Vec<_> =
+        copies.filter_map(|copy| Some((&**state.node(copy.node)?, copy))).collect();
     match (holders.as_slice(), request.from) {
-        (&[only], _) => Ok(only.as_ref()),
+        (&[only], _) => Ok(only),
         ([], Some(from)) => {
             Err(format!("node {} has no volume {volume} of its own", hostname(state, from)))
         }
         ([], None) => Err(format!("no node has a volume {volume} of its own")),
         (several, _) => {
-            let hostnames = several.iter().take(NAMED_NODES_MAX).map(|node| node.hostname());
+            let hostnames = several.iter().take(NAMED_NODES_MAX).map(|(node, _)| node.hostname());
             let names = hostnames.collect::<Vec<_>>().join(", ");
             Err(format!(
                 "{} nodes have a volume {volume}: select one with --from, such as {names}",
@@ -144,20 +147,21 @@ fn find_source<'s>(state: &'s State, request: MoveRequest<'_>) -> Result<&'s Nod
 /// The suitable node with the fewest active tasks, and of equal ones that with the lowest ID.
 pub(super) fn best_target(
     state: &State,
-    group: &Group<'_>,
+    bundle: &Bundle<'_>,
     requested: Option<NodeId>,
 ) -> Result<NodeId, String> {
     let is_requested = |id: NodeId| requested.is_none_or(|to| to == id);
+    let model = Volumes::new(state);
     let mut suitable = vec![];
     let mut reasons = vec![];
-    for node in state.nodes().filter(|node| Some(node.id) != group.source && is_requested(node.id))
+    for node in state.nodes().filter(|node| Some(node.id) != bundle.source && is_requested(node.id))
     {
-        let mut names = group.volumes.iter();
-        let checked = match names.find(|name| unfinished_move(state, node.id, name).is_some()) {
+        let mut names = bundle.volumes.iter();
+        let checked = match names.find(|name| model.open_moves_of(name, node.id).next().is_some()) {
             Some(name) => {
                 Err(format!("node {} has not finished a move of volume {name}", node.hostname()))
             }
-            None => group.check_target(state, node),
+            None => bundle.check_target(state, node),
         };
         match checked {
             Ok(active_tasks) => suitable.push((active_tasks, node.id)),
@@ -183,7 +187,7 @@ fn check_can_move_volumes(node: &Node) -> Result<(), String> {
 }
 
 /// Volumes that must stay together, with the services that use them.
-pub(super) struct Group<'s> {
+pub(super) struct Bundle<'s> {
     pub(super) volumes: BTreeSet<String>,
     /// `None` if the volumes come from a backup.
     source: Option<NodeId>,
@@ -201,7 +205,7 @@ struct VolumeUser<'s> {
     volumes: BTreeSet<String>,
 }
 
-impl<'s> Group<'s> {
+impl<'s> Bundle<'s> {
     /// Adds the volumes that tasks need together with the given ones.
     ///
     /// # Errors
@@ -241,16 +245,17 @@ impl<'s> Group<'s> {
         Ok(Self { volumes, source: Some(source.id), users })
     }
 
-    /// The volumes of one slot of a service, which come from a backup.
-    pub(super) fn of_restore(service: &'s Service, volumes: BTreeSet<String>) -> Self {
-        let user = VolumeUser {
+    /// The volumes of one slot, which come from a backup, with the services that will use them.
+    pub(super) fn of_restore(services: &[&'s Service], volumes: &BTreeSet<String>) -> Self {
+        let user = |service: &'s Service| VolumeUser {
             service,
             spec: &service.spec.task,
             host_ports: &[],
             is_single_attempt: false,
             volumes: volumes.clone(),
         };
-        Self { volumes, source: None, users: vec![user] }
+        let users = services.iter().copied().map(user).collect();
+        Self { volumes: volumes.clone(), source: None, users }
     }
 
     /// Checks that a node can take the volumes and their tasks. Returns the number of active tasks
@@ -264,12 +269,13 @@ impl<'s> Group<'s> {
         if node.spec.availability != Availability::Active {
             return Err(format!("the availability of node {name} is {}", node.spec.availability));
         }
-        let mut described = node.description.iter().flat_map(|description| &description.volumes);
-        if let Some(volume) = described.find(|volume| self.volumes.contains(&volume.name)) {
-            return Err(format!("node {name} already has a volume {}", volume.name));
+        let model = Volumes::new(state);
+        if let Some(volume) =
+            self.volumes.iter().find(|volume| model.copy(volume, node.id).is_listed())
+        {
+            return Err(format!("node {name} already has a volume {volume}"));
         }
-        let mut loads = Loads::default();
-        state.tasks_on_node(node.id).for_each(|task| loads.add(task));
+        let loads = Loads::of(state.tasks_on_node(node.id));
         let planned = PlannedNode::new(node, &loads);
         for user in &self.users {
             let requirements = Requirements::new(user.service.id, user.spec, user.host_ports)
@@ -282,14 +288,33 @@ impl<'s> Group<'s> {
                 ));
             }
         }
+        if !planned.has_room(&self.reservations()) {
+            return Err(format!(
+                "node {name} has insufficient resources for all services of the volumes"
+            ));
+        }
         Ok(loads.active_tasks(node.id))
+    }
+
+    /// The sum of the reservations of the single services, which will run at the same time.
+    fn reservations(&self) -> Resources {
+        let mut counted = BTreeSet::new();
+        let mut total = Resources::default();
+        for user in &self.users {
+            let spec = &user.service.spec;
+            if is_single(spec) && !spec.mode.is_job() && counted.insert(user.service.id) {
+                total.add(&user.spec.resources.reservations);
+            }
+        }
+        total
     }
 }
 
 /// The users of a node's volumes: its tasks that have or will have a successor, and the services
 /// that could start a task there. A global service only counts while it has a runnable task.
 fn all_users<'s>(state: &'s State, node: &Node) -> Vec<VolumeUser<'s>> {
-    let node_volumes = volumes_of(state, node);
+    let mut copies = Volumes::new(state).copies_on(node.id);
+    copies.retain(|_, copy| copy.has_local_data());
     let mut users = vec![];
     for task in state.tasks_on_node(node.id) {
         let Some(service) = state.service(task.service_id) else { continue };
@@ -314,7 +339,7 @@ fn all_users<'s>(state: &'s State, node: &Node) -> Vec<VolumeUser<'s>> {
                 spec,
                 host_ports: &task.host_ports,
                 is_single_attempt,
-                volumes: names.filter(|name| node_volumes.contains(name)).collect(),
+                volumes: names.filter(|name| copies.contains_key(name.as_str())).collect(),
             });
         }
     }
@@ -325,7 +350,7 @@ fn all_users<'s>(state: &'s State, node: &Node) -> Vec<VolumeUser<'s>> {
             spec: &service.spec.task,
             host_ports: &[],
             is_single_attempt: false,
-            volumes: names.filter(|name| node_volumes.contains(name)).collect(),
+            volumes: names.filter(|name| copies.contains_key(name.as_str())).collect(),
         });
     }
     users.retain(|user| !user.volumes.is_empty());

@@ -15,14 +15,14 @@ use types::service::ServiceMode;
 use types::task::ContainerStatus;
 use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
 use types::{
-    Cluster, Node, NodeId, Service, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp,
-    Version,
+    Cluster, Node, NodeId, Service, ServiceId, Task, TaskId, TaskSpec, TaskState, TaskStatus,
+    Timestamp, Version,
 };
+use volumes::{Occasion, Volumes, note_description};
 
 use super::*;
+use crate::Scheduler;
 use crate::fixture::{node, placed, task};
-use crate::holders::current_node;
-use crate::{Scheduler, needed_volumes};
 
 const NOW_SECS: u64 = 1000;
 const AFTER_ALL_TIMEOUTS_SECS: u64 = 100_000;
@@ -69,6 +69,16 @@ impl World {
         let mut service = Service::clone(self.state.service(ServiceId::from_number(1)).unwrap());
         edit(&mut service);
         self.apply(vec![Action::Update(service.into())]);
+    }
+
+    /// Adds a second service with the same volumes, and returns the spec of its tasks.
+    fn add_sharer(&mut self, edit: impl FnOnce(&mut TaskSpec)) -> Arc<TaskSpec> {
+        let mut spec = self.state.service(ServiceId::from_number(1)).unwrap().spec.task.clone();
+        edit(Arc::make_mut(&mut spec));
+        let mut service = types::testing::service_on(2, &[], &[]);
+        service.spec.task = spec.clone();
+        self.apply(vec![Action::Create(service.into())]);
+        spec
     }
 
     fn set_volumes(&mut self, node_number: u128, names: &[&str]) {
@@ -197,7 +207,7 @@ fn fenced_volume_is_only_missing_if_no_known_move_explains_it() {
         returned.volumes.retain(|volume| volume.name == "other");
         let report = step.map(|step| MoveReport { id: 2, step, ..MoveReport::default() });
         returned.volume_moves = report.into_iter().collect();
-        crate::note_missing_volumes(&state, source, &mut returned, crate::Occasion::Registration);
+        note_description(&state, source, &mut returned, Occasion::Registration);
         assert_eq!(returned.missing_volumes, expected, "{case}");
     }
 }
@@ -317,7 +327,7 @@ fn source_with_an_old_copy_never_gets_the_task() {
     let waiting = &world.task(3).status.err;
     assert_eq!(waiting, "waiting for volumes db, wal on node n2, which is down");
     let source = world.state.node(NodeId::from_number(1)).unwrap();
-    assert!(needed_volumes(&world.state, source).is_empty());
+    assert!(Volumes::new(&world.state).needed_on(source).is_empty());
 }
 
 #[test]
@@ -337,7 +347,8 @@ fn move_is_stored_as_long_as_tasks_follow_it() {
     world.remove_task(2);
     finish_move(&mut world, 2, 3);
     world.plan_at(AFTER_ALL_TIMEOUTS_SECS);
-    assert_eq!(current_node(&world.state, world.task(1), "db"), Some(NodeId::from_number(3)));
+    let holder = Volumes::new(&world.state).holder(world.task(1).backup_subject(), "db");
+    assert_eq!(holder, Some(NodeId::from_number(3)));
     world.remove_task(1);
     world.plan_at(AFTER_ALL_TIMEOUTS_SECS);
     assert!(world.state.volume_moves().is_empty());
@@ -376,7 +387,7 @@ fn partial_copy_on_a_downgraded_target_is_no_volume() {
     // An older daemon lists the partial copy as a volume.
     world.set_volumes(2, &["db"]);
     let target = world.state.node(NodeId::from_number(2)).unwrap();
-    assert!(needed_volumes(&world.state, target).is_empty());
+    assert!(Volumes::new(&world.state).needed_on(target).is_empty());
 }
 
 #[test]
@@ -458,4 +469,15 @@ fn task_waits_for_a_volume_that_a_removed_service_still_uses() {
     world.apply(vec![Action::TaskStatus { task: old.id, status }]);
     world.plan_at(NOW_SECS);
     assert_eq!(world.successor_node(), old.node_id);
+}
+
+#[test]
+fn target_needs_room_for_all_services_of_a_volume() {
+    let mut world = World::new();
+    let reserve = |spec: &mut TaskSpec| spec.resources.reservations.nano_cpus = 3_000_000_000;
+    world.remove_task(1);
+    world.edit_service(|service| reserve(Arc::make_mut(&mut service.spec.task)));
+    world.add_sharer(reserve);
+    let error = world.start_move_to(2).unwrap_err();
+    assert!(error.contains("insufficient resources for all services"), "{error}");
 }

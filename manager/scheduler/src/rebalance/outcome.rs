@@ -6,9 +6,9 @@ use store::State;
 use types::node::{Availability, NodeState};
 use types::rebalance::TaskMove;
 use types::{Node, Service, Task, TaskState, Timestamp};
+use volumes::hostname;
 
 use crate::failures::has_failed;
-use crate::holders::hostname;
 
 /// Time within which the replacement of a task must run. The error below names it too.
 const START_TIMEOUT: Duration = Duration::from_mins(10);

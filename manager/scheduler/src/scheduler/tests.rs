@@ -11,6 +11,7 @@ use types::{NodeId, TaskSpec, Version};
 use super::*;
 use crate::fixture::{node, placed, task};
 
+mod groups;
 mod order;
 mod volumes;
 
@@ -246,8 +247,8 @@ fn incremental_load_equals_restored_load() {
         restored.resync(&world.state);
         assert_eq!(world.scheduler.loads, restored.loads, "after step {number}");
         assert_eq!(world.scheduler.canceled, restored.canceled, "after step {number}");
-        let groups = &world.scheduler.queue.groups;
-        assert_eq!(*groups, restored.queue.groups, "after step {number}");
+        let batches = &world.scheduler.queue.batches;
+        assert_eq!(*batches, restored.queue.batches, "after step {number}");
     }
     assert_ne!(world.scheduler.loads, Loads::default(), "at least one task was assigned");
 }

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use types::backup::{BackupRecord, BackupResult, Backups, Lease, RestoreKind};
+use types::cluster::LostVolume;
 use types::service::labels::BACKUP;
+use types::volume_view::VolumeState;
+use volumes::{Effect, Event};
 
 use super::*;
 use crate::BackupWatch;
@@ -180,4 +183,70 @@ fn lease_only_ends_after_the_managers_have_forgotten_it() {
     assert_eq!(leases(&world.state, node), [lease()]);
     world.has_restore_at(&mut BackupWatch::default(), 0);
     assert_eq!(leases(&world.state, node), [Lease { duration: Duration::ZERO, ..lease() }]);
+}
+
+#[test]
+fn requests_have_the_effects_of_the_table() {
+    type Edit = fn(&mut World);
+    fn lose_disk(world: &mut World) {
+        world.set_volumes(1, &[]);
+        let names = ["db", "wal"].map(str::to_owned).to_vec();
+        world.edit_node(1, |node| node.description.as_mut().unwrap().missing_volumes = names);
+    }
+    fn lose_node(world: &mut World) {
+        let node = NodeId::from_number(1);
+        let mut cluster = Cluster::clone(world.state.cluster().unwrap());
+        cluster.lost_volumes = vec![LostVolume { name: "db".into(), node, hostname: "n1".into() }];
+        let removal = Action::Remove { id: store::ObjectId::Node(node), version: None };
+        world.apply(vec![removal, Action::Update(cluster.into())]);
+    }
+    let states: [(VolumeState, Edit); 6] = [
+        (VolumeState::New, |world| world.set_volumes(1, &[])),
+        (VolumeState::Present, |_| {}),
+        (VolumeState::Moving, |world| world.start_move_to(2).unwrap()),
+        (VolumeState::Restoring, |world| world.start_restore(RestoreKind::Replace)),
+        (VolumeState::Missing, lose_disk),
+        (VolumeState::Lost, lose_node),
+    ];
+    let new_id = 99;
+    let now = Timestamp::from_secs(NOW_SECS);
+    let effect = |result: Result<VolumeMove, String>| match result {
+        Ok(moving) if moving.id == new_id => Effect::Begin,
+        Ok(_) => Effect::Join,
+        Err(_) => Effect::Refuse,
+    };
+    for (state, edit) in states {
+        let mut world = World::with_backup();
+        edit(&mut world);
+        assert_eq!(Volumes::new(&world.state).state("db", NodeId::from_number(1)), state);
+        let request = MoveRequest { volume: "db", from: None, to: None };
+        let moved = plan_move(&world.state, request, new_id, now);
+        assert_eq!(effect(moved), Event::Move.effect(state), "{state:?}");
+        let subject = world.task(1).backup_subject();
+        let restore =
+            RestoreRequest { subject, snapshot: "", to: None, kind: RestoreKind::Replace };
+        let restored = plan_restore(&world.state, &restore, new_id, now);
+        assert_eq!(effect(restored), Event::Restore.effect(state), "{state:?}");
+    }
+}
+
+#[test]
+fn restore_prefers_a_node_that_suits_the_whole_group() {
+    for (constraint, target) in [("node.hostname!=n2", 3), ("node.hostname==n1", 2)] {
+        let mut world = World::with_backup();
+        world.add_sharer(|spec| spec.placement.constraints = vec![constraint.into()]);
+        world.set_state(1, NodeState::Down);
+        world.start_restore(RestoreKind::SwitchedOff);
+        assert_eq!(world.latest_move().to, NodeId::from_number(target), "{constraint}");
+    }
+}
+
+#[test]
+fn service_never_creates_a_volume_of_which_another_has_a_backup() {
+    let mut world = World::with_backup();
+    let spec = world.add_sharer(|_| {});
+    world.set_volumes(1, &[]);
+    world.apply(vec![Action::Create(task(2, 2, &spec).into())]);
+    world.plan_at(NOW_SECS);
+    assert!(world.task(2).status.err.contains("has a backup but is on no node"));
 }

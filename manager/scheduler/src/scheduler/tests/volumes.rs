@@ -49,7 +49,7 @@ impl World {
     /// Makes a node report an import of the volume `db`.
     fn report_import(&mut self, node_number: u128, secs: u64) {
         let imported_at = Timestamp::from_secs(secs);
-        let volume = NodeVolume { name: "db".into(), is_shared: false, imported_at };
+        let volume = NodeVolume { name: "db".into(), imported_at, ..NodeVolume::default() };
         self.set_volumes(node_number, vec![volume]);
     }
 
@@ -93,8 +93,8 @@ impl World {
             let mut description = node.description.clone().unwrap();
             description.volumes.clear();
             description.removed_volumes = removed.iter().map(|name| (*name).to_owned()).collect();
-            let occasion = crate::Occasion::Registration;
-            crate::note_missing_volumes(&stored_state, node, &mut description, occasion);
+            let occasion = ::volumes::Occasion::Registration;
+            ::volumes::note_description(&stored_state, node, &mut description, occasion);
             node.description = Some(description);
         });
         world
@@ -323,7 +323,7 @@ fn lost_volume_is_replaced_by_an_import_or_given_up_by_its_removal() {
 
 #[test]
 fn only_the_old_volume_or_an_import_ends_the_wait() {
-    use crate::Occasion::{Change, Registration};
+    use ::volumes::Occasion::{Change, Registration};
 
     // Whether the node lists `db` when it registers or in a later change, the time of its import
     // (if any), and whether it is still missing afterwards.
@@ -333,7 +333,7 @@ fn only_the_old_volume_or_an_import_ends_the_wait() {
         (&[Change], None, true),
         (&[Change, Registration], None, true),
     ] {
-        let world = World::without_disk(&[]);
+        let mut world = World::without_disk(&[]);
         let mut node = Node::clone(world.state.node(NodeId::from_number(2)).unwrap());
         for occasion in occasions {
             let mut description = node.description.clone().unwrap();
@@ -341,9 +341,11 @@ fn only_the_old_volume_or_an_import_ends_the_wait() {
                 name: "db".into(),
                 is_shared: false,
                 imported_at: imported_at.map(Timestamp::from_secs).unwrap_or_default(),
+                ..NodeVolume::default()
             }];
-            crate::note_missing_volumes(&world.state, &node, &mut description, *occasion);
+            ::volumes::note_description(&world.state, &node, &mut description, *occasion);
             node.description = Some(description);
+            world.edit_node(2, |stored| stored.description.clone_from(&node.description));
         }
         // `unused` stays missing, because a service that mounts it later must not start empty.
         let expected = if is_missing { &["db", "unused"][..] } else { &["unused"] };

@@ -1,0 +1,72 @@
+//! Explains for which node a task with volumes waits, and what a user can do.
+
+use store::State;
+use types::Task;
+use types::cluster::abandon_command;
+use types::node::{Availability, NodeState};
+use volumes::{Obstacle, Placement};
+
+use crate::filter::{RejectionCounts, Requirements};
+use crate::load::PlannedNode;
+
+pub(crate) fn explain(
+    state: &State,
+    task: &Task,
+    placement: &Placement,
+    requirements: &Requirements<'_>,
+    candidates: &[PlannedNode<'_>],
+) -> String {
+    let reason = match &placement.obstacle {
+        Some(obstacle @ Obstacle::Restoring { .. }) => return obstacle.to_string(),
+        Some(obstacle) => obstacle.to_string(),
+        None => describe_nodes(placement, requirements, candidates),
+    };
+    let record = state.backup_record(task.backup_subject());
+    if record.is_none_or(|record| record.result.volumes.is_empty()) {
+        return reason;
+    }
+    let replicas = state.service(task.service_id).and_then(|service| service.spec.mode.replicas());
+    let slot = if replicas == Some(1) { String::new() } else { format!(" --slot {}", task.slot) };
+    let service = &task.service_name;
+    format!("{reason}; if the data is lost, run `swarmctl service restore {service}{slot}`")
+}
+
+fn describe_nodes(
+    placement: &Placement,
+    requirements: &Requirements<'_>,
+    candidates: &[PlannedNode<'_>],
+) -> String {
+    let volumes = match placement.volumes.as_slice() {
+        [only] => format!("volume {only}"),
+        several => format!("volumes {}", several.join(", ")),
+    };
+    let with_volumes =
+        candidates.iter().filter(|planned| placement.nodes.contains(&planned.node.id));
+    let mut reasons: Vec<_> =
+        with_volumes.map(|node| describe_holder(*node, requirements)).collect();
+    // The advice is long, so it only names one removed node at a time.
+    if let Some(first) = placement.lost.first() {
+        let on_same_node = placement.lost.iter().filter(|lost| lost.node == first.node);
+        let names: Vec<_> = on_same_node.map(|lost| lost.name.as_str()).collect();
+        let command = abandon_command(first.node, &names);
+        let name = &first.hostname;
+        reasons
+            .push(format!("{name}, which was removed: to start without its data, run `{command}`"));
+    }
+    match reasons.as_slice() {
+        [] => format!("no node has all of the {volumes}"),
+        reasons => format!("waiting for {volumes} on node {}", reasons.join("; or node ")),
+    }
+}
+
+/// Names a node that has the volumes of a task, and why it cannot take the task.
+fn describe_holder(planned: PlannedNode<'_>, requirements: &Requirements<'_>) -> String {
+    let name = planned.node.hostname();
+    match (planned.node.status.state, planned.node.spec.availability) {
+        (NodeState::Ready, Availability::Active) => {
+            format!("{name}: {}", RejectionCounts::of(requirements, [planned]).explain())
+        }
+        (NodeState::Ready, availability) => format!("{name}, whose availability is {availability}"),
+        (state, _) => format!("{name}, which is {state}"),
+    }
+}

@@ -1,0 +1,181 @@
+//! Selects among copies that no stored move connects. An import leaves such copies, and so do
+//! managers that were restored from a backup. If nothing shows which copy is valid, the task waits
+//! until a user decides.
+
+use std::time::Duration;
+
+use types::container_spec::Mount;
+use types::feature_level::{VOLUME_MOVE_LEVEL, supports};
+use types::node::{Availability, NodeState};
+use types::volume_move::MovePhase;
+use types::volume_view::VolumeState;
+use types::{Node, NodeId, Task, Timestamp};
+
+use crate::copies::{may_be_truncated, reports};
+use crate::slots::{Claim, is_waiting};
+use crate::{Effect, Event, Obstacle, VolumeCopy, Volumes, fixed_name, hostname};
+
+/// In a recovery, one manager replaces all others, from its own state or a backup. A task that
+/// begins to wait within this time afterwards is assumed to wait because of it.
+const RECOVERY_EFFECT_MAX: Duration = Duration::from_secs(600);
+/// Maximum number of nodes that an obstacle names.
+const NAMES_MAX: usize = 5;
+
+impl<'s> Volumes<'s> {
+    /// The copy for a task whose predecessor `earlier` has used `copy`. That is the same one, unless
+    /// one of the copies that are `free` of other slots replaces it.
+    pub(crate) fn copy_or_import(
+        &self,
+        claim: &Claim<'_>,
+        earlier: &Task,
+        copy: VolumeCopy<'s>,
+        free: &[VolumeCopy<'s>],
+    ) -> Result<VolumeCopy<'s>, Obstacle> {
+        let task = claim.task;
+        let tasks = self.state.tasks_in_slot(task.service_id, task.slot);
+        let created = tasks.map(|task| task.meta.created_at);
+        let waits_since = created.filter(|time| *time > earlier.meta.created_at).min();
+        let import = self.latest_import(free, waits_since.unwrap_or(task.meta.created_at));
+        if self.has_left_since_backup(claim, earlier, copy) {
+            return import.map_or_else(|| self.find_moved(&claim.name, copy.node, free), Ok);
+        }
+        let is_replaceable = match Event::Import.effect(copy.state) {
+            Effect::Yield => self.is_given_up(task, copy.node),
+            effect => effect == Effect::Replace,
+        };
+        Ok(import.filter(|_| is_replaceable).unwrap_or(copy))
+    }
+
+    /// The latest import, if it happened while the task was already waiting. An earlier import, such
+    /// as a test of a backup, has old data.
+    fn latest_import(
+        &self,
+        copies: &[VolumeCopy<'s>],
+        waits_since: Timestamp,
+    ) -> Option<VolumeCopy<'s>> {
+        // After a recovery, the user may import a volume before its lost node is detected and the
+        // task begins to wait. Imports then count from the recovery on.
+        let has_caused_wait = |time: &Timestamp| waits_since.since(*time) < RECOVERY_EFFECT_MAX;
+        let recovered_at = self.recovered_at().filter(has_caused_wait);
+        let since = recovered_at.map_or(waits_since, |time| time.min(waits_since));
+        let imports = copies.iter().copied().filter(|copy| copy.imported_at() > Some(since));
+        imports.max_by_key(|copy| copy.imported_at())
+    }
+
+    /// Whether a node is down, or is drained and has stopped its task of the slot.
+    fn is_given_up(&self, task: &Task, id: NodeId) -> bool {
+        // On a drained node, the old task can keep running until its replacement runs.
+        let mut tasks = self.state.tasks_in_slot(task.service_id, task.slot);
+        let has_task = tasks.any(|other| other.node_id == Some(id) && other.holds_resources());
+        self.state.node(id).is_some_and(|node| {
+            node.status.state == NodeState::Down
+                || (node.spec.availability == Availability::Drain && !has_task)
+        })
+    }
+
+    /// Whether restored managers have missed a move: `earlier` predates their recovery and has used
+    /// the copy, but its node now reports that it has none.
+    fn has_left_since_backup(
+        &self,
+        claim: &Claim<'_>,
+        earlier: &Task,
+        copy: VolumeCopy<'_>,
+    ) -> bool {
+        // An older daemon may report no volumes at all.
+        let has_complete_report = |node: &Node| {
+            node.status.state == NodeState::Ready
+                && supports(node, VOLUME_MOVE_LEVEL)
+                && !may_be_truncated(reports(node))
+        };
+        // A node does not list a volume during the switch of a known move either.
+        let mut moves = self.open_moves_of(&claim.name, copy.node);
+        self.recovered_at().is_some_and(|time| earlier.meta.created_at < time)
+            && !copy.is_listed()
+            && self.state.node(copy.node).is_some_and(|node| has_complete_report(node))
+            && !moves
+                .any(|moving| matches!(moving.phase, MovePhase::Stopping | MovePhase::Switched))
+            && fixed_name(claim.mount, earlier).as_ref() == Some(&claim.name)
+    }
+
+    /// The result of a move that the managers have missed: the only copy, if it was not imported.
+    fn find_moved(
+        &self,
+        name: &str,
+        source: NodeId,
+        free: &[VolumeCopy<'s>],
+    ) -> Result<VolumeCopy<'s>, Obstacle> {
+        // A node's description is that of the backup until it connects, and lags behind a move.
+        let mut nodes = self.state.nodes();
+        let are_reports_current = nodes.all(|node| node.status.state != NodeState::Unknown)
+            && self.open_moves_of(name, source).next().is_none();
+        let listed: Vec<_> = free.iter().copied().filter(|copy| copy.is_listed()).collect();
+        match listed[..] {
+            [only] if are_reports_current && only.imported_at().is_none() => Ok(only),
+            _ => Err(Obstacle::LeftSinceBackup {
+                volume: name.to_owned(),
+                source: hostname(self.state, source),
+                nodes: self.hostnames(&listed),
+            }),
+        }
+    }
+
+    /// The copies for a task without a predecessor. Fails if an import has left more copies than
+    /// there are tasks for them.
+    pub(crate) fn without_rival_imports(
+        &self,
+        claim: &Claim<'_>,
+        free: Vec<VolumeCopy<'s>>,
+    ) -> Result<Vec<VolumeCopy<'s>>, Obstacle> {
+        let task = claim.task;
+        let mut rivals = free.clone();
+        rivals.retain(|copy| copy.is_listed() && self.is_allowed(task, *copy));
+        let Some(imported_at) = rivals.iter().filter_map(|copy| copy.imported_at()).max() else {
+            return Ok(free);
+        };
+        // A node that was already down or drained before the import has an outdated copy, which the
+        // import replaces. The last change of the node stands for the time at which that began.
+        let is_outdated = |node: &Node| {
+            let is_unusable = node.status.state == NodeState::Down
+                || node.spec.availability == Availability::Drain;
+            is_unusable && node.meta.updated_at < imported_at
+        };
+        rivals.retain(|copy| self.state.node(copy.node).is_some_and(|node| !is_outdated(node)));
+        // A name that was expanded from a template belongs to one slot.
+        let waiting_count = if claim.mount.source == claim.name {
+            self.state.tasks_of_service(task.service_id).filter(|other| is_waiting(other)).count()
+        } else {
+            1
+        };
+        if rivals.len() <= waiting_count.max(1) {
+            return Ok(free);
+        }
+        let import = self.latest_import(&free, task.meta.created_at);
+        import.map(|copy| vec![copy]).ok_or_else(|| Obstacle::RivalCopies {
+            volume: claim.name.clone(),
+            nodes: self.hostnames(&rivals),
+        })
+    }
+
+    /// If an assigned task mounts an import instead of the copy of its predecessor: the node with
+    /// that copy, and the name of the volume.
+    #[must_use]
+    pub fn replaced_by_import(&self, task: &Task, mount: &Mount) -> Option<(&'s Node, String)> {
+        let name = fixed_name(mount, task)?;
+        let target = task.node_id?;
+        self.copy(&name, target).imported_at()?;
+        let source = self.state.node(self.follow_moves(self.predecessor(task, mount)?, &name)?)?;
+        // A missing copy counts, because its node may still return with it.
+        let old = self.copy(&name, source.id);
+        let had_copy = old.state != VolumeState::New && !old.is_shared();
+        (had_copy && source.id != target).then_some((&**source, name))
+    }
+
+    fn recovered_at(&self) -> Option<Timestamp> {
+        let time = self.state.cluster()?.access.recovered_at;
+        time.is_set().then_some(time)
+    }
+
+    fn hostnames(&self, copies: &[VolumeCopy<'_>]) -> Vec<String> {
+        copies.iter().take(NAMES_MAX).map(|copy| hostname(self.state, copy.node)).collect()
+    }
+}

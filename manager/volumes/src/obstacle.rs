@@ -1,0 +1,80 @@
+//! The reasons why a task waits for a volume even if all nodes are ready, with their sentences.
+
+use std::fmt;
+
+/// Nodes are given by their hostnames.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// A move is switching from one copy to the other.
+    Moving {
+        volume: String,
+        target: String,
+    },
+    /// A restore is about to replace the volumes of the slot.
+    Restoring {
+        target: String,
+    },
+    Missing {
+        volume: String,
+        node: String,
+        remedy: String,
+    },
+    OnlyBackup {
+        volume: String,
+    },
+    /// Restored managers expect the volume on `source`, but only `nodes` have one.
+    LeftSinceBackup {
+        volume: String,
+        source: String,
+        nodes: Vec<String>,
+    },
+    /// An import has left several copies, and no task shows which one is valid.
+    RivalCopies {
+        volume: String,
+        nodes: Vec<String>,
+    },
+    /// A task of another slot or service has yet to release the volume.
+    InUse {
+        volume: String,
+        task: String,
+    },
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let awaited = match self {
+            Self::Moving { volume, target } => {
+                format!("volume {volume}, which is moving to node {target}")
+            }
+            Self::Restoring { target } => format!("the restore on node {target}"),
+            Self::Missing { volume, node, remedy } => {
+                format!("volume {volume}, which node {node} no longer has: {remedy}")
+            }
+            Self::OnlyBackup { volume } => format!(
+                "volume {volume}, which has a backup but is on no node: to start without its \
+                 data, run `swarmctl volume create --node NODE {volume}`"
+            ),
+            Self::LeftSinceBackup { volume, source, nodes } => {
+                let found = if nodes.is_empty() {
+                    "no other node reports it".to_owned()
+                } else {
+                    format!("it is on {}", nodes.join(", "))
+                };
+                format!(
+                    "volume {volume}, which node {source} had in the restored backup but no longer \
+                     has ({found}): import the valid data with `swarmctl volume import --node NODE \
+                     --replace {volume} FILE`, or start without it after `swarmctl volume create \
+                     --node {source} {volume}`"
+                )
+            }
+            Self::RivalCopies { volume, nodes } => format!(
+                "volume {volume}, which has different copies on {} since an import: remove the \
+                 outdated ones with `swarmctl volume rm --node NODE {volume}`, or select one with \
+                 a constraint",
+                nodes.join(", ")
+            ),
+            Self::InUse { volume, task } => format!("{task} to leave volume {volume}"),
+        };
+        write!(formatter, "waiting for {awaited}")
+    }
+}

@@ -1,0 +1,150 @@
+//! Adds to each new description of a node what only the managers know: which volumes it should
+//! have but lacks, and which slots use the others.
+//!
+//! For example, n2 has listed `db`, and returns with an empty list, because its disk is not mounted.
+//! The stored description then names `db` as missing. That ends when n2 returns with the volume,
+//! after an import, or after `swarmctl node abandon`. A new volume with the same name does not
+//! count: a local container creates one just by mounting it.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use store::{Action, State};
+use types::node::{NODE_VOLUMES_MAX, NodeDescription, NodeVolume, SlotName};
+use types::volume_move::{MovePhase, MoveReport, MoveStep};
+use types::volume_view::VolumeState;
+use types::{Node, NodeId, Task, TaskState, TaskStatus, Timestamp};
+
+use crate::copies::may_be_truncated;
+use crate::mounts::{is_directory, lasting_volumes};
+use crate::placement::missing_obstacle;
+use crate::slots::Claim;
+use crate::{Effect, Event, Volumes};
+
+/// Maximum number of slots that are stored with a volume.
+const LAST_SLOTS_MAX: usize = 8;
+
+/// The occasion on which a node describes itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Occasion {
+    /// The node has connected, and its daemon may have started on another disk.
+    Registration,
+    /// The connected node reports a change, so a volume that has disappeared was removed on
+    /// purpose.
+    Change,
+}
+
+/// Sets the missing volumes and the slots of each volume in the new description of a node, and
+/// clears its `removed_volumes`, which managers do not store.
+pub fn note_description(
+    state: &State,
+    stored: &Node,
+    new: &mut NodeDescription,
+    occasion: Occasion,
+) {
+    let volumes = Volumes::new(state);
+    new.missing_volumes = volumes.missing_in(stored, new, occasion);
+    new.removed_volumes.clear();
+    if new.volumes.is_empty() {
+        return;
+    }
+    let users = volumes.users_on(stored);
+    for volume in &mut new.volumes {
+        let tasks = users.get(&volume.name).into_iter().flatten();
+        let present =
+            tasks.map(|task| SlotName { slot: task.slot, service: task.service_name.clone() });
+        let earlier = volumes.copy(&volume.name, stored.id).last_slots().iter().cloned();
+        let mut slots = Vec::from_iter(present.collect::<BTreeSet<_>>());
+        for slot in earlier {
+            if !slots.contains(&slot) {
+                slots.push(slot);
+            }
+        }
+        slots.retain(|slot| !volumes.uses_other_copy(slot, &volume.name, stored.id));
+        slots.truncate(LAST_SLOTS_MAX);
+        slots.sort();
+        volume.slots = slots;
+    }
+}
+
+impl Volumes<'_> {
+    fn missing_in(&self, node: &Node, new: &NodeDescription, occasion: Occasion) -> Vec<String> {
+        let is_registration = occasion == Occasion::Registration;
+        let shows_absence = is_registration && !may_be_truncated(&new.volumes);
+        let is_needed =
+            |name: &str| self.needs(name, node.id).any(|(_, mount)| is_directory(mount));
+        let mut missing = vec![];
+        for (name, copy) in self.copies_on(node.id) {
+            // One that was already listed while it was missing is a new, empty volume.
+            let is_back = |report: &NodeVolume| {
+                report.imported_at.is_set()
+                    || (is_registration && !copy.is_listed())
+                    || (copy.state == VolumeState::Missing && !is_needed(name))
+            };
+            let is_removed = || new.removed_volumes.iter().any(|removed| removed == name);
+            let event = match new.volumes.iter().find(|report| report.name == name) {
+                Some(report) => is_back(report).then_some(Event::Return),
+                None => {
+                    (shows_absence && !copy.is_shared() && !is_removed()).then_some(Event::Absence)
+                }
+            };
+            let is_missing = match event.map(|event| event.effect(copy.state)) {
+                Some(Effect::Miss) => true,
+                Some(Effect::Verify) => !self.may_be_fenced(name, node.id, &new.volume_moves),
+                Some(Effect::Recover) => false,
+                _ => copy.state == VolumeState::Missing,
+            };
+            if is_missing {
+                missing.push(name.to_owned());
+            }
+        }
+        if missing.len() > NODE_VOLUMES_MAX {
+            // Volumes that services need come first, and so survive the truncation.
+            missing.sort_by_cached_key(|name| Reverse(is_needed(name)));
+            missing.truncate(NODE_VOLUMES_MAX);
+        }
+        missing
+    }
+
+    /// Whether a node still takes part in a move of the volume. It does not list the volume while
+    /// the move has fenced it. A node on an empty disk reports no move.
+    ///
+    /// A move that the managers have forgotten does not count, as after their recovery from a
+    /// backup. Nothing else would say where the volume is, so a task could create an empty one.
+    fn may_be_fenced(&self, name: &str, node: NodeId, reports: &[MoveReport]) -> bool {
+        self.open_moves_of(name, node).any(|moving| {
+            let report = reports.iter().find(|report| report.id == moving.id);
+            (moving.restore.is_none() || moving.phase == MovePhase::Switched)
+                && report.is_some_and(|report| report.step != MoveStep::Finished)
+        })
+    }
+
+    /// Whether the last task of a slot had the volume with this name on another node.
+    fn uses_other_copy(&self, slot: &SlotName, name: &str, node: NodeId) -> bool {
+        let service = self.state.service_by_name(&slot.service);
+        service.filter(|service| !service.spec.mode.is_global()).is_some_and(|service| {
+            let task = self.next_task(service, slot.slot);
+            let mut claims = lasting_volumes(&task.spec).map(|mount| Claim::new(&task, mount));
+            let last_use =
+                claims.find(|claim| claim.name == name).and_then(|claim| self.last_use(&claim));
+            last_use.is_some_and(|(_, copy)| copy.node != node)
+        })
+    }
+}
+
+/// Rejects the starting tasks of services on a node that has returned without their volumes. `node`
+/// has the new description, which is not stored yet.
+#[must_use]
+pub fn reject_without_volumes(state: &State, node: &Node, now: Timestamp) -> Vec<Action> {
+    let starting = state.tasks_on_node(node.id).filter(|task| {
+        !task.is_local() && (TaskState::Assigned..TaskState::Running).contains(&task.status.state)
+    });
+    let reject = |task: &Task| {
+        let obstacle = missing_obstacle(node, task, |name| node.missing_volumes().contains(name))?;
+        let err = obstacle.to_string();
+        let status =
+            TaskStatus { state: TaskState::Rejected, timestamp: now, err, ..task.status.clone() };
+        Some(Action::TaskStatus { task: task.id, status })
+    };
+    starting.filter_map(|task| reject(task)).collect()
+}

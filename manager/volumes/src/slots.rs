@@ -1,0 +1,312 @@
+//! Finds the copy that belongs to a slot.
+//!
+//! 1. It is the copy that the last task of the slot has used, wherever moves have taken it since.
+//! 2. A slot without such a task, as after a scale to 0, takes a copy that no other slot of its
+//!    service uses. It prefers the one that a slot with its name has used last.
+//! 3. If there is none, the volume is new, unless a backup shows that it has existed.
+//!
+//! `imports` has the exceptions for copies that users have made.
+
+use std::cell::RefMut;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use types::backup::Subject;
+use types::constraint::all_match;
+use types::container_spec::Mount;
+use types::node::SlotName;
+use types::volume::{DriverConfig, can_name};
+use types::volume_view::VolumeState;
+use types::{ClusterSpec, NodeId, Service, ServiceId, Task, TaskState, Timestamp};
+
+use crate::copies::{may_be_truncated, reports};
+use crate::mounts::{future_task, has_slot_in_name, lasting_volumes};
+use crate::{Obstacle, VolumeCopy, Volumes, fixed_name, is_single, named_volumes, saved_mounts};
+
+pub(crate) type SlotsByNode = HashMap<NodeId, BTreeSet<u64>>;
+
+/// The need of a task for the volume of one mount.
+pub(crate) struct Claim<'t> {
+    pub(crate) task: &'t Task,
+    pub(crate) mount: &'t Mount,
+    /// It keeps its placeholders if it depends on the node.
+    pub(crate) name: String,
+}
+
+impl<'t> Claim<'t> {
+    pub(crate) fn new(task: &'t Task, mount: &'t Mount) -> Self {
+        Self { task, mount, name: fixed_name(mount, task).unwrap_or_else(|| mount.source.clone()) }
+    }
+}
+
+/// Who has last used a copy, as seen by a slot that looks for its data. The best comes first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum LastUser {
+    ThisSlot,
+    /// The present slot of a single service.
+    GroupMember,
+    /// Nobody is known, or a slot of another service with the same number.
+    Unknown,
+    OtherSlot,
+}
+
+impl<'s> Volumes<'s> {
+    /// The copies of which a task may use any one. Empty if each node can create the volume.
+    pub(crate) fn locate(&self, claim: &Claim<'_>) -> Result<Vec<VolumeCopy<'s>>, Obstacle> {
+        let all = self.copies(&claim.name);
+        if all.iter().any(|copy| copy.is_shared()) {
+            // Without driver options in the mount, a node that lacks the shared volume would create
+            // an empty one, so only the nodes that have it are suitable.
+            let has_options = claim.mount.volume.driver_config != DriverConfig::default();
+            return Ok(if has_options { vec![] } else { all });
+        }
+        let free: Vec<_> = all.into_iter().filter(|copy| !self.is_taken(claim, *copy)).collect();
+        let found = match self.last_use(claim) {
+            Some((earlier, copy)) => vec![self.copy_or_import(claim, earlier, copy, &free)?],
+            None => self.most_familiar(claim, self.without_rival_imports(claim, free)?),
+        };
+        self.without_empty_start(claim, found)
+    }
+
+    /// The latest other task of the slot whose container had the volume, and the copy with its data.
+    /// `None` if there is no such task, or if a user has given up the volume with its node.
+    pub(crate) fn last_use(&self, claim: &Claim<'_>) -> Option<(&'s Task, VolumeCopy<'s>)> {
+        let Claim { task, mount, name } = claim;
+        // For the volumes of plugins, only the reports of the nodes decide.
+        if !mount.volume.driver_config.is_local() {
+            return None;
+        }
+        let earlier = self.predecessor(task, mount)?;
+        let mut copy = self.copy(name, self.follow_moves(earlier, name)?);
+        if self.state.node(copy.node).is_none() {
+            self.lost_on(copy.node).find(|lost| can_name(name, &lost.name))?;
+            copy.state = VolumeState::Lost;
+        } else if copy.state == VolumeState::New {
+            // The list of a node lacks its newest volumes, and those beyond its limit.
+            copy.state = VolumeState::Present;
+        }
+        Some((earlier, copy))
+    }
+
+    pub(crate) fn predecessor(&self, task: &Task, mount: &Mount) -> Option<&'s Task> {
+        self.latest_task(task.service_id, task.slot, |earlier| {
+            earlier.id != task.id
+                && earlier.status.container_status.is_some()
+                && named_volumes(&earlier.spec).any(|used| used.source == mount.source)
+        })
+    }
+
+    fn latest_task(
+        &self,
+        service: ServiceId,
+        slot: u64,
+        is_suitable: impl Fn(&Task) -> bool,
+    ) -> Option<&'s Task> {
+        let tasks = self.state.tasks_in_slot(service, slot).map(AsRef::as_ref);
+        tasks.filter(|task| is_suitable(task)).max_by_key(|task| (task.meta.created_at, task.id))
+    }
+
+    /// Whether another slot of the service uses a copy, or is about to return to it.
+    fn is_taken(&self, claim: &Claim<'_>, copy: VolumeCopy<'_>) -> bool {
+        let task = claim.task;
+        let of_service = copy.last_slots().iter().filter(|last| last.service == task.service_name);
+        let first_user = of_service.map(|last| last.slot).min();
+        if has_slot_in_name(claim.mount) || first_user == Some(task.slot) {
+            return false;
+        }
+        let is_returning = first_user.is_some_and(|slot| {
+            self.state.tasks_in_slot(task.service_id, slot).any(|other| is_waiting(other))
+        });
+        let slots = self.slots_by_node(task.service_id);
+        is_returning || slots.get(&copy.node).into_iter().flatten().any(|slot| *slot != task.slot)
+    }
+
+    /// Those of several copies that most likely have the data of a slot without earlier tasks.
+    fn most_familiar(
+        &self,
+        claim: &Claim<'_>,
+        mut copies: Vec<VolumeCopy<'s>>,
+    ) -> Vec<VolumeCopy<'s>> {
+        let task = claim.task;
+        let classify = |last: &SlotName| {
+            let service = self.state.service_by_name(&last.service);
+            let is_member = service.is_some_and(|service| {
+                is_single(&service.spec) && self.slots(service).contains(&last.slot)
+            });
+            match (last.slot == task.slot, last.service == task.service_name) {
+                (true, true) => LastUser::ThisSlot,
+                _ if is_member => LastUser::GroupMember,
+                (true, false) => LastUser::Unknown,
+                (false, _) => LastUser::OtherSlot,
+            }
+        };
+        let last_user = |copy: &VolumeCopy<'_>| {
+            // An import that nobody has used was made for the slot that comes next.
+            let is_import = copy.imported_at().is_some();
+            let default = if is_import { LastUser::ThisSlot } else { LastUser::Unknown };
+            copy.last_slots().iter().map(classify).min().unwrap_or(default)
+        };
+        // A user can select any of the copies with a constraint.
+        let allowed = copies.iter().filter(|copy| self.is_allowed(task, **copy));
+        if let Some(best) = allowed.map(last_user).min() {
+            copies.retain(|copy| last_user(copy) == best);
+        }
+        copies
+    }
+
+    /// Whether the constraints of a task allow the node of a copy, or that node is unknown.
+    pub(crate) fn is_allowed(&self, task: &Task, copy: VolumeCopy<'_>) -> bool {
+        let node = self.state.node(copy.node);
+        node.is_none_or(|node| all_match(&task.spec.placement.constraints, node))
+    }
+
+    /// Prevents that a node creates a volume again which has a backup.
+    fn without_empty_start(
+        &self,
+        claim: &Claim<'_>,
+        mut found: Vec<VolumeCopy<'s>>,
+    ) -> Result<Vec<VolumeCopy<'s>>, Obstacle> {
+        let name = &claim.name;
+        let own = self.state.backup_record(claim.task.backup_subject());
+        // Only one of the services that share a volume has its backup.
+        let of_other_service = || {
+            let record = self.state.backups()?.records.iter().find(|record| {
+                let service = record.subject.service.filter(|id| *id != claim.task.service_id);
+                record.result.volumes.contains(name)
+                    && service.is_some_and(|id| self.state.service(id).is_some())
+            })?;
+            self.copies(name).is_empty().then_some(record)
+        };
+        let saved = own.filter(|record| record.result.volumes.contains(name));
+        let Some(record) = saved.or_else(of_other_service) else { return Ok(found) };
+        if found.is_empty() {
+            // The node of the last backup also counts if other slots use the volume there.
+            found.extend(record.result.node.map(|node| self.copy(name, node)));
+        }
+        found.retain(|copy| {
+            self.state(name, copy.node) != VolumeState::New
+                || self.state.node(copy.node).is_some_and(|node| may_be_truncated(reports(node)))
+        });
+        if found.is_empty() {
+            Err(Obstacle::OnlyBackup { volume: name.clone() })
+        } else {
+            Ok(found)
+        }
+    }
+
+    fn slots_by_node(&self, service: ServiceId) -> RefMut<'_, SlotsByNode> {
+        RefMut::map(self.slots_by_node.borrow_mut(), |by_service| {
+            by_service.entry(service).or_insert_with(|| {
+                let mut slots = SlotsByNode::new();
+                for task in self.state.tasks_of_service(service) {
+                    if let Some(node) = task.node_id
+                        && may_have_written(task)
+                        && task.desired_state < TaskState::Remove
+                    {
+                        slots.entry(node).or_default().insert(task.slot);
+                    }
+                }
+                slots
+            })
+        })
+    }
+
+    /// Notes an assignment that is not stored yet, so that no other slot takes the same copy.
+    pub fn assign(&mut self, task: &Task, node: NodeId) {
+        self.slots_by_node(task.service_id).entry(node).or_default().insert(task.slot);
+    }
+
+    /// The slots that a service has, also if their tasks wait or have failed.
+    #[must_use]
+    pub fn slots(&self, service: &Service) -> BTreeSet<u64> {
+        let tasks = self.state.tasks_of_service(service.id);
+        tasks.filter(|task| task.desired_state < TaskState::Remove).map(|task| task.slot).collect()
+    }
+
+    /// The task that will next need a node in a slot, with the present spec of its service.
+    pub(crate) fn next_task(&self, service: &Service, slot: u64) -> Task {
+        let mut task = future_task(service, slot);
+        if let Some(waiting) = self.latest_task(service.id, slot, is_waiting) {
+            task.meta.created_at = waiting.meta.created_at;
+        }
+        task
+    }
+
+    /// The node that has or had the valid copy of a slot's saved volume. It may have been removed.
+    #[must_use]
+    pub fn holder(&self, subject: Subject, name: &str) -> Option<NodeId> {
+        let is_named =
+            |mount: &Mount, task: &Task| fixed_name(mount, task).as_deref() == Some(name);
+        let user = self.latest_task(subject.service?, subject.slot, |task| {
+            may_have_written(task) && saved_mounts(&task.spec).any(|mount| is_named(mount, task))
+        });
+        if let Some(task) = user {
+            return self.follow_moves(task, name);
+        }
+        let task = self.next_task(self.state.service(subject.service?)?, subject.slot);
+        let mount = saved_mounts(&task.spec).find(|mount| is_named(mount, &task));
+        let mut copies = mount.and_then(|mount| self.locate(&Claim::new(&task, mount)).ok());
+        // The next task would prefer these, too.
+        if let Some(copies) = &mut copies
+            && copies.len() > 1
+        {
+            copies.retain(|copy| copy.state.has_data());
+        }
+        match copies.as_deref() {
+            Some([only]) => Some(only.node),
+            _ => self.state.backup_record(subject)?.result.node,
+        }
+    }
+
+    /// The slots of a service that have data in local volumes, that with the oldest data first.
+    ///
+    /// New slots get the lowest free numbers, so a lower slot counts as older, unless its stored
+    /// tasks prove that it has filled a gap later.
+    #[must_use]
+    pub fn slots_by_age(&self, service: &Service) -> Vec<u64> {
+        let writable = lasting_volumes(&service.spec.task).filter(|mount| !mount.read_only);
+        let mounts: Vec<_> = writable.collect();
+        if mounts.is_empty() {
+            return vec![];
+        }
+        let default_limit = ClusterSpec::default().task_history_limit;
+        let limit =
+            self.state.cluster().map_or(default_limit, |cluster| cluster.spec.task_history_limit);
+        let mut histories: BTreeMap<u64, Vec<Timestamp>> = BTreeMap::new();
+        for task in self.state.tasks_of_service(service.id) {
+            if task.desired_state < TaskState::Remove {
+                histories.entry(task.slot).or_default().push(task.meta.created_at);
+            }
+        }
+        let mut ages = vec![];
+        let mut earliest = Timestamp(u64::MAX);
+        for (slot, times) in histories.into_iter().rev() {
+            let Some(&first) = times.iter().min() else { continue };
+            earliest = earliest.min(first);
+            // A negative limit keeps all tasks.
+            let may_lack_tasks = usize::try_from(limit).is_ok_and(|limit| times.len() >= limit);
+            let task = self.next_task(service, slot);
+            if mounts.iter().any(|mount| self.has_own_data(&Claim::new(&task, mount))) {
+                ages.push((if may_lack_tasks { earliest } else { first }, slot));
+            }
+        }
+        ages.sort_unstable();
+        ages.into_iter().map(|(_, slot)| slot).collect()
+    }
+
+    /// Data that a slot waits for counts, too.
+    fn has_own_data(&self, claim: &Claim<'_>) -> bool {
+        match self.last_use(claim) {
+            Some((_, copy)) => !copy.is_shared(),
+            None => !self.locate(claim).is_ok_and(|all| all.iter().all(|copy| copy.is_shared())),
+        }
+    }
+}
+
+/// Whether a task has, or may have had, a container. A rejected task has never seen its volumes.
+pub(crate) fn may_have_written(task: &Task) -> bool {
+    task.holds_resources() || task.status.container_status.is_some()
+}
+
+pub(crate) fn is_waiting(task: &Task) -> bool {
+    task.is_runnable() && task.node_id.is_none()
+}

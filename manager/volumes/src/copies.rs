@@ -72,8 +72,8 @@ impl<'s> Volumes<'s> {
             if has_switched || !is_restore {
                 has_data = moving.holder() == id;
             }
-            // The copy that the source has lacked is replaced, on another node or by a restore.
-            if has_switched && moving.from == id {
+            // The copy that the source has lacked is replaced by one on another node.
+            if has_switched && !has_data {
                 is_missing = false;
             }
             state_with_data = if is_restore { VolumeState::Restoring } else { VolumeState::Moving };

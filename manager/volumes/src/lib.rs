@@ -36,7 +36,7 @@ use types::{NodeId, ServiceId};
 
 pub use copies::{VolumeCopy, hostname, is_evicted};
 pub use groups::{Bond, Group, is_single};
-pub use losses::{abandon_lost, abandon_missing, note_restore};
+pub use losses::{abandon_lost, abandon_missing, note_switch};
 pub use mounts::{
     fixed_name, has_node_in_name, has_task_in_name, has_volumes, name_on, named_volumes,
     saved_mounts,

@@ -60,18 +60,16 @@ pub fn abandon_missing(cluster: &mut Cluster, node: &mut Node, names: &[String])
     abandon_lost(cluster, node.id, names);
 }
 
-/// Records that a move has switched. If it is a restore, its volumes are no longer lost, and a
-/// backup follows.
-pub fn note_restore(cluster: &mut Cluster, moving: &VolumeMove) {
-    let Some(restore) = moving.restore.as_ref().filter(|restore| restore.kind != RestoreKind::Copy)
-    else {
-        return;
-    };
+/// Records that a move has switched: its volumes are no longer lost with its source. After a restore,
+/// a backup follows.
+pub fn note_switch(cluster: &mut Cluster, moving: &VolumeMove) {
     cluster
         .lost_volumes
         .retain(|lost| lost.node != moving.from || !moving.volumes.contains(&lost.name));
-    if let Some(record) =
-        cluster.backups.as_mut().and_then(|backups| backups.record_mut(restore.subject))
+    if let Some(restore) =
+        moving.restore.as_ref().filter(|restore| restore.kind != RestoreKind::Copy)
+        && let Some(record) =
+            cluster.backups.as_mut().and_then(|backups| backups.record_mut(restore.subject))
     {
         record.requests += 1;
         record.lease = None;

@@ -103,6 +103,7 @@ impl Volumes<'_> {
                 Effect::Follow => switch_on(&|node| node == copy.node)?,
                 // A removed node takes no task, and the caller excludes one that misses the volume.
                 Effect::Wait => {
+                    switch_on(&|node| node == copy.node)?;
                     let lost = self.lost_on(copy.node).filter(|lost| can_name(name, &lost.name));
                     found.lost.extend(lost.cloned());
                 }

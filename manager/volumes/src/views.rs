@@ -70,7 +70,9 @@ impl Volumes<'_> {
             let record = self.state.backup_record(Subject { service: Some(service.id), slot });
             for new in found {
                 let view = views.entry((new.name.clone(), new.node)).or_insert(new);
-                let saved = record.filter(|record| record.result.volumes.contains(&view.name));
+                let saved = record.filter(|record| {
+                    record.has_snapshot() && record.result.volumes.contains(&view.name)
+                });
                 view.saved_at = view.saved_at.max(saved.map(|record| record.result.saved_at));
                 let index = view.owners.partition_point(|known| known.service < service.id);
                 if view.owners.get(index).is_none_or(|known| known.service != service.id) {

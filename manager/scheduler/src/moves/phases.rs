@@ -11,7 +11,7 @@ use types::image_copies::Holders;
 use types::node::{Availability, NodeState};
 use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
 use types::{Cluster, Node, NodeId, Task, TaskId, Timestamp};
-use volumes::{has_volumes, hostname, name_on, named_volumes, note_restore};
+use volumes::{has_volumes, hostname, name_on, named_volumes, note_switch};
 
 use super::imports::import_move;
 use super::restores;
@@ -93,7 +93,7 @@ impl Planner for VolumeMover {
                 ..Cluster::clone(cluster)
             };
             for moving in &switched {
-                note_restore(&mut cluster, moving);
+                note_switch(&mut cluster, moving);
             }
             plan.transactions.push(vec![Action::Update(cluster.into())]);
         }

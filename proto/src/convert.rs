@@ -23,6 +23,7 @@ mod stack;
 mod task;
 mod view;
 mod volume_move;
+mod volume_view;
 
 pub use event::{decode_event, encode_event};
 pub use task::{decode_task_with_spec, encode_task_without_spec};

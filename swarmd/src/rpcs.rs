@@ -98,6 +98,7 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         in_raft_log(control::MOVE_VOLUME, WRITE),
         unrecorded(control::GET_VOLUME_MOVE, READ),
         unrecorded(control::LIST_NEEDED_VOLUMES, READ),
+        unrecorded(control::LIST_SWARM_VOLUMES, READ),
         unrecorded(control::LIST_BACKUPS, READ),
         in_raft_log(control::RUN_BACKUP, WRITE),
         in_raft_log(control::RESTORE_SERVICE, WRITE),

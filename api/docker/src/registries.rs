@@ -198,10 +198,13 @@ pub(crate) async fn describe(request: Request) -> Answer {
     let credentials = credentials::for_image(&request.headers, &name);
     let describing = description(&client, &name, credentials.as_ref());
     let registry_failure = match tokio::time::timeout(DESCRIPTION_TIMEOUT, describing).await {
-        Ok(Ok((descriptor, platforms))) => {
+        Ok(Ok((descriptor, document, platforms))) => {
             if let Some(cluster) = request.api.daemon.cluster() {
                 let digest = descriptor.digest.to_string();
                 let supported = platforms.iter().cloned().map(Into::into).collect();
+                cluster
+                    .note_declared_volumes(&name, &digest, &document, credentials.as_ref())
+                    .await;
                 cluster.record_lookup(&name.with_default_tag(), &digest, supported).await?;
             }
             return ok(&json!({"Descriptor": descriptor, "Platforms": platforms}));
@@ -224,10 +227,11 @@ async fn description(
     client: &Client,
     name: &Reference,
     credentials: Option<&Credentials>,
-) -> Result<(Descriptor, Vec<PlatformFields>), registry::Error> {
+) -> Result<(Descriptor, Document, Vec<PlatformFields>), registry::Error> {
     let descriptor = client.resolve(name, credentials).await?;
     let bytes = client.manifest(name, &descriptor, credentials).await?;
-    let platforms = match Document::parse(&bytes, &descriptor.media_type, &name.to_string())? {
+    let document = Document::parse(&bytes, &descriptor.media_type, &name.to_string())?;
+    let platforms = match &document {
         Document::Index(index) => {
             index.images().filter_map(|image| image.platform.clone()).collect()
         }
@@ -238,7 +242,7 @@ async fn description(
             platform.filter(|platform| !platform.os.is_empty()).into_iter().collect()
         }
     };
-    Ok((descriptor, platforms))
+    Ok((descriptor, document, platforms))
 }
 
 /// `GET /images/search`

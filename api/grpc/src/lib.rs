@@ -168,6 +168,7 @@ control_service! {
         run_backup(RunBackupRequest) -> RunBackupResponse = backup::run;
         restore_service(RestoreServiceRequest) -> RestoreServiceResponse = backup::restore;
         list_needed_volumes(ListNeededVolumesRequest) -> ListNeededVolumesResponse = volume_move::list_needed;
+        list_swarm_volumes(ListSwarmVolumesRequest) -> ListSwarmVolumesResponse = volume_move::list_all;
 
         create_service(CreateServiceRequest) -> CreateServiceResponse = service::create;
         list_services(ListServicesRequest) -> ListServicesResponse = service::list;

@@ -20,6 +20,7 @@ pub(crate) async fn create(
     Ok(wire::CreateServiceResponse {
         service: Some((&*created.service).into()),
         warnings: created.warnings,
+        risks: created.risks.iter().map(Into::into).collect(),
     })
 }
 
@@ -47,6 +48,7 @@ pub(crate) async fn update(
     Ok(wire::UpdateServiceResponse {
         service: Some((&*changed.service).into()),
         warnings: changed.warnings,
+        risks: changed.risks.iter().map(Into::into).collect(),
     })
 }
 

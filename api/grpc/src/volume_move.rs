@@ -1,4 +1,4 @@
-//! RPCs for moves of volumes, and for the volumes that must move.
+//! RPCs for moves of volumes, and for lists of volumes.
 
 use control_api::{ControlApi, Error};
 use proto::control as wire;
@@ -38,6 +38,13 @@ pub(crate) async fn list_needed(
 ) -> Result<wire::ListNeededVolumesResponse, Error> {
     let volumes = api.needed_volumes(&request.key)?.into_iter().collect();
     Ok(wire::ListNeededVolumesResponse { volumes })
+}
+
+pub(crate) async fn list_all(
+    api: &ControlApi,
+    _: wire::ListSwarmVolumesRequest,
+) -> Result<wire::ListSwarmVolumesResponse, Error> {
+    Ok((&api.list_volumes()).into())
 }
 
 /// `None` for an empty text, with which a request names no node or service.

@@ -202,8 +202,8 @@ mod tests {
     fn holder(number: u128, names: &[&str], imported_at: u64) -> Node {
         let volume = |name: &&str| NodeVolume {
             name: (*name).to_owned(),
-            is_shared: false,
             imported_at: Timestamp(imported_at),
+            ..NodeVolume::default()
         };
         let mut node = node(number);
         node.description.as_mut().unwrap().volumes = names.iter().map(volume).collect();

@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::risk::Risk;
+
 /// Fields with a duration in nanoseconds.
 const DURATION_FIELDS: &[&str] = &[
     "Delay",
@@ -29,8 +31,20 @@ pub struct ChangePlan {
     pub tasks: Vec<TaskPlan>,
     /// Number of tasks of the affected services that would continue to run.
     pub kept_tasks: u64,
-    /// Warnings about valid but unusual settings.
+    /// Warnings about valid but unusual settings, followed by the text of each risk.
     pub warnings: Vec<String>,
+    #[serde(default)]
+    pub risks: Vec<Risk>,
+}
+
+impl ChangePlan {
+    /// Adds risks. They also become warnings, because older clients only show those.
+    #[must_use]
+    pub fn with_risks(mut self, risks: Vec<Risk>) -> Self {
+        self.warnings.extend(risks.iter().map(Risk::to_string));
+        self.risks.extend(risks);
+        self
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -44,6 +44,7 @@ pub mod platform;
 pub mod preference;
 pub mod rebalance;
 pub mod resources;
+pub mod risk;
 pub mod route;
 pub mod schedule;
 pub mod seccomp;

@@ -248,6 +248,9 @@ pub struct NodeVolume {
     /// Time at which a user restored it from an archive; zero if it was not restored.
     #[serde(skip)]
     pub imported_at: Timestamp,
+    /// Whether a local container may be writing to it. Older daemons do not report or store this.
+    #[serde(skip)]
+    pub has_local_writer: bool,
     /// The slots that have last used it. The leader sets them, and they outlast their tasks.
     #[serde(skip)]
     pub slots: Vec<SlotName>,
@@ -281,6 +284,9 @@ pub struct NodeImage {
     pub created: Timestamp,
     #[serde(skip)]
     pub visibility: Visibility,
+    /// The paths that it declares with `VOLUME`. Older daemons do not report or store them.
+    #[serde(skip)]
+    pub volumes: Vec<String>,
 }
 
 impl NodeImage {

@@ -11,6 +11,9 @@ pub const LOCAL_DRIVER: &str = "local";
 /// Label of a volume that was created without a name.
 pub const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 
+/// Label of a volume that says how many containers may write to it at once: `one` or `many`.
+pub const WRITERS_LABEL: &str = "swarm.writers";
+
 /// Maximum length of a volume name, which is also the name of a directory, in bytes.
 pub const VOLUME_NAME_BYTES_MAX: usize = 255;
 
@@ -34,6 +37,12 @@ pub fn is_valid_volume_name(name: &str) -> bool {
     first.is_some_and(|byte| byte.is_ascii_alphanumeric())
         && name.len() <= VOLUME_NAME_BYTES_MAX
         && name.bytes().all(is_allowed)
+}
+
+/// Whether the labels of a volume or of its mount mark it as meant for several writers.
+#[must_use]
+pub fn allows_many_writers(labels: &Labels) -> bool {
+    labels.get(WRITERS_LABEL).is_some_and(|value| value == "many")
 }
 
 /// The plugin to which a driver name can refer, such as `rclone:latest` for `rclone`; `None` for an

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::risk::Risk;
 use crate::{NodeId, ServiceId, Timestamp};
 
 /// The state of a volume. `docs/design/volumes.md` has the effect of each event in each state.
@@ -67,4 +68,13 @@ pub struct VolumeView {
     /// The moment that the last backup of this copy shows.
     pub saved_at: Option<Timestamp>,
     pub owners: Vec<Owner>,
+}
+
+/// All volumes of a swarm, for lists and findings.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SwarmVolumes {
+    /// Sorted by name.
+    pub volumes: Vec<VolumeView>,
+    /// The risks that last until a user removes their cause.
+    pub risks: Vec<Risk>,
 }

@@ -18,6 +18,7 @@ use types::image::Reference;
 use types::{Author, System, TraceContext, Version};
 
 use crate::current::Confirmations;
+use crate::image::DeclaredVolumes;
 use crate::{Error, LeaderRequests, MembershipStatus};
 
 /// Returns the ID of the image with this name in the image store of this machine.
@@ -50,6 +51,7 @@ pub struct ControlApi {
     pub(crate) own_images: Option<OwnImages>,
     /// The names that clients have failed to pin, and when: see [`Self::digest_on_nodes`].
     pub(crate) failed_lookups: Arc<Mutex<BTreeMap<Reference, Instant>>>,
+    pub(crate) declared_volumes: Arc<Mutex<DeclaredVolumes>>,
     /// Reaches the ACME authorities that issue the certificates of routes, and resolves hosts.
     pub(crate) internet: Arc<dyn acme::Internet>,
     /// The minimum validity that users can set for node certificates.
@@ -85,6 +87,7 @@ impl ControlApi {
             registry: None,
             own_images: None,
             failed_lookups: Arc::default(),
+            declared_volumes: Arc::default(),
             internet: Arc::new(acme::Offline),
             cert_expiry_min: identity::NODE_VALIDITY_MIN,
             tls: None,

@@ -6,6 +6,7 @@
 //! report their images to the store with a delay.
 
 mod confined;
+mod declared;
 mod fallback;
 mod logins;
 
@@ -22,6 +23,7 @@ use types::login::Login;
 use types::node::NodeImage;
 use types::{Platform, Service, ServiceSpec};
 
+pub(crate) use self::declared::DeclaredVolumes;
 use self::fallback::{Failure, Verdict, is_from_registry, known_image};
 pub(crate) use self::logins::{forget_unused_logins, store_login};
 use crate::validate::valid;
@@ -60,6 +62,8 @@ pub(crate) struct Resolved {
     digest: String,
     /// Platforms that the image supports; empty if unknown.
     platforms: Vec<Platform>,
+    /// Its index or manifest in a registry, and the credentials that the registry has accepted.
+    answer: Option<Box<(Document, Option<Credentials>)>>,
 }
 
 impl ControlApi {
@@ -89,6 +93,7 @@ impl ControlApi {
         let (failure, reason) = match self.query_registry(client, &name, &logins).await {
             Some(Ok(resolved)) => {
                 self.record_lookup(&name, &resolved.digest, resolved.platforms.clone()).await?;
+                self.note_volumes_of(&name, &resolved).await;
                 pin(spec, name, resolved);
                 return Ok(None);
             }
@@ -124,7 +129,7 @@ impl ControlApi {
             }
         };
         let ImageTag { digest, platforms, .. } = known;
-        pin(spec, name, Resolved { digest, platforms });
+        pin(spec, name, Resolved { digest, platforms, answer: None });
         Ok(warning)
     }
 
@@ -241,7 +246,7 @@ impl ControlApi {
         };
         let name = image.names.first().map_or(UNNAMED_REPOSITORY, String::as_str).parse();
         if let (Ok(name), Some(digest)) = (name, image.digests.into_iter().next()) {
-            pin(spec, name, Resolved { digest, platforms: vec![] });
+            pin(spec, name, Resolved { digest, platforms: vec![], answer: None });
         }
         Ok(())
     }
@@ -316,7 +321,8 @@ async fn resolve_with(
 ) -> Result<Resolved, registry::Error> {
     let descriptor = client.resolve(name, credentials).await?;
     let bytes = client.manifest(name, &descriptor, credentials).await?;
-    let platforms = match Document::parse(&bytes, &descriptor.media_type, &name.to_string())? {
+    let document = Document::parse(&bytes, &descriptor.media_type, &name.to_string())?;
+    let platforms = match &document {
         Document::Index(index) => index.images().map(|image| image.platform()).collect(),
         Document::Manifest(manifest) => {
             manifest.check(&name.to_string())?;
@@ -332,7 +338,11 @@ async fn resolve_with(
         // An empty list of platforms would let the tasks run on every node.
         return Err(invalid_response(name, "the index contains no image".to_owned()));
     }
-    Ok(Resolved { digest: descriptor.digest.to_string(), platforms: node_platforms })
+    Ok(Resolved {
+        digest: descriptor.digest.to_string(),
+        platforms: node_platforms,
+        answer: Some(Box::new((document, credentials.cloned()))),
+    })
 }
 
 /// The platforms of nodes that can run an image with these platforms.

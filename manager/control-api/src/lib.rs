@@ -35,6 +35,7 @@ mod node;
 mod notify;
 mod plan;
 mod registry_login;
+mod risks;
 mod root;
 mod route;
 mod secret;

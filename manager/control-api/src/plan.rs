@@ -31,8 +31,9 @@ impl ControlApi {
         self.generate_missing_name(&mut spec);
         let warnings = self.check_new(&mut spec, &image).await?;
         let service = self.new_service(&self.state(), spec)?;
-        let plan = self.plan(vec![Action::Create(service.into())]).await?;
-        Ok(ChangePlan { warnings, ..plan })
+        let actions = vec![Action::Create(service.into())];
+        let risks = self.risks_of_actions(&actions)?;
+        Ok(ChangePlan { warnings, ..self.plan(actions).await? }.with_risks(risks))
     }
 
     /// Returns what the update or rollback of a service would do.
@@ -41,8 +42,9 @@ impl ControlApi {
     /// Fails like the update.
     pub async fn plan_update(&self, update: UpdateService) -> Result<ChangePlan, Error> {
         let (service, warnings) = self.changed_service(&update).await?;
-        let plan = self.plan(self.update_actions(service)).await?;
-        Ok(ChangePlan { warnings, ..plan })
+        let actions = self.update_actions(service);
+        let risks = self.risks_of_actions(&actions)?;
+        Ok(ChangePlan { warnings, ..self.plan(actions).await? }.with_risks(risks))
     }
 
     /// Returns what the leader would do after this transaction. The actions must be valid, as those
@@ -68,7 +70,7 @@ impl ControlApi {
 }
 
 /// The services whose tasks an action can affect directly.
-fn changed_services(actions: &[Action]) -> BTreeSet<ServiceId> {
+pub(crate) fn changed_services(actions: &[Action]) -> BTreeSet<ServiceId> {
     let service_id = |id| if let ObjectId::Service(id) = id { Some(id) } else { None };
     actions.iter().filter_map(object_id).filter_map(service_id).collect()
 }

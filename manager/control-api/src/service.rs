@@ -15,6 +15,7 @@ use types::feature_level::required_level;
 use types::filter::{self, Filter, Filters};
 use types::login::ServiceLogins;
 use types::node::NodeState;
+use types::risk::Risk;
 use types::service::{JobStatus, ServiceMode};
 use types::trial::Side;
 use types::{Service, ServiceId, ServiceSpec, Task, TaskState, Timestamp};
@@ -51,8 +52,16 @@ pub struct ServiceView {
 pub struct ServiceChanged {
     /// The stored service without its registry credentials.
     pub service: Arc<Service>,
-    /// Warnings about valid but unusual settings.
+    /// Warnings about valid but unusual settings, followed by the text of each risk.
     pub warnings: Vec<String>,
+    pub risks: Vec<Risk>,
+}
+
+impl ServiceChanged {
+    fn new(service: Arc<Service>, mut warnings: Vec<String>, risks: Vec<Risk>) -> Self {
+        warnings.extend(risks.iter().map(Risk::to_string));
+        Self { service, warnings, risks }
+    }
 }
 
 impl ControlApi {
@@ -84,7 +93,7 @@ impl ControlApi {
                     spec.name = names::random(&mut self.system.random(), conflicts);
                 }
                 Err(error) => return Err(error),
-                Ok(service) => return Ok(ServiceChanged { service, warnings }),
+                Ok((service, risks)) => return Ok(ServiceChanged::new(service, warnings, risks)),
             }
         }
     }
@@ -147,12 +156,14 @@ impl ControlApi {
         &self,
         spec: &ServiceSpec,
         image_options: &ImageOptions,
-    ) -> Result<Arc<Service>, Error> {
+    ) -> Result<(Arc<Service>, Vec<Risk>), Error> {
         let mut service = self.new_service(&self.state(), spec.clone())?;
         let id = service.id;
         self.store_requested_login(&mut service, spec, image_options).await?;
-        self.propose(vec![Action::Create(Object::from(service))]).await?;
-        self.stored_service(id)
+        let actions = vec![Action::Create(Object::from(service))];
+        let risks = self.risks_of_actions(&actions)?;
+        self.propose(actions).await?;
+        Ok((self.stored_service(id)?, risks))
     }
 
     /// Lists the services, sorted by ID.

@@ -150,6 +150,7 @@ impl ControlApi {
             fill_draft(&mut draft)?;
             if draft.problems.is_empty() && draft.keeps_rollback_data {
                 self.check_planned_stack(&draft.before, &draft.state, name)?;
+                draft.changes.risks = draft.risks();
             }
             let before = draft.before.clone();
             let (mut changes, actions) = draft.finish()?;

@@ -1,19 +1,48 @@
 //! Conversions of change plans, which show a user the effects of a change on objects and tasks.
 
 use types::change_plan::{ChangePlan, FieldChange, ObjectEffect, ObjectPlan, TaskEffect, TaskPlan};
+use types::risk::{Risk, RiskKind};
 
+use super::Field;
 use super::message::{enums, messages};
-use crate::control;
+use crate::{ConvertError, control};
 
 enums! {
     ObjectEffect = control::ObjectEffect { Keep, Create, Update, Remove }
     TaskEffect = control::TaskEffect { Stop, Start, Wait }
 }
 
+crate::same_variants! {
+    RiskKind = control::RiskKind { SecondWriter, LeftData, UnkeptData, SplitVolume, Other }
+}
+
+/// Later releases add kinds, and their risks must still reach the user.
+impl Field<i32> for RiskKind {
+    fn encode(&self) -> i32 {
+        control::RiskKind::from(*self).into()
+    }
+
+    fn decode(number: i32) -> Result<Self, ConvertError> {
+        Ok(control::RiskKind::try_from(number).map_or(Self::Other, Into::into))
+    }
+}
+
 // Absent messages decode as their `default` value.
 messages! {
-    default ChangePlan = control::ChangePlan { objects, tasks, kept_tasks, warnings }
+    default ChangePlan = control::ChangePlan { objects, tasks, kept_tasks, warnings, risks }
+    required Risk = control::Risk { kind, service, subject, problem, remedy }
     default ObjectPlan = control::ObjectPlan { kind, name, effect, fields }
     default FieldChange = control::FieldChange { field, old, new }
     default TaskPlan = control::TaskPlan { name, effect, node, reason }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn risk_of_a_newer_manager_is_kept() {
+        let message = control::Risk { kind: 999, ..control::Risk::default() };
+        assert_eq!(Risk::try_from(message).unwrap().kind, RiskKind::Other);
+    }
 }

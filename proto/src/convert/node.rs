@@ -37,11 +37,11 @@ messages! {
         data_path, wireguard_keys, machine_subnets, proxy_problem, public_addresses, addresses,
     }
     default NodeImage = objects::NodeImage {
-        names, digests, id, signatures, tags, created, visibility,
+        names, digests, id, signatures, tags, created, visibility, volumes,
     }
     default NodeTag = objects::NodeTag { position, origin, tagged_at }
     default ImageTag = objects::ImageTag { digest, origin, platforms, tagged_at }
-    default NodeVolume = objects::NodeVolume { name, is_shared, imported_at, slots }
+    default NodeVolume = objects::NodeVolume { name, is_shared, imported_at, slots, has_local_writer }
     default SlotName = objects::SlotName { service, slot }
     default TlsInfo = objects::TlsInfo {
         trust_root_digest, cert_issuer_subject, cert_issuer_public_key,

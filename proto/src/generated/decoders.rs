@@ -50,6 +50,7 @@
     ("/swarm.control.v1.Control/RunBackup", is_valid::<packages::swarm::control::v1::RunBackupRequest>),
     ("/swarm.control.v1.Control/RestoreService", is_valid::<packages::swarm::control::v1::RestoreServiceRequest>),
     ("/swarm.control.v1.Control/ListNeededVolumes", is_valid::<packages::swarm::control::v1::ListNeededVolumesRequest>),
+    ("/swarm.control.v1.Control/ListSwarmVolumes", is_valid::<packages::swarm::control::v1::ListSwarmVolumesRequest>),
     ("/swarm.control.v1.Control/CreateService", is_valid::<packages::swarm::control::v1::CreateServiceRequest>),
     ("/swarm.control.v1.Control/ListServices", is_valid::<packages::swarm::control::v1::ListServicesRequest>),
     ("/swarm.control.v1.Control/GetService", is_valid::<packages::swarm::control::v1::GetServiceRequest>),

@@ -66,6 +66,7 @@ pub mod control {
     pub const RUN_BACKUP: Rpc<swarm::control::v1::RunBackupRequest> = Rpc::new("/swarm.control.v1.Control/RunBackup");
     pub const RESTORE_SERVICE: Rpc<swarm::control::v1::RestoreServiceRequest> = Rpc::new("/swarm.control.v1.Control/RestoreService");
     pub const LIST_NEEDED_VOLUMES: Rpc<swarm::control::v1::ListNeededVolumesRequest> = Rpc::new("/swarm.control.v1.Control/ListNeededVolumes");
+    pub const LIST_SWARM_VOLUMES: Rpc<swarm::control::v1::ListSwarmVolumesRequest> = Rpc::new("/swarm.control.v1.Control/ListSwarmVolumes");
     pub const CREATE_SERVICE: Rpc<swarm::control::v1::CreateServiceRequest> = Rpc::new("/swarm.control.v1.Control/CreateService");
     pub const LIST_SERVICES: Rpc<swarm::control::v1::ListServicesRequest> = Rpc::new("/swarm.control.v1.Control/ListServices");
     pub const GET_SERVICE: Rpc<swarm::control::v1::GetServiceRequest> = Rpc::new("/swarm.control.v1.Control/GetService");

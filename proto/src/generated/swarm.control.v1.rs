@@ -460,6 +460,53 @@ pub struct ListNeededVolumesResponse {
     #[prost(string, repeated, tag = "1")]
     pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListSwarmVolumesRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListSwarmVolumesResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub volumes: ::prost::alloc::vec::Vec<VolumeView>,
+    #[prost(message, repeated, tag = "2")]
+    pub risks: ::prost::alloc::vec::Vec<Risk>,
+}
+/// The copy of a volume on one node.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct VolumeView {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Empty if the volume is new, or only a backup is left.
+    #[prost(string, tag = "2")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "3")]
+    pub hostname: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(enumeration = "VolumeState", tag = "4")]
+    pub state: i32,
+    /// Whether other nodes reach the same data.
+    #[prost(bool, tag = "5")]
+    pub is_shared: bool,
+    #[prost(uint64, optional, tag = "6")]
+    pub imported_at: ::core::option::Option<u64>,
+    /// The moment that its last backup shows.
+    #[prost(uint64, optional, tag = "7")]
+    pub saved_at: ::core::option::Option<u64>,
+    #[prost(message, repeated, tag = "8")]
+    pub owners: ::prost::alloc::vec::Vec<volume_view::Owner>,
+}
+/// Nested message and enum types in `VolumeView`.
+pub mod volume_view {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Owner {
+        #[prost(string, tag = "1")]
+        pub service_id: ::prost::alloc::string::String,
+        #[prost(string, tag = "2")]
+        pub service_name: ::prost::alloc::string::String,
+        #[prost(string, optional, tag = "3")]
+        pub stack: ::core::option::Option<::prost::alloc::string::String>,
+        /// The slots that use this copy or wait for it.
+        #[prost(uint64, repeated, tag = "4")]
+        pub slots: ::prost::alloc::vec::Vec<u64>,
+    }
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ServiceView {
     #[prost(message, optional, tag = "1")]
@@ -513,6 +560,8 @@ pub struct CreateServiceResponse {
     pub service: ::core::option::Option<super::super::objects::v1::Service>,
     #[prost(string, repeated, tag = "2")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "3")]
+    pub risks: ::prost::alloc::vec::Vec<Risk>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListServicesRequest {
@@ -557,6 +606,8 @@ pub struct UpdateServiceResponse {
     pub service: ::core::option::Option<super::super::objects::v1::Service>,
     #[prost(string, repeated, tag = "2")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "3")]
+    pub risks: ::prost::alloc::vec::Vec<Risk>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PromoteRequest {
@@ -654,6 +705,23 @@ pub struct ChangePlan {
     pub kept_tasks: u64,
     #[prost(string, repeated, tag = "4")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "5")]
+    pub risks: ::prost::alloc::vec::Vec<Risk>,
+}
+/// Harm that a valid change can do. The warnings of the same response repeat it as a text.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Risk {
+    #[prost(enumeration = "RiskKind", tag = "1")]
+    pub kind: i32,
+    #[prost(string, tag = "2")]
+    pub service: ::prost::alloc::string::String,
+    /// The source of a mount, or the path in the container for a volume without a name.
+    #[prost(string, tag = "3")]
+    pub subject: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub problem: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub remedy: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ObjectPlan {
@@ -1326,6 +1394,80 @@ pub struct RetryCertificateRequest {
 pub struct RetryCertificateResponse {}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
+pub enum VolumeState {
+    New = 0,
+    Present = 1,
+    Moving = 2,
+    Restoring = 3,
+    Missing = 4,
+    Lost = 5,
+}
+impl VolumeState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::New => "VOLUME_STATE_NEW",
+            Self::Present => "VOLUME_STATE_PRESENT",
+            Self::Moving => "VOLUME_STATE_MOVING",
+            Self::Restoring => "VOLUME_STATE_RESTORING",
+            Self::Missing => "VOLUME_STATE_MISSING",
+            Self::Lost => "VOLUME_STATE_LOST",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "VOLUME_STATE_NEW" => Some(Self::New),
+            "VOLUME_STATE_PRESENT" => Some(Self::Present),
+            "VOLUME_STATE_MOVING" => Some(Self::Moving),
+            "VOLUME_STATE_RESTORING" => Some(Self::Restoring),
+            "VOLUME_STATE_MISSING" => Some(Self::Missing),
+            "VOLUME_STATE_LOST" => Some(Self::Lost),
+            _ => None,
+        }
+    }
+}
+/// Later releases add kinds. A client must treat those as risks too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum RiskKind {
+    Other = 0,
+    SecondWriter = 1,
+    LeftData = 2,
+    UnkeptData = 3,
+    SplitVolume = 4,
+}
+impl RiskKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Other => "RISK_KIND_OTHER",
+            Self::SecondWriter => "RISK_KIND_SECOND_WRITER",
+            Self::LeftData => "RISK_KIND_LEFT_DATA",
+            Self::UnkeptData => "RISK_KIND_UNKEPT_DATA",
+            Self::SplitVolume => "RISK_KIND_SPLIT_VOLUME",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RISK_KIND_OTHER" => Some(Self::Other),
+            "RISK_KIND_SECOND_WRITER" => Some(Self::SecondWriter),
+            "RISK_KIND_LEFT_DATA" => Some(Self::LeftData),
+            "RISK_KIND_UNKEPT_DATA" => Some(Self::UnkeptData),
+            "RISK_KIND_SPLIT_VOLUME" => Some(Self::SplitVolume),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
 pub enum ObjectEffect {
     Keep = 0,
     Create = 1,
@@ -1634,6 +1776,16 @@ pub mod control_client {
             self.0
                 .call(
                     "/swarm.control.v1.Control/ListNeededVolumes",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn list_swarm_volumes(
+            &self,
+            request: ListSwarmVolumesRequest,
+        ) -> Call<ListSwarmVolumesResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListSwarmVolumes",
                     Requests::single(Box::new(request)),
                 )
         }
@@ -2141,6 +2293,11 @@ pub mod control_server {
             &self,
             request: Request<ListNeededVolumesRequest>,
         ) -> Result<Response<ListNeededVolumesResponse>, Status>;
+        /// The named volumes of all nodes, also of those that are down or removed, and the lasting risks.
+        async fn list_swarm_volumes(
+            &self,
+            request: Request<ListSwarmVolumesRequest>,
+        ) -> Result<Response<ListSwarmVolumesResponse>, Status>;
         async fn create_service(
             &self,
             request: Request<CreateServiceRequest>,
@@ -2398,6 +2555,9 @@ pub mod control_server {
                 }
                 "/swarm.control.v1.Control/ListNeededVolumes" => {
                     call.single(self, Self::list_needed_volumes, one)
+                }
+                "/swarm.control.v1.Control/ListSwarmVolumes" => {
+                    call.single(self, Self::list_swarm_volumes, one)
                 }
                 "/swarm.control.v1.Control/CreateService" => {
                     call.single(self, Self::create_service, one)

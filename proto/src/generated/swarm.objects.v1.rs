@@ -759,6 +759,9 @@ pub struct NodeVolume {
     /// Time at which a user restored it from an archive; 0 otherwise.
     #[prost(uint64, tag = "3")]
     pub imported_at: u64,
+    /// Whether a local container may be writing to it.
+    #[prost(bool, tag = "5")]
+    pub has_local_writer: bool,
     /// The slots that have last used it. Only the leader sets them.
     #[prost(message, repeated, tag = "4")]
     pub slots: ::prost::alloc::vec::Vec<SlotName>,
@@ -791,6 +794,9 @@ pub struct NodeImage {
     pub created: u64,
     #[prost(enumeration = "Visibility", tag = "7")]
     pub visibility: i32,
+    /// The paths that it declares with VOLUME.
+    #[prost(string, repeated, tag = "8")]
+    pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeTag {

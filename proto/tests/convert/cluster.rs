@@ -57,6 +57,7 @@ fn node_roundtrips() {
                 name: "db".into(),
                 is_shared: true,
                 imported_at: Timestamp(4),
+                has_local_writer: true,
                 slots: vec![types::node::SlotName { service: "db".into(), slot: 2 }],
             }],
             network: Default::default(),

@@ -390,13 +390,28 @@ impl Executor for ContainerExecutor {
 /// The images to report to the managers. If there are too many, the images that the managers want
 /// on this node come first, and then the newest, which the store lists first.
 fn node_images(store: &ImageStore) -> Vec<NodeImage> {
+    /// Images can declare any number of volumes, and the managers refuse a large description.
+    const VOLUME_PATH_BYTES_MAX: usize = 8 << 10;
+    /// The tag and the length that precede each text in protobuf.
+    const FRAMING_BYTES: usize = 3;
+
     let mut images = store.list();
     if images.len() > NODE_IMAGES_MAX {
         // If the wanted images cannot be read, only the age of the images counts.
         let wanted = store.kept().unwrap_or_default();
         images.sort_by_key(|image| !wanted.contains(&image.id));
     }
-    images.iter().take(NODE_IMAGES_MAX).map(node_image).collect()
+    let mut free_bytes = VOLUME_PATH_BYTES_MAX;
+    let described = images.into_iter().take(NODE_IMAGES_MAX).map(|image| {
+        let mut described = node_image(&image);
+        let bytes: usize = image.volumes.iter().map(|path| FRAMING_BYTES + path.len()).sum();
+        if bytes <= free_bytes {
+            free_bytes -= bytes;
+            described.volumes = image.volumes;
+        }
+        described
+    });
+    described.collect()
 }
 
 /// Opens the container `id` and removes it, unless it is already gone.

@@ -21,6 +21,8 @@ pub struct ImageSummary {
     pub repo_digests: Vec<Reference>,
     /// Number of its signatures.
     pub signatures: usize,
+    /// The paths that it declares with `VOLUME`.
+    pub volumes: Vec<String>,
     /// Creation time; zero if unknown.
     pub created: Timestamp,
     /// Total size of its files in bytes. Includes layers shared with other images.

@@ -13,6 +13,9 @@ use types::trust::Signature;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ImageRecord {
     pub(crate) created: Timestamp,
+    /// The paths that it declares with `VOLUME`. Opening the store reads them from its configuration.
+    #[serde(skip)]
+    pub(crate) volumes: Vec<String>,
     /// Digests of the uncompressed layers, starting with the lowest one.
     pub(crate) layers: Vec<Digest>,
     /// Digests of the indexes and manifests that refer to the image, outermost first. Their content

@@ -206,6 +206,7 @@ impl ImageStore {
                 digests: image.digests.clone(),
                 repo_digests: image.repo_digests().cloned().collect(),
                 signatures: image.signatures.len(),
+                volumes: image.volumes.clone(),
                 created: image.created,
                 size_bytes: database.bytes_of(image),
             })

@@ -70,6 +70,13 @@ impl StoreDir {
             _lock: lock,
         };
         store.sweep()?;
+        for (id, image) in &mut store.state().database.images {
+            match store.read_config(*id) {
+                Ok(document) => image.volumes = document.config.volumes,
+                // One damaged image must not make the others unusable.
+                Err(error) => tracing::warn!(image = %id, %error, "cannot read the image"),
+            }
+        }
         Ok(store)
     }
 
@@ -379,6 +386,7 @@ fn add_image(database: &mut Database, image: &mut NewImage) {
     let digests = image.manifests.iter().map(|bytes| Digest::of(bytes));
     let record = ImageRecord {
         created: image.document.created_at(),
+        volumes: image.document.config.volumes.clone(),
         layers: image.diff_ids().to_vec(),
         digests: digests.collect(),
         rebuilt_config: None,

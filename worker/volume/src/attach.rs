@@ -91,9 +91,14 @@ impl VolumeStore {
     }
 
     /// Records that the container `task` has no service, so that errors do not call it a task.
-    pub fn mark_local(&self, task: TaskId) {
-        if let Some(user) = self.shared.lock().users.get_mut(&task) {
-            user.is_local = true;
+    /// While it may run, the managers learn that the volumes in `written` have such a writer.
+    pub fn mark_local(&self, task: TaskId, written: BTreeSet<String>) {
+        let mut state = self.shared.lock();
+        let Some(user) = state.users.get_mut(&task) else { return };
+        user.is_local = true;
+        if !written.is_empty() {
+            state.local_writers.insert(task, written);
+            self.shared.notify();
         }
     }
 
@@ -162,6 +167,9 @@ impl VolumeStore {
             activity: Activity::Active,
         };
         state.users.insert(task, user);
+        if state.local_writers.contains_key(&task) {
+            self.shared.notify();
+        }
         Ok(())
     }
 
@@ -283,6 +291,9 @@ impl VolumeStore {
         if let Some(user) = state.users.get_mut(&task) {
             user.activity = Activity::Idle;
         }
+        if state.local_writers.contains_key(&task) {
+            self.shared.notify();
+        }
         let state = &mut *state; // Unlike the guard, a reference lets two fields be borrowed.
         for volume in state.volumes.values_mut() {
             // `volume.json` keeps the task until the plugin has responded, in case of a crash.
@@ -315,6 +326,7 @@ impl VolumeStore {
         state.volumes.retain(|_, volume| !is_own(volume));
         state.copying.retain(|_, copier| *copier != task);
         state.users.remove(&task);
+        state.local_writers.remove(&task);
         Ok(())
     }
 

@@ -52,6 +52,8 @@ pub(crate) struct Shared {
 pub(crate) struct State {
     pub(crate) volumes: BTreeMap<String, Volume>,
     pub(crate) users: BTreeMap<TaskId, User>,
+    /// The local containers among the users that have writable volumes, with these volumes.
+    pub(crate) local_writers: BTreeMap<TaskId, BTreeSet<String>>,
     /// Volumes to which the files of an image are being copied, with the task that copies them.
     pub(crate) copying: BTreeMap<String, TaskId>,
     /// Volumes that a plugin is unmounting for a task.
@@ -275,11 +277,15 @@ impl VolumeStore {
             volumes.sort_by_key(|volume| std::cmp::Reverse(volume.created_at));
             volumes.truncate(NODE_VOLUMES_MAX);
         }
+        let may_run = |id| state.users.get(id).is_some_and(|user| user.activity != Activity::Idle);
+        let writers = state.local_writers.iter().filter(|(id, _)| may_run(*id));
+        let written: BTreeSet<_> = writers.flat_map(|(_, names)| names).collect();
         let to_node_volume = |volume: &Volume| NodeVolume {
             name: volume.name.clone(),
             slots: vec![],
             is_shared: volume.is_shared,
             imported_at: Timestamp(volume.imported_at.unwrap_or_default()),
+            has_local_writer: written.contains(&volume.name),
         };
         volumes.into_iter().map(to_node_volume).collect()
     }

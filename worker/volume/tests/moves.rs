@@ -165,9 +165,22 @@ async fn lack_of_space_is_reported_before_the_first_file() {
 }
 
 #[tokio::test]
+async fn managers_learn_of_a_local_writer_until_it_stops() {
+    let (_dirs, [source, _]) = nodes().await;
+    let container = TaskId::from_number(FIRST_TASK);
+    let is_reported = || source.describe().iter().any(|volume| volume.has_local_writer);
+    assert!(!is_reported());
+    source.mark_local(container, moved_names());
+    assert!(is_reported());
+    let changes = source.watch();
+    source.unmount(container);
+    assert!(changes.has_changed().unwrap() && !is_reported());
+}
+
+#[tokio::test]
 async fn volume_of_a_local_container_stays() {
     let (_dirs, [source, _]) = nodes().await;
-    source.mark_local(TaskId::from_number(FIRST_TASK));
+    source.mark_local(TaskId::from_number(FIRST_TASK), BTreeSet::new());
     let refused = source.begin_send(MOVE_ID, &moved_names());
     assert!(matches!(refused, Err(Error::InUse { .. })), "{refused:?}");
 }

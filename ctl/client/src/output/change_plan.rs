@@ -134,7 +134,7 @@ mod tests {
                 task("web.1", TaskEffect::Wait, "", "no suitable node"),
             ],
             kept_tasks: 2,
-            warnings: vec![],
+            ..ChangePlan::default()
         };
         assert_eq!(
             text(&plan, output::table::plain),

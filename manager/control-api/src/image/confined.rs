@@ -37,12 +37,13 @@ impl ControlApi {
         };
         if deployer.stack_of_image(&name).is_some() {
             let digest = self.await_built(&name).await?;
-            pin(spec, name, Resolved { digest, platforms: vec![] });
+            pin(spec, name, Resolved { digest, platforms: vec![], answer: None });
             return Ok(None);
         }
         if !deployer.allows_image(&name) {
             let logins = Vec::from_iter(self.login_of_user(&name, &options)?);
             let resolved = self.resolve_in_public_registry(&name, &options, &logins).await?;
+            self.note_volumes_of(&name, &resolved).await;
             let shown = self.name_for_spec(name, &resolved.digest, stored, &logins).await?;
             pin(spec, shown, resolved);
             return Ok(None);

@@ -65,8 +65,10 @@ impl ControlApi {
             self.store_requested_login(&mut changed, &present.spec, &update.image).await?;
         }
         crate::image::forget_unused_logins(&self.store.state(), &mut changed);
-        self.propose(self.update_actions(changed)).await?;
-        Ok(ServiceChanged { service: self.stored_service(update.id)?, warnings })
+        let actions = self.update_actions(changed);
+        let risks = self.risks_of_actions(&actions)?;
+        self.propose(actions).await?;
+        Ok(ServiceChanged::new(self.stored_service(update.id)?, warnings, risks))
     }
 
     /// The actions that update a service, and restart those whose `depends_on` requests that.

@@ -7,6 +7,7 @@ use store::{Action, Kind, Object, ObjectId, ProposeError, State, Transaction};
 use types::change_plan::{ChangePlan, ObjectEffect, ObjectPlan};
 use types::deployment::Phase;
 use types::feature_level::ROUTE_EXCHANGE_LEVEL;
+use types::risk::Risk;
 use types::secret::ContentId;
 use types::stack::{STACK_LABEL, Stack};
 use types::update::FailureAction;
@@ -14,7 +15,8 @@ use types::{Cluster, Labels, NetworkId, Service, ServiceSpec, StackId, Timestamp
 
 use super::inputs::{UNKNOWN_FIELD, problem_of};
 use crate::deployer::is_firewalled;
-use crate::plan::object_name;
+use crate::plan::{changed_services, object_name};
+use crate::risks::Write;
 use crate::service::stack_services;
 use crate::{ControlApi, Error, ObjectProblem};
 
@@ -34,6 +36,7 @@ pub(super) struct Changes {
     pub(super) objects: Vec<(ObjectId, ObjectPlan)>,
     /// Warnings about valid but unusual settings.
     pub(super) warnings: Vec<String>,
+    pub(super) risks: Vec<Risk>,
 }
 
 impl Changes {
@@ -52,7 +55,7 @@ impl Changes {
         // A service that is planned again in the next round repeats its warning.
         warnings.dedup();
         let plan = ChangePlan { objects, warnings, ..ChangePlan::default() };
-        (plan, ids)
+        (plan.with_risks(self.risks), ids)
     }
 }
 
@@ -107,6 +110,18 @@ impl<'a> Draft<'a> {
     /// The stack's own record in the store, before this change.
     pub(super) fn stored(&self) -> Option<&Arc<Stack>> {
         self.before.stack_by_name(&self.stack)
+    }
+
+    /// The risks of the changes so far.
+    pub(super) fn risks(&self) -> Vec<Risk> {
+        let listed: BTreeSet<_> = self.changes.objects.iter().map(|(id, _)| *id).collect();
+        let ids = stack_services(&self.state, &self.stack).map(|service| service.id);
+        self.api.risks_of_write(Write {
+            before: &self.before,
+            after: &self.state,
+            services: &changed_services(&self.actions),
+            leftovers: &ids.filter(|id| !listed.contains(&ObjectId::Service(*id))).collect(),
+        })
     }
 
     /// Whether the cluster has no object of the stack.

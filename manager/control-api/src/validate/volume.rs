@@ -2,7 +2,7 @@
 
 use types::container_spec::{Mount, MountKind};
 use types::image::ImageName;
-use types::volume::{ImageOptions, VolumeOptions, is_valid_volume_name};
+use types::volume::{ImageOptions, VolumeOptions, WRITERS_LABEL, is_valid_volume_name};
 
 use super::{Checked, Invalid, labels, text, valid};
 
@@ -45,6 +45,12 @@ fn check_volume(field: &str, mount: &Mount) -> Checked {
     }
     let options = format!("{field}.VolumeOptions");
     labels(&format!("{options}.Labels"), &volume.labels)?;
+    if let Some(value) = volume.labels.get(WRITERS_LABEL)
+        && !matches!(value.as_str(), "" | "one" | "many")
+    {
+        let problem = format!("{value:?} is not valid: it must be one or many");
+        return Err(Invalid::new(format!("{options}.Labels[{WRITERS_LABEL:?}]"), problem));
+    }
     labels(&format!("{options}.DriverConfig.Options"), &volume.driver_config.options)?;
     valid(format!("{options}.DriverConfig"), volume.driver_config.check())?;
     if source.is_empty() && !volume.driver_config.is_local() {

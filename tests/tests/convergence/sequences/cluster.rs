@@ -160,6 +160,7 @@ fn changed_description(state: &State, node: &Node) -> Option<NodeDescription> {
         name: name.clone(),
         is_shared: false,
         imported_at: Timestamp::default(),
+        ..NodeVolume::default()
     });
     Some(NodeDescription { volumes: volumes.collect(), volume_moves, ..stored.clone() })
 }

@@ -121,3 +121,13 @@ fn image_that_is_saved_by_id_has_no_name() {
         assert_eq!(loaded[0].names.len(), name_count);
     }
 }
+
+#[test]
+fn declared_volumes_are_listed_also_after_a_restart() {
+    let fixture = Fixture::new();
+    let mut changes = ImportChanges::default();
+    changes.config.apply("VOLUME /data").unwrap();
+    fixture.store.import(&rootfs()[..], None, changes, &mut ignore_progress).unwrap();
+    assert_eq!(fixture.store.list()[0].volumes, ["/data"]);
+    assert_eq!(fixture.restart().store.list()[0].volumes, ["/data"]);
+}

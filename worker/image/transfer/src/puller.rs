@@ -406,7 +406,7 @@ fn no_progress() -> OnProgress {
     Arc::new(|_progress| {})
 }
 
-/// Describes an image for the managers.
+/// Describes an image for the managers, without its volumes.
 #[must_use]
 pub fn node_image(image: &ImageSummary) -> NodeImage {
     NodeImage {
@@ -417,6 +417,7 @@ pub fn node_image(image: &ImageSummary) -> NodeImage {
         tags: image.tags.clone(),
         created: image.created,
         visibility: image.visibility,
+        volumes: vec![],
     }
 }
 

@@ -13,7 +13,7 @@ use types::container_spec::{
 use types::deployer::{CONFINED_LABEL, PENDING_BUILD_LABEL};
 use types::secret::{ConfigReference, FileTarget, ReferenceTarget, SecretReference};
 use types::stack::STACK_LABEL;
-use types::volume::{DriverConfig, ImageOptions, VolumeOptions};
+use types::volume::{DriverConfig, ImageOptions, VolumeOptions, WRITERS_LABEL};
 use types::{ConfigId, ContainerSpec, SecretId};
 
 use super::{AllowList, Stage};
@@ -122,7 +122,7 @@ impl AllowList<'_> {
             bind,
         } = mount;
         let DriverConfig { name: _, options } = driver_config;
-        self.check_labels(FIELD, labels, &[CONFINED_LABEL]);
+        self.check_labels(FIELD, labels, &[CONFINED_LABEL, WRITERS_LABEL]);
         let has_other_options = *image != ImageOptions::default()
             || *bind != BindOptions::default()
             || !tmpfs_options.is_empty();

@@ -1,0 +1,175 @@
+//! The risks of writes: valid changes that can cost a user data.
+//!
+//! [`introduced`] compares the state before a write with the state after it. So it does not matter
+//! which request has caused the write, and a plan has the same risks as its command. There are two
+//! sources of risks:
+//!
+//! - A *hazard* is a property of one state, such as the order start-first on a local volume
+//!   ([`hazards`]). A write reports the hazards that it adds, and those that it sets off.
+//! - A *loss* only shows in the difference, such as a volume that is no longer mounted ([`losses`]).
+//!
+//! For example, setting start-first on a database is a risk. Adding a label afterward is none. A new
+//! image is one again, because it replaces the task. Meanwhile, [`lasting`] shows the hazard to
+//! `swarmctl doctor`.
+
+mod hazards;
+mod losses;
+mod survey;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use store::{Action, ProposeError, State, Transaction};
+use types::deployer::Confinement;
+use types::risk::{Risk, RiskKind};
+use types::service::ServiceMode::{Global, GlobalJob, Replicated, ReplicatedJob};
+use types::volume_view::SwarmVolumes;
+use types::{Service, ServiceId, Version};
+
+use self::hazards::{Cause, Hazard};
+use self::survey::Survey;
+use crate::image::DeclaredVolumes;
+use crate::{ControlApi, Error};
+
+/// A change of the state.
+#[derive(Clone, Copy)]
+pub(crate) struct Write<'a> {
+    pub(crate) before: &'a State,
+    pub(crate) after: &'a State,
+    /// The services that it creates, updates or removes.
+    pub(crate) services: &'a BTreeSet<ServiceId>,
+    /// The services that stay in a deployed stack, although its files no longer have them.
+    pub(crate) leftovers: &'a BTreeSet<ServiceId>,
+}
+
+impl ControlApi {
+    /// All volumes of the swarm, and the risks that last.
+    #[must_use]
+    pub fn list_volumes(&self) -> SwarmVolumes {
+        let state = self.state();
+        let declared = self.declared_volumes.lock().clone();
+        let survey = Survey::new(&state, &declared, self.deployer.as_deref());
+        SwarmVolumes { volumes: survey.volumes.views(), risks: lasting(&survey) }
+    }
+
+    pub(crate) fn risks_of_write(&self, write: Write<'_>) -> Vec<Risk> {
+        let declared = self.declared_volumes.lock().clone();
+        introduced(write, &declared, self.deployer.as_deref())
+    }
+
+    /// The risks of a transaction that is not written yet. Fails if the store would refuse it.
+    pub(crate) fn risks_of_actions(&self, actions: &[Action]) -> Result<Vec<Risk>, Error> {
+        let before = self.store.state();
+        let mut after = State::clone(&before);
+        let transaction = Transaction { now: self.system.now(), actions: actions.to_vec() };
+        after
+            .apply(Version { index: before.version().index + 1 }, &transaction)
+            .map_err(|refusal| Error::from_propose(ProposeError::Refused(refusal)))?;
+        Ok(self.risks_of_write(Write {
+            before: &before,
+            after: &after,
+            services: &crate::plan::changed_services(actions),
+            leftovers: &BTreeSet::new(),
+        }))
+    }
+}
+
+/// The risks that a write introduces, sorted by service. They name no service that the deployer,
+/// if there is one, may not see.
+fn introduced(
+    write: Write<'_>,
+    declared: &DeclaredVolumes,
+    deployer: Option<&Confinement>,
+) -> Vec<Risk> {
+    let before = Survey::new(write.before, declared, deployer).with_leftovers(write.leftovers);
+    let after = Survey::new(write.after, declared, deployer).with_leftovers(write.leftovers);
+    let mut risks = vec![];
+    for id in write.services {
+        match (before.service(*id), after.service(*id)) {
+            (None, Some(new)) => {
+                risks.extend(hazards::of(&after, new).into_iter().map(|hazard| hazard.risk));
+            }
+            (Some(old), Some(new)) => {
+                risks.extend(hazards_of_update(&before, &after, old, new));
+                risks.extend(losses::of_update(&before, old, new));
+            }
+            (Some(old), None) => risks.extend(losses::of_removal(&before, &after, old)),
+            (None, None) => {}
+        }
+    }
+    let [known, split] = [&before, &after].map(|survey| {
+        hazards::split_groups(survey, write.services.iter().filter_map(|id| survey.service(*id)))
+    });
+    risks.extend(
+        split.into_iter().filter(|(key, _)| !known.contains_key(key)).map(|(_, risk)| risk),
+    );
+    sorted(risks)
+}
+
+/// The hazards that an update adds or sets off.
+fn hazards_of_update(
+    before: &Survey<'_>,
+    after: &Survey<'_>,
+    old: &Service,
+    new: &Service,
+) -> Vec<Risk> {
+    let key = |hazard: &Hazard| (hazard.cause, hazard.risk.subject.clone());
+    let known: BTreeSet<_> = hazards::of(before, old).iter().map(key).collect();
+    let is_set_off = |cause| match cause {
+        Cause::StartFirst => before.replaces_tasks(old, new) && task_count(new) > 0,
+        Cause::Replicas => task_count(new) > task_count(old),
+        Cause::Overlap | Cause::OtherService | Cause::LocalContainer | Cause::Unkept => false,
+    };
+    let hazards = hazards::of(after, new).into_iter();
+    let reported =
+        hazards.filter(|hazard| !known.contains(&key(hazard)) || is_set_off(hazard.cause));
+    reported.map(|hazard| hazard.risk).collect()
+}
+
+/// The hazards of all services that deserve a finding.
+fn lasting(survey: &Survey<'_>) -> Vec<Risk> {
+    let services = || {
+        survey
+            .state
+            .services()
+            .map(AsRef::<Service>::as_ref)
+            .filter(|service| task_count(service) > 0)
+    };
+    let hazards = services().flat_map(|service| hazards::of(survey, service));
+    let risks = hazards.filter(|hazard| hazard.lasts).map(|hazard| hazard.risk);
+    sorted(risks.chain(hazards::split_groups(survey, services()).into_values()).collect())
+}
+
+/// Sorts risks, and drops the repetitions that come from several mounts of one volume.
+fn sorted(risks: Vec<Risk>) -> Vec<Risk> {
+    let by_text =
+        risks.into_iter().map(|risk| ((risk.service.clone(), risk.problem.clone()), risk));
+    BTreeMap::from_iter(by_text).into_values().collect()
+}
+
+/// The number of tasks that can run at once; for a global service, on one node.
+fn task_count(service: &Service) -> u64 {
+    match service.spec.mode {
+        Replicated { replicas } => replicas,
+        ReplicatedJob { max_concurrent, total_completions } => {
+            max_concurrent.min(total_completions)
+        }
+        Global {} | GlobalJob {} => 1,
+    }
+}
+
+/// Joins the first few texts, and counts the others.
+fn abbreviated(texts: &[String]) -> String {
+    const SHOWN_MAX: usize = 5;
+    match texts.split_at_checked(SHOWN_MAX) {
+        Some((shown, rest @ [_, ..])) => format!("{} and {} more", shown.join(", "), rest.len()),
+        Some(_) | None => texts.join(", "),
+    }
+}
+
+fn risk(kind: RiskKind, service: &Service, subject: &str, problem: String, remedy: &str) -> Risk {
+    let service = service.spec.name.clone();
+    Risk { kind, service, subject: subject.to_owned(), problem, remedy: remedy.to_owned() }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,239 @@
+//! The risks that a service has in one state, whatever has led to that state.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use scheduler::Unfit;
+use types::Service;
+use types::constraint::Constraint;
+use types::container_spec::{Mount, MountKind};
+use types::risk::Risk;
+use types::risk::RiskKind::{SecondWriter, SplitVolume, UnkeptData};
+use types::schedule::Overlap;
+use types::update::UpdateOrder::StartFirst;
+use types::volume::{WRITERS_LABEL, can_name};
+
+use super::survey::{Survey, admits, describe, has_one_writer, holds_data, mount_above, mounts};
+use super::{abbreviated, risk, task_count};
+
+pub(super) struct Hazard {
+    pub(super) cause: Cause,
+    pub(super) risk: Risk,
+    /// Whether it is also a finding. It is none if a correct setup could never get rid of it.
+    pub(super) lasts: bool,
+}
+
+/// With the subject of its risk, this identifies a hazard of a service in different states.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Cause {
+    StartFirst,
+    /// The runs of a job overlap, or the tasks on a bind mount.
+    Overlap,
+    Replicas,
+    OtherService,
+    LocalContainer,
+    Unkept,
+}
+
+pub(super) fn of(survey: &Survey<'_>, service: &Service) -> Vec<Hazard> {
+    let paths = survey.unkept_paths(service);
+    let mut found: Vec<_> = paths.iter().map(|path| unkept_volume(service, path)).collect();
+    for mount in mounts(service) {
+        if mount.kind == MountKind::Bind && holds_data(mount) {
+            found.extend(untied_bind_mount(survey, service, mount));
+            found.extend(overlap(service, mount));
+        } else if survey.is_local_volume(service, mount) {
+            found.extend(replicas(survey, service, mount));
+            if has_one_writer(mount) && task_count(service) > 0 {
+                found.extend(overlap(service, mount));
+                found.extend(other_service(survey, service, mount));
+                found.extend(local_container(survey, service, mount));
+            }
+        }
+    }
+    found
+}
+
+fn second_writer(
+    cause: Cause,
+    service: &Service,
+    mount: &Mount,
+    writers: &str,
+    remedy: &str,
+) -> Hazard {
+    let problem = format!("{writers} can write to {} at the same time", describe(mount));
+    if mount.kind == MountKind::Bind {
+        // A bind mount has no labels with which a user could accept the risk, so it is named once.
+        let risk = risk(SecondWriter, service, &mount.source, problem, remedy);
+        return Hazard { cause: Cause::Overlap, risk, lasts: false };
+    }
+    let remedy = format!(
+        "{remedy}; if several writers are safe, add the volume label {WRITERS_LABEL}=many to the mount"
+    );
+    Hazard {
+        cause,
+        risk: risk(SecondWriter, service, &mount.source, problem, &remedy),
+        lasts: true,
+    }
+}
+
+/// A task starts while its predecessor runs.
+fn overlap(service: &Service, mount: &Mount) -> Option<Hazard> {
+    let spec = &service.spec;
+    let name = &spec.name;
+    if spec.mode.is_job() {
+        let writers = format!("several runs of job {name}");
+        let remedy = "set the overlap of its schedule to forbid";
+        return (spec.schedule.as_ref()?.overlap == Overlap::Allow)
+            .then(|| second_writer(Cause::Overlap, service, mount, &writers, remedy));
+    }
+    let orders = match (spec.update_config.order, spec.rollback_config.order) {
+        (StartFirst, StartFirst) => "update and rollback order",
+        (StartFirst, _) => "update order",
+        (_, StartFirst) => "rollback order",
+        _ => return None,
+    };
+    // Update steps on a volume are refused with stop-first.
+    let steps = if spec.update_steps().is_empty() { "" } else { ", and remove the update steps" };
+    let writers = format!("with start-first, an old and a new task of service {name}");
+    let remedy = format!("set the {orders} to stop-first{steps}");
+    Some(second_writer(Cause::StartFirst, service, mount, &writers, &remedy))
+}
+
+/// Several tasks mount one name. They share the files on one node, and not on different nodes.
+fn replicas(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Option<Hazard> {
+    if task_count(service) < 2 || mount.source.contains(".Task.Slot") {
+        return None;
+    }
+    let name = &service.spec.name;
+    let volume = &mount.source;
+    let tasks = survey.placed_tasks(service);
+    let nodes: BTreeSet<_> = tasks.iter().map(|task| task.node_id).collect();
+    let is_shared = survey.has_other_user(service, mount);
+    let is_split = is_shared && nodes.len() > 1;
+    if has_one_writer(mount) && service.spec.task.placement.max_replicas != 1 {
+        let slots: BTreeSet<_> = tasks.iter().map(|task| (task.node_id, task.slot)).collect();
+        let writers = format!("replicas of service {name} on one node");
+        let remedy = "run one replica, or use a volume for each, with {{.Task.Slot}} in its name";
+        let mut hazard = second_writer(Cause::Replicas, service, mount, &writers, remedy);
+        if survey.can_spread(service) {
+            hazard.risk.problem += ", and each other node starts with an empty volume of its own";
+        }
+        return Some(Hazard { lasts: slots.len() > nodes.len() || is_split, ..hazard });
+    }
+    if (mount.read_only && !is_shared) || !survey.can_spread(service) {
+        return None;
+    }
+    let problem = format!(
+        "replicas of service {name} on different nodes each have their own volume {volume}, which starts empty"
+    );
+    let remedy = "if they need the same files, add a constraint for one node, or use an NFS volume";
+    let risk = risk(SplitVolume, service, volume, problem, remedy);
+    Some(Hazard { cause: Cause::Replicas, risk, lasts: is_split })
+}
+
+fn other_service(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Option<Hazard> {
+    let other = survey.outside_writer(service, mount)?;
+    let name = &service.spec.name;
+    let writers = if survey.may_name(other) {
+        format!("services {name} and {}", other.spec.name)
+    } else {
+        format!("service {name} and a service outside of its stack")
+    };
+    let remedy = "remove one of them, or give it another volume or a read-only mount";
+    Some(second_writer(Cause::OtherService, service, mount, &writers, remedy))
+}
+
+fn local_container(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Option<Hazard> {
+    let mut reports = survey.reports_of(service, mount).iter();
+    let (node, _) =
+        reports.find(|(node, volume)| volume.has_local_writer && admits(service, node))?;
+    let hostname = node.hostname();
+    let writers = format!("service {} and a local container on node {hostname}", service.spec.name);
+    let remedy = format!("remove the container, which `swarmctl ps --all --node {hostname}` lists");
+    Some(second_writer(Cause::LocalContainer, service, mount, &writers, &remedy))
+}
+
+fn unkept_volume(service: &Service, path: &str) -> Hazard {
+    let name = &service.spec.name;
+    let mut problem =
+        format!("each new task of service {name} starts with an empty volume at {path}");
+    if let Some(above) = mount_above(service, path) {
+        problem += &format!(", whose files are not in {}", describe(above));
+    }
+    let remedy =
+        format!("mount a named volume at exactly {path}, or a tmpfs if its files may be lost");
+    Hazard {
+        cause: Cause::Unkept,
+        risk: risk(UnkeptData, service, path, problem, &remedy),
+        lasts: true,
+    }
+}
+
+/// Unlike with a volume, the scheduler does not return a task to the node of its bind mount.
+fn untied_bind_mount(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Option<Hazard> {
+    let spec = &service.spec;
+    let is_tied_by_volume =
+        mounts(service).iter().any(|other| survey.is_local_volume(service, other));
+    if spec.mode.replicas().is_none() || is_tied_by_volume || !survey.can_spread(service) {
+        return None;
+    }
+    let problem = format!(
+        "the next task of service {} can start on another node, without the data in {}",
+        spec.name,
+        describe(mount)
+    );
+    let tasks = survey.placed_tasks(service);
+    let node = tasks.first().and_then(|task| survey.state.node(task.node_id?));
+    let hostname = node.map_or_else(|| "NODE".to_owned(), |node| node.hostname());
+    let remedy = format!("add the constraint node.hostname=={hostname}, or use a named volume");
+    Some(Hazard {
+        cause: Cause::Unkept,
+        risk: risk(UnkeptData, service, &mount.source, problem, &remedy),
+        // With a label, users select the nodes that have a network file system at this path.
+        lasts: !spec.task.placement.constraints.iter().any(Constraint::requires_label),
+    })
+}
+
+/// The volumes that these services share with others that cannot run on the same node. The key has
+/// the name of the volume, and those of its services.
+pub(super) fn split_groups<'s>(
+    survey: &Survey<'s>,
+    services: impl Iterator<Item = &'s Service>,
+) -> BTreeMap<(String, BTreeSet<String>), Risk> {
+    let mut found = BTreeMap::new();
+    for group in scheduler::unfit_groups(survey.state, services) {
+        let (reason, remedy) = match group.cause {
+            Unfit::Split => (
+                "their data is on different nodes",
+                "to share it, scale them to 0 and keep one copy, on one node (see `swarmctl volume \
+                 ls --all-nodes`); otherwise, use different names",
+            ),
+            Unfit::Constraints => (
+                "their constraints allow no common node for the data",
+                "allow them a common node, or use an NFS volume or different names",
+            ),
+            Unfit::Resources => (
+                "no node has room for all their reservations and host ports",
+                "lower the reservations, or use an NFS volume or different names",
+            ),
+        };
+        for volume in &group.volumes {
+            let members =
+                group.services.iter().filter_map(|name| survey.state.service_by_name(name));
+            let users: BTreeMap<_, _> = members
+                .filter(|member| survey.may_name(member))
+                .filter(|member| mounts(member).iter().any(|mount| can_name(&mount.source, volume)))
+                .map(|member| (member.spec.name.clone(), member))
+                .collect();
+            let Some(first) = users.values().next() else { continue };
+            let names = Vec::from_iter(users.keys().cloned());
+            let problem = format!(
+                "the services of volume {volume} ({}) do not all see the same files, because {reason}",
+                abbreviated(&names)
+            );
+            let key = (volume.clone(), BTreeSet::from_iter(names));
+            found.insert(key, risk(SplitVolume, first, volume, problem, remedy));
+        }
+    }
+    found
+}

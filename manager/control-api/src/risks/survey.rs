@@ -1,0 +1,290 @@
+//! The facts about one state from which risks follow. Each index is built on its first use.
+
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::path::Path;
+
+use store::State;
+use types::container_spec::{Mount, MountKind, clean_path};
+use types::deployer::Confinement;
+use types::image::ImageName;
+use types::node::NodeVolume;
+use types::stack::STACK_LABEL;
+use types::{Node, NodeId, Service, ServiceId, Task, TaskId};
+use volumes::{Volumes, named_volumes};
+
+use super::task_count;
+use crate::image::DeclaredVolumes;
+
+/// Bind mounts below these paths give access to the machine, and hold no data of an application.
+const MACHINE_PATHS: [&str; 12] = [
+    "/dev",
+    "/etc/hosts",
+    "/etc/localtime",
+    "/etc/machine-id",
+    "/etc/resolv.conf",
+    "/etc/timezone",
+    "/lib/modules",
+    "/proc",
+    "/run",
+    "/sys",
+    "/var/log",
+    "/var/run",
+];
+
+pub(super) struct Survey<'s> {
+    pub(super) state: &'s State,
+    pub(super) volumes: Volumes<'s>,
+    declared: &'s DeclaredVolumes,
+    deployer: Option<&'s Confinement>,
+    leftovers: BTreeSet<ServiceId>,
+    /// The mounts of all services by [`source_of`], and then by application.
+    users: OnceCell<HashMap<String, BTreeMap<Application<'s>, Vec<User<'s>>>>>,
+    /// What the nodes report about the volumes with each name.
+    reports: OnceCell<HashMap<&'s str, Vec<(&'s Node, &'s NodeVolume)>>>,
+    /// The paths that the images on the nodes declare, by digest, ID and name.
+    image_volumes: OnceCell<HashMap<&'s str, &'s [String]>>,
+}
+
+/// Services that were written to work together.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Application<'s> {
+    Stack(&'s str),
+    Alone(ServiceId),
+}
+
+struct User<'s> {
+    service: &'s Service,
+    mount: &'s Mount,
+    allowed_nodes: OnceCell<BTreeSet<NodeId>>,
+}
+
+impl<'s> Survey<'s> {
+    pub(super) fn new(
+        state: &'s State,
+        declared: &'s DeclaredVolumes,
+        deployer: Option<&'s Confinement>,
+    ) -> Self {
+        Self {
+            state,
+            volumes: Volumes::new(state),
+            declared,
+            deployer,
+            leftovers: BTreeSet::new(),
+            users: OnceCell::new(),
+            reports: OnceCell::new(),
+            image_volumes: OnceCell::new(),
+        }
+    }
+
+    /// Treats these services as outside of their stack. After a database was renamed in the files,
+    /// its old service still runs on the same volume.
+    pub(super) fn with_leftovers(self, leftovers: &BTreeSet<ServiceId>) -> Self {
+        Self { leftovers: leftovers.clone(), ..self }
+    }
+
+    pub(super) fn service(&self, id: ServiceId) -> Option<&'s Service> {
+        self.state.service(id).map(AsRef::as_ref)
+    }
+
+    pub(super) fn may_name(&self, service: &Service) -> bool {
+        self.deployer.is_none_or(|deployer| deployer.owns(&service.spec.labels))
+    }
+
+    /// The tasks of a service that are on a node, and have not ended.
+    pub(super) fn placed_tasks(&self, service: &Service) -> Vec<&'s Task> {
+        let tasks = self.state.tasks_of_service(service.id).map(AsRef::<Task>::as_ref);
+        tasks.filter(|task| task.is_runnable() && task.holds_resources()).collect()
+    }
+
+    /// Whether an update gives the work of a present task to a new one.
+    pub(super) fn replaces_tasks(&self, old: &Service, new: &Service) -> bool {
+        old.spec.needs_other_tasks(&new.spec) && !self.placed_tasks(old).is_empty()
+    }
+
+    /// Whether the constraints of a service admit several nodes, which need not be ready now.
+    pub(super) fn can_spread(&self, service: &Service) -> bool {
+        self.state.nodes().filter(|node| admits(service, node)).nth(1).is_some()
+    }
+
+    /// Whether a mount is of a named volume whose data only one node has.
+    pub(super) fn is_local_volume(&self, service: &Service, mount: &Mount) -> bool {
+        if !is_named_volume(mount) {
+            return false;
+        }
+        // A mount without options can name an existing NFS volume, and only nodes know plugins.
+        let reports = self.reports_of(service, mount);
+        mount.volume.driver_config.binds_to_node().unwrap_or(!reports.is_empty())
+            && !reports.iter().any(|(_, volume)| volume.is_shared)
+    }
+
+    pub(super) fn reports_of(
+        &self,
+        service: &Service,
+        mount: &Mount,
+    ) -> &[(&'s Node, &'s NodeVolume)] {
+        let reports = self.reports.get_or_init(|| {
+            let mut by_name: HashMap<_, Vec<_>> = HashMap::new();
+            for node in self.state.nodes() {
+                for volume in node.description.iter().flat_map(|description| &description.volumes) {
+                    by_name.entry(volume.name.as_str()).or_default().push((&**node, volume));
+                }
+            }
+            by_name
+        });
+        reports.get(source_of(service, mount).as_str()).map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether another service mounts the same volume or path.
+    pub(super) fn has_other_user(&self, service: &Service, mount: &Mount) -> bool {
+        let applications = self.users().get(&source_of(service, mount));
+        let mut users = applications.into_iter().flat_map(BTreeMap::values).flatten();
+        users.any(|user| user.service.id != service.id)
+    }
+
+    /// A service of another application that can write to the same volume on the same node.
+    pub(super) fn outside_writer(&self, service: &Service, mount: &Mount) -> Option<&'s Service> {
+        let allowed_nodes = |service: &Service| -> BTreeSet<NodeId> {
+            self.state.nodes().filter(|node| admits(service, node)).map(|node| node.id).collect()
+        };
+        let own_nodes = OnceCell::new();
+        let own = self.application(service);
+        let applications = self.users().get(&source_of(service, mount))?;
+        let others = applications.iter().filter(|(application, _)| **application != own);
+        let writer = others.flat_map(|(_, users)| users).find(|user| {
+            let [ours, theirs] = [mount, user.mount].map(|mount| Path::new(&mount.volume.subpath));
+            has_one_writer(user.mount)
+                && task_count(user.service) > 0
+                && (ours.starts_with(theirs) || theirs.starts_with(ours))
+                && !own_nodes
+                    .get_or_init(|| allowed_nodes(service))
+                    .is_disjoint(user.allowed_nodes.get_or_init(|| allowed_nodes(user.service)))
+        });
+        writer.map(|user| user.service)
+    }
+
+    fn application<'a>(&self, service: &'a Service) -> Application<'a> {
+        match service.spec.labels.get(STACK_LABEL) {
+            Some(stack) if !self.leftovers.contains(&service.id) => Application::Stack(stack),
+            Some(_) | None => Application::Alone(service.id),
+        }
+    }
+
+    fn users(&self) -> &HashMap<String, BTreeMap<Application<'s>, Vec<User<'s>>>> {
+        self.users.get_or_init(|| {
+            let mut users: HashMap<_, BTreeMap<_, Vec<_>>> = HashMap::new();
+            for service in self.state.services() {
+                for mount in mounts(service).iter().filter(|mount| outlives_task(mount)) {
+                    let user = User { service, mount, allowed_nodes: OnceCell::new() };
+                    let applications = users.entry(source_of(service, mount)).or_default();
+                    applications.entry(self.application(service)).or_default().push(user);
+                }
+            }
+            users
+        })
+    }
+
+    /// The paths at which each task gets a new volume, although it probably stores data there.
+    /// Replicas and jobs use such volumes for scratch files, unless one hides a part of a mount that
+    /// is meant to last.
+    pub(super) fn unkept_paths(&self, service: &Service) -> BTreeSet<String> {
+        let spec = &service.spec;
+        let targets: BTreeSet<_> = mounts(service).iter().map(target_of).collect();
+        let declared = self.declared_by_image(service).iter().map(|path| clean_path(path));
+        let mut paths: BTreeSet<_> = declared.filter(|path| !targets.contains(path)).collect();
+        if spec.mode.replicas().is_some_and(|count| count <= 1) && spec.autoscale().is_none() {
+            let unnamed = mounts(service).iter().filter(|mount| {
+                mount.kind == MountKind::Volume
+                    && mount.source.is_empty()
+                    && mount.volume.driver_config.is_directory()
+            });
+            let per_task =
+                named_volumes(&spec.task).filter(|mount| volumes::has_task_in_name(mount));
+            paths.extend(unnamed.chain(per_task).filter(|mount| !mount.read_only).map(target_of));
+        } else {
+            paths.retain(|path| mount_above(service, path).is_some());
+        }
+        paths
+    }
+
+    fn declared_by_image(&self, service: &Service) -> &'s [String] {
+        let key = match service.spec.task.container.image.value() {
+            Ok(ImageName::Reference(name)) => name
+                .digest()
+                .map_or_else(|| name.clone().with_default_tag().canonical(), str::to_owned),
+            Ok(ImageName::Id(id)) => id.clone(),
+            Err(_) => return &[],
+        };
+        let on_nodes = || {
+            let images = self.state.nodes().flat_map(|node| node.images());
+            let entries = images.filter(|image| !image.volumes.is_empty()).flat_map(|image| {
+                let keys = image.digests.iter().chain(&image.names).chain([&image.id]);
+                keys.map(|key| (key.as_str(), image.volumes.as_slice()))
+            });
+            entries.collect()
+        };
+        self.declared
+            .get(&key)
+            .or_else(|| self.image_volumes.get_or_init(on_nodes).get(key.as_str()).copied())
+            .unwrap_or(&[])
+    }
+}
+
+pub(super) fn mounts(service: &Service) -> &[Mount] {
+    &service.spec.task.container.mounts
+}
+
+pub(super) fn admits(service: &Service, node: &Node) -> bool {
+    service.spec.task.placement.constraints.iter().all(|constraint| constraint.matches(node))
+}
+
+/// The source of a mount in the first slot. Unlike their templates, these texts can be compared.
+pub(super) fn source_of(service: &Service, mount: &Mount) -> String {
+    let task =
+        Task { service_labels: service.spec.labels.clone(), ..Task::new(TaskId::MIN, service, 1) };
+    let source = volumes::fixed_name(mount, &task)
+        .unwrap_or_else(|| mount.source.replace(".Service.", &format!(".{}.", service.spec.name)));
+    if mount.kind == MountKind::Bind { clean_path(&source) } else { source }
+}
+
+pub(super) fn target_of(mount: &Mount) -> String {
+    clean_path(&mount.target)
+}
+
+/// Such as `volume db` or `bind mount /srv/db`.
+pub(super) fn describe(mount: &Mount) -> String {
+    let noun = if mount.kind == MountKind::Bind { "bind mount" } else { "volume" };
+    format!("{noun} {}", mount.source)
+}
+
+fn is_named_volume(mount: &Mount) -> bool {
+    mount.kind == MountKind::Volume && !mount.source.is_empty() && !volumes::has_task_in_name(mount)
+}
+
+fn outlives_task(mount: &Mount) -> bool {
+    if mount.kind != MountKind::Bind {
+        let file_system = mount.volume.driver_config.options.get("type");
+        return is_named_volume(mount) && file_system.is_none_or(|name| name != "tmpfs");
+    }
+    let path = Path::new(&mount.source);
+    path.parent().is_some()
+        && path.extension().is_none_or(|extension| extension != "sock")
+        && !MACHINE_PATHS.iter().any(|prefix| path.starts_with(prefix))
+}
+
+/// Whether a task can store files in this mount for its successors.
+pub(super) fn holds_data(mount: &Mount) -> bool {
+    !mount.read_only && outlives_task(mount)
+}
+
+/// Whether a task writes to this mount, and may assume that no other container does.
+pub(super) fn has_one_writer(mount: &Mount) -> bool {
+    !mount.read_only && !types::volume::allows_many_writers(&mount.volume.labels)
+}
+
+/// The innermost mount with data that contains a path of the container.
+pub(super) fn mount_above<'a>(service: &'a Service, path: &str) -> Option<&'a Mount> {
+    let with_data = mounts(service).iter().filter(|mount| holds_data(mount));
+    let above = with_data.filter(|mount| Path::new(path).starts_with(target_of(mount)));
+    above.max_by_key(|mount| target_of(mount).len())
+}

@@ -1,0 +1,271 @@
+//! Tests of risks, through the requests of users. [`spec`] reads the short texts for services.
+
+use std::sync::Arc;
+
+use types::container_spec::{Mount, MountKind};
+use types::node::{NodeImage, NodeVolume};
+use types::update::UpdateOrder::StartFirst;
+use types::volume::WRITERS_LABEL;
+use types::{Node, ServiceSpec, StackSpec, TaskState};
+
+use super::*;
+use crate::testing::{Fixture, node_id, service_named};
+use crate::{DeployStack, ImageOptions, UpdateService};
+
+/// Each word is a setting. `SOURCE:TARGET` adds a mount, which the following words can change.
+fn spec(name: &str, words: &str) -> ServiceSpec {
+    let mut spec = service_named(name);
+    let task = Arc::make_mut(&mut spec.task);
+    for word in words.split_whitespace() {
+        let mount = task.container.mounts.last_mut();
+        match word {
+            "start-first" => spec.update_config.order = StartFirst,
+            "rollback-first" => spec.rollback_config.order = StartFirst,
+            "steps" => _ = spec.labels.insert("swarm.update-steps".into(), "10%".into()),
+            "label" => _ = spec.labels.insert("team".into(), "a".into()),
+            "force" => task.force_update += 1,
+            "postgres" => task.container.image = "postgres:17".into(),
+            "global" => spec.mode = Global {},
+            "0" | "2" | "3" => spec.mode = Replicated { replicas: word.parse().unwrap() },
+            "n1" | "n2" => task.placement.constraints.push(format!("node.hostname=={word}").into()),
+            "ro" => mount.unwrap().read_only = true,
+            "tmpfs" => mount.unwrap().kind = MountKind::Tmpfs,
+            "subpath" => mount.unwrap().volume.subpath = name.to_owned(),
+            "many" | "several" => {
+                _ = mount.unwrap().volume.labels.insert(WRITERS_LABEL.into(), word.into())
+            }
+            _ => {
+                let (source, target) = word.split_once(':').unwrap();
+                let kind =
+                    if source.starts_with('/') { MountKind::Bind } else { MountKind::Volume };
+                let mount = Mount {
+                    kind,
+                    source: source.into(),
+                    target: target.into(),
+                    ..Mount::default()
+                };
+                task.container.mounts.push(mount);
+            }
+        }
+    }
+    spec
+}
+
+/// Two nodes. The first has an image with `VOLUME /pg/data`, and the volumes `nfs` and `busy`.
+async fn swarm() -> Fixture {
+    let fixture = Fixture::manager_with_workers(1).await;
+    let mut node = Node::clone(fixture.store.state().node(node_id("n1")).unwrap());
+    let description = node.description.as_mut().unwrap();
+    description.images = vec![NodeImage {
+        names: vec!["docker.io/library/postgres:17".into()],
+        volumes: vec!["/pg/data/".into()],
+        ..NodeImage::default()
+    }];
+    description.volumes = vec![
+        NodeVolume { name: "busy".into(), has_local_writer: true, ..NodeVolume::default() },
+        NodeVolume { name: "nfs".into(), is_shared: true, ..NodeVolume::default() },
+    ];
+    fixture.commit(Action::Update(node.into())).await;
+    fixture
+}
+
+/// Runs the first replica on n1, and the second on n2.
+async fn start(fixture: &Fixture, name: &str) {
+    let service = fixture.api.get_service(name).unwrap().service;
+    for slot in 1..=task_count(&service) {
+        let id = fixture.add_task(slot, &service, &format!("n{slot}"), TaskState::Running).await;
+        let mut task = types::Task::clone(fixture.store.state().task(id).unwrap());
+        task.status.container_status.get_or_insert_default();
+        fixture.commit(Action::Update(task.into())).await;
+    }
+}
+
+fn summary(risks: &[Risk]) -> String {
+    for risk in risks {
+        assert!(
+            risk.problem.contains(&risk.subject) && risk.problem.contains(&risk.service),
+            "{risk}"
+        );
+    }
+    Vec::from_iter(risks.iter().map(|risk| format!("{:?} {}", risk.kind, risk.subject))).join(", ")
+}
+
+#[tokio::test]
+async fn new_service_has_the_risks_of_its_plan_and_some_last() {
+    for (words, expected, lasts) in [
+        ("d:/d", "", false),
+        ("d:/d start-first", "SecondWriter d", true),
+        ("d:/d d:/e rollback-first", "SecondWriter d", true),
+        ("d:/d start-first steps", "SecondWriter d", true),
+        ("d:/d start-first global", "SecondWriter d", true),
+        ("d:/d many start-first", "", false),
+        ("d:/d ro start-first 2", "", false),
+        ("nfs:/d start-first 2", "", false),
+        ("d:/d 2", "SecondWriter d", false),
+        ("d:/d many 2", "SplitVolume d", false),
+        ("d:/d many 2 n1", "", false),
+        ("d{{.Task.Slot}}:/d 2", "", false),
+        ("busy:/d", "SecondWriter busy", true),
+        ("busy:/d n2", "", false),
+        (":/d", "UnkeptData /d", true),
+        ("d{{.Task.ID}}:/d", "UnkeptData /d", true),
+        (":/d postgres 2", "", false),
+        ("postgres", "UnkeptData /pg/data", true),
+        ("postgres d:/pg global", "UnkeptData /pg/data", true),
+        ("postgres d:/pg/data", "", false),
+        ("postgres :/pg/data tmpfs", "", false),
+        ("/srv:/d", "UnkeptData /srv", true),
+        ("/srv:/d n1", "", false),
+        ("/srv:/d n1 start-first", "SecondWriter /srv", false),
+        ("/srv:/d global", "", false),
+        ("/srv:/d ro /x/docker.sock:/s /etc/localtime:/t", "", false),
+    ] {
+        let api = swarm().await.api;
+        let plan = api.plan_creation(spec("db", words), ImageOptions::default()).await.unwrap();
+        let created = api.create_service(spec("db", words)).await.unwrap();
+        assert_eq!(summary(&created.risks), expected, "{words}");
+        assert_eq!(created.warnings, Vec::from_iter(created.risks.iter().map(Risk::to_string)));
+        assert_eq!((plan.risks, plan.warnings), (created.risks, created.warnings), "{words}");
+        assert_eq!(
+            summary(&api.list_volumes().risks),
+            if lasts { expected } else { "" },
+            "{words}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn update_only_has_the_risks_that_it_adds_or_sets_off() {
+    for (old, new, expected) in [
+        ("d:/d", "d:/d/ force e:/e", ""),
+        ("d:/d", "d:/d start-first", "SecondWriter d"),
+        ("d:/d start-first", "d:/d start-first label", ""),
+        ("d:/d start-first", "d:/d start-first force", "SecondWriter d"),
+        ("d:/d start-first", "d:/d force", ""),
+        ("d:/d start-first", "d:/d many start-first", ""),
+        ("d:/d", "d:/d 2", "SecondWriter d"),
+        ("d:/d 2", "d:/d 3", "SecondWriter d"),
+        ("d:/d 2", "d:/d 2 force", ""),
+        ("d:/d 2", "d:/d", "LeftData d"),
+        ("d:/d", "d:/d 0", ""),
+        ("d:/d 0", "d:/d", ""),
+        ("d:/d", "e:/d", "LeftData d"),
+        ("d:/d 0", "e:/d", "LeftData d"),
+        ("d:/d", "d:/e", "LeftData d"),
+        ("d:/d", "d:/d subpath", "LeftData d"),
+        ("nfs:/d", "", "LeftData nfs"),
+        ("d:/d ro", "", ""),
+        ("/srv:/d", "/srv:/d n1", ""),
+        ("/srv:/d n1", "/srv:/d n2", "LeftData /srv"),
+        (":/d", ":/d label", ""),
+        (":/d", ":/d 0", "UnkeptData /d"),
+        (":/d", "d:/d", "UnkeptData /d"),
+        ("d:/pg", "d:/pg postgres", "UnkeptData /pg/data"),
+    ] {
+        let fixture = swarm().await;
+        let stored = fixture.api.create_service(spec("db", old)).await.unwrap().service;
+        start(&fixture, "db").await;
+        let update = UpdateService::to(stored.id, stored.meta.version, spec("db", new));
+        let plan = fixture.api.plan_update(update.clone()).await.unwrap();
+        let changed = fixture.api.update_service(update).await.unwrap();
+        assert_eq!(summary(&changed.risks), expected, "{old} -> {new}");
+        assert_eq!(plan.risks, changed.risks, "{old} -> {new}");
+    }
+}
+
+#[tokio::test]
+async fn service_outside_of_a_stack_is_a_second_writer() {
+    for (first, second, expected) in [
+        ("d:/d", "d:/d", "SecondWriter d"),
+        ("d{{.Task.Slot}}:/d", "d1:/d", "SecondWriter d1"),
+        ("d:/d", "d:/d ro", ""),
+        ("d:/d many", "d:/d", ""),
+        ("d:/d 0", "d:/d", ""),
+        ("d:/d subpath", "d:/d subpath", ""),
+        ("{{.Service.Name}}:/d", "{{.Service.Name}}:/d", ""),
+        ("d:/d n1", "d:/d n2", "SplitVolume d"),
+    ] {
+        let api = swarm().await.api;
+        api.create_service(spec("first", first)).await.unwrap();
+        let created = api.create_service(spec("second", second)).await.unwrap();
+        assert_eq!(summary(&created.risks), expected, "{first}, {second}");
+    }
+}
+
+fn stack(services: &[(&str, &str)]) -> DeployStack {
+    let services = services.iter().map(|(name, words)| spec(name, words)).collect();
+    let spec = StackSpec { name: "s".into(), services, ..StackSpec::default() };
+    DeployStack { spec, ..DeployStack::default() }
+}
+
+#[tokio::test]
+async fn deployment_has_the_risks_of_its_plan_and_none_if_repeated() {
+    for (services, prune, expected) in [
+        (&[("s_db", "d:/d"), ("s_cron", "d:/d")][..], false, ""),
+        (&[("s_db", "d:/d start-first")], false, "SecondWriter d"),
+        (&[("s_db", "e:/d")], false, "LeftData d"),
+        (&[("s_renamed", "d:/d")], false, "SecondWriter d"),
+        (&[("s_renamed", "d:/d")], true, ""),
+        (&[("s_renamed", "e:/d")], true, "LeftData d"),
+        (&[("s_db", "d:/d n1"), ("s_cron", "d:/d n2")], false, "SplitVolume d"),
+    ] {
+        let fixture = swarm().await;
+        fixture.api.deploy_stack(stack(&[("s_db", "d:/d")])).await.unwrap();
+        start(&fixture, "s_db").await;
+        for (dry_run, expected) in [(true, expected), (false, expected), (false, "")] {
+            let request = DeployStack { prune, dry_run, ..stack(services) };
+            let plan = fixture.api.deploy_stack(request).await.unwrap();
+            assert_eq!(summary(&plan.risks), expected, "{services:?} {prune} {dry_run}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn rollbacks_name_the_volume_that_they_leave() {
+    let fixture = swarm().await;
+    let api = &fixture.api;
+    for words in ["d:/d", "e:/d"] {
+        api.deploy_stack(stack(&[("s_db", words)])).await.unwrap();
+        start(&fixture, "s_db").await;
+    }
+    let dry_run = true;
+    let plan = api.roll_back_stack("s", Some(1), dry_run).await.unwrap();
+    assert_eq!(summary(&plan.risks), "LeftData e");
+    let stored = api.get_service("s_db").unwrap().service;
+    let rollback = UpdateService::rollback(stored.id, stored.meta.version);
+    assert_eq!(api.update_service(rollback).await.unwrap().risks, plan.risks);
+}
+
+#[tokio::test]
+async fn deployer_learns_of_a_second_writer_without_its_name() {
+    let fixture = swarm().await;
+    fixture.api.create_service(spec("hidden", "d:/d")).await.unwrap();
+    let service = Service::new(ServiceId::from_number(9), spec("db", "d:/d"));
+    let deployer = fixture.api.as_caller(transport::authorize::Caller::Deployer);
+    let risks = deployer.risks_of_actions(&[Action::Create(service.into())]).unwrap();
+    assert_eq!(summary(&risks), "SecondWriter d");
+    assert!(!format!("{risks:?}").contains("hidden"), "{risks:?}");
+}
+
+#[tokio::test]
+async fn mistyped_number_of_writers_is_refused() {
+    let error = swarm().await.api.create_service(spec("db", "d:/d several")).await.unwrap_err();
+    assert!(error.to_string().contains("must be one or many"), "{error}");
+}
+
+#[tokio::test]
+async fn volume_of_an_image_is_known_before_a_node_has_the_image() {
+    let server = test_registry::Registry::start(test_registry::Settings::default()).await.unwrap();
+    let image =
+        test_registry::TestImage::new().config("Volumes", serde_json::json!({"/pg/data": {}}));
+    server.push("pg", "manifest", &image);
+    server.push_index("pg", "index", &[image]);
+    let api =
+        swarm().await.api.with_registry(Some(registry::Client::new(registry::Options::default())));
+    for tag in ["manifest", "index"] {
+        let mut db = spec("db", "d:/pg");
+        Arc::make_mut(&mut db.task).container.image = format!("{}/pg:{tag}", server.host()).into();
+        let plan = api.plan_creation(db, ImageOptions::default()).await.unwrap();
+        assert_eq!(summary(&plan.risks), "UnkeptData /pg/data", "{tag}");
+    }
+}

@@ -36,6 +36,8 @@ pub trait Backend {
     /// Reads the containers and volumes of one machine.
     fn machine(&self, node: Option<NodeId>) -> Call<'_, Machine>;
     fn images(&self, node: Option<NodeId>) -> Call<'_, Vec<ImageSummary>>;
+    /// Reads the volumes of one machine with their sizes, for which it visits all of their files.
+    fn measured_volumes(&self, node: Option<NodeId>) -> Call<'_, Vec<proto::daemon::Volume>>;
     /// Runs a program in a container, like `swarmctl exec`. The first request starts it.
     fn exec(
         &self,

@@ -83,6 +83,7 @@ pub(crate) fn form(
 
 fn render_plan(plan: &ChangePlan) -> Markup {
     let count = |effect| plan.tasks.iter().filter(|task| task.effect == effect).count();
+    let risks: Vec<_> = plan.risks.iter().map(ToString::to_string).collect();
     let shown_tasks = plan.tasks.iter().take(SHOWN_TASKS_MAX);
     let task_table = table(&["Task", "Effect", "Node"], shown_tasks, |task| {
         let effect = match task.effect {
@@ -95,7 +96,9 @@ fn render_plan(plan: &ChangePlan) -> Markup {
     });
     html! {
         (differences(&plan.objects))
-        @for warning in &plan.warnings { p { (prose(warning)) } }
+        @for warning in &plan.warnings {
+            p { @if risks.contains(warning) { (badge(Tone::Warning, "risk")) " " } (prose(warning)) }
+        }
         @if let Some(task_table) = task_table {
             p {
                 "Tasks: " (count(TaskEffect::Start)) " start, " (count(TaskEffect::Stop)) " stop, "

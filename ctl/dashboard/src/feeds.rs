@@ -25,6 +25,8 @@ const LINE_BYTES_MAX: usize = 2000;
 /// The containers of another node are read rarely, because each read needs a new connection.
 const OTHER_MACHINE_PERIOD: Duration = Duration::from_secs(15);
 const OWN_MACHINE_PERIOD: Duration = Duration::from_millis(700);
+/// A node visits all files of its volumes to measure them.
+const VOLUME_SIZES_PERIOD: Duration = Duration::from_mins(5);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(15);
 
 /// A feed that a page needs. Without a node, it concerns the machine of the daemon.
@@ -32,6 +34,7 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(15);
 pub(crate) enum Need {
     Images(Option<NodeId>),
     Machine(Option<NodeId>),
+    VolumeSizes(Option<NodeId>),
     /// The number is the sum of the subject's service versions, so a change restarts the feed.
     History(HistorySubject, u64),
     Logs(LogSource),
@@ -60,6 +63,8 @@ pub(crate) struct Feeds {
     pub(crate) tail: u64,
     pub(crate) images: BTreeMap<Option<NodeId>, Vec<ImageSummary>>,
     pub(crate) machines: BTreeMap<Option<NodeId>, Machine>,
+    /// The bytes in each volume, by its name.
+    pub(crate) volume_sizes: BTreeMap<Option<NodeId>, BTreeMap<String, u64>>,
     pub(crate) history: Option<Vec<DeploymentView>>,
     /// Log lines, oldest first, each with a unique number for the ID of its HTML element.
     pub(crate) lines: VecDeque<(u64, LogLine)>,
@@ -127,6 +132,7 @@ impl Feeds {
         self.mark_changed(need);
         match need {
             Need::Machine(node) => drop(self.machines.remove(node)),
+            Need::VolumeSizes(node) => drop(self.volume_sizes.remove(node)),
             Need::Images(node) => drop(self.images.remove(node)),
             _ => {}
         }
@@ -165,6 +171,13 @@ impl Need {
                 let images = with_timeout(backend.images(*node)).await?;
                 mark_changed().images.insert(*node, images);
                 return Ok(OTHER_MACHINE_PERIOD);
+            }
+            Self::VolumeSizes(node) => {
+                // A time limit would only make a node with many files begin again and again.
+                let volumes = backend.measured_volumes(*node).await?.into_iter();
+                let sizes = volumes.filter_map(|volume| Some((volume.name, volume.size_bytes?)));
+                mark_changed().volume_sizes.insert(*node, sizes.collect());
+                return Ok(VOLUME_SIZES_PERIOD);
             }
             Self::Machine(node) => {
                 let machine = with_timeout(backend.machine(*node)).await?;

@@ -129,6 +129,7 @@ impl<'a> View<'a> {
             Page::Overview if !self.has_many_nodes() => vec![Need::Examination],
             Page::Containers | Page::Search => near.map(Need::Machine).collect(),
             Page::Images | Page::Image(_) => near.map(Need::Images).collect(),
+            Page::Volumes => near.map(Need::VolumeSizes).collect(),
             Page::Node(id) => {
                 ready.filter(|node| *node == Some(*id)).map(machine).map(Need::Machine).collect()
             }
@@ -152,6 +153,7 @@ impl<'a> View<'a> {
                     need,
                     Need::Machine(_)
                         | Need::Images(_)
+                        | Need::VolumeSizes(_)
                         | Need::Examination
                         | Need::Events { is_audit: true }
                 )

@@ -1,5 +1,6 @@
 //! `swarmctl volume`: volumes of a node.
 
+pub mod all_nodes;
 mod create;
 mod export;
 mod import;

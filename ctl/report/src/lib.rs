@@ -8,6 +8,7 @@ mod problems;
 pub mod services;
 mod snapshot;
 pub mod tasks;
+pub mod volumes;
 
 pub use problems::Problem;
 pub use snapshot::{Findings, Job, NodeView, RouteView, ServiceView, Snapshot};

@@ -8,6 +8,7 @@
 //! - [`task`] expands the placeholders in a task's spec, such as `{{.Service.Name}}`.
 
 mod eval;
+mod fields;
 mod fill;
 mod functions;
 mod lex;

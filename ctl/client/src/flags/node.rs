@@ -18,7 +18,7 @@ const CONCURRENT_NODES_MAX: usize = 32;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for each node that must add up the sizes of files.
 const SIZES_TIMEOUT: Duration = Duration::from_secs(120);
-const NODE_COLUMN: Column = shown("Node", "NODE");
+pub const NODE_COLUMN: Column = shown("Node", "NODE");
 
 /// The flag of commands that manage one node.
 #[derive(Args, Debug, Default)]
@@ -45,7 +45,7 @@ pub struct NodesFlags {
     pub single: NodeFlag,
     /// List the objects of all nodes of the swarm
     #[arg(long, conflicts_with = "node")]
-    all_nodes: bool,
+    pub all_nodes: bool,
 }
 
 /// Whether nodes add up the sizes of files for a list, which takes longer.
@@ -79,21 +79,32 @@ impl NodesFlags {
         }
         connection.check_reaches_nodes().await?;
         let all_nodes = nodes(&connection).await?;
-        let limit = match sizes {
-            Sizes::Omitted => RESPONSE_TIMEOUT,
-            Sizes::Computed => SIZES_TIMEOUT,
-        };
-        let reads = all_nodes.iter().map(async |node| {
-            let node_connection = connection.on_node(node.id.as_str());
-            let rows = with_timeout(limit, Box::pin(read(&node_connection))).await;
-            (node.hostname(), rows)
-        });
-        let results = futures::stream::iter(reads).buffer_unordered(CONCURRENT_NODES_MAX);
-        let (rows, errors) = combine(results.collect().await);
+        let read_node = async |_: &Node, connection: &Connection| read(connection).await;
+        let (rows, errors) = read_nodes(&connection, &all_nodes, sizes, read_node).await;
         columns.insert(0, NODE_COLUMN);
         print(&columns, rows)?;
         Error::join(errors)
     }
+}
+
+/// Reads the rows of these nodes, and adds [`NODE_COLUMN`]. Each node that fails has an error.
+pub async fn read_nodes(
+    connection: &Connection,
+    nodes: &[Node],
+    sizes: Sizes,
+    read: impl AsyncFn(&Node, &Connection) -> Result<Vec<Row>, Error>,
+) -> (Vec<Row>, Vec<Error>) {
+    let limit = match sizes {
+        Sizes::Omitted => RESPONSE_TIMEOUT,
+        Sizes::Computed => SIZES_TIMEOUT,
+    };
+    let reads = nodes.iter().map(async |node| {
+        let node_connection = connection.on_node(node.id.as_str());
+        let rows = with_timeout(limit, Box::pin(read(node, &node_connection))).await;
+        (node.hostname(), rows)
+    });
+    let results = futures::stream::iter(reads).buffer_unordered(CONCURRENT_NODES_MAX);
+    combine(results.collect().await)
 }
 
 /// Limits the wait for rows: a node can accept a request and then hang, for example on its disk.

@@ -2,14 +2,14 @@
 //! In `view.feeds.machines`, the key `None` is the machine of the daemon. A function returns
 //! `None` if its table has no rows, or if its container does not exist.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 
 use maud::{Markup, html};
 use proto::local::{Container, State};
-use types::Timestamp;
-use types::volume::can_name;
+use types::volume_view::{VolumeState, VolumeView};
+use types::{Node, Timestamp};
 
-use super::{charts, states, streams};
+use super::{charts, streams};
 use crate::parts::{Tone, ago, badge, facts, image, labels, link, node_link, table, terminal_link};
 use crate::view::View;
 
@@ -108,30 +108,39 @@ fn machine_volumes(view: &View<'_>) -> Option<Markup> {
 }
 
 fn swarm_volumes(view: &View<'_>) -> Option<Markup> {
-    // Each mount is a pair of its source and the name of its service.
-    let mut mounts_by_node = HashMap::<_, Vec<_>>::new();
-    for task in view.swarm.tasks.iter().filter(|task| !task.status.state.is_terminal()) {
-        mounts_by_node.entry(task.node_id).or_default().extend(
-            task.spec.container.mounts.iter().map(|mount| (&mount.source, &task.service_name)),
-        );
-    }
-    let all = view.swarm.nodes_by_name().into_iter().flat_map(|owner| {
-        let volumes = owner.node.description.iter().flat_map(|description| &description.volumes);
-        volumes.map(move |volume| (owner, volume))
-    });
-    let shown = all.filter(|(_, volume)| view.feeds.matches([&*volume.name]));
-    table(&["Name", "Node", "Data", "Services"], shown, |(owner, volume)| {
-        let mounts = mounts_by_node.get(&Some(owner.node.id)).into_iter().flatten();
-        // The source of a mount can be a template, which `can_name` matches against the name.
-        let users: BTreeSet<_> = mounts
-            .filter(|(source, _)| can_name(source, &volume.name))
-            .map(|(_, service)| *service)
-            .collect();
+    let swarm = view.swarm;
+    let Some(volumes) = &swarm.volumes else {
+        return Some(html! { p.note { "Upgrade the managers to see the volumes of the swarm." } });
+    };
+    let shown = volumes.iter().filter(|volume| view.feeds.matches([&*volume.name]));
+    table(&["Name", "Owner", "Node", "Size", "State", "Last backup"], shown, |volume| {
+        let holder = volume.node.and_then(|id| swarm.nodes.get(&id));
+        let size = volume.node.and_then(|id| {
+            let machine = (Some(id) != swarm.own_node).then_some(id);
+            view.feeds.volume_sizes.get(&machine)?.get(&volume.name)
+        });
         html! { tr {
             td { b { (volume.name) } }
-            td { (node_link(Some(owner))) @if !owner.is_ready() { " " (states::node(owner)) } }
-            td { @if volume.is_shared { "shared" } @else { "only on this node" } }
-            td.wide.list { @for name in users { (link("services", name)) } }
+            td.wide.list { @for owner in &volume.owners { (link("services", &owner.service_name)) } }
+            td {
+                @if holder.is_some() { (node_link(holder)) }
+                @else if let Some(hostname) = &volume.hostname { (hostname) }
+            }
+            td { @if let Some(bytes) = size { (syntax::human::size(*bytes)) } }
+            td { (volume_badge(volume, holder.map(|holder| &holder.node))) }
+            td { @if let Some(time) = volume.saved_at { (ago(view.now, time)) } @else { "never" } }
         } }
     })
+}
+
+fn volume_badge(volume: &VolumeView, node: Option<&Node>) -> Markup {
+    let is_used = volume.owners.iter().any(|owner| !owner.slots.is_empty());
+    let tone = match volume.state {
+        _ if report::volumes::is_unreachable(volume, node) => Tone::Bad,
+        VolumeState::Missing | VolumeState::Lost => Tone::Bad,
+        VolumeState::Moving | VolumeState::Restoring => Tone::Busy,
+        VolumeState::Present if is_used => Tone::Good,
+        VolumeState::Present | VolumeState::New => Tone::Quiet,
+    };
+    badge(tone, report::volumes::state(volume, node))
 }

@@ -12,7 +12,7 @@ use proto::daemon::{ListVolumesRequest, Volume};
 
 use super::{filter_properties, scope};
 
-const COLUMNS: [Column; 7] = [
+pub(super) const COLUMNS: [Column; 7] = [
     shown("Driver", "DRIVER"),
     shown("Name", "VOLUME NAME"),
     hidden("Scope", "SCOPE"),
@@ -41,6 +41,9 @@ pub struct Ls {
 impl Ls {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let filters = Filters::new(&self.list.filters, selection::volume::KEYS)?;
+        if self.nodes.all_nodes && !self.list.quiet {
+            return Box::pin(super::all_nodes::print(host, &self.list, &filters)).await;
+        }
         // Sizes take long to compute, and the default table does not show them.
         let with_sizes = !self.list.quiet && !is_default_table(self.list.format.as_ref());
         let read_node = async |connection: &Connection| -> Result<Vec<Row>, Error> {
@@ -55,13 +58,13 @@ impl Ls {
     }
 }
 
-fn select_sorted(mut volumes: Vec<Volume>, filters: &Filters<'_>) -> Vec<Volume> {
+pub(super) fn select_sorted(mut volumes: Vec<Volume>, filters: &Filters<'_>) -> Vec<Volume> {
     volumes.retain(|volume| filter_properties(volume).matches(filters));
     volumes.sort_by(|left, right| natural::order(&left.name, &right.name));
     volumes
 }
 
-fn volume_row(volume: &Volume) -> Row {
+pub(super) fn volume_row(volume: &Volume) -> Row {
     let size = volume.size_bytes.map(human::size);
     let links = volume.tasks.len();
     let cells = [

@@ -14,7 +14,7 @@ use proto::containers::{
 use proto::control::list_deployments_request::Of;
 use proto::control::{GetClusterRequest, ServiceLogsRequest};
 use proto::convert::decode_event;
-use proto::daemon::{ImageSummary, ListImagesRequest, ListVolumesRequest};
+use proto::daemon::{ImageSummary, ListImagesRequest, ListVolumesRequest, Volume};
 use proto::events::WatchRequest;
 use proto::local::ListRequest;
 use proto::logs::{LogLine, LogOptions};
@@ -180,6 +180,16 @@ impl Backend for Client {
                 connection = connection.on_node(&node.to_string());
             }
             Ok(connection.images()?.list(ListImagesRequest {}).await?.images)
+        })
+    }
+
+    fn measured_volumes(&self, node: Option<NodeId>) -> Call<'_, Vec<Volume>> {
+        self.call(async move |mut connection| {
+            if let Some(node) = node {
+                connection.check_reaches_nodes().await?;
+                connection = connection.on_node(&node.to_string());
+            }
+            Ok(connection.volumes()?.list(ListVolumesRequest { with_sizes: true }).await?.volumes)
         })
     }
 

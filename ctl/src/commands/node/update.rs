@@ -189,7 +189,7 @@ mod tests {
         let volumes = names.map(|name| NodeVolume {
             name: name.to_owned(),
             is_shared: name == "nfs",
-            imported_at: types::Timestamp::default(),
+            ..NodeVolume::default()
         });
         let moved = BTreeSet::from(["db".to_owned()]);
         let warning = volumes_warning("n2", &volumes, &moved).unwrap();

@@ -116,4 +116,11 @@ pub(super) fn check_lost_node(lab: &mut Lab) {
         Ok(found.contains("tasks: 0 of 1 tasks run")
             && found.contains("n4: error: volumes: volume data of service lost"))
     });
+    assert!(!listed.output.contains("data") && !listed.output.contains("OWNER"), "{listed:#?}");
+    let with_states = "volume ls --all-nodes --format {{.Node}}:{{.Name}}:{{.Owner}}:{{.State}}";
+    let states = manager.refuses(with_states, "the list lacks n4").output;
+    assert!(
+        states.contains("n2:twin:-:present") && states.contains("n4:data:lost:unreachable"),
+        "{states}"
+    );
 }

@@ -18,7 +18,7 @@ pub(crate) use swarm::keep_schedule;
 use tonic::{Request, Response, Status};
 use types::Timestamp;
 use types::backup::{IMAGE_DEFAULT, Lease, Repository};
-use worker::restic;
+use worker::backup::restic;
 
 use self::swarm::SwarmBackup;
 use crate::environment::Environment;

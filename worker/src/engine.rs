@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use agent::Files;
 use background::TaskGroup;
+use backup::restic::{self, Restic};
 use builder::{Builder, ProgramOptions};
 use containers::{ContainerExecutor, NodeResources};
 use events::Journal;
@@ -23,7 +24,6 @@ use types::{Labels, LogDriver, NodeId};
 use volume::VolumeStore;
 use worker_api::{ContainerParts, MachineApi};
 
-use crate::restic::{self, Restic};
 use crate::{Error, Images};
 
 /// The file with the random ID that identifies this installation of the operating system.
@@ -216,9 +216,9 @@ impl Engine {
         }
         self.configure_without_swarm();
         if let (Some(parts), Some(restic)) = (&self.containers, &self.restic) {
-            let removed = crate::backups::remove_leftovers(restic, parts.executor.volumes()).await;
+            let removed = backup::remove_leftovers(restic, parts.executor.volumes()).await;
             if let Err(error) = removed {
-                tracing::warn!(error, "failed to clean up after backups");
+                tracing::warn!(error = failure::chain(&error), "failed to clean up after backups");
             }
         }
         // No image and no task needs to be kept.
@@ -233,8 +233,10 @@ fn open_restic(options: &EngineOptions, images: &Images) -> Restic {
         state_dir: options.state_dir.join("restic"),
         run_dir: options.run_dir.join("restic"),
         cgroup_parent: format!("{}-backups", options.cgroup_parent),
+        images: images.store.clone(),
+        puller: images.puller.clone(),
     };
-    Restic::new(options, images)
+    Restic::new(options)
 }
 
 fn open_plugins(

@@ -16,12 +16,10 @@
 //! If the agent or a front end's task fails, [`Worker::failed`] returns, and the caller restarts
 //! the worker. If another task fails, the daemon restarts. Containers keep running in both cases.
 
-mod backups;
 mod engine;
 mod error;
 mod images;
 mod moves;
-pub mod restic;
 mod worker;
 
 // `swarmd` reaches the components of a worker through these re-exports, some as whole crates.
@@ -29,7 +27,7 @@ pub use agent::{
     Announcement, AnnouncementService, ContainerPermissions, DialError, Files, ManagerDialer,
     NodeEvents, NodeNotice,
 };
-pub use backups::Backups;
+pub use backup;
 pub use containers::NodeResources;
 pub use engine::{Engine, EngineOptions};
 pub use error::Error;

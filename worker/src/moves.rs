@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use agent::NodeNotice;
 use background::{blocking, joined};
+use backup::restic::Restic;
 use containers::ContainerExecutor;
 use failure::chain;
 use image_transfer::PeerDialer;
@@ -34,7 +35,6 @@ use types::volume_move::{MoveOrder, MovePhase, MoveStep};
 use volume::VolumeStore;
 
 use crate::Engine;
-use crate::restic::Restic;
 
 /// Delay before the next attempt to apply the decision, while the volumes are still in use.
 const BUSY_PAUSE: Duration = Duration::from_millis(20);

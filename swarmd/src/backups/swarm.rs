@@ -22,7 +22,7 @@ use types::Timestamp;
 use types::backup::{
     BackupResult, BackupSettings, Repository, SWARM_REPOSITORY, Snapshot, Subject,
 };
-use worker::restic::{self, Directories, Restic};
+use worker::backup::restic::{self, Directories, Restic};
 use zeroize::Zeroizing;
 
 use crate::backup_images;
@@ -211,12 +211,15 @@ impl<'a> SwarmBackup<'a> {
         let repository = repository(destination, SWARM_REPOSITORY);
         self.restic.unlock(&repository).await?;
         self.save(api, destination, result).await?;
-        let problem = |error| format!("it is saved, but the repository has a problem: {error}");
+        let problem = |error| failure::chain(&worker::backup::Error::Maintenance(error));
         self.restic
             .expire(&repository, Subject::SWARM.slot, BackupSettings::HOURLY.keep)
             .await
             .map_err(problem)?;
-        self.restic.prune_if_due(&repository, &mut result.pruned_at).await.map_err(problem)
+        self.restic
+            .prune_if_due(&repository, &mut result.pruned_at, Timestamp::now())
+            .await
+            .map_err(problem)
     }
 }
 

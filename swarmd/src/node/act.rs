@@ -9,7 +9,8 @@ use manager::store::{self, Propose as _};
 use tokio::net::TcpListener;
 use transport::identity::{Identity, RootBundle};
 use types::{Node, NodeRole, System, Timestamp};
-use worker::{Backups, ContainerPermissions, Files, VolumeMoves, Worker};
+use worker::backup::{self, Backups};
+use worker::{ContainerPermissions, Files, VolumeMoves, Worker};
 
 use super::actor::NodeActor;
 use super::decide::Action;
@@ -89,10 +90,17 @@ impl NodeActor {
             Arc::new(peers.clone()),
         );
         worker.tasks().spawn_endless("volume moves", volumes.clone().run());
-        let ids = (identity.cluster_id(), identity.node_id());
-        if let Some(backups) =
-            Backups::new(ids, &environment.engine, self.notices_tx.subscribe(), dialer)
-        {
+        let engine = &environment.engine;
+        if let Some((containers, restic)) = engine.containers.clone().zip(engine.restic.clone()) {
+            let backups = Backups::new(backup::Parts {
+                node: identity.node_id(),
+                swarm: identity.cluster_id(),
+                containers,
+                restic,
+                notices: self.notices_tx.subscribe(),
+                dialer,
+                system: System::host(),
+            });
             worker.tasks().spawn_endless("backups", backups.run());
         }
         let services = Services {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use background::on_thread;
+use backup::restic::select;
 use failure::chain;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -15,7 +16,6 @@ use volume::Incoming;
 
 use super::VolumeMoves;
 use super::target::PROGRESS_PERIOD;
-use crate::restic::select;
 
 const SYNC_PERIOD: Duration = Duration::from_secs(1);
 

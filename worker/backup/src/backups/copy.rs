@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use background::on_thread;
-use failure::chain;
 use runtime::Container;
 use tokio::time::Instant;
 use types::Timestamp;
@@ -14,6 +13,7 @@ use volume::{Export, Lifetime, Shadow};
 use worker_api::volumes::pause;
 
 use super::Backups;
+use crate::Error;
 use crate::restic::Directories;
 
 /// The number of passes that may exceed the pause.
@@ -31,7 +31,7 @@ pub(super) struct Copy {
 }
 
 impl Backups {
-    pub(super) async fn copy(&mut self, order: &BackupOrder) -> Result<Copy, String> {
+    pub(super) async fn copy(&mut self, order: &BackupOrder) -> Result<Copy, Error> {
         let exports = Arc::new(self.reserve(order).await?);
         let names = order.volumes.iter().cloned();
         let limit = order.settings.pause;
@@ -39,7 +39,7 @@ impl Backups {
             let directories = names.zip(exports.iter().map(Export::path)).collect();
             return Ok(Copy {
                 directories,
-                made_at: Timestamp::now(),
+                made_at: self.parts.system.now(),
                 pause: Duration::ZERO,
                 _exports: Some(exports),
             });
@@ -52,14 +52,12 @@ impl Backups {
         for _ in 0..PAUSES_MAX {
             shadows = pass(shadows, Shadow::catch_up).await?;
             let start = Instant::now();
-            let made_at = Timestamp::now();
-            let held = pause::hold(&self.parts, &exports, Some(limit))
-                .await
-                .map_err(|error| error.to_string())?;
+            let made_at = self.parts.system.now();
+            let held = pause::hold(&self.parts.containers, &exports, Some(limit)).await?;
             // At the limit, the shims end the pause, while the pass continues for the next attempt.
             let finished = pass(shadows, Shadow::finish).await;
             let has_stayed_paused = held.iter().all(Container::is_held);
-            pause::release(&exports, &held).await.map_err(|error| error.to_string())?;
+            pause::release(&exports, &held).await?;
             shadows = finished?;
             if has_stayed_paused {
                 paused = Some((made_at, start.elapsed()));
@@ -70,47 +68,44 @@ impl Backups {
         let directories =
             shadows.iter().map(|(name, shadow)| (name.clone(), shadow.path().to_owned())).collect();
         self.shadows.extend(shadows);
-        let (made_at, pause) = paused.ok_or_else(|| {
-            format!("the changed files cannot be copied within a pause of {limit:?}: raise `pause`, or use pause=off")
-        })?;
+        let (made_at, pause) = paused.ok_or(Error::PauseTooShort(limit))?;
         Ok(Copy { directories, made_at, pause, _exports: None })
     }
 
     /// Waits until no move, export or restore uses the volumes. Fails if the order ends meanwhile,
     /// because the volumes may then be those of the next task.
-    async fn reserve(&mut self, order: &BackupOrder) -> Result<Vec<Export>, String> {
-        let executor = &self.parts.executor;
-        executor.note_idle_volume_users().await.map_err(|error| error.to_string())?;
+    async fn reserve(&mut self, order: &BackupOrder) -> Result<Vec<Export>, Error> {
+        let executor = &self.parts.containers.executor;
+        executor.note_idle_volume_users().await?;
         loop {
             let reserved: Result<Vec<_>, _> =
                 order.volumes.iter().map(|name| executor.volumes().begin_export(name)).collect();
             let is_ordered = self
+                .parts
                 .notices
                 .borrow()
                 .iter()
                 .flat_map(|notice| &notice.backups)
                 .any(|other| other.task == order.task);
             match reserved {
-                _ if !is_ordered => return Err("the task has ended".to_owned()),
+                _ if !is_ordered => return Err(Error::TaskEnded),
                 Err(error) if error.is_temporary() => tokio::time::sleep(BUSY_PAUSE).await,
-                reserved => return reserved.map_err(|error| chain(&error)),
+                reserved => return Ok(reserved?),
             }
         }
     }
 }
 
 /// Returns a shadow for each volume: the one that was `kept`, or a new one. Blocks.
-fn prepare(exports: &[Export], kept: Vec<Option<Shadow>>) -> Result<Vec<Shadow>, String> {
+fn prepare(exports: &[Export], kept: Vec<Option<Shadow>>) -> Result<Vec<Shadow>, Error> {
     let with_room = |export: &Export, kept: Option<Shadow>| match kept {
         Some(shadow) => Ok(shadow.has_room()?.then_some(shadow)),
         None => export.shadow(Lifetime::Lasting),
     };
     let mut shadows = vec![];
     for (export, kept) in exports.iter().zip(kept) {
-        let shadow = with_room(export, kept).map_err(|error| chain(&error))?;
-        shadows.push(shadow.ok_or(
-            "the disk has no room for a copy of the volumes: free some, or use pause=off",
-        )?);
+        let shadow = with_room(export, kept)?;
+        shadows.push(shadow.ok_or(Error::NoRoom)?);
     }
     Ok(shadows)
 }
@@ -118,8 +113,6 @@ fn prepare(exports: &[Export], kept: Vec<Option<Shadow>>) -> Result<Vec<Shadow>,
 async fn pass(
     mut shadows: Vec<Shadow>,
     step: fn(&mut Shadow) -> Result<(), volume::Error>,
-) -> Result<Vec<Shadow>, String> {
-    on_thread(move || shadows.iter_mut().try_for_each(step).map(|()| shadows))
-        .await
-        .map_err(|error| chain(&error))
+) -> Result<Vec<Shadow>, volume::Error> {
+    on_thread(move || shadows.iter_mut().try_for_each(step).map(|()| shadows)).await
 }

@@ -27,7 +27,6 @@ use zeroize::Zeroizing;
 
 use super::output::{self, Output, Patience};
 use super::{Directories, Error, VOLUMES_DIR};
-use crate::Images;
 
 /// Paths in the container.
 pub(super) const RESTORE_DIR: &str = "/tmp/restore";
@@ -57,11 +56,13 @@ pub(super) struct Call<'a> {
 }
 
 /// The directories and the cgroup belong to restic alone.
-pub(crate) struct Options {
-    pub(crate) shim: ProgramSource,
-    pub(crate) state_dir: PathBuf,
-    pub(crate) run_dir: PathBuf,
-    pub(crate) cgroup_parent: String,
+pub struct Options {
+    pub shim: ProgramSource,
+    pub state_dir: PathBuf,
+    pub run_dir: PathBuf,
+    pub cgroup_parent: String,
+    pub images: ImageStore,
+    pub puller: ImagePuller,
 }
 
 pub(super) struct Containers {
@@ -105,7 +106,7 @@ fn failed(error: impl std::error::Error + 'static) -> Error {
 }
 
 impl Containers {
-    pub(super) fn new(options: Options, images: &Images) -> Self {
+    pub(super) fn new(options: Options) -> Self {
         let dir = options.state_dir;
         let runtime_options = RuntimeOptions {
             shim: options.shim,
@@ -123,8 +124,8 @@ impl Containers {
             runtime: OnceCell::new(),
             cache_dir: dir.join("cache"),
             files_dir: options.run_dir,
-            images: images.store.clone(),
-            puller: images.puller.clone(),
+            images: options.images,
+            puller: options.puller,
             background_tasks,
         }
     }

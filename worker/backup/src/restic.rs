@@ -11,14 +11,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) use container::Options;
+pub use container::Options;
 use container::{Access, Call, Containers};
 use output::Patience;
 use serde::Deserialize;
 use types::Timestamp;
 use types::backup::{Repository, Snapshot};
-
-use crate::Images;
 
 const VOLUMES_DIR: &str = "/volumes";
 /// A daily check reads one of this many parts of the data.
@@ -38,6 +36,15 @@ pub enum Error {
     Locked,
     #[error("the key does not open the repository {0}")]
     WrongKey(String),
+    #[error("the repository has no snapshot of it")]
+    NoSnapshot,
+    #[error("the repository has no snapshot {0}")]
+    UnknownSnapshot(String),
+    #[error("several snapshots start with {0}")]
+    AmbiguousSnapshot(String),
+    #[error("the newest snapshot may be damaged, so name one with --snapshot: {0}")]
+    NewestUnreadable(String),
+    /// restic or its container has failed for another reason.
     #[error("{0}")]
     Failed(String),
 }
@@ -63,8 +70,9 @@ pub struct Restic {
 }
 
 impl Restic {
-    pub(crate) fn new(options: Options, images: &Images) -> Self {
-        Self { containers: Arc::new(Containers::new(options, images)) }
+    #[must_use]
+    pub fn new(options: Options) -> Self {
+        Self { containers: Arc::new(Containers::new(options)) }
     }
 
     /// Removes the containers that an earlier daemon or a canceled command has left.
@@ -196,14 +204,11 @@ impl Restic {
         &self,
         repository: &Repository,
         pruned_at: &mut Timestamp,
+        now: Timestamp,
     ) -> Result<(), Error> {
-        let now = Timestamp::now();
-        // A new repository has nothing to remove.
-        if pruned_at.is_set() && now.since(*pruned_at) < DAY {
-            return Ok(());
-        }
+        // A new repository has nothing to remove, so its first day only begins now.
         if pruned_at.is_set() {
-            let part = now.since(Timestamp::default()).as_secs() / DAY.as_secs() % CHECK_PARTS + 1;
+            let Some(part) = part_to_check(*pruned_at, now) else { return Ok(()) };
             for line in
                 ["prune".to_owned(), format!("check --read-data-subset={part}/{CHECK_PARTS}")]
             {
@@ -219,22 +224,26 @@ impl Restic {
     }
 }
 
+/// The part of the data that today's check reads, from 1; `None` within a day of the last check.
+fn part_to_check(pruned_at: Timestamp, now: Timestamp) -> Option<u64> {
+    let day = now.since(Timestamp::default()).as_secs() / DAY.as_secs();
+    (now.since(pruned_at) >= DAY).then_some(day % CHECK_PARTS + 1)
+}
+
 /// The snapshot whose ID starts with `prefix`, or without one the newest of the slot.
-pub fn select<'a>(listing: &'a Listing, slot: u64, prefix: &str) -> Result<&'a Snapshot, String> {
+pub fn select<'a>(listing: &'a Listing, slot: u64, prefix: &str) -> Result<&'a Snapshot, Error> {
     if prefix.is_empty() {
         if let Some(problem) = &listing.unreadable {
-            return Err(format!(
-                "the newest snapshot may be damaged, so name one with --snapshot: {problem}"
-            ));
+            return Err(Error::NewestUnreadable(problem.clone()));
         }
         let newest = types::backup::newest(&listing.snapshots, slot);
-        return newest.ok_or_else(|| "the repository has no snapshot of it".to_owned());
+        return newest.ok_or(Error::NoSnapshot);
     }
     let mut matching = listing.snapshots.iter().filter(|snapshot| snapshot.id.starts_with(prefix));
     match (matching.next(), matching.next()) {
         (Some(only), None) => Ok(only),
-        (Some(_), Some(_)) => Err(format!("several snapshots start with {prefix}")),
-        (None, _) => Err(format!("the repository has no snapshot {prefix}")),
+        (Some(_), Some(_)) => Err(Error::AmbiguousSnapshot(prefix.to_owned())),
+        (None, _) => Err(Error::UnknownSnapshot(prefix.to_owned())),
     }
 }
 
@@ -266,5 +275,21 @@ impl ListedSnapshot {
             size_bytes: self.summary["total_bytes_processed"].as_u64().unwrap_or(0),
             id: self.id,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn daily_checks_read_all_data_within_a_month() {
+        let day = |number: u64| Timestamp::from_secs(number * DAY.as_secs());
+        assert_eq!(part_to_check(day(7), day(7).plus(DAY / 2)), None);
+        let parts: BTreeSet<u64> =
+            (7..37).filter_map(|number| part_to_check(day(number), day(number + 1))).collect();
+        assert_eq!(parts, (1..=CHECK_PARTS).collect());
     }
 }

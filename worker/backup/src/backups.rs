@@ -23,13 +23,13 @@ use failure::chain;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use types::backup::{BackupOrder, BackupResult, Snapshot};
-use types::{ClusterId, NodeId, TaskId, Timestamp};
+use types::{ClusterId, NodeId, System, TaskId, Timestamp};
 use volume::{Shadow, VolumeStore};
 use worker_api::ContainerParts;
 
 use self::report::{Reporter, Results};
-use crate::Engine;
 use crate::restic::{self, Restic};
+use crate::{CommandError, Error};
 
 /// The delay after a first failure. It doubles with each further one, up to the interval.
 const RETRY_PAUSE: Duration = Duration::from_mins(1);
@@ -41,14 +41,21 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Notices = watch::Receiver<Option<NodeNotice>>;
 
+/// Everything that [`Backups`] needs from its node.
+pub struct Parts {
+    pub node: NodeId,
+    pub swarm: ClusterId,
+    pub containers: ContainerParts,
+    pub restic: Restic,
+    pub notices: Notices,
+    pub dialer: Arc<dyn ManagerDialer>,
+    /// The clock of the schedule.
+    pub system: System,
+}
+
 /// The scheduled backups of this node.
 pub struct Backups {
-    node: NodeId,
-    swarm: ClusterId,
-    parts: ContainerParts,
-    restic: Restic,
-    notices: Notices,
-    dialer: Arc<dyn ManagerDialer>,
+    parts: Parts,
     /// The results of this daemon, which are newer than those in the orders.
     results: watch::Sender<Results>,
     /// The results that the managers have stored.
@@ -60,42 +67,31 @@ pub struct Backups {
 
 /// Ends the restic of an earlier daemon, and only then removes the copies that it reads. It would
 /// otherwise save a snapshot that lacks files.
-pub(crate) async fn remove_leftovers(restic: &Restic, volumes: &VolumeStore) -> Result<(), String> {
+pub async fn remove_leftovers(restic: &Restic, volumes: &VolumeStore) -> Result<(), Error> {
     restic.remove_leftovers().await?;
     let volumes = volumes.clone();
-    blocking(move || volumes.retain_shadows(|_name| false)).await.map_err(|error| chain(&error))
+    Ok(blocking(move || volumes.retain_shadows(|_name| false)).await?)
 }
 
 impl Backups {
-    /// `None` if the engine runs no real containers.
     #[must_use]
-    pub fn new(
-        (swarm, node): (ClusterId, NodeId),
-        engine: &Engine,
-        notices: Notices,
-        dialer: Arc<dyn ManagerDialer>,
-    ) -> Option<Self> {
-        Some(Self {
-            node,
-            swarm,
-            parts: engine.containers.clone()?,
-            restic: engine.restic.clone()?,
-            notices,
-            dialer,
+    pub fn new(parts: Parts) -> Self {
+        Self {
+            parts,
             results: watch::Sender::default(),
             confirmed: watch::Sender::default(),
             retries: BTreeMap::new(),
             shadows: BTreeMap::new(),
-        })
+        }
     }
 
     /// Runs until it is dropped, which cancels the current backup.
     #[boxed::future]
     pub async fn run(mut self) {
         let reporter = Reporter {
-            runtime: self.parts.executor.runtime().clone(),
-            notices: self.notices.clone(),
-            dialer: self.dialer.clone(),
+            runtime: self.parts.containers.executor.runtime().clone(),
+            notices: self.parts.notices.clone(),
+            dialer: self.parts.dialer.clone(),
             results: self.results.subscribe(),
             confirmed: self.confirmed.clone(),
             manager: None,
@@ -104,16 +100,19 @@ impl Backups {
     }
 
     async fn keep_schedule(&mut self) {
-        while let Err(error) = remove_leftovers(&self.restic, self.parts.executor.volumes()).await {
-            tracing::error!(error, "failed to prepare backups, retrying");
+        while let Err(error) =
+            remove_leftovers(&self.parts.restic, self.parts.containers.executor.volumes()).await
+        {
+            tracing::error!(error = chain(&error), "failed to prepare backups, retrying");
             tokio::time::sleep(RETRY_PAUSE).await;
         }
         loop {
             let notice = self
+                .parts
                 .notices
                 .borrow_and_update()
                 .clone()
-                .filter(|notice| notice.node.id == self.node);
+                .filter(|notice| notice.node.id == self.parts.node);
             let orders = notice.map(|notice| notice.backups).unwrap_or_default();
             self.forget_others(&orders).await;
             // Among those that are due, one that is slow or fails must not always come first.
@@ -127,9 +126,10 @@ impl Backups {
             match next {
                 Some((Duration::ZERO, order)) => Box::pin(self.back_up(order)).await,
                 Some((time, _)) => drop(
-                    tokio::time::timeout(time.min(SLEEP_MAX), changed(&mut self.notices)).await,
+                    tokio::time::timeout(time.min(SLEEP_MAX), changed(&mut self.parts.notices))
+                        .await,
                 ),
-                None => changed(&mut self.notices).await,
+                None => changed(&mut self.parts.notices).await,
             }
         }
     }
@@ -158,7 +158,7 @@ impl Backups {
     }
 
     async fn remove_unused_shadows(&mut self) {
-        let volumes = self.parts.executor.volumes().clone();
+        let volumes = self.parts.containers.executor.volumes().clone();
         let kept: Vec<String> = self.shadows.keys().cloned().collect();
         if let Err(error) =
             blocking(move || volumes.retain_shadows(|name| kept.iter().any(|other| other == name)))
@@ -175,15 +175,12 @@ impl Backups {
 
     fn time_until_due(&self, order: &BackupOrder) -> Duration {
         let last = self.last_result(order);
-        let now = Timestamp::now();
         if last.served_requests < order.record.requests {
             Duration::ZERO
         } else if let Some((_delay, at)) = self.retries.get(&order.task) {
             at.saturating_duration_since(Instant::now())
-        } else if last.saved_at.since(now) > order.settings.every {
-            Duration::ZERO // The clock was set back.
         } else {
-            last.saved_at.plus(order.settings.every).since(now)
+            time_until_next(last.saved_at, order.settings.every, self.parts.system.now())
         }
     }
 
@@ -194,14 +191,14 @@ impl Backups {
             BackupResult { served_requests: order.record.requests, ..self.last_result(order) };
         let saved = self.save(order, &mut result).await;
         self.remove_unused_shadows().await;
-        result.error = saved.err().unwrap_or_default();
+        result.error = saved.as_ref().err().map_or_else(String::new, |error| chain(error));
         let publish = |result: &BackupResult| {
             self.results.send_modify(|results| {
                 drop(results.insert(order.task, (order.set_up_at, result.clone())))
             });
         };
         publish(&result);
-        if !result.error.is_empty() {
+        if saved.is_err() {
             tracing::warn!(task = name, error = result.error, "backup failed");
             let delay = self
                 .retries
@@ -222,25 +219,31 @@ impl Backups {
         if tokio::time::timeout(CONFIRMATION_TIMEOUT, confirmation).await.is_err() {
             return;
         }
-        let mut cleaned = self
-            .restic
-            .expire(&order.repository, order.record.subject.slot, order.settings.keep)
-            .await;
-        if cleaned.is_ok() && order.may_prune {
-            cleaned = self.restic.prune_if_due(&order.repository, &mut result.pruned_at).await;
+        if let Err(error) = self.maintain(order, &mut result.pruned_at).await {
+            result.error = chain(&Error::Maintenance(error));
         }
-        result.error = cleaned
-            .err()
-            .map(|error| format!("it is saved, but the repository has a problem: {error}"))
-            .unwrap_or_default();
         publish(&result);
     }
 
+    /// Removes expired snapshots, and once a day their data.
+    async fn maintain(
+        &self,
+        order: &BackupOrder,
+        pruned_at: &mut Timestamp,
+    ) -> Result<(), restic::Error> {
+        let Parts { restic, system, .. } = &self.parts;
+        restic.expire(&order.repository, order.record.subject.slot, order.settings.keep).await?;
+        if order.may_prune {
+            restic.prune_if_due(&order.repository, pruned_at, system.now()).await?;
+        }
+        Ok(())
+    }
+
     /// Changes `result` only after a success.
-    async fn save(&mut self, order: &BackupOrder, result: &mut BackupResult) -> Result<(), String> {
+    async fn save(&mut self, order: &BackupOrder, result: &mut BackupResult) -> Result<(), Error> {
         let repository = &order.repository;
         let may_create = order.may_create && result.snapshot.is_empty();
-        let is_missing = match self.restic.unlock(repository).await {
+        let is_missing = match self.parts.restic.unlock(repository).await {
             Err(restic::Error::Missing(_)) if may_create => true,
             unlocked => unlocked.map(|()| false)?,
         };
@@ -248,7 +251,7 @@ impl Backups {
             self.run_command(order).await?;
         }
         // restic needs seconds to derive the key of a new repository, while the copy waits for the disk.
-        let restic = self.restic.clone();
+        let restic = self.parts.restic.clone();
         let create = async { if is_missing { restic.create(repository).await } else { Ok(()) } };
         let (created, copy) = tokio::join!(Box::pin(create), Box::pin(self.copy(order)));
         created?;
@@ -256,11 +259,14 @@ impl Backups {
         let tags = Snapshot {
             slot: order.record.subject.slot,
             generation: order.generation,
-            swarm: self.swarm.to_string(),
+            swarm: self.parts.swarm.to_string(),
             ..Snapshot::default()
         };
-        result.snapshot =
-            self.restic.save(repository, &order.record.name, &tags, &copy.directories).await?;
+        result.snapshot = self
+            .parts
+            .restic
+            .save(repository, &order.record.name, &tags, &copy.directories)
+            .await?;
         result.saved_at = copy.made_at;
         result.pause = copy.pause;
         result.generation = order.generation;
@@ -268,29 +274,47 @@ impl Backups {
         Ok(())
     }
 
-    async fn run_command(&self, order: &BackupOrder) -> Result<(), String> {
-        let failed =
-            |problem: &str| format!("the command in swarm.backup-command has failed: {problem}");
-        let attached = self.parts.executor.runtime().attach(order.task.as_str()).await;
-        let container = attached
-            .map_err(|error| failed(&chain(&error)))?
-            .ok_or_else(|| failed("the task has ended"))?;
+    async fn run_command(&self, order: &BackupOrder) -> Result<(), CommandError> {
+        let attached = self.parts.containers.executor.runtime().attach(order.task.as_str()).await?;
+        let container = attached.ok_or(CommandError::TaskEnded)?;
         let shell = ["/bin/sh", "-c", &order.command].map(str::to_owned);
-        let ended = container
-            .exec(&shell, COMMAND_TIMEOUT)
-            .await
-            .map_err(|error| failed(&chain(&error)))?;
-        match (ended.timed_out, ended.code) {
-            (true, _) => Err(failed(&format!("it has not ended within {COMMAND_TIMEOUT:?}"))),
-            (false, 0) => Ok(()),
-            (false, code) => Err(failed(&format!("exit code {code}: {}", ended.output.trim()))),
+        let ended = container.exec(&shell, COMMAND_TIMEOUT).await?;
+        match ended.code {
+            _ if ended.timed_out => Err(CommandError::Timeout(COMMAND_TIMEOUT)),
+            0 => Ok(()),
+            code => Err(CommandError::Exit { code, output: ended.output.trim().to_owned() }),
         }
     }
+}
+
+fn time_until_next(saved_at: Timestamp, every: Duration, now: Timestamp) -> Duration {
+    let is_clock_set_back = saved_at.since(now) > every;
+    if is_clock_set_back { Duration::ZERO } else { saved_at.plus(every).since(now) }
 }
 
 /// Waits for the next notice, and forever when the daemon stops.
 async fn changed(notices: &mut Notices) {
     if notices.changed().await.is_err() {
         std::future::pending::<()>().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn schedule_follows_the_clock() {
+        let saved_at = Timestamp::from_secs(1000);
+        for (name, now, expected) in [
+            ("just saved", 1000, 60),
+            ("nearly due", 1059, 1),
+            ("overdue", 5000, 0),
+            ("the clock is slightly behind", 990, 70),
+            ("the clock was set back", 900, 0),
+        ] {
+            let time = time_until_next(saved_at, Duration::from_mins(1), Timestamp::from_secs(now));
+            assert_eq!(time.as_secs(), expected, "{name}");
+        }
     }
 }

@@ -1,0 +1,11 @@
+//! Backups of volumes on a node. [`Backups`] keeps the schedule of the node's tasks, and [`restic`]
+//! runs the program that writes and reads the repositories.
+//!
+//! The crate reads the date only from its callers, so that tests can choose it.
+
+mod backups;
+mod error;
+pub mod restic;
+
+pub use backups::{Backups, Parts, remove_leftovers};
+pub use error::{CommandError, Error};

@@ -51,12 +51,15 @@ impl VolumeTasks {
             if other.id != task.id && is_same_slot && should_stop {
                 let waiting =
                     tokio::time::timeout(PREDECESSOR_WAIT_MAX, until_exited(runtime, other.id));
-                if waiting.await.is_err() {
-                    return Err(Error::Temporary(format!(
-                        "waiting for task {} to stop, which uses the same volumes",
-                        other.id
-                    )));
-                }
+                let cause = match waiting.await {
+                    Ok(Ok(())) => continue,
+                    Ok(Err(error)) => format!(": {}", Error::temporary(&error)),
+                    Err(_elapsed) => String::new(),
+                };
+                return Err(Error::Temporary(format!(
+                    "waiting for task {} to stop, which uses the same volumes{cause}",
+                    other.id
+                )));
             }
         }
         Ok(())
@@ -74,10 +77,12 @@ fn has_named_volumes(task: &Task) -> bool {
     mounts.any(|mount| mount.kind == MountKind::Volume && !mount.source.is_empty())
 }
 
-/// Waits until the container of a task has exited, if there is one.
-async fn until_exited(runtime: &Runtime, task: TaskId) {
-    // Errors are ignored: a container that cannot be reached counts as stopped.
-    if let Ok(Some(container)) = runtime.attach(&task.to_string()).await {
-        drop(container.wait().await);
-    }
+/// Waits until the container of a task has exited, if there is one. After an error, it may still run.
+async fn until_exited(runtime: &Runtime, task: TaskId) -> Result<(), runtime::Error> {
+    let exited = match runtime.attach(task.as_str()).await {
+        Ok(Some(container)) => container.wait().await.map(drop),
+        other => other.map(drop),
+    };
+    // Damaged files of a container that has ended must not block its slot forever.
+    if exited.is_err() && runtime.may_have_processes(task.as_str())? { exited } else { Ok(()) }
 }

@@ -14,7 +14,7 @@ impl ContainerExecutor {
                 // A local container that was never started has neither an exit nor processes.
                 Some(container) => {
                     container.exit_status().map_err(temporary)?.is_some()
-                        || container.processes().map_err(temporary)?.is_empty()
+                        || !self.runtime().may_have_processes(task.as_str()).map_err(temporary)?
                 }
                 // The container no longer exists.
                 None => true,

@@ -185,6 +185,26 @@ async fn task_waits_until_its_predecessor_has_stopped() {
     assert_eq!(new.status.state, TaskState::Complete, "{:?}", new.status);
 }
 
+#[tokio::test]
+async fn predecessor_whose_shim_is_unreachable_is_awaited_and_stopped() {
+    let Some(machine) = Machine::new() else { return };
+    import_application(&machine);
+    let script = "trap 'echo stopped > /data/log; exit' TERM; while true; do sleep 0.05; done";
+    let mut old = application(1, script, db_mounts());
+    let old_controller = machine.controller(&old);
+    advance_to(&*old_controller, &mut old, TaskState::Running).await;
+    std::fs::remove_file(machine.container_dir(&old).join(runtime::state::SOCKET_FILE)).unwrap();
+    let stopped = Task { desired_state: TaskState::Shutdown, ..old.clone() };
+    old_controller.update(Arc::new(stopped)).await.unwrap();
+    let mut new = application(2, "cat /data/log", db_mounts());
+    let new_controller = machine.controller(&new);
+    advance_to(&*new_controller, &mut new, TaskState::Starting).await;
+    let waiting = with_timeout(new_controller.start()).await.unwrap_err();
+    assert!(matches!(waiting, Error::Temporary(_)), "{waiting}");
+    until("the old task has stopped", async || old_controller.shutdown().await.is_ok()).await;
+    assert_eq!(output(&machine, new).await, "stopped");
+}
+
 fn plugin_mounts(name: &str, plugin: &str) -> Vec<Mount> {
     let mut options = VolumeOptions::default();
     options.driver_config.name = plugin.to_owned();

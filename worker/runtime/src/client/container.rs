@@ -25,6 +25,8 @@ use crate::state::{
 /// How long a new shim may take to create its socket, after its daemon has crashed.
 const SHIM_START_MAX: Duration = Duration::from_secs(2);
 const SHIM_START_POLL: Duration = Duration::from_millis(10);
+/// How often the exit status is read while the shim cannot be asked for it.
+const EXIT_POLL: Duration = Duration::from_millis(50);
 
 /// Handle to a container. Clones share all state; dropping all of them does not affect the
 /// container.
@@ -202,9 +204,31 @@ impl Container {
         match stop.await {
             Ok(Reply::Exited { status }) => Ok(status),
             Ok(other) => Err(self.error_of_reply(other)),
-            Err(error) if is_gone(&error) => self.wait().await,
+            Err(error) if is_gone(&error) => self.stop_without_socket(signal, grace).await,
             Err(error) => Err(self.io_error(error)),
         }
+    }
+
+    /// A shim without a socket has usually exited. If another program has removed the socket, the
+    /// shim still runs, and records the exit once this process has ended the container.
+    async fn stop_without_socket(&self, signal: i32, grace: Duration) -> Result<ExitStatus, Error> {
+        if self.exit_status()?.is_none() && self.is_shim_running().await {
+            reap::signal_init(self.dir(), signal);
+            let start = tokio::time::Instant::now();
+            while self.exit_status()?.is_none() && start.elapsed() < grace {
+                tokio::time::sleep(EXIT_POLL).await;
+            }
+            if self.exit_status()?.is_none() {
+                reap::signal_init(self.dir(), libc::SIGKILL);
+                self.unpause_killed().await;
+            }
+        }
+        self.wait().await
+    }
+
+    async fn is_shim_running(&self) -> bool {
+        let inner = Arc::clone(&self.inner);
+        blocking(move || reap::is_shim_running(&inner.dir)).await
     }
 
     /// Executes a program in the running container and waits for it, at most `timeout`.
@@ -352,7 +376,13 @@ impl Container {
                     tokio::time::sleep(SHIM_START_POLL).await;
                     waited += SHIM_START_POLL;
                 }
-                Err(error) if is_gone(&error) => return self.reap_after_shim().await.map(drop),
+                Err(error) if is_gone(&error) => {
+                    // A shim that has lost its socket keeps its container, which can be stopped.
+                    if !self.is_shim_running().await {
+                        self.reap_after_shim().await?;
+                    }
+                    return Ok(());
+                }
                 Err(error) => return Err(self.io_error(error)),
             }
         }

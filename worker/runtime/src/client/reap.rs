@@ -63,6 +63,21 @@ pub(super) fn final_status(shared: &Shared, id: &str, dir: &Path) -> Result<Exit
     Ok(written.unwrap_or(status))
 }
 
+/// Whether the shim of a container is known to run.
+pub(super) fn is_shim_running(dir: &Path) -> bool {
+    open_shim(dir).is_some_and(|shim| !wait_for_exit(&shim))
+}
+
+/// Sends a signal to the init process of a container without its shim, if that process is found.
+pub(super) fn signal_init(dir: &Path, signal: i32) {
+    if let Ok(Some(state)) = state::read::<ContainerProcesses>(dir, STATE_FILE)
+        && let Some(init) = open_pidfd(state.init)
+    {
+        // rustix has no safe way to name a real-time signal. The process may exit in between.
+        let _ = pidfd_send_signal(&init, Signal::from_named_raw(signal).unwrap_or(Signal::TERM));
+    }
+}
+
 /// Waits until the shim of an exited container has exited too, and removes remaining processes and
 /// cgroups. The container's files stay.
 pub(super) fn end_processes(shared: &Shared, id: &str, dir: &Path) -> Result<(), Error> {

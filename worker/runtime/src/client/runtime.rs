@@ -253,7 +253,7 @@ impl Runtime {
             return Err(Error::InvalidId(id.to_owned()));
         }
         let dir = self.shared.dir(id);
-        if !is_complete(&dir) {
+        if !dir.join(MADE_FILE).try_exists().map_err(failed_to("find", &dir))? {
             return Ok(None);
         }
         // A container without a readable state file is also returned, so that it can be removed.
@@ -264,6 +264,13 @@ impl Runtime {
         let container = Container::new(Arc::clone(&self.shared), id, pid);
         container.finish_if_orphaned().await?;
         Ok(Some(container))
+    }
+
+    /// Whether a container can have processes, whatever its shim and its files say. It can while
+    /// its cgroup exists, because the kernel only removes an empty cgroup.
+    pub fn may_have_processes(&self, id: &str) -> Result<bool, Error> {
+        let cgroup = self.shared.open_cgroup(id).map_err(|fault| Error::of_container(id, fault))?;
+        Ok(cgroup.is_some())
     }
 
     /// Whether the daemon has paused the container for its own work ([`Container::hold`]).

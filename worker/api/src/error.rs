@@ -140,7 +140,7 @@ impl From<volume::Error> for Error {
             Cause::NoSpace { .. } => ErrorKind::NoSpace,
             Cause::InUse { user, .. } => ErrorKind::VolumeInUse { user },
             Cause::Busy { .. } | Cause::External(_) | Cause::NotEmpty(_) => ErrorKind::Conflict,
-            Cause::Plugin { .. } => ErrorKind::External,
+            Cause::Plugin { .. } | Cause::Undetermined { .. } => ErrorKind::External,
             Cause::File(_) | Cause::Newer(_) | Cause::Differs(_) | Cause::Transfer(_) => {
                 ErrorKind::Internal
             }

@@ -67,6 +67,11 @@ pub enum Error {
         operation: &'static str,
         reason: String,
     },
+    #[error(
+        "volume {volume} may be in plugin {driver}, which does not answer (start or remove the \
+         plugin, or name the driver local)"
+    )]
+    Undetermined { volume: String, driver: String, source: Box<Self> },
     #[error(transparent)]
     File(#[from] files::FileError),
 }
@@ -74,7 +79,7 @@ pub enum Error {
 impl Error {
     /// Whether the operation can succeed later without a change.
     pub fn is_temporary(&self) -> bool {
-        matches!(self, Self::Busy { .. })
+        matches!(self, Self::Busy { .. } | Self::Undetermined { .. })
     }
 
     pub fn is_disk_full(&self) -> bool {

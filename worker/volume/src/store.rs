@@ -323,7 +323,7 @@ impl VolumeStore {
         let mut settings = NewVolume { name: name.to_owned(), ..NewVolume::default() };
         if !is_known
             && settings.check().is_ok()
-            && let Some(driver) = self.shared.plugins.driver_of(name).await
+            && let Some(driver) = self.shared.plugins.driver_of(name).await?
         {
             settings.driver.name = driver;
             self.create(settings).await?;
@@ -346,8 +346,7 @@ impl VolumeStore {
     /// Creates a volume, or returns the existing one with the same driver and options. An empty
     /// name selects a random one.
     pub async fn create(&self, mut settings: NewVolume) -> Result<Volume, Error> {
-        let is_anonymous = settings.name.is_empty();
-        if is_anonymous {
+        if settings.name.is_empty() {
             settings.name = random_name();
             settings.labels.insert(ANONYMOUS_LABEL.to_owned(), String::new());
         }
@@ -364,9 +363,9 @@ impl VolumeStore {
             }
         }
         // If a plugin already has a volume with this name, an empty local one would hide its data.
-        if !is_anonymous
+        if !settings.labels.contains_key(ANONYMOUS_LABEL)
             && settings.driver == DriverConfig::default()
-            && let Some(driver) = self.shared.plugins.driver_of(&settings.name).await
+            && let Some(driver) = self.shared.plugins.driver_of(&settings.name).await?
         {
             settings.driver.name = driver;
         }

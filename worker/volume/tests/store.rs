@@ -158,7 +158,7 @@ async fn interrupted_copy_keeps_files_of_programs() {
 
 /// Starts a plugin that accepts everything. Returns the methods of the requests that it receives.
 fn start_plugin(dir: &Path, name: &str) -> Arc<Mutex<Vec<String>>> {
-    std::fs::create_dir(dir.join("plugins")).unwrap();
+    std::fs::create_dir_all(dir.join("plugins")).unwrap();
     let socket = dir.join(format!("plugins/{name}.sock"));
     let listener = UnixListener::bind(socket).unwrap();
     let requests = Arc::new(Mutex::new(vec![]));
@@ -363,4 +363,27 @@ async fn volume_that_a_plugin_already_has_is_used() {
 
     store.remove("other").await.unwrap();
     assert_eq!(store.removed(), ["other"]);
+}
+
+#[tokio::test]
+async fn silent_plugin_does_not_cause_an_empty_volume() {
+    let (dir, store) = new_store();
+    let socket = dir.path().join("plugins/san.sock");
+    std::fs::create_dir(dir.path().join("plugins")).unwrap();
+    drop(UnixListener::bind(&socket).unwrap());
+    let task = TaskId::from_number(1);
+    let waiting = store.attach(task, "db.1", &[request("old")]).await.unwrap_err();
+    assert!(waiting.is_temporary() && waiting.to_string().contains("plugin san"), "{waiting}");
+    assert!(store.adopt("old").await.is_err());
+    assert!(names(&store).is_empty());
+
+    // No plugin can have these volumes.
+    let driver = DriverConfig { name: "local".to_owned(), ..DriverConfig::default() };
+    store.create(NewVolume { driver, ..named("cache") }).await.unwrap();
+    store.create(named(ANONYMOUS)).await.unwrap();
+
+    std::fs::remove_file(socket).unwrap();
+    start_plugin(dir.path(), "san");
+    store.attach(task, "db.1", &[request("old")]).await.unwrap();
+    assert_eq!(store.get("old").unwrap().volume.driver, "san");
 }

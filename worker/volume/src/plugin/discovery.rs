@@ -23,46 +23,56 @@ impl Plugins {
         names
     }
 
-    /// The first plugin that has a volume with this name.
-    pub(crate) async fn driver_of(&self, name: &str) -> Option<String> {
+    /// The first plugin that has a volume with this name. Fails if none is known to have it, but
+    /// one has not answered.
+    pub(crate) async fn driver_of(&self, name: &str) -> Result<Option<String>, Error> {
         let has_volume = |driver: String| async move {
             let plugin = self.plugin(&driver, "find a volume").await?;
             plugin.has_volume(name, SEARCH_TIMEOUT).await
         };
-        let answers = self.request_all(has_volume).await;
-        answers.into_iter().find_map(|(driver, is_found)| is_found.then_some(driver))
+        let mut result = Ok(None);
+        for (driver, answer) in self.request_all(has_volume).await {
+            match answer {
+                Ok(true) => return Ok(Some(driver)),
+                Ok(false) => {}
+                Err(error) => {
+                    let volume = name.to_owned();
+                    result = Err(Error::Undetermined { volume, driver, source: Box::new(error) });
+                }
+            }
+        }
+        result
     }
 
-    /// The names of the volumes of each plugin.
+    /// The names of the volumes of each plugin. As in Docker, a plugin that fails is left out.
     pub(crate) async fn volumes(&self) -> Vec<(String, Vec<String>)> {
         let operation = "list its volumes"; // Follows "failed to" in errors.
-        self.request_all(|driver| async move {
+        let list = |driver: String| async move {
             let plugin = self.plugin(&driver, operation).await?;
             let empty_object = Labels::new();
             let response =
                 plugin.call("VolumeDriver.List", &empty_object, operation, SEARCH_TIMEOUT).await?;
             let names = response.volumes.into_iter().map(|volume| volume.name);
             Ok(names.filter(|name| is_valid_volume_name(name)).collect())
-        })
-        .await
+        };
+        let mut lists = vec![];
+        for (driver, answer) in self.request_all(list).await {
+            match answer {
+                Ok(names) => lists.push((driver, names)),
+                Err(error) => tracing::debug!(%error, "skipped the volumes of a plugin"),
+            }
+        }
+        lists
     }
 
-    /// Sends a request to all plugins at once, and returns the answers by name. As in Docker, a
-    /// plugin that fails is left out, because a removed plugin can leave its socket behind.
-    async fn request_all<T, F>(&self, request: impl Fn(String) -> F) -> Vec<(String, T)>
+    /// Sends a request to all plugins at once, and returns the results by name.
+    async fn request_all<T, F>(&self, request: impl Fn(String) -> F) -> Vec<(String, F::Output)>
     where
         F: Future<Output = Result<T, Error>>,
     {
         let drivers = self.names();
         let results = join_all(drivers.clone().into_iter().map(request)).await;
-        let mut answers = vec![];
-        for (driver, result) in drivers.into_iter().zip(results) {
-            match result {
-                Ok(answer) => answers.push((driver, answer)),
-                Err(error) => tracing::debug!(%error, "skipped the volumes of a plugin"),
-            }
-        }
-        answers
+        drivers.into_iter().zip(results).collect()
     }
 }
 

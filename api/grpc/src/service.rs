@@ -206,6 +206,8 @@ fn progress_to_wire(progress: &ServiceProgress) -> wire::ServiceProgress {
     wire::ServiceProgress {
         service: progress.service.as_ref().map(view_to_wire),
         tasks: progress.tasks.iter().map(task_progress_to_wire).collect(),
+        stopping_tasks: progress.stopping_tasks,
+        silent_nodes: progress.silent_nodes.iter().cloned().collect(),
     }
 }
 

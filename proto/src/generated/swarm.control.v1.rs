@@ -781,6 +781,12 @@ pub struct ServiceProgress {
     /// such a task, and of slots whose replacement does not run yet.
     #[prost(message, repeated, tag = "2")]
     pub tasks: ::prost::alloc::vec::Vec<TaskProgress>,
+    /// The number of tasks of removed slots whose containers have not ended yet.
+    #[prost(uint64, tag = "3")]
+    pub stopping_tasks: u64,
+    /// The hostnames of nodes that have further such tasks, but cannot report their end.
+    #[prost(string, repeated, tag = "4")]
+    pub silent_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The part of a task that progress output needs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

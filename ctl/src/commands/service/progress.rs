@@ -23,6 +23,10 @@ pub(crate) struct Progress {
     pub(crate) slots: Vec<Slot>,
     /// The failed tasks with the current spec: a text that identifies the slot, and the task ID.
     pub(crate) failed: Vec<(String, String)>,
+    /// The number of tasks of removed slots whose containers have not ended yet.
+    pub(crate) stopping_tasks: u64,
+    /// The nodes that have further such tasks, but cannot report their end.
+    pub(crate) silent_nodes: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,7 +101,15 @@ impl Progress {
                 usize::try_from(desired_tasks).unwrap_or(usize::MAX)
             }
         };
-        Ok(Some(Self { service, desired, running_stable_tasks, slots, failed }))
+        Ok(Some(Self {
+            service,
+            desired,
+            running_stable_tasks,
+            slots,
+            failed,
+            stopping_tasks: view.stopping_tasks,
+            silent_nodes: view.silent_nodes,
+        }))
     }
 
     pub(crate) fn running(&self) -> usize {

@@ -4,7 +4,8 @@
 //!
 //! The manager streams the service with its tasks. Each message yields a [`Convergence`].
 //! `Converged`, `Paused` and `RolledBack` end the wait at once. `Stable` and `Ended` end it after
-//! they have lasted for the monitor period, which starts again after each `Progressing`.
+//! they have lasted for the monitor period, which starts again after each `Progressing`. No wait
+//! succeeds while the tasks of removed slots are stopping, because they may still write to volumes.
 //!
 //! ```text
 //! 1 of 2 tasks run   Progressing
@@ -160,7 +161,8 @@ pub(crate) async fn watch(
     let mut was_always_stable = operation == Operation::Unchanged;
     loop {
         let period_end = async {
-            let Some(steady) = &steady else { return std::future::pending().await };
+            let settled = steady.as_ref().filter(|steady| steady.progress.stopping_tasks == 0);
+            let Some(steady) = settled else { return std::future::pending().await };
             let period = time_to_result(&steady.progress, monitor);
             tokio::time::sleep(period.saturating_sub(steady.since.elapsed())).await;
             steady
@@ -196,11 +198,14 @@ pub(crate) async fn watch(
         let convergence = progress.convergence();
         was_always_stable &= convergence == Convergence::Stable && progress.failed.is_empty();
         // No desired tasks can mean that those of a new global service do not exist yet.
-        if was_always_stable && progress.desired > 0 {
+        if was_always_stable && progress.desired > 0 && progress.stopping_tasks == 0 {
             return finish(convergence, &progress, operation, display);
         }
         match convergence {
             Convergence::Progressing => steady = None,
+            Convergence::Converged | Convergence::RolledBack if progress.stopping_tasks > 0 => {
+                steady = None
+            }
             Convergence::Stable | Convergence::Ended => match &mut steady {
                 Some(steady) if steady.convergence == convergence => steady.progress = progress,
                 Some(_) | None => {
@@ -242,10 +247,25 @@ fn early_result(progress: &Progress, operation: Operation) -> Option<Result<(), 
             // does not apply once a trial (a canary or blue-green update) has its result.
             let has_decided_trial = service.trial.is_some_and(|trial| !trial.is_open());
             let is_deploying = service.is_changing() && !has_decided_trial;
-            (is_deploying && progress.running_stable_tasks == progress.desired).then_some(Ok(()))
+            let is_scaled =
+                progress.running_stable_tasks == progress.desired && progress.stopping_tasks == 0;
+            (is_deploying && is_scaled).then(|| {
+                warn_of_silent_nodes(progress);
+                Ok(())
+            })
         }
         // A trial that waits for `service promote` has gone as far as this command can take it.
         _ => progress.awaits_promotion().then_some(Ok(())),
+    }
+}
+
+fn warn_of_silent_nodes(progress: &Progress) {
+    let name = &progress.service.spec.name;
+    for node in &progress.silent_nodes {
+        output::note(format_args!(
+            "warning: a removed task of service {name} may still run on node {node}, which does \
+             not answer"
+        ));
     }
 }
 
@@ -264,6 +284,7 @@ fn finish(
     display: &mut impl ProgressDisplay,
 ) -> Result<(), Error> {
     let name = &progress.service.spec.name;
+    warn_of_silent_nodes(progress);
     match convergence {
         Convergence::Progressing | Convergence::Stable | Convergence::Converged => {
             display.print(&format!("verify: Service {name} converged"));
@@ -448,7 +469,10 @@ fn summary(progress: &Progress) -> Vec<String> {
     } else {
         format!("overall progress: {} out of {desired} tasks", progress.running())
     };
-    let mut lines = vec![headline];
+    let mut lines = vec![match progress.stopping_tasks {
+        0 => headline,
+        count => format!("{headline}, {count} stopping"),
+    }];
     let reasons = progress.reasons().into_iter().take(REASONS_SHOWN_MAX);
     lines.extend(reasons.map(|(stage, reason)| format!("  {}", labeled(stage, reason))));
     lines

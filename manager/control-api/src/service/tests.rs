@@ -257,6 +257,32 @@ async fn watch_reports_last_failed_task_and_its_replacement() {
     assert_eq!(shown_ids(next_progress(&mut watch).await), [new, newest]);
 }
 
+#[tokio::test]
+async fn watch_reports_removed_tasks_until_they_have_ended() {
+    use types::node::{NodeState, NodeStatus};
+    let fixture = Fixture::manager_with_workers(1).await;
+    let web = fixture.add_service("web").await;
+    let task = fixture.add_task(1, &web, "n2", TaskState::Running).await;
+    let node = fixture.api.get_node("n2").unwrap().node.id;
+    let node_is = |state| {
+        let status = NodeStatus { state, ..NodeStatus::default() };
+        Action::NodeStatus { node, status, description: None }
+    };
+    let status = TaskStatus { state: TaskState::Shutdown, ..TaskStatus::default() };
+    let mut watch = fixture.api.watch_service("web").unwrap();
+    for (action, stopping, silent) in [
+        (node_is(NodeState::Ready), 0, &[][..]),
+        (Action::TaskDesired { task, desired: TaskState::Remove }, 1, &[]),
+        (node_is(NodeState::Down), 0, &["n2"]),
+        (Action::TaskStatus { task, status }, 0, &[]),
+    ] {
+        fixture.commit(action).await;
+        let progress = next_progress(&mut watch).await;
+        assert_eq!(progress.stopping_tasks, stopping);
+        assert_eq!(Vec::from_iter(progress.silent_nodes), silent);
+    }
+}
+
 /// Updates skip paused nodes, so a user would otherwise wait forever for this task.
 #[tokio::test]
 async fn global_task_on_paused_node_counts_as_updated() {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use orchestrator::{has_slot_on, is_up_to_date};
 use store::{Change, Event, Object, State, Watch};
 use tokio::time::Instant;
-use types::node::Availability;
+use types::node::{Availability, NodeState};
 use types::service::ServiceMode;
 use types::{NodeId, Service, ServiceId, Task, TaskId, TaskState};
 
@@ -20,13 +20,17 @@ use crate::{ControlApi, Error, key};
 const REPORT_INTERVAL_MIN: Duration = Duration::from_millis(50);
 
 /// Progress of a service.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct ServiceProgress {
     /// The service. `None` after it was removed.
     pub service: Option<ServiceView>,
     /// The live tasks, which are those meant to run, sorted by slot. Also contains the newest ended
     /// task of a slot if no task is live, or if it has failed with the current spec.
     pub tasks: Vec<TaskProgress>,
+    /// The number of tasks of removed slots whose containers have not ended yet.
+    pub stopping_tasks: u64,
+    /// The hostnames of nodes that have further such tasks, but cannot report their end.
+    pub silent_nodes: BTreeSet<String>,
 }
 
 /// Progress of a task.
@@ -128,11 +132,30 @@ impl ServiceWatch {
 
 fn progress(state: &State, id: ServiceId) -> ServiceProgress {
     let Some(service) = state.service(id) else {
-        return ServiceProgress { service: None, tasks: vec![] };
+        return ServiceProgress::default();
     };
     let describe = |task| task_progress(state, service, &with_wait_reason(state, task));
     let tasks = shown_tasks(state, service).into_iter().map(describe).collect();
-    ServiceProgress { service: Some(ServiceView::new(state, service)), tasks }
+    let mut stopping_tasks = 0;
+    let mut silent_nodes = BTreeSet::new();
+    let removed = state
+        .tasks_of_service(id)
+        .filter(|task| task.desired_state >= TaskState::Remove && task.holds_resources());
+    for node in removed.filter_map(|task| state.node(task.node_id?)) {
+        match node.status.state {
+            // An unknown node soon registers with a new leader, or counts as down.
+            NodeState::Ready | NodeState::Unknown => stopping_tasks += 1,
+            NodeState::Disconnected | NodeState::Down => {
+                silent_nodes.insert(node.hostname());
+            }
+        }
+    }
+    ServiceProgress {
+        service: Some(ServiceView::new(state, service)),
+        tasks,
+        stopping_tasks,
+        silent_nodes,
+    }
 }
 
 /// Returns the tasks for [`ServiceProgress::tasks`], except those that are about to be removed.

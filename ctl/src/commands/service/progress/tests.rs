@@ -41,7 +41,7 @@ fn progress_of(replicas: u64, update: Option<UpdateState>, tasks: Vec<TaskProgre
         desired_tasks: replicas,
         ..ServiceView::default()
     };
-    let message = ServiceProgress { service: Some(view), tasks };
+    let message = ServiceProgress { service: Some(view), tasks, ..ServiceProgress::default() };
     Progress::read(message).expect("the message is valid").expect("the service exists")
 }
 

@@ -136,7 +136,7 @@ fn restore_is_complete_or_has_no_effect() {
     // A slot with a backup does not start on a new volume.
     back_up(manager);
     manager.run("service scale -q db=0");
-    wait_ok("the removal", || lab.node(1).try_run("volume rm first"));
+    lab.node(1).run("volume rm first");
     wait_until("the report", || Ok(!manager.try_run("node inspect n2")?.contains("\"first\"")));
     manager.run("service scale -d db=1");
     manager.wait_task_error("db", "has a backup but is on no node");
@@ -159,7 +159,6 @@ fn no_change_of_services_or_repositories_starts_a_slot_empty() {
     manager.run("backup run db");
     // The second slot finds its volumes again, although the first one runs on their node.
     manager.run("service scale -q db=1");
-    manager.wait_printed("service ps -q db --filter name=db.2", "");
     manager.run("service scale -q db=2");
 
     manager.run("service rm db");

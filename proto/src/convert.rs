@@ -23,6 +23,7 @@ mod stack;
 mod task;
 mod view;
 mod volume_move;
+mod volume_owner;
 mod volume_view;
 
 pub use event::{decode_event, encode_event};

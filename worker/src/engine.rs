@@ -206,13 +206,16 @@ impl Engine {
         }
     }
 
-    /// Removes all containers and networks of the swarm that the node has left.
+    /// Removes all containers and networks of the swarm that the node has left. The volumes stay,
+    /// without owners.
     ///
     /// # Errors
     /// If a container cannot be removed. The other containers are still removed.
     pub async fn clear(&self) -> Result<(), executor::Error> {
         if let Some(parts) = &self.containers {
             parts.local.leave_swarm().await;
+            let volumes = parts.executor.volumes().clone();
+            background::blocking(move || volumes.clear_owners()).await;
         }
         self.configure_without_swarm();
         if let (Some(parts), Some(restic)) = (&self.containers, &self.restic) {

@@ -9,6 +9,7 @@
 //! | async task | spawned by | ends |
 //! |---|---|---|
 //! | agent: session with the leader, task runners | `worker` | [`Worker::stop`] |
+//! | recording the owners of volumes | `worker` | [`Worker::stop`] |
 //! | tasks of front ends, such as [`VolumeMoves::run`] | [`Worker::tasks`] | [`Worker::stop`] |
 //! | networks: kernel state, DNS, gossip, encryption | `engine` | with the daemon |
 //! | writing images to disk | `images` | with the daemon |
@@ -20,6 +21,7 @@ mod engine;
 mod error;
 mod images;
 mod moves;
+mod volume_owners;
 mod worker;
 
 // `swarmd` reaches the components of a worker through these re-exports, some as whole crates.

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use types::node::TlsInfo;
 use types::{Activity, NodeId, System};
 
-use crate::Engine;
+use crate::{Engine, volume_owners};
 
 /// Time for the background tasks to end after a stop, before they are dropped.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -63,7 +63,13 @@ impl Worker {
     /// Starts a worker. It resumes the recorded tasks, with or without managers.
     #[must_use]
     pub fn start(parts: Parts) -> Self {
-        let Engine { executor, networks, .. } = parts.engine;
+        let Engine { executor, networks, containers, .. } = parts.engine;
+        let tasks = TaskGroup::default();
+        if let Some(containers) = containers {
+            let volumes = containers.executor.volumes().clone();
+            let following = volume_owners::follow(parts.notices.subscribe(), volumes);
+            tasks.spawn_endless("owners of volumes", following);
+        }
         networks.set_node_addresses(parts.node_id, parts.data_path, parts.manager_port);
         let agent = Agent::new(agent::Options {
             node_id: parts.node_id,
@@ -82,7 +88,6 @@ impl Worker {
             tls: parts.tls,
             system: parts.system,
         });
-        let tasks = TaskGroup::default();
         let leaving = agent.leaving();
         let running = agent.run(tasks.stopping());
         tasks.spawn("agent", async move { running.await.map_err(|error| failure::chain(&error)) });

@@ -20,6 +20,7 @@ mod build;
 mod buildkit;
 mod check_object;
 mod compatibility;
+mod compose;
 mod containers;
 mod contents;
 mod credentials;

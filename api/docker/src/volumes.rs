@@ -36,10 +36,14 @@ pub(crate) async fn create(mut request: Request) -> Answer {
 
 pub(crate) async fn remove(request: Request) -> Answer {
     let name = request.key();
+    crate::compose::check_removal(&request, name)?;
     match request.api.machine.volumes.remove(name).await {
         // With `force`, a missing volume is no error.
         Err(cause) if cause.kind == ErrorKind::NotFound && request.query.flag("force") => {}
-        removed => removed.map_err(|cause| docker_error(name, cause))?,
+        Err(cause) => return Err(docker_error(name, cause)),
+        // Docker's answer has no body that could carry the warning.
+        Ok(Some(warning)) => tracing::warn!("{warning}"),
+        Ok(None) => {}
     }
     Ok(empty(StatusCode::NO_CONTENT))
 }

@@ -68,6 +68,7 @@ pub mod trust;
 pub mod update;
 pub mod volume;
 pub mod volume_move;
+pub mod volume_owner;
 pub mod volume_view;
 
 pub use activity::Activity;

@@ -16,6 +16,7 @@ use clap::Subcommand;
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::flags::filter::Filters;
+use ctl_client::output;
 use proto::daemon::{ListVolumesRequest, Volume};
 use selection::volume::Candidate;
 
@@ -60,12 +61,21 @@ pub fn filter_properties(volume: &Volume) -> Candidate<'_> {
         driver: &volume.driver,
         options: &volume.options,
         labels: &volume.labels,
-        is_used: !volume.tasks.is_empty(),
+        is_used: !volume.tasks.is_empty() || volume.ownership().keeps(&volume.labels),
     }
 }
 
+/// Why only `volume rm` removes a volume, even if no container uses it.
+pub(crate) fn reason_to_keep(volume: &Volume) -> Option<String> {
+    let ownership = volume.ownership();
+    ownership.keeps(&volume.labels).then(|| match ownership.holder(&volume.labels) {
+        Some(holder) => format!("it belongs to {holder}"),
+        None => "no manager has told the node yet whether a service owns it".to_owned(),
+    })
+}
+
 /// The names of the unused volumes that pruning with these filters removes. Without
-/// `includes_named`, only anonymous volumes count.
+/// `includes_named`, only anonymous volumes count. Prints a note on each unused volume that stays.
 #[boxed::local_future]
 pub async fn prunable_names(
     connection: &Connection,
@@ -74,6 +84,14 @@ pub async fn prunable_names(
 ) -> Result<Vec<String>, Error> {
     let response = connection.volumes()?.list(ListVolumesRequest::default()).await?;
     let mut volumes = response.volumes;
+    for volume in &volumes {
+        let unowned = Candidate { is_used: !volume.tasks.is_empty(), ..filter_properties(volume) };
+        if unowned.is_pruned(includes_named, filters)
+            && let Some(reason) = reason_to_keep(volume)
+        {
+            output::note(format_args!("Volume {} remains: {reason}", volume.name));
+        }
+    }
     volumes.retain(|volume| filter_properties(volume).is_pruned(includes_named, filters));
     Ok(volumes.into_iter().map(|volume| volume.name).collect())
 }

@@ -169,6 +169,9 @@ impl Leadership {
         {
             self.mark_all_notices();
         }
+        for node in crate::volume_owners::affected_nodes(&commit.changes, &commit.state) {
+            self.mark_notice_and_keys(node);
+        }
         for change in &commit.changes {
             for record in endpoints::dirty_records(change, &commit.state) {
                 self.mark_endpoints(&record);

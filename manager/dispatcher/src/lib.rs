@@ -51,12 +51,14 @@ mod service;
 mod session;
 mod stops;
 mod traces;
+mod volume_owners;
 mod wireguard_keys;
 mod writer;
 
 pub use dispatcher::Dispatcher;
 pub use options::{Answers, LeaderAddr, Options};
 pub use secret_driver::SecretDrivers;
+pub use volume_owners::volume_owners;
 
 #[cfg(test)]
 mod tests;

@@ -687,6 +687,12 @@ pub struct Volume {
     /// Only if requested, and only for directories of this node.
     #[prost(uint64, optional, tag = "9")]
     pub size_bytes: ::core::option::Option<u64>,
+    /// The services that own it, also if they have no task.
+    #[prost(message, repeated, tag = "10")]
+    pub owners: ::prost::alloc::vec::Vec<super::super::objects::v1::NodeVolumeOwner>,
+    /// The node has not learned the owners yet.
+    #[prost(bool, tag = "11")]
+    pub has_unknown_owners: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateVolumeRequest {
@@ -756,8 +762,11 @@ pub struct RemoveVolumeRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RemoveVolumeResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveVolumeResponse {
+    #[prost(string, repeated, tag = "1")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExportVolumeRequest {
     #[prost(string, tag = "1")]

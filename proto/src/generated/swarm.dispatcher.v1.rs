@@ -662,6 +662,22 @@ pub struct NodeNotice {
     /// The tasks whose leases the node renews, or ends if their duration is zero.
     #[prost(message, repeated, tag = "231")]
     pub leases: ::prost::alloc::vec::Vec<super::super::objects::v1::Lease>,
+    /// Absent if the leader is of a release that does not know owners.
+    #[prost(message, optional, tag = "240")]
+    pub volume_owners: ::core::option::Option<OwnerList>,
+}
+/// Mirrors `base/types/src/volume_owner.rs`, which describes the fields.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct OwnerList {
+    #[prost(uint64, tag = "1")]
+    pub recovered_at: u64,
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    #[prost(btree_map = "string, message", tag = "3")]
+    pub volumes: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        super::super::objects::v1::NodeVolumeOwners,
+    >,
 }
 /// This message and the next one mirror `base/types/src/backup.rs`, which describes their fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -1803,6 +1803,22 @@ pub struct RestoredVolume {
         ::prost::alloc::string::String,
     >,
 }
+/// The services that own a volume of a node.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NodeVolumeOwners {
+    #[prost(message, repeated, tag = "1")]
+    pub owners: ::prost::alloc::vec::Vec<NodeVolumeOwner>,
+}
+/// Mirrors `VolumeOwner` in `base/types/src/volume_owner.rs`, which describes the fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeVolumeOwner {
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(uint64, repeated, tag = "2")]
+    pub slots: ::prost::alloc::vec::Vec<u64>,
+    #[prost(bool, tag = "3")]
+    pub allows_many_writers: bool,
+}
 /// The spec whose tasks have last worked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

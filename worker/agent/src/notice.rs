@@ -8,6 +8,7 @@ use types::Node;
 use types::backup::{BackupOrder, Lease};
 use types::trust::TrustedKey;
 use types::volume_move::MoveOrder;
+use types::volume_owner::OwnerList;
 
 /// The settings and orders of the cluster for one node, apart from its assignments.
 #[derive(Clone, Debug, PartialEq)]
@@ -28,6 +29,8 @@ pub struct NodeNotice {
     pub backups: Vec<BackupOrder>,
     /// The leases that this node renews, or ends if their duration is zero.
     pub leases: Vec<Lease>,
+    /// `None` if the leader is of a release that does not know the owners of volumes.
+    pub volume_owners: Option<Arc<OwnerList>>,
 }
 
 impl TryFrom<wire::NodeNotice> for NodeNotice {
@@ -47,6 +50,7 @@ impl TryFrom<wire::NodeNotice> for NodeNotice {
             volume_moves: volume_moves.collect::<Result<_, _>>()?,
             backups: notice.backups.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
             leases: notice.leases.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+            volume_owners: notice.volume_owners.map(|list| Arc::new(list.into())),
         })
     }
 }

@@ -139,7 +139,9 @@ impl From<volume::Error> for Error {
             }
             Cause::NoSpace { .. } => ErrorKind::NoSpace,
             Cause::InUse { user, .. } => ErrorKind::VolumeInUse { user },
-            Cause::Busy { .. } | Cause::External(_) | Cause::NotEmpty(_) => ErrorKind::Conflict,
+            Cause::Busy { .. } | Cause::Kept(_) | Cause::External(_) | Cause::NotEmpty(_) => {
+                ErrorKind::Conflict
+            }
             Cause::Plugin { .. } | Cause::Undetermined { .. } => ErrorKind::External,
             Cause::File(_) | Cause::Newer(_) | Cause::Differs(_) | Cause::Transfer(_) => {
                 ErrorKind::Internal

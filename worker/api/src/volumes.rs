@@ -91,9 +91,17 @@ impl Volumes {
         Ok(blocking(move || store.update_labels(&name, &removed, added)).await?)
     }
 
-    pub async fn remove(&self, name: &str) -> Result<(), Error> {
+    /// Whose data a volume has, such as `service shop_db`. `None` also if there is no such volume.
+    pub fn holder(&self, name: &str) -> Option<String> {
+        self.store.get(name).ok()?.volume.holder()
+    }
+
+    /// Removes a volume that the user has named. Returns a warning if a service has owned it.
+    pub async fn remove(&self, name: &str) -> Result<Option<String>, Error> {
         self.store.adopt(name).await?;
-        Ok(self.store.remove(name).await?)
+        self.store.wait_for_release(name).await;
+        let holder = self.store.remove(name).await?.holder();
+        Ok(holder.map(|holder| format!("the removed volume {name} belonged to {holder}")))
     }
 
     /// The names of the unused volumes that pruning selects: only anonymous ones, unless `all`.
@@ -120,6 +128,6 @@ fn candidate(summary: &VolumeSummary) -> Candidate<'_> {
         driver: &volume.driver,
         options: &volume.options,
         labels: &volume.labels,
-        is_used: !summary.tasks.is_empty(),
+        is_used: !summary.tasks.is_empty() || volume.is_kept(),
     }
 }

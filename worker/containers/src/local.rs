@@ -40,9 +40,7 @@ impl ContainerExecutor {
             .map(|mount| mount.source.clone())
             .collect();
         shared.volumes.restore(task.id, task.name(), volumes, has_run);
-        let written =
-            mounts.iter().filter(|mount| mount.kind == MountKind::Volume && !mount.read_only);
-        shared.volumes.mark_local(task.id, written.map(|mount| mount.source.clone()).collect());
+        shared.volumes.mark_local(task.id);
     }
 
     /// Checks the signatures of a new container's image and of the images that it mounts, if the

@@ -84,7 +84,7 @@ impl Shared {
     /// Reports that a container which has ended no longer uses its anonymous and named volumes.
     pub(crate) fn report_unmounts(&self, task: TaskId) {
         // The store knows the anonymous volumes, and the record the named ones.
-        let mut names = self.volumes.owned_by(task);
+        let mut names = self.volumes.anonymous_of(task);
         names.extend(self.records.get(task).unwrap_or_default().volumes);
         for name in names {
             self.events.report(self.volume_event(task, &name, "unmount"));

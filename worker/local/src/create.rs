@@ -11,7 +11,7 @@ use types::container_spec::{Mount, MountKind, SelinuxContext, Signal, clean_path
 use types::id::OsRandom;
 use types::image::ImageName;
 use types::local::{HostMode, IpcMode, LocalSpec, NetworkMode, PidMode, RestartCondition};
-use types::volume::ANONYMOUS_LABEL;
+use types::volume::{ANONYMOUS_LABEL, allows_many_writers};
 use types::{TaskId, TaskSpec, Text};
 use volume::NewVolume;
 
@@ -75,6 +75,8 @@ impl LocalContainers {
         let mut container = LocalContainer::new(id, String::new(), image, spec);
         container.mounted_images = self.mounted_images(&container.spec).await;
         let mut warnings = warnings(&container.spec);
+        warnings
+            .extend(written_volumes(&container.spec).filter_map(|mount| self.owner_warning(mount)));
         let discarded = self.discard_unsupported(&mut container).await?;
         warnings.extend(discarded.iter().map(|limit| format!("{limit}: the limit is discarded")));
         let name = self.reserve_name(name, id)?;
@@ -84,6 +86,19 @@ impl LocalContainers {
             return Err(error);
         }
         Ok(Created { id: container_id(id), name, warnings })
+    }
+
+    /// The warning for a container that would be another writer on the volume of a service.
+    fn owner_warning(&self, mount: &Mount) -> Option<String> {
+        let name = &mount.source;
+        let volume = self.shared.executor.volumes().get(name).ok()?.volume;
+        let is_expected = allows_many_writers(&mount.volume.labels)
+            || volume.ownership().allows_many_writers(&volume.labels);
+        let holder = volume.holder().filter(|_| !is_expected)?;
+        Some(format!(
+            "volume {name} belongs to {holder}, and a second writer can corrupt its data: mount \
+             it read-only, or keep the service scaled to 0 while this container runs"
+        ))
     }
 
     /// Resolves the images of image mounts, so that the container keeps them when their tags move.
@@ -324,6 +339,15 @@ fn warnings(spec: &LocalSpec) -> Vec<String> {
         return vec!["Published ports are discarded when using host network mode".to_owned()];
     }
     vec![]
+}
+
+/// The mounts of named volumes to which a container can write.
+pub(crate) fn written_volumes(spec: &LocalSpec) -> impl Iterator<Item = &Mount> {
+    spec.task.container.mounts.iter().filter(|mount| {
+        mount.kind == MountKind::Volume
+            && !mount.read_only
+            && !mount.volume.labels.contains_key(ANONYMOUS_LABEL)
+    })
 }
 
 fn new_volume(mount: &Mount) -> NewVolume {

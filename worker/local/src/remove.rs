@@ -131,15 +131,20 @@ impl LocalContainers {
         Ok(())
     }
 
-    /// Removes the anonymous volumes, except those that other containers use.
+    /// Removes the anonymous volumes, except those that other containers use or services own.
     pub(crate) async fn remove_anonymous_volumes(&self, spec: &TaskSpec) {
         for mount in &spec.container.mounts {
             let labels = &mount.volume.labels;
             if mount.kind != MountKind::Volume || !labels.contains_key(ANONYMOUS_LABEL) {
                 continue;
             }
-            match self.shared.executor.volumes().remove(&mount.source).await {
-                Ok(()) | Err(volume::Error::InUse { .. } | volume::Error::Unknown(_)) => {}
+            match self.shared.executor.volumes().remove_unowned(&mount.source).await {
+                Ok(())
+                | Err(
+                    volume::Error::InUse { .. }
+                    | volume::Error::Kept(_)
+                    | volume::Error::Unknown(_),
+                ) => {}
                 Err(error) => {
                     let error = failure::chain(&error);
                     tracing::warn!(volume = mount.source, error, "failed to remove a volume");

@@ -17,6 +17,7 @@
 //! The goal is stored before the daemon acts on it, so the next daemon completes an interrupted
 //! stop or removal. A new daemon *adopts* a container that still runs: it supervises it again.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -28,6 +29,7 @@ use runtime::control::Phase;
 use types::{Event, Timestamp};
 
 use crate::container::{Activity, Exit, Goal, LocalContainer, State};
+use crate::create::written_volumes;
 use crate::entry::Entry;
 use crate::sharing::independent_options;
 use crate::{Error, LocalContainers, RemoveOptions, StopOptions, restart};
@@ -135,6 +137,11 @@ impl LocalContainers {
         let this = self.clone();
         let entry = Arc::clone(entry);
         let is_adopted = entry.get().status.activity == Activity::Resuming;
+        let id = entry.get().id;
+        let volumes = self.shared.executor.volumes().clone();
+        let written =
+            written_volumes(&entry.get().spec).map(|mount| mount.source.clone()).collect();
+        volumes.set_local_writes(id, written);
         self.spawn("container", async move {
             let ended = async {
                 // Other results of `wait` are ignored: `end_run` reads the exit from the runtime.
@@ -148,6 +155,7 @@ impl LocalContainers {
                 () = ended => {}
                 never = this.report_oom_kills(&entry, is_adopted) => match never {},
             }
+            volumes.set_local_writes(id, BTreeSet::new());
             let code = controller.status().and_then(|status| status.exit_code);
             this.end_run(&entry, code).await;
         });

@@ -187,7 +187,7 @@ impl Import {
         let state = shared.lock();
         let Some(volume) = state.volumes.get(name).cloned() else { return Ok(None) };
         // An anonymous volume belongs to its task. The check fails for it, and names that task.
-        if volume.owner.is_some() {
+        if volume.task.is_some() {
             state.check_unused(&volume)?;
         }
         state.check_not_moving(&volume)?;

@@ -1,5 +1,5 @@
 //! Volumes of tasks: from the request of a container to its removal. A *user* of a volume is a
-//! container, not a person. The *owner* of an anonymous volume is the task that requested it.
+//! container, not a person. An anonymous volume ends with the task that requested it.
 //!
 //! ```text
 //! attach     registers the container as a user, creates missing volumes, returns the mounts
@@ -91,14 +91,9 @@ impl VolumeStore {
     }
 
     /// Records that the container `task` has no service, so that errors do not call it a task.
-    /// While it may run, the managers learn that the volumes in `written` have such a writer.
-    pub fn mark_local(&self, task: TaskId, written: BTreeSet<String>) {
-        let mut state = self.shared.lock();
-        let Some(user) = state.users.get_mut(&task) else { return };
-        user.is_local = true;
-        if !written.is_empty() {
-            state.local_writers.insert(task, written);
-            self.shared.notify();
+    pub fn mark_local(&self, task: TaskId) {
+        if let Some(user) = self.shared.lock().users.get_mut(&task) {
+            user.is_local = true;
         }
     }
 
@@ -167,9 +162,6 @@ impl VolumeStore {
             activity: Activity::Active,
         };
         state.users.insert(task, user);
-        if state.local_writers.contains_key(&task) {
-            self.shared.notify();
-        }
         Ok(())
     }
 
@@ -188,7 +180,7 @@ impl VolumeStore {
         }
         let new =
             NewVolume { name, labels: request.options.labels.clone(), ..NewVolume::default() };
-        let volume = Volume { owner: Some(task), ..Volume::new(new) };
+        let volume = Volume { task: Some(task), ..Volume::new(new) };
         let shared = Arc::clone(&self.shared);
         let creating = blocking(move || -> Result<PathBuf, Error> {
             let _writing = shared.begin_write();
@@ -264,7 +256,7 @@ impl VolumeStore {
         let with_directory = names
             .iter()
             .filter_map(|name| state.volumes.get(name))
-            .filter(|volume| volume.has_directory() && volume.owner.is_none());
+            .filter(|volume| volume.has_directory() && volume.task.is_none());
         let with_copier =
             |volume: &Volume| (volume.clone(), state.copying.get(&volume.name).copied());
         let volumes: Vec<(Volume, Option<TaskId>)> = with_directory.map(with_copier).collect();
@@ -291,9 +283,6 @@ impl VolumeStore {
         if let Some(user) = state.users.get_mut(&task) {
             user.activity = Activity::Idle;
         }
-        if state.local_writers.contains_key(&task) {
-            self.shared.notify();
-        }
         let state = &mut *state; // Unlike the guard, a reference lets two fields be borrowed.
         for volume in state.volumes.values_mut() {
             // `volume.json` keeps the task until the plugin has responded, in case of a crash.
@@ -317,7 +306,7 @@ impl VolumeStore {
     pub fn release(&self, task: TaskId) -> Result<(), Error> {
         self.unmount(task);
         let _writing = self.shared.begin_write();
-        let is_own = |volume: &Volume| volume.owner == Some(task);
+        let is_own = |volume: &Volume| volume.task == Some(task);
         let has_own = self.shared.lock().volumes.values().any(is_own);
         if has_own {
             self.shared.directory.remove_of_task(task)?;
@@ -326,7 +315,6 @@ impl VolumeStore {
         state.volumes.retain(|_, volume| !is_own(volume));
         state.copying.retain(|_, copier| *copier != task);
         state.users.remove(&task);
-        state.local_writers.remove(&task);
         Ok(())
     }
 
@@ -334,8 +322,7 @@ impl VolumeStore {
     pub fn retain(&self, is_known: impl Fn(TaskId) -> bool) -> Result<(), Error> {
         let state = self.shared.lock();
         let volumes = state.volumes.values();
-        let volume_tasks =
-            volumes.flat_map(|volume| volume.mounted_for.iter().chain(&volume.owner));
+        let volume_tasks = volumes.flat_map(|volume| volume.mounted_for.iter().chain(&volume.task));
         let tasks: BTreeSet<TaskId> = volume_tasks.chain(state.users.keys()).copied().collect();
         drop(state);
         let mut unknown = tasks.into_iter().filter(|task| !is_known(*task));

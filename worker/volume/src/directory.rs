@@ -5,6 +5,7 @@
 
 mod imports;
 mod moves;
+mod owners;
 
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
@@ -31,7 +32,7 @@ const FENCE: &str = "moving";
 /// A volume is created here, and renamed when it is complete.
 const NEW: &str = ".new";
 const IMPORTS: &str = ".imports";
-/// Contains `TASK/NAME` for each anonymous volume, which is removed with its owner, the task.
+/// Contains `TASK/NAME` for each anonymous volume, which is removed with its task.
 const TASKS: &str = ".tasks";
 const SHADOWS: &str = ".shadows";
 const TRASH: &str = ".trash";
@@ -59,7 +60,7 @@ impl Directory {
 
     /// Directory with the files of a volume.
     pub(crate) fn data(&self, volume: &Volume) -> PathBuf {
-        match volume.owner {
+        match volume.task {
             Some(task) => self.task_dir(task).join(&volume.name),
             None => self.root.join(&volume.name).join(DATA),
         }
@@ -75,15 +76,16 @@ impl Directory {
             // Names with a dot are the directories of this module, such as the trash.
             if !name.starts_with('.') {
                 let fence = self.read_fence(&name);
+                let owners = self.read_owners(&name);
                 let volume = self.read_volume(name)?;
-                volumes.extend(volume.map(|volume| Volume { fence, ..volume }));
+                volumes.extend(volume.map(|volume| Volume { fence, owners, ..volume }));
             }
         }
         let tasks = self.root.join(TASKS);
         for task in entry_names(&tasks)? {
-            let Ok(owner) = task.parse::<TaskId>() else { continue };
+            let Ok(id) = task.parse::<TaskId>() else { continue };
             for name in entry_names(&tasks.join(&task))? {
-                volumes.push(Volume { owner: Some(owner), ..default_volume(name) });
+                volumes.push(Volume { task: Some(id), ..default_volume(name) });
             }
         }
         // Volumes without readable metadata take their time of creation from their directory.
@@ -121,6 +123,7 @@ impl Directory {
                 create_data_dir(&new.join(DATA))?;
             }
             files::replace(&new.join(METADATA), &serde_json::to_vec(volume)?)?;
+            owners::write(&new, &volume.owners)?;
             if let Some(fence) = &volume.fence {
                 files::replace(&new.join(FENCE), &serde_json::to_vec(fence)?)?;
             }

@@ -32,6 +32,8 @@ pub enum Error {
         /// Whether it is a container without a service.
         is_local: bool,
     },
+    #[error("volume {0} may have the data of a service: remove it by its name")]
+    Kept(String),
     #[error("volume {volume} is busy: {reason}")]
     Busy { volume: String, reason: String },
     /// The files of the volume are not in the node's own directory of volumes.

@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! NAME/volume.json       driver, options and labels
+//! NAME/owners.json       the services that own it; without this file, they are unknown
 //! NAME/data/             its files, unless its options name another file system to mount instead
 //! NAME/copying           exists while files of an image are copied to the volume
 //! NAME/moving            exists while a move to another node forbids containers to use the volume
@@ -22,6 +23,7 @@ mod directory;
 mod error;
 mod local;
 mod moves;
+mod owners;
 mod plugin;
 mod plugin_users;
 mod reservation;

@@ -1,7 +1,9 @@
 //! The volumes of a node, and the tasks that use them.
 //!
 //! While a volume moves between nodes, a *fence* forbids containers to use it, until the managers
-//! decide which copy is valid. An anonymous volume is removed with a task, its *owner*.
+//! decide which copy is valid. An anonymous volume is removed with its task.
+
+mod removal;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
@@ -22,7 +24,7 @@ use types::{Event, EventKind, Labels, TaskId, Timestamp};
 
 use crate::directory::{self, Directory};
 use crate::plugin::{PluginOptions, Plugins};
-use crate::reservation::{Purpose, Reservation};
+use crate::reservation::Purpose;
 use crate::volume::{NewVolume, Volume, VolumeSummary};
 use crate::{Error, local};
 
@@ -52,8 +54,8 @@ pub(crate) struct Shared {
 pub(crate) struct State {
     pub(crate) volumes: BTreeMap<String, Volume>,
     pub(crate) users: BTreeMap<TaskId, User>,
-    /// The local containers among the users that have writable volumes, with these volumes.
-    pub(crate) local_writers: BTreeMap<TaskId, BTreeSet<String>>,
+    /// The named volumes that each running local container mounts for writing.
+    pub(crate) local_writes: BTreeMap<TaskId, BTreeSet<String>>,
     /// Volumes to which the files of an image are being copied, with the task that copies them.
     pub(crate) copying: BTreeMap<String, TaskId>,
     /// Volumes that a plugin is unmounting for a task.
@@ -128,7 +130,7 @@ impl State {
             return Err(user.in_use(&volume.name));
         }
         // An anonymous volume is in use by its task, even if that task is not registered.
-        let Some(task) = volume.owner else { return Ok(()) };
+        let Some(task) = volume.task else { return Ok(()) };
         Err(Error::InUse { volume: volume.name.clone(), user: task.to_string(), is_local: false })
     }
 
@@ -252,9 +254,9 @@ impl VolumeStore {
     }
 
     /// The names of the anonymous volumes of a task.
-    pub fn owned_by(&self, task: TaskId) -> BTreeSet<String> {
+    pub fn anonymous_of(&self, task: TaskId) -> BTreeSet<String> {
         let state = self.shared.lock();
-        let owned = state.volumes.values().filter(|volume| volume.owner == Some(task));
+        let owned = state.volumes.values().filter(|volume| volume.task == Some(task));
         owned.map(|volume| volume.name.clone()).collect()
     }
 
@@ -268,7 +270,7 @@ impl VolumeStore {
         let state = self.shared.lock();
         let mut volumes: Vec<&Volume> = state.volumes.values().collect();
         // Anonymous volumes do not affect placement, and the managers know where a moving one is.
-        volumes.retain(|volume| volume.owner.is_none() && volume.fence.is_none());
+        volumes.retain(|volume| volume.task.is_none() && volume.fence.is_none());
         if volumes.len() > NODE_VOLUMES_MAX {
             tracing::warn!(
                 volumes = volumes.len(),
@@ -277,9 +279,7 @@ impl VolumeStore {
             volumes.sort_by_key(|volume| std::cmp::Reverse(volume.created_at));
             volumes.truncate(NODE_VOLUMES_MAX);
         }
-        let may_run = |id| state.users.get(id).is_some_and(|user| user.activity != Activity::Idle);
-        let writers = state.local_writers.iter().filter(|(id, _)| may_run(*id));
-        let written: BTreeSet<_> = writers.flat_map(|(_, names)| names).collect();
+        let written: BTreeSet<_> = state.local_writes.values().flatten().collect();
         let to_node_volume = |volume: &Volume| NodeVolume {
             name: volume.name.clone(),
             slots: vec![],
@@ -406,7 +406,7 @@ impl VolumeStore {
         let _writing = self.shared.begin_write();
         let mut volume = self.shared.lock().find(name)?.clone();
         // A task's anonymous volume has no file for labels. For it, the check always fails.
-        if volume.owner.is_some() {
+        if volume.task.is_some() {
             self.shared.lock().check_unused(&volume)?;
         }
         volume.labels.retain(|label, _| !removed.contains(label));
@@ -415,71 +415,6 @@ impl VolumeStore {
         let mut state = self.shared.lock();
         state.volumes.insert(name.to_owned(), volume.clone());
         Ok(self.shared.summary(&state, &volume))
-    }
-
-    /// Removes those of the volumes that are unused and have their files in this store. Returns
-    /// their names, and the number of bytes that became free.
-    ///
-    /// Volumes of plugins and those with options stay, as in Docker: other machines may use their
-    /// data.
-    pub async fn prune(&self, names: Vec<String>) -> Result<(Vec<String>, u64), Error> {
-        let mut removed = vec![];
-        let mut reclaimed_bytes = 0;
-        for name in names {
-            let store = self.clone();
-            let volume_name = name.clone();
-            // Only existing volumes without a fence, whose files are in this store, have a size.
-            let measuring = blocking(move || {
-                let found = store.get(&volume_name).ok()?.volume;
-                found.check_unfenced().ok()?;
-                store.size(&found)
-            });
-            let Some(size) = measuring.await else { continue };
-            match self.remove(&name).await {
-                Ok(()) => {
-                    removed.push(name);
-                    reclaimed_bytes += size;
-                }
-                // A task uses it now, or another request has removed it.
-                Err(Error::InUse { .. } | Error::Busy { .. } | Error::Unknown(_)) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        let event = Event::local(Timestamp::now(), EventKind::Volume, "prune", "");
-        self.events.report(event.with("reclaimed", reclaimed_bytes));
-        Ok((removed, reclaimed_bytes))
-    }
-
-    /// Removes a volume with its data.
-    ///
-    /// # Errors
-    /// If there is none with this name, a task uses it, or it cannot be removed.
-    pub async fn remove(&self, name: &str) -> Result<(), Error> {
-        let (volume, removal) = {
-            let mut state = self.shared.lock();
-            let volume = state.find(name)?.clone();
-            state.check_unused(&volume)?;
-            state.check_not_moving(&volume)?;
-            let removal = Reservation::new(&self.shared, &mut state, name, Purpose::Removal)?;
-            (volume, removal)
-        };
-        if volume.is_of_plugin() {
-            self.shared.finish_unmounts(|unmounted, _task| unmounted == name).await;
-            let plugins = &self.shared.plugins;
-            let remove = || plugins.remove(&volume.driver, name);
-            plugins.call_or_recreate(&volume, remove).await?;
-        }
-        let store = self.clone();
-        blocking(move || {
-            let shared = &removal.shared; // The closure owns the reservation until the end.
-            let _writing = shared.begin_write();
-            shared.directory.remove(&volume)?;
-            shared.lock().forget(&volume);
-            shared.notify();
-            store.report("destroy", &volume);
-            Ok(())
-        })
-        .await
     }
 }
 

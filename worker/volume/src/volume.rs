@@ -5,9 +5,11 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use types::volume::{DriverConfig, LOCAL_DRIVER, is_valid_volume_name, plugin_name};
+use types::volume_owner::Ownership;
 use types::{FormatVersion, Labels, TaskId, Timestamp};
 
 use crate::Error;
+use crate::owners::OwnerRecord;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewVolume {
@@ -54,10 +56,13 @@ pub struct Volume {
     pub(crate) mounted_for: BTreeSet<TaskId>,
     /// The task with which an anonymous volume is removed. The path of the volume contains it.
     #[serde(skip)]
-    pub(crate) owner: Option<TaskId>,
+    pub(crate) task: Option<TaskId>,
     /// Set during a move. The fence has its own file, which survives damage to `volume.json`.
     #[serde(skip)]
     pub(crate) fence: Option<Fence>,
+    /// It has its own file too, which earlier releases leave alone.
+    #[serde(skip)]
+    pub(crate) owners: OwnerRecord,
 }
 
 /// While a volume moves between nodes, both have a copy. A fence forbids containers to use a copy
@@ -82,9 +87,24 @@ impl Volume {
             is_shared: false,
             imported_at: None,
             mounted_for: BTreeSet::new(),
-            owner: None,
+            task: None,
             fence: None,
+            owners: OwnerRecord::NONE,
         }
+    }
+
+    pub fn ownership(&self) -> &Ownership {
+        &self.owners.ownership
+    }
+
+    /// Whether it may have the data of a service, so that only a removal by name deletes it.
+    pub fn is_kept(&self) -> bool {
+        self.ownership().keeps(&self.labels)
+    }
+
+    /// Whose data it has, such as `service shop_db`.
+    pub fn holder(&self) -> Option<String> {
+        self.ownership().holder(&self.labels)
     }
 
     /// Whether this volume satisfies a request for `driver`. The default driver matches any volume,

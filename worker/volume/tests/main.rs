@@ -5,4 +5,5 @@
 
 mod archives;
 mod moves;
+mod owners;
 mod store;

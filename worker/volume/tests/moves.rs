@@ -111,6 +111,7 @@ async fn switch_leaves_the_last_write_on_the_target_and_an_old_copy() {
         open(dir.path()).settle_move(MOVE_ID, &moved_names(), MovePhase::Switched).unwrap();
     }
     let [source, target] = dirs.each_ref().map(|dir| open(dir.path()));
+    assert!(target.get("db").unwrap().volume.is_kept(), "no leader has listed its owners yet");
     attach(&target, NEXT_TASK).await.unwrap();
     assert_eq!(std::fs::read(rows_file(&target, "db")).unwrap(), b"final");
     assert!(source.get("db").is_err());
@@ -170,17 +171,17 @@ async fn managers_learn_of_a_local_writer_until_it_stops() {
     let container = TaskId::from_number(FIRST_TASK);
     let is_reported = || source.describe().iter().any(|volume| volume.has_local_writer);
     assert!(!is_reported());
-    source.mark_local(container, moved_names());
+    source.set_local_writes(container, moved_names());
     assert!(is_reported());
     let changes = source.watch();
-    source.unmount(container);
+    source.set_local_writes(container, BTreeSet::new());
     assert!(changes.has_changed().unwrap() && !is_reported());
 }
 
 #[tokio::test]
 async fn volume_of_a_local_container_stays() {
     let (_dirs, [source, _]) = nodes().await;
-    source.mark_local(TaskId::from_number(FIRST_TASK), BTreeSet::new());
+    source.mark_local(TaskId::from_number(FIRST_TASK));
     let refused = source.begin_send(MOVE_ID, &moved_names());
     assert!(matches!(refused, Err(Error::InUse { .. })), "{refused:?}");
 }

@@ -15,7 +15,7 @@ use types::volume::{ANONYMOUS_LABEL, DriverConfig};
 /// The name that requests an anonymous volume.
 const ANONYMOUS: &str = "";
 
-fn open(dir: &Path) -> VolumeStore {
+pub(crate) fn open(dir: &Path) -> VolumeStore {
     let plugins = PluginOptions {
         dir: dir.join("plugins"),
         spec_dirs: vec![dir.join("specs")],
@@ -24,13 +24,13 @@ fn open(dir: &Path) -> VolumeStore {
     VolumeStore::open(&dir.join("volumes"), plugins).unwrap()
 }
 
-fn new_store() -> (tempfile::TempDir, VolumeStore) {
+pub(crate) fn new_store() -> (tempfile::TempDir, VolumeStore) {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     (dir, store)
 }
 
-fn named(name: &str) -> NewVolume {
+pub(crate) fn named(name: &str) -> NewVolume {
     NewVolume { name: name.to_owned(), ..NewVolume::default() }
 }
 

@@ -33,6 +33,9 @@ pub(crate) async fn start(mut request: Request) -> Answer {
     // The keys are only validated: a start attaches no client.
     session::detach_keys(request.query.get("detachKeys"))?;
     let target = Target::of(&request).await?;
+    if let Some(local) = &target.local {
+        crate::compose::check_start(&request, &local.spec)?;
+    }
     changed_if(target.containers().start(target.local_id()?).await?)
 }
 
@@ -55,6 +58,9 @@ pub(crate) async fn stop(request: Request) -> Answer {
 pub(crate) async fn restart(request: Request) -> Answer {
     let options = stop_options(&request.query)?;
     let target = Target::of(&request).await?;
+    if let Some(local) = &target.local {
+        crate::compose::check_start(&request, &local.spec)?;
+    }
     target.containers().restart(target.local_id()?, options).await?;
     no_content()
 }

@@ -40,6 +40,7 @@ pub(crate) async fn create(mut request: Request) -> Answer {
         }
     }
     crate::networks::resolve_keys(&request, &mut spec.networks)?;
+    crate::compose::check_container(&request, &spec)?;
     let containers = &api.machine.containers;
     let created = containers.create(request.query.get("name"), spec).await?;
     let warnings = [refused::discard_warnings(&body, "HostConfig."), created.warnings].concat();

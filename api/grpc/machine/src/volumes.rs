@@ -6,6 +6,7 @@ use proto::daemon as wire;
 use proto::daemon::volumes_server::Volumes as Rpc;
 use proto::rpc::{Responses, Streaming};
 use types::volume::DriverConfig;
+use types::volume_owner::Ownership;
 use worker_api::volumes::{NewVolume, VolumeSummary, Volumes};
 
 use crate::service::{Reply, service};
@@ -98,8 +99,8 @@ async fn remove(
     api: &Volumes,
     request: wire::RemoveVolumeRequest,
 ) -> Reply<wire::RemoveVolumeResponse> {
-    api.remove(&request.name).await.map_err(status::of)?;
-    Ok(wire::RemoveVolumeResponse {})
+    let warning = api.remove(&request.name).await.map_err(status::of)?;
+    Ok(wire::RemoveVolumeResponse { warnings: Vec::from_iter(warning) })
 }
 
 async fn prune(
@@ -113,6 +114,8 @@ async fn prune(
 fn volume_message(summary: VolumeSummary) -> wire::Volume {
     let VolumeSummary { volume, mountpoint, tasks } = summary;
     wire::Volume {
+        owners: volume.ownership().owners().iter().map(Into::into).collect(),
+        has_unknown_owners: *volume.ownership() == Ownership::Unknown,
         name: volume.name,
         driver: volume.driver,
         options: volume.options,

@@ -19,6 +19,7 @@ pub struct Candidate<'a> {
     /// The options of its driver.
     pub options: &'a Labels,
     pub labels: &'a Labels,
+    /// Whether a container uses it, or it is kept for a service.
     pub is_used: bool,
 }
 

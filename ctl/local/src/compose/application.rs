@@ -50,6 +50,15 @@ pub(super) struct Application {
 }
 
 impl Application {
+    /// Fails if one of these services would mount a volume that a service of the swarm owns.
+    pub(super) async fn check_volume_owners(&self, services: &[&Service]) -> Result<(), Error> {
+        let mounts = services.iter().flat_map(|service| {
+            self.project.container(service, 1).spec.task.container.mounts.clone()
+        });
+        let mounted = mounts.map(|mount| mount.source).collect();
+        volumes::check_owners(&self.connection, Some(&self.project), &mounted).await
+    }
+
     pub(super) async fn check_volumes_and_create_networks(&self) -> Result<(), Error> {
         volumes::check_external(&self.connection, &self.project).await?;
         network::create(&self.connection, &self.project).await

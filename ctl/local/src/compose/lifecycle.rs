@@ -84,6 +84,9 @@ impl Start {
         for service in &self.services {
             existing.container(service, None)?;
         }
+        let stopped = existing.containers().filter(|container| !is_running(container));
+        let mounted = stopped.flat_map(|container| container.mounts.clone()).collect();
+        super::volumes::check_owners(&existing.connection, project.as_ref(), &mounted).await?;
         // Without the compose files, the dependencies are unknown, and nothing is awaited.
         let application =
             project.map(|project| Application { connection: existing.connection.clone(), project });

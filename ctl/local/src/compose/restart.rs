@@ -5,7 +5,7 @@ use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
 
 use super::application::Timeout;
-use super::project::{ProjectFlags, is_selected};
+use super::project::{ProjectFlags, is_selected, selected_services};
 use crate::container::ls::is_running;
 
 /// Restart the containers of an application, without changes of its files
@@ -30,6 +30,9 @@ pub(super) struct Restart {
 impl Restart {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
         let application = flags.open_without_secrets(host, &self.services).await?;
+        let with_dependencies = false;
+        let selected = selected_services(&application.project, &self.services, with_dependencies);
+        application.check_volume_owners(&selected).await?;
         let mut restarted: Vec<&str> = vec![];
         for service in application.project.start_order() {
             let mut containers = application.containers_of(&service.name).await?;

@@ -141,6 +141,7 @@ impl Run {
         self.set_process(&mut container, has_terminal)?;
         let with_dependencies = !self.no_deps;
         let needed_services = selected_services(project, &services, with_dependencies);
+        application.check_volume_owners(&needed_services).await?;
         if !self.no_build {
             let is_quiet = self.quiet || self.quiet_build;
             application.build_images(&needed_services, self.build, is_quiet).await?;

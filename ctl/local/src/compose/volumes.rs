@@ -37,6 +37,30 @@ pub(super) async fn check_external(
     Ok(())
 }
 
+/// Refuses to mount the volume of a service, unless the files declare it as external. In the
+/// directory of a stack, a project derives the same names as the stack.
+pub(super) async fn check_owners(
+    connection: &Connection,
+    project: Option<&Project>,
+    mounted: &BTreeSet<String>,
+) -> Result<(), Error> {
+    let declared = project.map(Project::local_volumes).unwrap_or_default();
+    let mut errors = vec![];
+    for volume in list(connection).await? {
+        let name = &volume.name;
+        if mounted.contains(name)
+            && !declared.iter().any(|(other, is_external)| other == name && *is_external)
+            && let Some(holder) = volume.ownership().holder(&volume.labels)
+        {
+            errors.push(Error::Failed(format!(
+                "volume {name} belongs to {holder}: use `swarmctl stack deploy` to update a stack, \
+                 --project-name for separate data, or `external: true` to mount it on purpose"
+            )));
+        }
+    }
+    Error::join(errors)
+}
+
 /// Gives a new container the anonymous volumes of the container that it replaces, at each path
 /// where it would otherwise get a new, empty volume.
 pub(super) async fn inherit(
@@ -97,7 +121,8 @@ fn is_anonymous(volume: &Volume) -> bool {
 
 /// Removes the volumes that a project has created and that its enabled services use, or all of its
 /// volumes if its files cannot be read (`project` is `None`). Also removes the anonymous volumes of
-/// removed containers. A volume stays if a remaining container or another service uses it.
+/// removed containers. A volume stays if a remaining container or another service uses it, or if
+/// a service of the swarm owns it.
 pub(super) async fn remove(
     connection: &Connection,
     project_name: &str,
@@ -123,6 +148,10 @@ pub(super) async fn remove(
             None => is_own && project.is_none(),
         };
         if !should_remove {
+            continue;
+        }
+        if let Some(reason) = crate::volume::reason_to_keep(&volume) {
+            output::note(format_args!("Volume {} remains: {reason}", volume.name));
             continue;
         }
         let is_user = |container: &&Container| container.mounts.contains(&volume.name);

@@ -215,6 +215,7 @@ impl<'a> Watcher<'a> {
         interrupts: &mut Interrupts,
     ) -> Result<(), Error> {
         let application = self.application;
+        application.check_volume_owners(services).await?;
         let requires_sources = false;
         interrupts
             .cancellable(application.build_images(services, requires_sources, self.is_quiet))

@@ -16,9 +16,10 @@ use super::prunable_names;
   swarmctl volume prune
   swarmctl volume prune --all --filter label=team=shop
 
-Volumes of plugins and those with options, such as NFS, are kept: use `swarmctl volume rm`.")]
+Volumes of services are kept, also without tasks. So are volumes of plugins and those with options,
+such as NFS. To remove them, use `swarmctl volume rm`.")]
 pub struct Prune {
-    /// Remove all volumes that no task uses, not just those that were created without a name
+    /// Remove all unused volumes, not just those that were created without a name
     #[arg(short, long)]
     all: bool,
     #[command(flatten)]
@@ -32,9 +33,9 @@ impl Prune {
         let value_for_all = true;
         let all = selects_all(self.all, &filters, "all", value_for_all)?;
         let warning = if all {
-            "This will remove all local volumes that no task on the node uses, with their data."
+            "This will remove all local volumes that no container or service uses, with their data."
         } else {
-            "This will remove all local volumes without a name that no task on the node uses."
+            "This will remove all local volumes without a name that no container or service uses."
         };
         if !self.flags.confirm(warning)? {
             return Ok(());

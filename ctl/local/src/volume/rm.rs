@@ -27,7 +27,12 @@ impl Rm {
         for name in self.volumes {
             let request = RemoveVolumeRequest { name: name.clone() };
             match volumes.remove(request).await {
-                Ok(_) => output::line(name)?,
+                Ok(removed) => {
+                    for warning in removed.warnings {
+                        output::note(format_args!("warning: {warning}"));
+                    }
+                    output::line(name)?;
+                }
                 Err(status) if self.force && status.code() == tonic::Code::NotFound => {}
                 Err(status) => errors.push(status.into()),
             }

@@ -87,8 +87,9 @@ impl Objects {
             containers.iter().map(|container| container.size_bytes).sum()
         };
         let active_images = image_list.images.iter().filter(|image| image.in_use).count();
-        let (used, unused): (Vec<_>, Vec<_>) =
-            volumes.iter().partition(|volume| !volume.tasks.is_empty());
+        let (used, unused): (Vec<_>, Vec<_>) = volumes.iter().partition(|volume| {
+            !volume.tasks.is_empty() || volume.ownership().keeps(&volume.labels)
+        });
         let volume_bytes = |volumes: &[&Volume]| -> u64 {
             volumes.iter().filter_map(|volume| volume.size_bytes).sum()
         };

@@ -177,6 +177,7 @@ impl Unused {
             let is_free = volume.tasks.iter().all(|name| stopped_names.contains(name.as_str()));
             command.volumes
                 && is_free
+                && !volume.ownership().keeps(&volume.labels)
                 && filter_properties(volume).is_prunable(command.includes_named_volumes())
         };
         let images = objects.images.iter().filter(is_unused_image);
@@ -283,9 +284,10 @@ mod tests {
             ..Volume::default()
         };
         // "1a" is only used by the stopped container, "2b" also by the running one. Volumes of
-        // plugins, such as "shared", are never pruned.
+        // plugins, such as "shared", are never pruned, and neither are those of services.
         let volumes = vec![
             Volume { labels: [].into(), ..anonymous("data", &[]) },
+            Volume { owners: vec![objects::NodeVolumeOwner::default()], ..anonymous("db", &[]) },
             anonymous("1a", &["job"]),
             anonymous("2b", &["job", "web"]),
             Volume { driver: "plugin".to_owned(), ..anonymous("shared", &[]) },

@@ -1,6 +1,7 @@
 //! Tasks keep their data in volumes and return to the node that has it.
 
 mod moves;
+mod owners;
 mod slow;
 
 use anyhow::{Context as _, ensure};

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use background::blocking;
 use executor::Error;
 use runtime::Container;
-use types::TaskId;
+use types::volume::allows_many_writers;
+use types::volume_owner::VolumeOwner;
+use types::{Task, TaskId};
+use volume::{VolumeRequest, VolumeStore};
 
 use super::{Preparation, Resource};
 use crate::shared::Shared;
@@ -20,7 +23,7 @@ impl Resource for Volumes {
             return Ok(());
         }
         // The stored record lists the named volumes for a restarted daemon. Anonymous ones have an
-        // empty name, and the volume store knows their owner.
+        // empty name, and the volume store knows their task.
         let names = requests.iter().map(|request| request.name.clone());
         preparation.record.volumes = names.filter(|name| !name.is_empty()).collect();
         // The task gives up its turn (one of the few permits to create a container) while it waits:
@@ -32,6 +35,9 @@ impl Resource for Volumes {
         let attaching = shared.volumes.attach(task, &task_name, requests);
         let attached =
             preparation.unless_stopped(attaching).await?.map_err(|error| volume_error(&error))?;
+        if !preparation.task.is_local() {
+            add_owner(&shared.volumes, &preparation.task, requests).await;
+        }
         preparation.plan.spec.volumes.extend(attached);
         for request in &preparation.plan.volumes {
             let event = shared
@@ -67,6 +73,20 @@ impl Resource for Volumes {
         let store = shared.volumes.clone();
         let released = blocking(move || store.release(task)).await;
         released.map_err(|error| Error::temporary(&error))
+    }
+}
+
+/// Records the service of a task as an owner of the named volumes, before the task writes to them.
+async fn add_owner(store: &VolumeStore, task: &Task, requests: &[VolumeRequest]) {
+    for request in requests.iter().filter(|request| !request.name.is_empty()) {
+        let owner = VolumeOwner {
+            service: task.service_name.to_string(),
+            slots: [task.slot].into(),
+            allows_many_writers: allows_many_writers(&request.options.labels),
+        };
+        let store = store.clone();
+        let name = request.name.clone();
+        blocking(move || store.add_owner(&name, &owner)).await;
     }
 }
 

@@ -75,6 +75,7 @@ impl Directory {
         let flags = if exists { RenameFlags::EXCHANGE } else { RenameFlags::empty() };
         let commit = || -> io::Result<()> {
             files::replace(&dir.join(METADATA), &serde_json::to_vec(volume)?)?;
+            super::owners::write(&dir, &volume.owners)?;
             Ok(rustix::fs::renameat_with(CWD, &dir, CWD, &volume_dir, flags)?)
         };
         commit().map_err(failed_to("create", &volume_dir))

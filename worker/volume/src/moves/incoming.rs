@@ -17,6 +17,7 @@ use types::{Labels, Timestamp};
 use super::writeback::{self, Writeback};
 use super::{CAUGHT_UP, Header, LAST_PASS, PASS, SYNC};
 use crate::Error;
+use crate::owners::OwnerRecord;
 use crate::reservation::{Purpose, Reservation};
 use crate::store::VolumeStore;
 use crate::volume::{Fence, NewVolume, Volume};
@@ -170,7 +171,9 @@ impl Incoming {
         let new = NewVolume { name: name.to_owned(), labels, ..NewVolume::default() };
         new.check()?;
         let fence = Fence { id: self.id, is_incoming: true };
-        let volume = Volume { fence: Some(fence), imported_at, ..Volume::new(new) };
+        // The owners are unknown until the leader lists them.
+        let owners = OwnerRecord::default();
+        let volume = Volume { fence: Some(fence), imported_at, owners, ..Volume::new(new) };
         let _writing = shared.begin_write();
         // A `volume create` that began before the reservation can have finished since.
         if shared.lock().volumes.contains_key(name) {

@@ -1,0 +1,116 @@
+//! The owners of a volume as its node knows them, and what they protect it from.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::stack::STACK_LABEL;
+use crate::volume::{ANONYMOUS_LABEL, allows_many_writers};
+use crate::{Labels, Timestamp};
+
+/// The number of services that a sentence names.
+const NAMES_MAX: usize = 3;
+
+/// A service that mounts a volume, whether or not it has a task.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeOwner {
+    /// The name of the service.
+    pub service: String,
+    /// The slots that use this copy of the volume, or wait for it.
+    pub slots: BTreeSet<u64>,
+    /// Whether the service's mount marks the volume as meant for several writers.
+    pub allows_many_writers: bool,
+}
+
+/// The leader's statement about the volumes of one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OwnerList {
+    /// The swarm's last recovery, which can set the `version` back.
+    pub recovered_at: Timestamp,
+    /// The store index of the leader's state.
+    pub version: u64,
+    /// The owners by the name of the volume. The list says nothing about a volume that it lacks.
+    pub volumes: BTreeMap<String, Vec<VolumeOwner>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Ownership {
+    /// No leader has named the owners since an earlier release, a move or a restore has created the
+    /// volume, or the node has lost their record.
+    #[default]
+    Unknown,
+    Known(Vec<VolumeOwner>),
+}
+
+impl Ownership {
+    /// No service owns the volume.
+    pub const NONE: Self = Self::Known(Vec::new());
+
+    /// The owners, as far as they are known.
+    pub fn owners(&self) -> &[VolumeOwner] {
+        match self {
+            Self::Unknown => &[],
+            Self::Known(owners) => owners,
+        }
+    }
+
+    /// Whether a volume with these labels survives all removals that do not name it.
+    pub fn keeps(&self, labels: &Labels) -> bool {
+        match self {
+            // Only local containers and users create volumes with this label.
+            Self::Unknown => !labels.contains_key(ANONYMOUS_LABEL),
+            Self::Known(owners) => !owners.is_empty(),
+        }
+    }
+
+    /// Whose data a volume with these labels has, such as `service shop_db`. While the owners are
+    /// unknown, the stack that has created the volume stands for them.
+    pub fn holder(&self, labels: &Labels) -> Option<String> {
+        let Self::Known(owners) = self else {
+            return labels.get(STACK_LABEL).map(|stack| format!("stack {stack}"));
+        };
+        let first: Vec<&str> = owners.iter().take(NAMES_MAX).map(|owner| &*owner.service).collect();
+        let names = first.join(", ");
+        match owners.len() {
+            0 => None,
+            1 => Some(format!("service {names}")),
+            2..=NAMES_MAX => Some(format!("services {names}")),
+            count => Some(format!("services {names} and {} more", count - NAMES_MAX)),
+        }
+    }
+
+    /// Whether the labels of the volume, or all of its owners, expect other writers.
+    pub fn allows_many_writers(&self, labels: &Labels) -> bool {
+        let owners = self.owners();
+        allows_many_writers(labels)
+            || (!owners.is_empty() && owners.iter().all(|owner| owner.allows_many_writers))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn owned_by(services: &[&str]) -> Ownership {
+        let owner = |name: &&str| VolumeOwner { service: (*name).into(), ..VolumeOwner::default() };
+        Ownership::Known(services.iter().map(owner).collect())
+    }
+
+    #[test]
+    fn volumes_with_owners_or_unknown_owners_are_kept() {
+        for (ownership, label, is_kept, holder) in [
+            (Ownership::NONE, STACK_LABEL, false, None),
+            (Ownership::Unknown, "team", true, None),
+            (Ownership::Unknown, STACK_LABEL, true, Some("stack shop")),
+            (Ownership::Unknown, ANONYMOUS_LABEL, false, None),
+            (owned_by(&["db"]), ANONYMOUS_LABEL, true, Some("service db")),
+            (owned_by(&["a", "b"]), "team", true, Some("services a, b")),
+            (owned_by(&["a", "b", "c", "d"]), "team", true, Some("services a, b, c and 1 more")),
+        ] {
+            let labels = [(label.to_owned(), "shop".to_owned())].into();
+            assert_eq!(ownership.keeps(&labels), is_kept, "{ownership:?} {label}");
+            assert_eq!(ownership.holder(&labels).as_deref(), holder);
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! The services that own the volumes of this node. Each volume has a record on disk, so that its
+//! data is protected while no task uses it and no manager answers.
+//!
+//! ```text
+//! event                                           ownership afterward
+//! a user or a container creates the volume        no owners
+//! it arrives by a move or a restore               unknown
+//! its record is missing or damaged                unknown
+//! a task mounts it                                the task's service is added
+//! the leader lists it                             as listed, unless the list is older than the record
+//! the node is in no swarm                         no owners
+//! ```
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use types::volume_owner::{OwnerList, Ownership, VolumeOwner};
+use types::{TaskId, Timestamp};
+
+use crate::VolumeStore;
+use crate::volume::Volume;
+
+/// The content of `owners.json`. In the default, the owners are unknown.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct OwnerRecord {
+    pub(crate) ownership: Ownership,
+    /// The state in which the leader has named these owners. `None` if no leader has named any.
+    listed_in: Option<Revision>,
+}
+
+/// A state of the managers. A later state is greater.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Revision {
+    recovered_at: Timestamp,
+    version: u64,
+}
+
+impl OwnerRecord {
+    pub(crate) const NONE: Self = Self { ownership: Ownership::NONE, listed_in: None };
+
+    /// The record after a leader has listed the owners; `None` if it stays.
+    fn after_listing(&self, owners: &[VolumeOwner], revision: Revision) -> Option<Self> {
+        // Managers that run on an old copy of their state lack services that no one has removed.
+        let is_outdated = self.listed_in.is_some_and(|known| revision < known);
+        let is_same = self.listed_in.is_some() && self.ownership.owners() == owners;
+        (!is_outdated && !is_same).then(|| Self {
+            ownership: Ownership::Known(owners.to_vec()),
+            listed_in: (!owners.is_empty()).then_some(revision),
+        })
+    }
+}
+
+impl VolumeStore {
+    /// Adopts the owners that the leader has listed. Blocks.
+    pub fn set_owners(&self, list: &OwnerList) {
+        let revision = Revision { recovered_at: list.recovered_at, version: list.version };
+        for (name, owners) in &list.volumes {
+            self.change_owners(name, |record| record.after_listing(owners, revision));
+        }
+    }
+
+    /// Adds the service of a task that mounts a volume. The leader's list may come later, or never
+    /// if the leader is of an earlier release. Blocks.
+    pub fn add_owner(&self, name: &str, owner: &VolumeOwner) {
+        let has_changed = self.change_owners(name, |record| {
+            let known = record.ownership.owners();
+            known.iter().all(|other| other.service != owner.service).then(|| OwnerRecord {
+                ownership: Ownership::Known(known.iter().chain([owner]).cloned().collect()),
+                listed_in: record.listed_in,
+            })
+        });
+        if has_changed {
+            // The service may already be removed, so the latest list has to be applied again.
+            self.shared.notify();
+        }
+    }
+
+    /// Ends all ownership, because the node is in no swarm. Blocks.
+    pub fn clear_owners(&self) {
+        let names: Vec<String> = self.shared.lock().volumes.keys().cloned().collect();
+        for name in names {
+            self.change_owners(&name, |_record| Some(OwnerRecord::NONE));
+        }
+    }
+
+    /// Sets the volumes to which a local container writes: none, once it has ended.
+    pub fn set_local_writes(&self, container: TaskId, names: BTreeSet<String>) {
+        let mut state = self.shared.lock();
+        if !names.is_empty() {
+            state.local_writes.insert(container, names);
+        } else if state.local_writes.remove(&container).is_none() {
+            return;
+        }
+        drop(state);
+        self.shared.notify();
+    }
+
+    /// Replaces the record of a volume, if this node has the volume. Returns whether it has changed.
+    fn change_owners(
+        &self,
+        name: &str,
+        change: impl FnOnce(&OwnerRecord) -> Option<OwnerRecord>,
+    ) -> bool {
+        let _writing = self.shared.begin_write();
+        let mut state = self.shared.lock();
+        let Some(Volume { task: None, owners, .. }) = state.volumes.get_mut(name) else {
+            return false;
+        };
+        let Some(record) = change(owners).filter(|record| record != owners) else { return false };
+        owners.clone_from(&record);
+        drop(state);
+        if let Err(error) = self.shared.directory.save_owners(name, &record) {
+            tracing::warn!(volume = name, %error, "failed to record the owners of a volume");
+        }
+        true
+    }
+}

@@ -1,0 +1,118 @@
+//! Removes volumes. Only a request that names a volume removes the data of a service.
+
+use std::time::Duration;
+
+use background::blocking;
+use types::{Event, EventKind, Timestamp};
+
+use super::{Activity, State, VolumeStore};
+use crate::reservation::{Purpose, Reservation};
+use crate::{Error, Volume};
+
+/// How long a removal waits for the node to delete the containers of tasks that have ended.
+const RELEASE_WAIT_MAX: Duration = Duration::from_secs(5);
+const RELEASE_POLL: Duration = Duration::from_millis(20);
+
+impl State {
+    /// Whether a volume has users, but only tasks that are not known to run.
+    fn has_only_ended_tasks(&self, name: &str) -> bool {
+        let mut users = self.users_of(name).peekable();
+        users.peek().is_some()
+            && users.all(|user| !user.is_local && user.activity != Activity::Active)
+    }
+}
+
+impl VolumeStore {
+    /// Removes those of the volumes that have no user, no owner, and their files in this store.
+    /// Returns their names, and the number of bytes that became free.
+    ///
+    /// Volumes of plugins and those with options stay, as in Docker: other machines may use their
+    /// data.
+    pub async fn prune(&self, names: Vec<String>) -> Result<(Vec<String>, u64), Error> {
+        let mut removed = vec![];
+        let mut reclaimed_bytes = 0;
+        for name in names {
+            let store = self.clone();
+            let volume_name = name.clone();
+            // Only existing volumes without a fence, whose files are in this store, have a size.
+            let measuring = blocking(move || {
+                let found = store.get(&volume_name).ok()?.volume;
+                found.check_unfenced().ok()?;
+                store.size(&found)
+            });
+            let Some(size) = measuring.await else { continue };
+            match self.remove_unowned(&name).await {
+                Ok(()) => {
+                    removed.push(name);
+                    reclaimed_bytes += size;
+                }
+                // A task or a service needs it, or another request has removed it.
+                Err(
+                    Error::InUse { .. } | Error::Kept(_) | Error::Busy { .. } | Error::Unknown(_),
+                ) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let event = Event::local(Timestamp::now(), EventKind::Volume, "prune", "");
+        self.events.report(event.with("reclaimed", reclaimed_bytes));
+        Ok((removed, reclaimed_bytes))
+    }
+
+    /// Waits briefly while only ended tasks use a volume. A command that scales their service to 0
+    /// returns when they have ended, which is just before the node releases their volumes.
+    pub async fn wait_for_release(&self, name: &str) {
+        let is_awaited = || self.shared.lock().has_only_ended_tasks(name);
+        let deadline = tokio::time::Instant::now() + RELEASE_WAIT_MAX;
+        while is_awaited() && tokio::time::Instant::now() < deadline {
+            tokio::time::sleep(RELEASE_POLL).await;
+        }
+    }
+
+    /// Removes a volume that the user has not named, unless it may have the data of a service.
+    pub async fn remove_unowned(&self, name: &str) -> Result<(), Error> {
+        self.remove_unless(name, Volume::is_kept).await.map(drop)
+    }
+
+    /// Removes a volume with its data, also if a service owns it. Returns the removed volume.
+    ///
+    /// # Errors
+    /// If there is none with this name, a task uses it, or it cannot be removed.
+    pub async fn remove(&self, name: &str) -> Result<Volume, Error> {
+        self.remove_unless(name, |_volume| false).await
+    }
+
+    async fn remove_unless(
+        &self,
+        name: &str,
+        is_kept: fn(&Volume) -> bool,
+    ) -> Result<Volume, Error> {
+        let (volume, removal) = {
+            let mut state = self.shared.lock();
+            let volume = state.find(name)?.clone();
+            state.check_unused(&volume)?;
+            state.check_not_moving(&volume)?;
+            if is_kept(&volume) {
+                return Err(Error::Kept(volume.name));
+            }
+            let removal = Reservation::new(&self.shared, &mut state, name, Purpose::Removal)?;
+            (volume, removal)
+        };
+        if volume.is_of_plugin() {
+            self.shared.finish_unmounts(|unmounted, _task| unmounted == name).await;
+            let plugins = &self.shared.plugins;
+            let remove = || plugins.remove(&volume.driver, name);
+            plugins.call_or_recreate(&volume, remove).await?;
+        }
+        let store = self.clone();
+        blocking(move || {
+            let shared = &removal.shared; // The closure owns the reservation until the end.
+            let _writing = shared.begin_write();
+            shared.directory.remove(&volume)?;
+            shared.lock().forget(&volume);
+            shared.notify();
+            store.report("destroy", &volume);
+            Ok(volume)
+        })
+        .await
+    }
+}

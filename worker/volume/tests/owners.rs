@@ -1,0 +1,82 @@
+//! The owners of volumes: what a prune keeps, also after a restart without managers.
+
+use swarm_volume::IfNotEmpty;
+use types::Timestamp;
+use types::volume_owner::{OwnerList, VolumeOwner};
+
+use crate::store::{named, new_store, open};
+
+#[derive(Clone, Copy)]
+enum Event {
+    /// A leader lists an owner, or none. The numbers are its last recovery and its version.
+    Owned(u64, u64),
+    Unowned(u64, u64),
+    Omitted,
+    Mounted,
+    Imported,
+    /// Earlier releases write no record.
+    RecordRemoved,
+    RecordDamaged,
+    LeftSwarm,
+}
+
+/// Applies an event to the volume `db`, with a daemon of its own.
+fn apply(dir: &std::path::Path, event: Event) {
+    let store = open(dir);
+    let owner = VolumeOwner { service: "db".into(), slots: [1].into(), ..VolumeOwner::default() };
+    let list = |recovery, version, name: &str, owners| {
+        let volumes = [(name.to_owned(), owners)].into();
+        store.set_owners(&OwnerList { recovered_at: Timestamp(recovery), version, volumes });
+    };
+    let record = dir.join("volumes/db/owners.json");
+    match event {
+        Event::Owned(recovery, version) => list(recovery, version, "db", vec![owner]),
+        Event::Unowned(recovery, version) => list(recovery, version, "db", vec![]),
+        Event::Omitted => list(0, 99, "other", vec![]),
+        Event::Mounted => store.add_owner("db", &owner),
+        Event::Imported => {
+            let mut archive = vec![];
+            store.begin_export("db").unwrap().write(None, &mut archive).unwrap();
+            store.begin_import("db", IfNotEmpty::Replace).unwrap().read(&*archive).unwrap();
+        }
+        Event::RecordRemoved => std::fs::remove_file(record).unwrap(),
+        Event::RecordDamaged => std::fs::write(record, "{").unwrap(),
+        Event::LeftSwarm => store.clear_owners(),
+    }
+}
+
+#[tokio::test]
+async fn prune_keeps_volumes_that_a_service_may_own() {
+    use Event::{
+        Imported, LeftSwarm, Mounted, Omitted, Owned, RecordDamaged, RecordRemoved, Unowned,
+    };
+    for (name, events, is_kept) in [
+        ("created by a user", &[][..], false),
+        ("owned", &[Owned(0, 5)], true),
+        ("service removed", &[Owned(0, 5), Unowned(0, 6)], false),
+        ("not in the list", &[Owned(0, 5), Omitted], true),
+        ("managers with an old state", &[Mounted, Owned(0, 5), Unowned(0, 4)], true),
+        ("managers restored without the service", &[Owned(0, 5), Unowned(1, 2)], false),
+        ("managers from before a recovery", &[Owned(1, 2), Unowned(0, 9)], true),
+        ("leader of an earlier release", &[Mounted], true),
+        ("then a new leader", &[Mounted, Unowned(0, 5)], false),
+        ("replaced by an import", &[Owned(0, 5), Imported], true),
+        ("imported without an owner", &[Imported], false),
+        ("from an earlier release", &[RecordRemoved], true),
+        ("then listed", &[RecordRemoved, Unowned(0, 5)], false),
+        ("or in no swarm", &[RecordRemoved, LeftSwarm], false),
+        ("damaged record", &[RecordDamaged], true),
+        ("swarm left", &[Owned(0, 5), LeftSwarm], false),
+        ("another swarm", &[Owned(3, 5), LeftSwarm, Owned(0, 1)], true),
+    ] {
+        let (dir, store) = new_store();
+        store.create(named("db")).await.unwrap();
+        for event in events {
+            apply(dir.path(), *event);
+        }
+        let restarted = open(dir.path());
+        let (removed, _bytes) = restarted.prune(vec!["db".to_owned()]).await.unwrap();
+        assert_eq!(removed.is_empty(), is_kept, "{name}");
+        assert_eq!(restarted.remove("db").await.is_ok(), is_kept, "{name}: removal by name");
+    }
+}

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
+use crate::incremental::Incremental;
 use crate::lints::{CLIPPY, Lints, RUST_VERSION};
 
 /// The packages with the programs that the demo, the tests and the benchmarks run.
@@ -135,6 +136,7 @@ pub(crate) fn debug_build(subcommand: &str) -> Command {
     let mut command = cargo_with_progress(subcommand);
     if let Some(lints) = Lints::of_installed_clippy() {
         lints.apply(command.env(WRAPPER_VAR, CLIPPY));
+        Incremental::Rebuilds.apply(&mut command);
     }
     command
 }
@@ -146,7 +148,7 @@ fn announce(message: &str, processor_seconds: usize) {
     if !was_built {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let minutes = (processor_seconds / cores).div_ceil(60);
-        eprint!(": about {minutes} min on {cores} cores the first time, seconds after a change");
+        eprint!(": about {minutes} min on {cores} cores the first time");
     }
     eprintln!();
 }

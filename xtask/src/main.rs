@@ -17,6 +17,7 @@ mod docs;
 mod features;
 mod fuzz;
 mod guarantees;
+mod incremental;
 mod lints;
 mod macos;
 mod packages;

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 
 use crate::build::{self, Executable};
+use crate::incremental::Incremental;
 
 /// The package with which tests run the programs.
 const HARNESS_PACKAGE: &str = "swarm-harness";
@@ -73,6 +74,7 @@ impl<'a> Selection<'a> {
             let package = &targets[0].package;
             eprintln!("Building the tests of {package}");
             let mut command = build::debug_build("test");
+            Incremental::Always.apply(&mut command);
             command.args(["--no-run", "-p", package]);
             command.args(targets.iter().flat_map(|target| &target.cargo_args));
             built.extend(build::executables(&mut command)?);

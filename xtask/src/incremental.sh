@@ -1,0 +1,23 @@
+#!/bin/sh
+# Runs the compiler for cargo, and adds incremental compilation. `incremental.rs` explains when.
+#
+# For a crate of the workspace, the arguments are like these:
+#   clippy-driver rustc --crate-name store -C extra-filename=-1a2b --out-dir target/debug/deps
+[ "$1" = clippy-driver ] || exec "$@"
+
+previous='' name='' suffix='' directory=''
+for argument; do
+    case "$previous $argument" in
+        '--crate-name '*) name=$argument ;;
+        '-C extra-filename='*) suffix=${argument#*=} ;;
+        '--out-dir '*) directory=$argument ;;
+    esac
+    previous=$argument
+done
+# Cargo also runs the compiler to read its version.
+[ -n "$directory" ] || exec "$@"
+
+if [ "$SWARM_INCREMENTAL" = always ] || [ -e "$directory/$name$suffix.d" ]; then
+    exec "$@" -C "incremental=$directory/../incremental"
+fi
+exec "$@"

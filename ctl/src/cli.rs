@@ -7,7 +7,7 @@ mod groups;
 pub(crate) mod hints;
 pub(crate) mod names;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, Parser, Subcommand};
 use ctl_client::connection::connect::Host;
 use ctl_client::connection::context::{ContextStore, DEFAULT as DEFAULT_CONTEXT};
 use ctl_client::connection::daemon_address::HOST_DEFAULT;
@@ -211,15 +211,11 @@ pub(crate) enum Command {
 
 impl Cli {
     pub(crate) async fn run(self) -> Result<(), Error> {
-        let target = self.target()?;
+        let target = self.selection().target()?;
         // Context commands must work even if the current context is damaged.
-        let is_context_command = matches!(self.command, Command::Context { .. });
-        let selected_host = match &target {
-            Target::Host(address) if !is_context_command => Host::at_address(address.clone()),
-            Target::Context(name) if !is_context_command && name != DEFAULT_CONTEXT => {
-                Host::context(ContextStore::of_user()?.read(name)?)
-            }
-            Target::Host(_) | Target::Context(_) => Host::at_address(HOST_DEFAULT.to_owned()),
+        let selected_host = match self.command {
+            Command::Context { .. } => Host::at_address(HOST_DEFAULT.to_owned()),
+            _ => target.host()?,
         };
         let host = &selected_host.with_stale(self.stale);
         // The large futures are boxed, so that they do not enlarge the future of each command.
@@ -283,6 +279,29 @@ impl Cli {
         }
     }
 
+    pub(crate) fn selection(&self) -> Selection {
+        Selection { host: self.host.clone(), context: self.context.clone() }
+    }
+}
+
+/// The flags that select a daemon or cluster.
+#[derive(Debug, Default)]
+pub(crate) struct Selection {
+    host: Option<String>,
+    context: Option<String>,
+}
+
+impl Selection {
+    /// The flags of a command line that the user is still typing.
+    fn of_partial_line(line: impl Iterator<Item = std::ffi::OsString>) -> Self {
+        let parser = clap::Command::new("swarmctl")
+            .args(Cli::command().get_arguments().cloned())
+            .allow_external_subcommands(true)
+            .ignore_errors(true);
+        let Ok(mut matches) = parser.try_get_matches_from(line) else { return Self::default() };
+        Self { host: matches.remove_one("host"), context: matches.remove_one("context") }
+    }
+
     /// The target of the command. Flags take precedence over environment variables, which take
     /// precedence over the current context.
     fn target(&self) -> Result<Target, Error> {
@@ -316,6 +335,18 @@ enum Target {
     Host(String),
     /// Name of a context.
     Context(String),
+}
+
+impl Target {
+    fn host(&self) -> Result<Host, Error> {
+        Ok(match self {
+            Self::Host(address) => Host::at_address(address.clone()),
+            Self::Context(name) if name == DEFAULT_CONTEXT => {
+                Host::at_address(HOST_DEFAULT.to_owned())
+            }
+            Self::Context(name) => Host::context(ContextStore::of_user()?.read(name)?),
+        })
+    }
 }
 
 #[cfg(test)]

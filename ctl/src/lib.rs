@@ -45,19 +45,22 @@ fn run_swarmctl() -> Result<(), Error> {
     let (command, arguments) = selected_command(&matches);
     let keeps_columns = arguments.try_get_one("no_trunc").is_ok_and(|flag| flag == Some(&true));
     output::table::KEEPS_COLUMNS.store(keeps_columns, Ordering::Relaxed);
-    let result = block_on(async {
+    let selection = cli.selection();
+    block_on(async {
         if let Err(error) = trace::start("swarmctl") {
             output::note(format_args!("warning: this command is not traced: {error}"));
         }
         let span = Span::command(|| command.clone());
         let result = span.run(Box::pin(cli.run())).await;
         trace::finish().await;
-        result
-    });
-    result.map_err(|error| names::with_suggestion(error, &command))
+        match result {
+            Ok(()) => Ok(()),
+            Err(error) => Err(Box::pin(names::with_suggestions(error, &command, &selection)).await),
+        }
+    })
 }
 
-fn block_on(command: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
+fn block_on<T>(command: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     // A single thread is sufficient and starts fast.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -20,6 +20,7 @@ mod node;
 mod route;
 mod service;
 mod stack;
+mod status;
 mod task;
 mod view;
 mod volume_move;

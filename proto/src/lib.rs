@@ -5,7 +5,8 @@
 
 pub mod convert;
 mod fingerprint;
-mod reason;
+pub mod legacy;
+pub mod reason;
 pub mod rpc;
 
 use prost::bytes::Bytes;

@@ -2,9 +2,17 @@
 
 use tonic::Status;
 use tonic::metadata::MetadataValue;
+use types::missing::{Missing, NameKind};
+
+use crate::legacy;
 
 /// Metadata key with the [`Reason`] of an error.
 const REASON_KEY: &str = "swarm-reason";
+/// Metadata keys of a [`Missing`] object. The name is binary, because users can type any text.
+const MISSING_KINDS_KEY: &str = "swarm-missing-kinds";
+const MISSING_NAME_KEY: &str = "swarm-missing-name-bin";
+/// Longer names are not repeated in the metadata, whose size HTTP/2 limits.
+const NAME_BYTES_MAX: usize = 255;
 
 /// The reason for an error whose gRPC code also has other meanings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,13 +26,13 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// The reason in the metadata of a status. `None` if it has none, or an unknown one.
+    /// The reason for a status. `None` if it has none, or an unknown one.
     #[must_use]
     pub fn of(status: &Status) -> Option<Self> {
-        let name = status.metadata().get(REASON_KEY)?.to_str().ok()?;
+        let Some(name) = status.metadata().get(REASON_KEY) else { return legacy::reason(status) };
         [Self::NotManager, Self::NoFile, Self::NoVolume]
             .into_iter()
-            .find(|reason| reason.name() == name)
+            .find(|reason| name == reason.name())
     }
 
     /// Adds this reason to the metadata of a status.
@@ -41,5 +49,45 @@ impl Reason {
             Self::NoFile => "no-file",
             Self::NoVolume => "no-volume",
         }
+    }
+}
+
+/// Adds the object that a request has not found to the metadata of its status.
+#[must_use]
+pub fn with_missing(mut status: Status, missing: &Missing) -> Status {
+    if missing.name.len() <= NAME_BYTES_MAX {
+        let metadata = status.metadata_mut();
+        for kind in &missing.kinds {
+            metadata.append(MISSING_KINDS_KEY, MetadataValue::from_static(kind.as_str()));
+        }
+        metadata.insert_bin(MISSING_NAME_KEY, MetadataValue::from_bytes(missing.name.as_bytes()));
+    }
+    status
+}
+
+/// The object that a request has not found, without kinds that only a later release knows.
+#[must_use]
+pub fn missing(status: &Status) -> Option<Missing> {
+    let metadata = status.metadata();
+    let Some(name) = metadata.get_bin(MISSING_NAME_KEY) else {
+        return legacy::missing(status.message());
+    };
+    let words = metadata.get_all(MISSING_KINDS_KEY).into_iter();
+    Some(Missing {
+        kinds: words.filter_map(|word| NameKind::named(word.to_str().ok()?)).collect(),
+        name: String::from_utf8(name.to_bytes().ok()?.to_vec()).ok()?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_object_needs_no_known_text() {
+        let kinds = vec![NameKind::Service, NameKind::Task];
+        let sent = Missing { kinds, name: "wéb\n 1".to_owned() };
+        let status = with_missing(Status::not_found("secret other not found"), &sent);
+        assert_eq!(missing(&status), Some(sent));
     }
 }

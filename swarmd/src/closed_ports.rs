@@ -1,7 +1,7 @@
 //! Warns a new node if its firewall blocks the other nodes.
 
 use proto::objects;
-use types::host_check::Finding;
+use types::host_check::{Check, Finding};
 use types::network::{DATA_PATH_PORT_DEFAULT, ENCRYPTED_PORT, GOSSIP_PORT, IMAGE_PORT};
 
 /// Placeholder for the addresses of the other nodes in the suggested firewall command.
@@ -42,7 +42,7 @@ pub(crate) async fn warnings(
             let command = firewall.command(&closed, Some(NODES));
             let remedy =
                 format!("run this with their address or subnet in place of {NODES}: {command}");
-            vec![(&Finding::warning("firewall", problem, remedy)).into()]
+            vec![(&Finding::warning(Check::Firewall, problem, remedy)).into()]
         }
         // The check is only advice, so its failure is ignored too.
         _ => vec![],

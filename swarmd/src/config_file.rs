@@ -11,7 +11,7 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
 use serde_json::{Map, Value};
 use syntax::daemon_json::{self, Meaning};
-use types::host_check::Finding;
+use types::host_check::{Check, Finding};
 
 /// The default settings file. Unlike a file that the user names, it may be missing.
 pub const PATH_DEFAULT: &str = "/etc/swarmd/daemon.json";
@@ -79,7 +79,7 @@ impl ConfigFile {
     pub fn warnings(&self, path: &Path) -> Vec<Finding> {
         let warning = |Ignored { key, reason, .. }: &Ignored| {
             let problem = format!("{key:?} in {} has no effect: {reason}", path.display());
-            Finding::warning("settings", problem, "correct or remove it, and restart swarmd")
+            Finding::warning(Check::Settings, problem, "correct or remove it, and restart swarmd")
         };
         let problems = self.ignored.iter().filter(|setting| !setting.is_harmless);
         problems.map(warning).collect()

@@ -96,7 +96,9 @@ impl ControlProxy {
             Err(refused) => refused,
         };
         Err(match self.status.borrow().state {
-            LocalNodeState::Inactive => Status::not_found(format!("No such container: {key}")),
+            LocalNodeState::Inactive => {
+                api_grpc_machine::status::of(worker_api::Error::no_container(key))
+            }
             LocalNodeState::Active => Status::not_found(format!(
                 "this node has no container {key}: run the command on a manager, which reaches the \
                  containers of all nodes"

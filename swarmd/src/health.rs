@@ -1,6 +1,6 @@
 //! Health of this node: the problems of its state, certificate and disk, with their remedies.
 
-use types::host_check::Finding;
+use types::host_check::{Check, Finding};
 use types::{NodeRole, Timestamp};
 
 use crate::LocalNodeStatus;
@@ -23,22 +23,22 @@ pub(crate) fn problems(facts: Facts<'_>) -> Vec<Finding> {
     let mut problems = vec![];
     match status.state {
         LocalNodeState::Inactive => problems.push(Finding::error(
-            "node",
+            Check::Node,
             "this node is not part of a swarm",
             "run `swarmctl init` or `swarmctl join`",
         )),
         LocalNodeState::Pending => problems.push(Finding::warning(
-            "node",
+            Check::Node,
             "the node is still joining the swarm",
             "wait, and see the reason for a delay with `journalctl -u swarmd`",
         )),
         LocalNodeState::Locked => problems.push(Finding::error(
-            "node",
+            Check::Node,
             "the manager is locked",
             "run `swarmctl swarm unlock`",
         )),
         LocalNodeState::Error => problems.push(Finding::error(
-            "node",
+            Check::Node,
             &status.error,
             "solve this problem; `journalctl -u swarmd` shows what led to it",
         )),
@@ -51,7 +51,7 @@ pub(crate) fn problems(facts: Facts<'_>) -> Vec<Finding> {
     {
         let expiry = member.certificate_expiry;
         problems.push(Finding::warning(
-            "certificate",
+            Check::Certificate,
             format!("the certificate was not renewed and expires at {expiry}"),
             "check that this node reaches a manager and that its clock is correct",
         ));
@@ -65,7 +65,7 @@ fn connection_problem(facts: &Facts<'_>) -> Option<Finding> {
     let role = facts.status.member.as_ref().map(|member| member.role);
     if role == Some(NodeRole::Manager) && !facts.has_leader {
         return Some(Finding::error(
-            "managers",
+            Check::Managers,
             "the swarm has no leader: services keep running, but nothing can change",
             "start the other managers: more than half of them must run",
         ));
@@ -74,7 +74,7 @@ fn connection_problem(facts: &Facts<'_>) -> Option<Finding> {
         return None;
     }
     Some(Finding::error(
-        "managers",
+        Check::Managers,
         "this node has no connection to the leader: its tasks keep running, but do not change",
         "run `swarmctl doctor` here to find the managers that it does not reach, and check the clock",
     ))
@@ -118,7 +118,7 @@ mod tests {
             now: Timestamp(9),
         };
         change(&mut facts);
-        problems(facts).into_iter().map(|finding| finding.check).collect()
+        problems(facts).into_iter().map(|finding| finding.check.to_string()).collect()
     }
 
     #[test]
@@ -134,8 +134,9 @@ mod tests {
         };
         assert_eq!(failed_checks(Active, Manager, no_leader), ["managers"]);
         assert_eq!(failed_checks(Active, Worker, no_leader), ["managers"]);
-        let full_disk =
-            |facts: &mut Facts<'_>| facts.disk = Some(Finding::error("disk", "full", "clean up"));
+        let full_disk = |facts: &mut Facts<'_>| {
+            facts.disk = Some(Finding::error(Check::Disk, "full", "clean up"))
+        };
         assert_eq!(failed_checks(Locked, Manager, full_disk), ["node", "disk"]);
         let renewal_overdue = |facts: &mut Facts<'_>| facts.now = Timestamp(11);
         assert_eq!(failed_checks(Active, Worker, renewal_overdue), ["certificate"]);

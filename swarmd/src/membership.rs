@@ -7,7 +7,7 @@ use manager::InitialState;
 use tokio::sync::{Mutex, MutexGuard, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use transport::identity::{FilesError, JoinToken, KeyFileError, UnlockKey};
-use types::host_check::Finding;
+use types::host_check::{Check, Finding};
 use types::node::Availability;
 use types::{ClusterSpec, NodeId, NodeRole, System};
 use worker::Files;
@@ -234,7 +234,7 @@ impl Membership {
         let warning = self.wait_until_ready().await.is_err().then(|| {
             tracing::warn!("timed out waiting for the first node to become ready");
             let problem = format!("the node has not reached its own manager at {advertise} yet");
-            Finding::warning("node", problem, "run `swarmctl doctor`")
+            Finding::warning(Check::Node, problem, "run `swarmctl doctor`")
         });
         Ok(Initialized { node_id, advertise_addr: advertise, worker_token, unlock_key, warning })
     }

@@ -6,7 +6,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use proto::ca::GetRootCertificateResponse;
-use types::host_check::{Finding, NAT_CHECK};
+use types::host_check::{Check, Finding};
 
 use crate::address::{self, InterfaceAddress};
 use crate::advertise::advertise_towards;
@@ -69,7 +69,7 @@ impl JoinAddresses {
         let is_expected = [self.advertise.ip(), self.manager].contains(&seen);
         (!response.is_mesh && !is_expected && address::is_foreign(seen, machine)).then(|| {
             Finding::warning(
-                NAT_CHECK,
+                Check::Nat,
                 format!("the manager sees this machine at {seen}, so it is behind NAT"),
                 format!(
                     "other nodes only reach it through a VPN, in a swarm with --mesh, or with \

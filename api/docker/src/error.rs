@@ -106,14 +106,15 @@ impl From<ControlError> for Error {
         let text = error.to_string();
         let code = match error {
             ControlError::NotFound { .. }
+            | ControlError::NoServiceOrTask(_)
             | ControlError::NoNetwork { .. }
             | ControlError::Unknown { .. }
             | ControlError::NoImage { .. } => return Self::not_found(text),
             ControlError::Filter(_) | ControlError::Ambiguous { .. } => return Self::invalid(text),
             ControlError::Invalid(_) | ControlError::Objects(_) => RpcCode::InvalidArgument,
-            ControlError::Precondition(_) | ControlError::Registry(_) => {
-                RpcCode::FailedPrecondition
-            }
+            ControlError::Precondition(_)
+            | ControlError::NoStack(_)
+            | ControlError::Registry(_) => RpcCode::FailedPrecondition,
             ControlError::NameTaken { .. } | ControlError::Exists { .. } => RpcCode::AlreadyExists,
             ControlError::Unsupported(_) => RpcCode::Unimplemented,
             ControlError::NotReady
@@ -161,7 +162,7 @@ impl From<Status> for Error {
 
 impl From<worker_api::Error> for Error {
     fn from(error: worker_api::Error) -> Self {
-        let worker_api::Error { kind, message } = error;
+        let worker_api::Error { kind, message, .. } = error;
         let status = match kind {
             // Docker's CLI turns these suffixes back into the exit codes.
             ErrorKind::NotStarted { exit_code } => {

@@ -138,7 +138,10 @@ async fn stream_task_logs(request: &Request, has_terminal: bool) -> Answer {
         (batches.fuse(), Vec::new()),
         move |(mut batches, mut missing_reasons)| async move {
             let chunk = match batches.next().await {
-                Some(Ok(batch)) => format_batch(format, batch, &mut missing_reasons),
+                Some(Ok(batch)) => {
+                    missing_reasons.clone_from(&batch.incomplete);
+                    format_batch(format, batch, options)
+                }
                 Some(Err(error)) => {
                     frames::frame(Stream::Error, error.to_string().as_bytes(), format.framed)
                 }
@@ -160,9 +163,9 @@ async fn stream_task_logs(request: &Request, has_terminal: bool) -> Answer {
     Ok(response::stream(format.content_type(request.version), filled_chunks))
 }
 
-/// Formats the lines of a batch, and collects its `missing_reasons`, which say why logs are absent.
-/// They are reported last, because clients stop reading at the first error frame.
-fn format_batch(format: Format, batch: LogBatch, missing_reasons: &mut Vec<String>) -> Bytes {
+/// Formats the lines of a batch. Clients stop reading at the first error frame, so only the end of
+/// the stream can have one. A client that follows learns of missing logs on standard error.
+fn format_batch(format: Format, batch: LogBatch, options: LogOptions) -> Bytes {
     let mut output = Vec::new();
     for TaskLogLine { service_id, task_id, node_id, line } in batch.lines {
         let stream = stream_of(&line);
@@ -177,7 +180,19 @@ fn format_batch(format: Format, batch: LogBatch, missing_reasons: &mut Vec<Strin
         };
         format.write(&mut output, stream, line.timestamp, details, &line.text, line.is_partial);
     }
-    missing_reasons.extend(batch.incomplete);
+    if options.follow {
+        for reason in batch.incomplete {
+            let text = format!("warning: incomplete log stream: {reason}");
+            format.write(
+                &mut output,
+                Stream::Stderr,
+                Timestamp::now(),
+                Labels::new,
+                text.as_bytes(),
+                false,
+            );
+        }
+    }
     output.into()
 }
 

@@ -5,7 +5,11 @@ use store::{ProposeError, RefusalReason};
 use tonic::{Code, Status};
 
 pub fn of(error: Error) -> Status {
-    Status::new(code(&error), error.to_string())
+    let status = Status::new(code(&error), error.to_string());
+    match error.missing() {
+        Some(missing) => proto::reason::with_missing(status, &missing),
+        None => status,
+    }
 }
 
 fn code(error: &Error) -> Code {
@@ -14,13 +18,14 @@ fn code(error: &Error) -> Code {
             Code::InvalidArgument
         }
         Error::NotFound { .. }
+        | Error::NoServiceOrTask(_)
         | Error::NoNetwork { .. }
         | Error::Unknown { .. }
         | Error::NoImage { .. } => Code::NotFound,
         Error::NameTaken { .. } | Error::Exists { .. } => Code::AlreadyExists,
         // The client can retry with the new version. Docker Swarm returns the vague Unknown.
         Error::Stale { .. } => Code::Aborted,
-        Error::Precondition(_) | Error::Registry(_) => Code::FailedPrecondition,
+        Error::Precondition(_) | Error::NoStack(_) | Error::Registry(_) => Code::FailedPrecondition,
         Error::Unsupported(_) => Code::Unimplemented,
         // The last three are failures of requests that are passed to the leader.
         Error::NotReady | Error::Logs(_) | Error::Checks(_) | Error::Container(_) => {

@@ -1,13 +1,12 @@
 //! Problems of scheduled backups, and volumes that have none.
 
 use syntax::human;
-use types::backup::{BackupList, BackupView};
-use types::host_check::Finding;
+use types::backup::{BackupList, BackupState, BackupView};
+use types::host_check::{Check, Finding};
 use types::{Node, Timestamp};
 
-use crate::NamedFinding;
+use crate::{NamedFinding, Subject};
 
-const CHECK: &str = "backup";
 /// With fewer managers, the loss of one also ends every lease.
 const FAILOVER_MANAGERS_MIN: usize = 3;
 
@@ -16,13 +15,15 @@ pub(crate) fn findings(list: &BackupList, nodes: &[Node], now: Timestamp) -> Vec
     let mut found = vec![];
     for view in &list.backups {
         let of_view = missed(view, now).into_iter().chain(unsafe_failover(view, managers));
-        found.extend(of_view.map(|finding| (view.record.name.clone(), finding)));
+        found.extend(of_view.map(|finding| (Subject::Backup(view.record.name.clone()), finding)));
     }
     for service in &list.unsaved_services {
         let setup = if list.address.is_empty() { "`swarmctl backup setup`, and then " } else { "" };
         let remedy = format!("run {setup}`swarmctl service update --backup every=1h {service}`");
-        found
-            .push((service.clone(), Finding::warning(CHECK, "its volumes have no backup", remedy)));
+        found.push((
+            Subject::Service(service.clone()),
+            Finding::warning(Check::Backup, "its volumes have no backup", remedy),
+        ));
     }
     found
 }
@@ -39,8 +40,8 @@ fn missed(view: &BackupView, now: Timestamp) -> Option<Finding> {
         )
     };
     if !record.is_late {
-        return (record.state() == "failed").then(|| {
-            Finding::warning(CHECK, format!("its last backup has failed: {error}"), remedy)
+        return (record.state() == BackupState::Failed).then(|| {
+            Finding::warning(Check::Backup, format!("its last backup has failed: {error}"), remedy)
         });
     }
     let last = if record.has_snapshot() {
@@ -50,7 +51,7 @@ fn missed(view: &BackupView, now: Timestamp) -> Option<Finding> {
     };
     let cause = if view.is_running { error } else { "its task does not run" };
     Some(Finding::error(
-        CHECK,
+        Check::Backup,
         format!("its backup is late, and {last}: {cause}").trim_end_matches(": "),
         remedy,
     ))
@@ -63,14 +64,14 @@ fn unsafe_failover(view: &BackupView, managers: usize) -> Option<Finding> {
             view.service
         );
         return Some(Finding::warning(
-            CHECK,
+            Check::Backup,
             "its task has no lease, so it cannot fail over",
             remedy,
         ));
     }
     (view.record.lease.is_some() && managers < FAILOVER_MANAGERS_MIN).then(|| {
         let problem = "with failover, its task stops while a manager is away, because the swarm has fewer than three";
-        Finding::warning(CHECK, problem, "promote more nodes, or remove the option failover")
+        Finding::warning(Check::Backup, problem, "promote more nodes, or remove the option failover")
     })
 }
 
@@ -96,7 +97,7 @@ mod tests {
         };
         let [(late_name, late), (unsaved_name, unsaved)] =
             findings(&list, &[], now).try_into().unwrap();
-        assert_eq!([late_name, unsaved_name], ["db.1", "files"]);
+        assert_eq!([late_name.name(), unsaved_name.name()], ["db.1", "files"]);
         assert!(
             late.is_error && late.problem.ends_with("2 hours ago: its task does not run"),
             "{late:?}"

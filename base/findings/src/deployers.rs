@@ -4,13 +4,11 @@ use std::collections::BTreeMap;
 
 use types::access::Client;
 use types::blocked::{BLOCKED_LABEL, Blocked};
-use types::host_check::Finding;
+use types::host_check::{Check, Finding};
 use types::stack::STACK_LABEL;
 use types::{ServiceSpec, Timestamp};
 
-use crate::NamedFinding;
-
-const CHECK: &str = "deployers";
+use crate::{NamedFinding, Subject};
 
 /// The findings of deployers, and then one for each of their stacks.
 pub fn findings<'a>(
@@ -32,8 +30,8 @@ pub fn findings<'a>(
     }
     let valid = clients.iter().filter(|client| client.expires_at > now);
     valid
-        .filter_map(|client| Some((client.name.clone(), of_client(client)?)))
-        .chain(stacks)
+        .filter_map(|client| Some((Subject::Client(client.name.clone()), of_client(client)?)))
+        .chain(stacks.into_iter().map(|(stack, finding)| (Subject::Stack(stack), finding)))
         .collect()
 }
 
@@ -50,7 +48,7 @@ pub fn of_client(client: &Client) -> Option<Finding> {
             "after the upgrade, run `swarmctl client rm {name}` and create it again, with `--allow \
              nodes` or `--allow link-local` if it needs them"
         );
-        Finding::warning(CHECK, problem, remedy)
+        Finding::warning(Check::Deployers, problem, remedy)
     })
 }
 
@@ -62,7 +60,7 @@ fn of_service(name: &str, open: Blocked) -> Finding {
         "add `{BLOCKED_LABEL}: {open}` to its `labels`, and deploy the stack with a deployer of \
          version 0.4 or later"
     );
-    Finding::warning(CHECK, problem, remedy)
+    Finding::warning(Check::Deployers, problem, remedy)
 }
 
 #[cfg(test)]
@@ -96,7 +94,9 @@ mod tests {
             let mut spec = ServiceSpec::default();
             spec.labels.insert(STACK_LABEL.to_owned(), stack.to_owned());
             blocked.add_to(&mut Arc::make_mut(&mut spec.task).container.labels);
-            let names = findings(&[client], [&spec], now).into_iter().map(|(name, _)| name);
+            let names = findings(&[client], [&spec], now)
+                .into_iter()
+                .map(|(subject, _)| subject.to_string());
             assert_eq!(Vec::from_iter(names).join(" "), expected);
         }
     }

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use types::host_check::Finding;
+use types::host_check::{Check, Finding};
 use types::image_copies::Holders;
 use types::{Node, Service};
 
-use crate::NamedFinding;
+use crate::{NamedFinding, Subject};
 
 /// The problems of services whose images no registry has, each with the name of its service.
 pub(crate) fn check(services: &[Service], nodes: &[Node]) -> Vec<NamedFinding> {
@@ -15,7 +15,7 @@ pub(crate) fn check(services: &[Service], nodes: &[Node]) -> Vec<NamedFinding> {
     let holders_by_digest = Holders::of_all(images, nodes);
     let findings = services.iter().filter_map(|service| {
         let finding = check_copies(service, nodes, &holders_by_digest)?;
-        Some((service.spec.name.clone(), finding))
+        Some((Subject::of_service(service), finding))
     });
     findings.collect()
 }
@@ -44,7 +44,10 @@ fn check_copies(
                 "start one of them, or build or load the image and run `swarmctl service update \
                  --image {image} {service_name}`"
             );
-            Some(Finding::error("images", problem, remedy))
+            Some(
+                Finding::error(Check::Images, problem, remedy)
+                    .caused_by(holders.nodes().map(|node| node.id)),
+            )
         }
         [only] if nodes.len() > 1 => {
             let problem =
@@ -57,7 +60,7 @@ fn check_copies(
                 "start, upgrade or add a node with the same platform, or save the image with \
                  `swarmctl backup --images FILE`"
             };
-            Some(Finding::warning("images", problem, remedy))
+            Some(Finding::warning(Check::Images, problem, remedy))
         }
         // There are several copies, or the swarm has only this node.
         _ => None,

@@ -8,17 +8,20 @@ mod mesh;
 pub mod nodes;
 pub mod routes;
 pub mod services;
+mod subject;
 pub mod tasks;
 mod volumes;
 
 use proto::convert::{NodeView, ServiceView};
 use types::backup::BackupList;
-use types::host_check::Finding;
+use types::host_check::{Check, Finding};
 use types::route::RouteList;
 use types::{Node, Task, Timestamp};
 
-/// The name of a node, service or route host, and a finding (a problem with its remedy) about it.
-pub type NamedFinding = (String, Finding);
+pub use self::subject::Subject;
+
+/// An object, and a finding (a problem with its remedy) about it.
+pub type NamedFinding = (Subject, Finding);
 
 /// The stored objects of a swarm.
 pub struct Objects<'a> {
@@ -50,7 +53,7 @@ impl Objects<'_> {
         if !self.notify_failure.is_empty() {
             let problem = format!("the last message has not arrived: {}", self.notify_failure);
             let remedy = "repair the receiver, or change its URL with `swarmctl secret update`";
-            found.push(("swarm".to_owned(), Finding::warning("notifications", problem, remedy)));
+            found.push((Subject::Swarm, Finding::warning(Check::Notifications, problem, remedy)));
         }
         found
     }

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use proto::convert::NodeView;
-use types::host_check::{Finding, HostCheck};
+use types::host_check::{Check, Finding, HostCheck};
 use types::network::ENCRYPTED_PORT;
 use types::network_check::NodeCheck;
 use types::{Node, NodeId};
 
-use crate::NamedFinding;
+use crate::{NamedFinding, Subject};
 
 pub(crate) fn findings(checks: &[NodeCheck], nodes: &[NodeView]) -> Vec<NamedFinding> {
     let mut findings = vec![];
@@ -29,7 +29,10 @@ pub(crate) fn findings(checks: &[NodeCheck], nodes: &[NodeView]) -> Vec<NamedFin
             format!("both must reach {port} of the managers, and run without --kernel-wireguard")
         };
         let problem = format!("the mesh does not connect it to {}", other.hostname());
-        findings.push((node.hostname(), Finding::error("mesh", problem, remedy)));
+        findings.push((
+            Subject::of_node(node),
+            Finding::error(Check::Mesh, problem, remedy).caused_by([other.id]),
+        ));
     }
     for (node, other) in pairs(checks, nodes, |host| &host.relayed) {
         let problem = format!("a manager relays its traffic with {}", other.hostname());
@@ -37,7 +40,10 @@ pub(crate) fn findings(checks: &[NodeCheck], nodes: &[NodeView]) -> Vec<NamedFin
             "this works, but takes longer: for a direct path, open or forward {ENCRYPTED_PORT}/udp \
              to one of them"
         );
-        findings.push((node.hostname(), Finding::warning("mesh", problem, remedy)));
+        findings.push((
+            Subject::of_node(node),
+            Finding::warning(Check::Mesh, problem, remedy).caused_by([other.id]),
+        ));
     }
     findings
 }

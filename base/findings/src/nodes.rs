@@ -4,15 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::convert::NodeView;
-use types::host_check::{BlockedPath, Finding, HostCheck};
+use types::host_check::{BlockedPath, Check, Finding, HostCheck};
 use types::network_check::NodeCheck;
 use types::node::NodeState;
+use types::reboot::PendingReboot;
 use types::{Node, NodeId};
 
-use crate::NamedFinding;
-
-/// While `swarmctl node reboot` has drained a node, this label has its earlier state.
-pub const REBOOT_LABEL: &str = "swarm.reboot";
+use crate::{NamedFinding, Subject};
 
 /// Permitted difference between the clocks of two nodes. Includes the time that a node needs to
 /// respond.
@@ -26,12 +24,15 @@ pub(crate) fn of_states(nodes: &[NodeView]) -> Vec<NamedFinding> {
         if matches!(state, NodeState::Down | NodeState::Disconnected) {
             let problem = format!("the node is {state}: {}", node.status.message);
             let finding =
-                Finding::error("node", problem.trim_end_matches(": "), remedy(Some(state)));
-            found.push((node.hostname(), finding));
+                Finding::error(Check::Node, problem.trim_end_matches(": "), remedy(Some(state)));
+            found.push((Subject::of_node(node), finding.caused_by([node.id])));
         } else if node.status.is_isolated() {
             let problem = format!("the node is isolated: {}", node.status.message);
             let remedy = "run `swarmctl doctor`, which finds the blocked ports";
-            found.push((node.hostname(), Finding::error("node", problem, remedy)));
+            found.push((
+                Subject::of_node(node),
+                Finding::error(Check::Node, problem, remedy).caused_by([node.id]),
+            ));
         }
     }
     found
@@ -75,12 +76,15 @@ fn beyond_store(checks: &[NodeCheck], nodes: &[NodeView]) -> Vec<NamedFinding> {
 #[must_use]
 pub fn findings(checks: &[NodeCheck], nodes: &[NodeView]) -> Vec<NamedFinding> {
     let mut findings = vec![];
-    let mut add = |node: &str, finding| findings.push((node.to_owned(), finding));
+    let mut add = |node: &str, finding| findings.push((Subject::Node(node.to_owned()), finding));
     for check in checks {
         if !check.problem.is_empty() {
             let view = nodes.iter().find(|view| view.node.id == check.node);
             let remedy = remedy(view.map(|view| view.node.status.state));
-            add(&check.hostname, Finding::error("node", &check.problem, remedy));
+            add(
+                &check.hostname,
+                Finding::error(Check::Node, &check.problem, remedy).caused_by([check.node]),
+            );
         }
         for finding in &check.host.findings {
             add(&check.hostname, finding.clone());
@@ -91,7 +95,7 @@ pub fn findings(checks: &[NodeCheck], nodes: &[NodeView]) -> Vec<NamedFinding> {
     }
     let paths = [blocked_paths(checks, nodes), crate::mesh::findings(checks, nodes)];
     for (node, finding) in paths.into_iter().flatten().chain(mixed_versions(nodes)) {
-        add(&node, finding);
+        add(node.name(), finding);
     }
     let mut hostname_counts = BTreeMap::new();
     for NodeView { node, is_leader, is_reachable } in nodes {
@@ -99,12 +103,12 @@ pub fn findings(checks: &[NodeCheck], nodes: &[NodeView]) -> Vec<NamedFinding> {
         if node.manager_status.is_some() && !is_leader && !is_reachable {
             let remedy = "check that swarmd runs there, and that the firewall accepts 2377/tcp";
             let problem = "the other managers do not reach this manager";
-            add(&hostname, Finding::error("managers", problem, remedy));
+            add(&hostname, Finding::error(Check::Managers, problem, remedy));
         }
-        if node.spec.labels.contains_key(REBOOT_LABEL) {
+        if PendingReboot::is_marked(&node.spec) {
             let remedy =
                 format!("if that command has ended, repeat `swarmctl node reboot {hostname}`");
-            add(&hostname, Finding::warning("reboot", "it is drained for a reboot", remedy));
+            add(&hostname, Finding::warning(Check::Reboot, "it is drained for a reboot", remedy));
         }
         *hostname_counts.entry(hostname).or_insert(0) += 1;
     }
@@ -112,7 +116,7 @@ pub fn findings(checks: &[NodeCheck], nodes: &[NodeView]) -> Vec<NamedFinding> {
         let problem = format!("{count} nodes have this hostname: commands need their IDs");
         let remedy = "set unique names with `hostnamectl hostname NAME` and restart swarmd, or \
                       remove nodes that no longer exist with `swarmctl node rm ID`";
-        add(&hostname, Finding::warning("hostname", problem, remedy));
+        add(&hostname, Finding::warning(Check::Hostname, problem, remedy));
     }
     findings
 }
@@ -125,7 +129,7 @@ fn mixed_versions(nodes: &[NodeView]) -> Vec<NamedFinding> {
     let warning = |node: &Node| {
         let problem = format!("it has version {}, the leader {expected}", node.engine_version());
         let remedy = "run `swarmctl upgrade`, so that all nodes have the same version";
-        (node.hostname(), Finding::warning("version", problem, remedy))
+        (Subject::of_node(node), Finding::warning(Check::Version, problem, remedy))
     };
     nodes.iter().map(|view| &view.node).filter(differs).map(warning).collect()
 }
@@ -151,7 +155,7 @@ fn check_clock(offset_ms: i64) -> Option<Finding> {
         let direction = if offset_ms > 0 { "ahead of" } else { "behind" };
         let seconds = offset_ms.abs() / 1000;
         Finding::error(
-            "clock",
+            Check::Clock,
             format!("the clock is {seconds} s {direction} that of the leader: certificates can be invalid"),
             "synchronize the clocks, for example with `timedatectl set-ntp true`",
         )
@@ -174,7 +178,7 @@ fn blocked_paths(checks: &[NodeCheck], nodes: &[NodeView]) -> Vec<NamedFinding> 
         let finding = match path.packet_bytes {
             // 0 means that no packets arrive; any other value is the size of the lost packets.
             0 => Finding::error(
-                "ports",
+                Check::Ports,
                 format!(
                     "packets from {from} to {port} do not arrive{}",
                     if is_one_way { ", only those in the other direction" } else { "" }
@@ -182,13 +186,13 @@ fn blocked_paths(checks: &[NodeCheck], nodes: &[NodeView]) -> Vec<NamedFinding> 
                 blocked_port_remedy(path, checks, nodes),
             ),
             bytes => Finding::error(
-                "mtu",
+                Check::Mtu,
                 format!("packets of {bytes} bytes from {from} do not arrive, but smaller ones do"),
                 "set the MTU of the interfaces on both nodes to what the network between them \
                  supports",
             ),
         };
-        findings.push(((*to).to_owned(), finding));
+        findings.push((Subject::Node((*to).to_owned()), finding.caused_by([path.from])));
     }
     findings
 }
@@ -309,7 +313,7 @@ mod tests {
         let nodes = [node(1, "debian"), node(2, "n2"), node(3, "debian")];
         let found = findings(&[], &nodes);
         assert_eq!(found.len(), 1, "{found:?}");
-        assert_eq!(found[0].0, "debian");
+        assert_eq!(found[0].0.name(), "debian");
         assert!(found[0].1.problem.starts_with("2 nodes"), "{found:?}");
     }
 

@@ -2,10 +2,10 @@
 
 use syntax::human;
 use types::Timestamp;
-use types::host_check::Finding;
+use types::host_check::{Check, Finding};
 use types::route::{RouteList, RouteStatus, Tls};
 
-use crate::NamedFinding;
+use crate::{NamedFinding, Subject};
 
 const SECS_PER_DAY: u64 = 24 * 3600;
 
@@ -22,10 +22,13 @@ pub fn findings(list: &RouteList, now: Timestamp) -> Vec<NamedFinding> {
                 "point its records to {}, or to a NAT or load balancer in front of them",
                 addresses(list)
             );
-            findings.push((host.clone(), Finding::warning("dns", &status.dns_problem, remedy)));
+            findings.push((
+                Subject::Host(host.clone()),
+                Finding::warning(Check::Dns, &status.dns_problem, remedy),
+            ));
         }
         if let Some(finding) = check_certificate(status, now) {
-            findings.push((host.clone(), finding));
+            findings.push((Subject::Host(host.clone()), finding));
         }
     }
     findings
@@ -38,23 +41,27 @@ pub fn of_proxies(list: &RouteList) -> Vec<NamedFinding> {
     if list.proxies.is_empty() {
         let remedy = "change it with `swarmctl update --route-constraint`, or the labels of a node";
         let finding = Finding::error(
-            "routes",
+            Check::Routes,
             "no route is served, because no node meets the constraint for proxies",
             remedy,
         );
-        return vec![(first.route.host.clone(), finding)];
+        return vec![(Subject::Host(first.route.host.clone()), finding)];
     }
     let failing = list.proxies.iter().filter(|proxy| proxy.is_down || !proxy.problem.is_empty());
     let by_hostname = failing.map(|proxy| {
         let finding = if proxy.is_down {
             let remedy = "remove its address from DNS until it returns";
-            Finding::warning("routes", "the node has a proxy, but is down", remedy)
+            Finding::warning(Check::Routes, "the node has a proxy, but is down", remedy)
         } else {
             let remedy = "repair this on the node, or use `swarmctl update --route-ports` or \
                           --route-constraint";
-            Finding::error("routes", format!("the proxy cannot serve: {}", proxy.problem), remedy)
+            Finding::error(
+                Check::Routes,
+                format!("the proxy cannot serve: {}", proxy.problem),
+                remedy,
+            )
         };
-        (proxy.hostname.clone(), finding)
+        (Subject::Node(proxy.hostname.clone()), finding)
     });
     by_hostname.collect()
 }
@@ -75,7 +82,7 @@ fn check_certificate(status: &RouteStatus, now: Timestamp) -> Option<Finding> {
     };
     (is_late || has_failed).then(|| Finding {
         is_error: !has_certificate || status.not_after <= now,
-        ..Finding::warning("certificate", certificate(status, now), remedy)
+        ..Finding::warning(Check::Certificate, certificate(status, now), remedy)
     })
 }
 

@@ -5,15 +5,17 @@ use std::collections::BTreeMap;
 pub use proto::control::JobView;
 use proto::convert::ServiceView;
 use syntax::natural;
+use types::container_spec::MountKind;
 use types::feature_level::{RELEASE_LEVEL as TRIALS_LEVEL, supports};
-use types::host_check::Finding;
+use types::host_check::{Check, Finding};
 use types::node::NodeState;
 use types::trial::TrialState;
 use types::update::UpdateState;
-use types::{Node, Service, Task, TaskState, TaskStatus};
+use types::volume::can_name;
+use types::{Node, NodeId, Service, Task, TaskState, TaskStatus};
 
-use crate::tasks::{ending, repeated_ending, with_task_name};
-use crate::{NamedFinding, images, volumes};
+use crate::tasks::{ending, repeated_ending, update_message};
+use crate::{NamedFinding, Subject, images, volumes};
 
 /// Whether the findings of a service depend on its tasks.
 #[must_use]
@@ -35,20 +37,24 @@ pub(crate) fn findings(views: &[ServiceView], tasks: &[Task], nodes: &[Node]) ->
     for task in tasks {
         tasks_by_service.entry(task.service_id).and_modify(|tasks| tasks.push(task.clone()));
     }
+    let absent_nodes: Vec<&Node> =
+        nodes.iter().filter(|node| node.status.state != NodeState::Ready).collect();
     let mut findings = vec![];
     let mut services_with_volumes = vec![];
     for view in views {
         let service = &view.service;
         let tasks = tasks_by_service.remove(&service.id).unwrap_or_default();
-        let missing = lacks_tasks(view)
-            .then(|| missing_tasks(service, view.running_tasks, view.desired_tasks, &tasks));
+        let missing = lacks_tasks(view).then(|| {
+            missing_tasks(service, view.running_tasks, view.desired_tasks, &tasks)
+                .caused_by(awaited_nodes(&tasks, &absent_nodes))
+        });
         let service_findings = missing
             .into_iter()
             .chain(view.job.as_ref().and_then(|job| failed_job(service, job)))
             .chain(paused_update(service, &tasks))
             .chain(scaling_problem(service))
             .chain(ignored_share(service, nodes));
-        findings.extend(service_findings.map(|finding| (service.spec.name.clone(), finding)));
+        findings.extend(service_findings.map(|finding| (Subject::of_service(service), finding)));
         if volumes::depends_on_node_volumes(service) {
             services_with_volumes
                 .push(volumes::ServiceWithTasks { service: service.clone(), tasks });
@@ -56,10 +62,10 @@ pub(crate) fn findings(views: &[ServiceView], tasks: &[Task], nodes: &[Node]) ->
     }
     let services: Vec<Service> = views.iter().map(|view| view.service.clone()).collect();
     findings.extend(images::check(&services, nodes));
-    findings.sort_by(|(left, _), (right, _)| natural::order(left, right));
+    findings.sort_by(|(left, _), (right, _)| natural::order(left.name(), right.name()));
     for node in nodes {
         let volume_findings = volumes::check(node, nodes, &services_with_volumes).into_iter();
-        findings.extend(volume_findings.map(|finding| (node.hostname(), finding)));
+        findings.extend(volume_findings.map(|finding| (Subject::of_node(node), finding)));
     }
     findings
 }
@@ -73,20 +79,16 @@ pub fn release(service: &Service) -> Option<Finding> {
     let deployment = service.present_deployment();
     let message = service.update_status.as_ref().map_or("", |status| &status.message);
     let position = service.trial_position().unwrap_or_default();
-    let check = |state: &str| format!("deployment {} {state}", deployment.number);
+    let check = |state: &str| Check::Other(format!("deployment {} {state}", deployment.number));
     if service.is_paused() {
         let remedy = format!("see `swarmctl service ps {name}`");
-        Some(Finding::error(&check("is paused"), message, remedy))
+        Some(Finding::error(check("is paused"), message, remedy))
     } else if service.open_trial().is_some_and(|trial| trial.state == TrialState::Waiting) {
         let remedy = format!("run `swarmctl service promote {name}`");
-        Some(Finding::warning(
-            &check(&format!("at {position}")),
-            "it waits for a promotion",
-            remedy,
-        ))
+        Some(Finding::warning(check(&format!("at {position}")), "it waits for a promotion", remedy))
     } else if deployment.is_automatic {
         let remedy = format!("see `swarmctl service history {name}`");
-        Some(Finding::error(&check("is an automatic rollback"), message, remedy))
+        Some(Finding::error(check("is an automatic rollback"), message, remedy))
     } else {
         None
     }
@@ -106,17 +108,17 @@ fn missing_tasks(service: &Service, running: u64, desired: u64, tasks: &[Task]) 
         let error = &task.status.err;
         if task.status.state != TaskState::Failed {
             let problem = format!("{summary}: {}: {error}", task.name());
-            return Finding::error("tasks", problem, ps_remedy);
+            return Finding::error(Check::Tasks, problem, ps_remedy);
         }
         let is_repeated =
             tasks.iter().any(|other| other.id != task.id && other.status.err == *error);
         let problem = if is_repeated {
-            format!("{summary}: {name} {}", repeated_ending(error))
+            format!("{summary}: {name} {}", repeated_ending(task.status.cause, error))
         } else {
-            format!("{summary}: {} {}", task.name(), ending(error))
+            format!("{summary}: {} {}", task.name(), ending(task.status.cause, error))
         };
         let remedy = format!("see `swarmctl service logs --tail 20 {name}`");
-        return Finding::error("tasks", problem, remedy);
+        return Finding::error(Check::Tasks, problem, remedy);
     }
     let newest_tasks = slots.iter().filter_map(|slot| slot.last());
     // A task that is still meant to run is preferred to one that has been shut down.
@@ -129,7 +131,22 @@ fn missing_tasks(service: &Service, running: u64, desired: u64, tasks: &[Task]) 
         None => summary,
     };
     // The message of the status can be empty.
-    Finding::warning("tasks", problem.trim_end_matches(": "), ps_remedy)
+    Finding::warning(Check::Tasks, problem.trim_end_matches(": "), ps_remedy)
+}
+
+/// The absent nodes that have a volume of a task that waits for a node.
+fn awaited_nodes(tasks: &[Task], absent_nodes: &[&Node]) -> Vec<NodeId> {
+    let waits = |task: &&Task| task.is_runnable() && task.status.state == TaskState::Pending;
+    let Some(task) = tasks.iter().find(waits) else { return vec![] };
+    let is_mounted = |name: &str| {
+        let mut mounts = task.spec.container.mounts.iter();
+        mounts.any(|mount| mount.kind == MountKind::Volume && can_name(&mount.source, name))
+    };
+    let has_data = |node: &Node| {
+        let mut volumes = node.description.iter().flat_map(|description| &description.volumes);
+        volumes.any(|volume| !volume.is_shared && is_mounted(&volume.name))
+    };
+    absent_nodes.iter().filter(|node| has_data(node)).map(|node| node.id).collect()
 }
 
 /// The tasks of each slot in which none runs, from the oldest to the newest.
@@ -166,8 +183,8 @@ fn paused_update(service: &Service, tasks: &[Task]) -> Option<Finding> {
         "repair the cause and run `swarmctl service {retry} {name}`, or return to earlier settings \
          with `swarmctl service {command}`"
     );
-    let problem = format!("the {operation} is paused: {}", with_task_name(&status.message, tasks));
-    Some(Finding::error("update", problem, remedy))
+    let problem = format!("the {operation} is paused: {}", update_message(status, tasks));
+    Some(Finding::error(Check::Update, problem, remedy))
 }
 
 fn scaling_problem(service: &Service) -> Option<Finding> {
@@ -176,7 +193,7 @@ fn scaling_problem(service: &Service) -> Option<Finding> {
         "see `swarmctl node ls`, or change the limits with `swarmctl service update --autoscale OPTIONS {}`",
         service.spec.name
     );
-    Some(Finding::warning("autoscaling", &scaling.problem, remedy))
+    Some(Finding::warning(Check::Autoscaling, &scaling.problem, remedy))
 }
 
 /// Reports a node whose daemon is too old to divide traffic between old and new tasks of a trial
@@ -188,7 +205,7 @@ fn ignored_share(service: &Service, nodes: &[Node]) -> Option<Finding> {
         .find(|node| node.status.state == NodeState::Ready && !supports(node, TRIALS_LEVEL))?;
     let problem = format!("node {} ignores the share of the new tasks", node.hostname());
     let remedy = format!("upgrade it, or run `swarmctl service rollback {}`", service.spec.name);
-    Some(Finding::error("update", problem, remedy))
+    Some(Finding::error(Check::Update, problem, remedy))
 }
 
 /// Reports a failed job only if it has a schedule: a user who starts a job sees its result anyway.
@@ -198,7 +215,7 @@ fn failed_job(service: &Service, job: &JobView) -> Option<Finding> {
         let remedy = format!(
             "see `swarmctl service logs --tail 20 {name}`, then repeat it with `swarmctl job run {name}`"
         );
-        Finding::error("job", "the last run has failed", remedy)
+        Finding::error(Check::Job, "the last run has failed", remedy)
     })
 }
 
@@ -245,6 +262,30 @@ mod tests {
             let found = missing_tasks(&service(1), 1, 2, &tasks);
             assert_eq!(found.problem, format!("1 of 2 tasks run: {expected}"));
             assert_eq!(found.is_error, is_error, "{expected}");
+        }
+    }
+
+    #[test]
+    fn pending_task_awaits_only_the_node_with_its_volume() {
+        let node = |number, name: &str| {
+            let mut node = Node::new(NodeId::from_number(number));
+            let volume = types::node::NodeVolume { name: name.to_owned(), ..Default::default() };
+            node.description.get_or_insert_default().volumes.push(volume);
+            node
+        };
+        let nodes = [&node(1, "other"), &node(2, "data")];
+        for (state, expected) in
+            [(TaskState::Pending, vec![nodes[1].id]), (TaskState::Failed, vec![])]
+        {
+            let mut task = task(1);
+            task.status.state = state;
+            let mount = types::container_spec::Mount {
+                kind: MountKind::Volume,
+                source: "data".to_owned(),
+                ..Default::default()
+            };
+            std::sync::Arc::make_mut(&mut task.spec).container.mounts.push(mount);
+            assert_eq!(awaited_nodes(&[task], &nodes), expected);
         }
     }
 

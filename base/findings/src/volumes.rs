@@ -3,7 +3,7 @@
 
 use template::task::{TaskNode, expand};
 use types::container_spec::{Mount, MountKind};
-use types::host_check::Finding;
+use types::host_check::{Check, Finding};
 use types::node::{NodeState, NodeVolume};
 use types::volume::can_name as can_expand_to;
 use types::{Node, Service, Task};
@@ -48,7 +48,7 @@ pub(crate) fn check(node: &Node, nodes: &[Node], services: &[ServiceWithTasks]) 
             || types::cluster::missing_volume_remedy(node, name),
             |command| format!("mount its disk and restart swarmd, or restore it with `{command}`"),
         );
-        Some(Finding::error("volumes", problem, remedy))
+        Some(Finding::error(Check::Volumes, problem, remedy))
     });
     of_missing_volumes.chain(of_present_volumes).collect()
 }
@@ -73,7 +73,7 @@ fn unreachable_volume(
     let command = restore_command(&user.service)
         .unwrap_or_else(|| format!("swarmctl volume import --node NODE --replace {name} FILE"));
     let remedy = format!("start the node, or restore a backup with `{command}`");
-    Some(Finding::error("volumes", problem, remedy))
+    Some(Finding::error(Check::Volumes, problem, remedy))
 }
 
 /// Reports a copy that no task uses while another running node has one too, if either comes from
@@ -105,7 +105,7 @@ fn unused_copy(
         "if it is outdated, remove it with `swarmctl volume rm --node {} {name}`",
         node.hostname()
     );
-    Some(Finding::warning("volumes", problem, remedy))
+    Some(Finding::warning(Check::Volumes, problem, remedy))
 }
 
 impl ServiceWithTasks {

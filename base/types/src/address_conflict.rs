@@ -8,7 +8,7 @@ use std::fmt;
 
 use ipnet::IpNet;
 
-use crate::host_check::Finding;
+use crate::host_check::{Check, Finding};
 use crate::network::NetworkDriver;
 use crate::{Network, Node};
 
@@ -39,7 +39,7 @@ impl AddressConflict {
             let problem = format!("subnet {self}: published ports can fail there");
             let remedy = "give the machine other addresses, or replace the ingress network with \
                           `network rm` and `network create --ingress`";
-            return Finding::warning("addresses", problem, remedy);
+            return Finding::warning(Check::Addresses, problem, remedy);
         }
         let problem =
             format!("subnet {self}: containers on network {name} do not reach the machines there");
@@ -48,7 +48,7 @@ impl AddressConflict {
         } else {
             "move its services to a network with another subnet"
         };
-        Finding::warning("addresses", problem, remedy)
+        Finding::warning(Check::Addresses, problem, remedy)
     }
 }
 

@@ -86,19 +86,45 @@ impl BackupRecord {
         !self.result.snapshot.is_empty()
     }
 
+    #[must_use]
+    pub fn state(&self) -> BackupState {
+        if !self.expected_since.is_set() {
+            BackupState::Stopped
+        } else if self.is_late {
+            BackupState::Late
+        } else if !self.result.error.is_empty() {
+            BackupState::Failed
+        } else if self.has_snapshot() {
+            BackupState::Ok
+        } else {
+            BackupState::Waiting
+        }
+    }
+}
+
+/// The summary of a [`BackupRecord`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackupState {
+    /// The last attempt has failed, but the backup is not late yet.
+    Failed,
+    Late,
+    Ok,
+    /// No backups are expected.
+    Stopped,
+    /// The first backup has not ended yet.
+    Waiting,
+}
+
+impl BackupState {
     /// One word for lists.
     #[must_use]
-    pub fn state(&self) -> &'static str {
-        if !self.expected_since.is_set() {
-            "stopped"
-        } else if self.is_late {
-            "late"
-        } else if !self.result.error.is_empty() {
-            "failed"
-        } else if self.has_snapshot() {
-            "ok"
-        } else {
-            "waiting"
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Failed => "failed",
+            Self::Late => "late",
+            Self::Ok => "ok",
+            Self::Stopped => "stopped",
+            Self::Waiting => "waiting",
         }
     }
 }

@@ -17,6 +17,7 @@
 //!   previous objects.
 //! * Task: `routes` and `listen_timeout`.
 //! * The `slots` of the volumes of a node.
+//! * The `cause` in the status of a task or an update. `proto::legacy` restores it from the text.
 //! * The table of the tags of images.
 
 use crate::bandwidth::Bandwidth;

@@ -1,15 +1,13 @@
 //! Tasks: each runs one container of a service on one node.
 
-mod loss;
+mod cause;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::loss::{
-    CONTAINER_LOST, CONTAINER_MISSING, lost_container_error, missing_container_error,
-};
+pub use self::cause::TaskCause;
 use crate::backup::Subject;
 use crate::constraint::Constraint;
 use crate::container_spec::{Mount, MountKind};
@@ -138,7 +136,7 @@ impl Task {
     /// True if the container has disappeared, for example with a restart of its machine. Such an
     /// end does not show that the spec is faulty.
     pub fn was_lost(&self) -> bool {
-        loss::is_loss(&self.status.err)
+        matches!(self.status.cause, Some(TaskCause::Lost | TaskCause::Missing))
     }
 
     /// True if its node must reserve resources for it: it is assigned and has not ended.
@@ -160,6 +158,9 @@ pub struct TaskStatus {
     pub message: String,
     /// The error; empty without one.
     pub err: String,
+    /// The reason why its node has failed or rejected the task. Docker's JSON has no such field.
+    #[serde(skip)]
+    pub cause: Option<TaskCause>,
     /// State of the container, if it exists.
     pub container_status: Option<ContainerStatus>,
     /// Time at which the manager stored the report, by its own clock. Restart policies use it.

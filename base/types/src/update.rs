@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Timestamp;
+use crate::route::RequestCounts;
+use crate::{TaskId, Timestamp};
 
 /// The default of [`UpdateConfig::monitor`], as in Docker.
 pub const MONITOR_DEFAULT: Duration = Duration::from_secs(5);
@@ -74,6 +75,95 @@ pub struct UpdateStatus {
     pub completed_at: Timestamp,
     /// Description for users.
     pub message: String,
+    /// The failure that has paused the update or rolled it back. Docker's JSON has no such field.
+    #[serde(skip)]
+    pub cause: Option<UpdateCause>,
+}
+
+impl UpdateStatus {
+    /// The status of an update or rollback that begins now.
+    #[must_use]
+    pub fn begin(state: UpdateState, now: Timestamp) -> Self {
+        Self { started_at: now, ..Self::default() }.with_state(state, None)
+    }
+
+    /// The same update in another state, with the message for that state.
+    #[must_use]
+    pub fn with_state(&self, state: UpdateState, cause: Option<UpdateCause>) -> Self {
+        Self { state, cause, ..self.clone() }.with_remark(None)
+    }
+
+    /// Replaces the part of the message after its headline, such as the reason for a wait.
+    #[must_use]
+    pub fn with_remark(self, remark: Option<&str>) -> Self {
+        let message = match remark {
+            Some(remark) => format!("{}; {remark}", self.headline()),
+            None => self.headline(),
+        };
+        Self { message, ..self }
+    }
+
+    /// The start of the message, except during the steps of a trial. Managers of earlier releases
+    /// only store this text and not the cause, so it must not change.
+    #[must_use]
+    pub fn headline(&self) -> String {
+        let event = match self.state {
+            UpdateState::Updating => "update in progress",
+            UpdateState::Paused => "update paused",
+            UpdateState::Completed => "update completed",
+            UpdateState::RollbackStarted if self.cause.is_none() => "manually requested rollback",
+            UpdateState::RollbackStarted => "update rolled back",
+            UpdateState::RollbackPaused => "rollback paused",
+            UpdateState::RollbackCompleted => "rollback completed",
+        };
+        match self.cause {
+            None => event.to_owned(),
+            Some(UpdateCause::TaskFailed(task)) => {
+                format!("{event} due to failure or early termination of task {task}")
+            }
+            Some(UpdateCause::TaskAbandoned(task)) => {
+                format!("{event}, because task {task} has ended and will not be restarted")
+            }
+            Some(UpdateCause::Errors(rates)) => format!(
+                "{event} due to errors in {:.1}% of {} requests to new tasks (stable: {:.1}%)",
+                f64::from(rates.candidate_permille) / 10.0,
+                rates.requests,
+                f64::from(rates.stable_permille) / 10.0,
+            ),
+        }
+    }
+}
+
+/// The reason why an update or a rollback has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UpdateCause {
+    /// This new task has failed or ended early.
+    TaskFailed(TaskId),
+    /// This candidate of a trial has ended, and its restart policy allows no other.
+    TaskAbandoned(TaskId),
+    /// The candidates of a trial have answered too many requests with an error.
+    Errors(ErrorRates),
+}
+
+/// The shares of failed requests on both sides of a trial.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ErrorRates {
+    /// The number of requests to the candidates.
+    pub requests: u64,
+    pub candidate_permille: u32,
+    pub stable_permille: u32,
+}
+
+impl From<RequestCounts> for ErrorRates {
+    fn from(counts: RequestCounts) -> Self {
+        let (candidate, stable) = counts.error_rates();
+        let permille = |percent: f64| (percent * 10.0).round_ties_even() as u32;
+        Self {
+            requests: counts.candidate,
+            candidate_permille: permille(candidate),
+            stable_permille: permille(stable),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use proto::Reason;
 use template::TemplateError;
 use transport::tls::{CertificateRejection, refusal};
+use types::missing::Missing;
 
 use crate::output;
 
@@ -47,6 +48,9 @@ pub enum Error {
     /// be executed. It is empty if the program ran, because the program reports its own errors.
     #[error("{reason}")]
     Program { code: u8, reason: String },
+    /// `run` has failed before its program could be executed.
+    #[error("{0}")]
+    NotExecuted(Box<Error>),
     /// The user stopped waiting (exit code 130). The operation continues.
     #[error("{0}")]
     Interrupted(String),
@@ -63,6 +67,7 @@ impl Error {
             Self::Usage(_) | Self::Template(_) => EXIT_USAGE,
             Self::Interrupted(_) => EXIT_INTERRUPTED,
             Self::Program { code, .. } => *code,
+            Self::NotExecuted(_) => NOT_EXECUTED,
             Self::Output(error) if error.kind() == std::io::ErrorKind::BrokenPipe => 0,
             Self::Several(errors) => errors.iter().map(Self::exit_code).max().unwrap_or(1),
             Self::Connect(_)
@@ -89,14 +94,29 @@ impl Error {
             | Self::File { .. }
             | Self::Failed(_)
             | Self::Program { .. }
+            | Self::NotExecuted(_)
             | Self::Output(_) => output::note(format_args!("error: {self}")),
         }
     }
 
-    /// The reason why the daemon refused the request. Older daemons only state it in the message.
+    /// The reason why the daemon refused the request.
     pub fn reason(&self) -> Option<Reason> {
         match self {
-            Self::Refused(status) => Reason::of(status).or_else(|| texts::reason(status)),
+            Self::Refused(status) => Reason::of(status),
+            _ => None,
+        }
+    }
+
+    /// The error for an object that the client itself has not found.
+    pub fn not_found(missing: &Missing, message: String) -> Self {
+        proto::reason::with_missing(tonic::Status::not_found(message), missing).into()
+    }
+
+    /// The object that the user has named, and that does not exist.
+    pub fn missing(&self) -> Option<Missing> {
+        match self {
+            Self::Refused(status) => proto::reason::missing(status),
+            Self::NotExecuted(cause) => cause.missing(),
             _ => None,
         }
     }
@@ -161,7 +181,7 @@ fn message(status: &tonic::Status) -> String {
                 with `swarmctl client create` on a manager"
             .to_owned();
     }
-    if let Some(rpc) = texts::unknown_rpc(status) {
+    if let Some(rpc) = proto::legacy::unknown_rpc(status) {
         return format!(
             "the daemon does not support this command ({rpc}): it has an earlier version than \
              swarmctl, upgrade it"

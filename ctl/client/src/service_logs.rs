@@ -133,7 +133,6 @@ impl Logs {
         mut batches: Streaming<ServiceLogsResponse>,
     ) -> Result<(), Error> {
         let mut names = Names::default();
-        let mut incomplete = vec![];
         while let Some(batch) = batches.message().await? {
             for line in batch.lines {
                 let origin = if self.raw {
@@ -143,14 +142,12 @@ impl Logs {
                 };
                 self.print(&origin, &line)?;
             }
-            incomplete.extend(batch.incomplete);
-        }
-        if incomplete.is_empty() {
-            return Ok(());
-        }
-        output::note("warning: incomplete log stream:");
-        for reason in incomplete {
-            output::note(format!("  {reason}"));
+            if !batch.incomplete.is_empty() {
+                output::note("warning: incomplete log stream:");
+            }
+            for reason in batch.incomplete {
+                output::note(format!("  {reason}"));
+            }
         }
         Ok(())
     }

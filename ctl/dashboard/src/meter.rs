@@ -1,11 +1,11 @@
 //! Turns the counters of nodes into rates, and keeps their history for each page with charts.
 //! A *measurement* has the counters of one node, and a *sample* the sum of all nodes' rates.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use proto::containers::WatchStatisticsResponse;
-use report::services::Traffic;
+use report::trials::TrialCounters;
 use report::{ServiceView, Snapshot};
 use types::{NodeId, Timestamp};
 
@@ -13,8 +13,6 @@ use crate::address::{Page, Tab};
 
 /// Interval of the measurements of each node.
 pub(crate) const PERIOD: Duration = Duration::from_secs(2);
-/// The versions of a canary or blue-green update are compared by the requests of this time.
-pub(crate) const COMPARED_TIME: Duration = Duration::from_mins(5);
 
 /// A node without a measurement for this time is not counted.
 const AGE_MAX: Duration = Duration::from_secs(7);
@@ -48,8 +46,7 @@ pub(crate) struct Meter {
     /// The last measurement of each node. `None` is the daemon's machine, which may be in no swarm.
     nodes: HashMap<Option<NodeId>, Measurement>,
     pub(crate) histories: HashMap<Page, History>,
-    /// By the ID of each service in a trial, the recent traffic of its stable tasks and candidates.
-    trials: HashMap<String, VecDeque<(Timestamp, [Traffic; 2])>>,
+    pub(crate) trials: TrialCounters,
     /// The error of each node that cannot be measured.
     pub(crate) problems: BTreeMap<Option<NodeId>, String>,
 }
@@ -107,21 +104,10 @@ impl Meter {
     ) {
         self.problems.remove(&node);
         let old = self.nodes.get(&node);
-        for (service, recent) in &mut self.trials {
-            let before = old.and_then(|old| old.counters.requests.get(service));
-            if let Some((before, after)) = before.zip(counters.requests.get(service)) {
-                recent.push_back((at, Traffic::between(before, after)));
-            }
-        }
+        self.trials.add(node, &counters, at);
         // Delayed measurements can arrive together, although they were taken `PERIOD` apart.
         let rates = old.map(|old| rates(&old.counters, &counters, at.since(old.at).max(PERIOD)));
         self.nodes.insert(node, Measurement { at, counters, rates });
-    }
-
-    /// The recent traffic of the stable tasks and of the candidates of a service, from `since` on.
-    pub(crate) fn traffic(&self, service: &str, since: Timestamp) -> [Traffic; 2] {
-        let recent = self.trials.get(service).into_iter().flatten().filter(|(at, _)| *at >= since);
-        Traffic::sum(recent.map(|(_, traffic)| *traffic))
     }
 
     /// Adds a sample to the history of each page that `is_measured` selects.
@@ -133,14 +119,7 @@ impl Meter {
     ) {
         self.nodes.retain(|_, last| now.since(last.at) < AGE_MAX);
         self.histories.retain(|_, history| now.since(history.last_sample.0) < HISTORY_AGE_MAX);
-        let in_trial = swarm.services.iter().filter(|view| view.service.open_trial().is_some());
-        let trials = in_trial.map(|view| {
-            let id = view.service.id.to_string();
-            let mut recent = self.trials.remove(&id).unwrap_or_default();
-            recent.retain(|(at, _)| now.since(*at) < COMPARED_TIME);
-            (id, recent)
-        });
-        self.trials = trials.collect();
+        self.trials.follow(swarm, now);
         if self.nodes.values().any(|last| last.rates.is_some()) {
             for (page, load) in self.sums(swarm).into_iter().filter(|(page, _)| is_measured(page)) {
                 self.histories.entry(page).or_default().add(load, now);

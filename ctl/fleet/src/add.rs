@@ -19,6 +19,7 @@ use proto::convert::NodeView;
 use proto::daemon::UnlockRequest;
 use proto::daemon::get_status_response::State;
 use types::NodeId;
+use types::host_check::Check;
 
 use self::join::{JoinFlags, Joiner};
 use crate::health::{Expectation, sort_for_upgrade, wait_for_managers};
@@ -214,7 +215,7 @@ async fn check_paths(swarm: &Swarm, nodes: &[NodeId]) -> Result<(), Error> {
     let connection = swarm.connection().await?;
     let mut findings = node_checks::of_nodes(&connection, nodes).await?;
     // The other nodes may not have known the new ones yet.
-    if findings.iter().any(|(_, finding)| finding.is_error || finding.check == "mesh") {
+    if findings.iter().any(|(_, finding)| finding.is_error || finding.check == Check::Mesh) {
         findings = node_checks::of_nodes(&connection, nodes).await?;
     }
     let mut errors = vec![];

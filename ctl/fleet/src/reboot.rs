@@ -1,7 +1,6 @@
 //! `swarmctl node reboot`: drains and reboots one node after the other.
 //!
-//! While a node is drained, its label [`LABEL`] has its earlier availability and boot ID. A repeated
-//! command thus knows whether the machine has rebooted, and what to restore:
+//! While a node is drained, it has a [`PendingReboot`], so that a repeated command continues:
 //!
 //! ```text
 //! label and drain   wait for the tasks   reboot   new boot ID   restore, and remove the label
@@ -16,12 +15,12 @@ use ctl_client::connection::daemon_address::DaemonAddress;
 use ctl_client::error::Error;
 use ctl_client::node_spec;
 use ctl_client::output;
-use findings::nodes::REBOOT_LABEL as LABEL;
 use futures::future::join_all;
 use proto::control::{ListServicesRequest, ListTasksRequest, RebalanceRequest};
 use proto::convert::{NodeView, ServiceView};
 use proto::maintenance::{GetStatusResponse, Installation, RebootRequest};
 use types::node::{Availability, NodeState};
+use types::reboot::{InvalidRebootLabel, PendingReboot};
 use types::{Node, NodeId, NodeSpec, ServiceId, Task, TaskState};
 
 use crate::health::{begin_with_managers, sort_for_upgrade, tasks_on, wait_for_managers};
@@ -69,7 +68,7 @@ impl Reboot {
         let (mut selected, skipped) = self.select(swarm).await?;
         sort_for_upgrade(&mut selected, |view| view);
         selected.sort_by_key(|view| {
-            (own_node == Some(view.node.id), !view.node.spec.labels.contains_key(LABEL))
+            (own_node == Some(view.node.id), !PendingReboot::is_marked(&view.node.spec))
         });
         if selected.is_empty() && skipped.is_empty() {
             return Ok(output::line("No node needs a reboot.")?);
@@ -98,7 +97,7 @@ impl Reboot {
     async fn select(&self, swarm: &Swarm) -> Result<(Vec<NodeView>, Vec<Error>), Error> {
         // The node of an interrupted command must return before another one goes down.
         for NodeView { node, .. } in swarm.nodes().await? {
-            if node.spec.labels.contains_key(LABEL) {
+            if PendingReboot::is_marked(&node.spec) {
                 wait_until_ready(swarm, node.id, self.step_timeout)
                     .await
                     .map_err(|error| error.about(&node.hostname()))?;
@@ -109,7 +108,7 @@ impl Reboot {
         let mut selected = vec![];
         let mut skipped = vec![];
         for (view, inspection) in views.into_iter().zip(inspected) {
-            let is_interrupted = view.node.spec.labels.contains_key(LABEL);
+            let is_interrupted = PendingReboot::is_marked(&view.node.spec);
             let reason = match inspection? {
                 Ok(status)
                     if self.if_required && status.reboot_reason.is_empty() && !is_interrupted =>
@@ -146,13 +145,11 @@ fn drain(spec: &mut NodeSpec) -> Result<(), Error> {
 
 /// Sets the availability that the label has saved, and removes the label.
 fn restore(spec: &mut NodeSpec) -> Result<(), Error> {
-    let label = spec.labels.remove(LABEL).unwrap_or_default();
-    for availability in [Availability::Active, Availability::Pause] {
-        if label.starts_with(&availability.to_string()) {
-            spec.availability = availability;
-        }
-    }
-    Ok(())
+    PendingReboot::finish(spec).map_err(|error| invalid_label(&error))
+}
+
+fn invalid_label(error: &InvalidRebootLabel) -> Error {
+    Error::Failed(error.to_string())
 }
 
 async fn wait_until_ready(swarm: &Swarm, node: NodeId, timeout: Duration) -> Result<(), Error> {
@@ -186,8 +183,8 @@ impl NodeReboot<'_> {
         let stored = swarm
             .persist(async |connection| node_spec::read(connection, node.as_str()).await)
             .await?;
-        let has_rebooted =
-            stored.spec.labels.get(LABEL).is_some_and(|label| !label.ends_with(&boot_id));
+        let pending = PendingReboot::of(&stored.spec).map_err(|error| invalid_label(&error))?;
+        let has_rebooted = pending.is_some_and(|before| before.boot_id != boot_id);
         if !has_rebooted {
             self.move_tasks_away(&boot_id).await?;
             wait_for_managers(swarm, None).await?;
@@ -257,9 +254,8 @@ impl NodeReboot<'_> {
             .await?;
         }
         self.change(|spec| {
-            let label = format!("{} {boot_id}", spec.availability);
-            spec.labels.entry(LABEL.to_owned()).or_insert(label);
-            drain(spec)
+            PendingReboot::begin(spec, boot_id);
+            Ok(())
         })
         .await?;
         retry(timeout, async || {

@@ -134,7 +134,11 @@ fn of_task(event: &Event, task: &str) -> (Weight, String) {
     let name =
         format!("{task}{}", if is_candidate { types::task_key::CANDIDATE_SUFFIX } else { "" });
     match event.attribute("state.new") {
-        "failed" => (Weight::Failure, format!("{name} {}", ending(event.attribute("error")))),
+        "failed" => {
+            // As in Docker, an event only has texts.
+            let error = event.attribute("error");
+            (Weight::Failure, format!("{name} {}", ending(proto::legacy::task_cause(error), error)))
+        }
         "rejected" => failure(format!("{name} could not start"), event),
         "complete" => (Weight::Notable, format!("{name} completed")),
         "running" => (Weight::Routine, format!("{name} started")),

@@ -8,8 +8,10 @@ mod problems;
 pub mod services;
 mod snapshot;
 pub mod tasks;
+pub mod trials;
 pub mod volumes;
 
+pub use findings::Subject;
 pub use problems::Problem;
 pub use snapshot::{Findings, Job, NodeView, RouteView, ServiceView, Snapshot};
 

@@ -1,17 +1,19 @@
 //! Groups findings by their cause, so that one lost node is one problem.
 
-use findings::NamedFinding;
-use types::host_check::Finding;
+use std::collections::HashSet;
+
+use findings::{NamedFinding, Subject};
+use types::NodeId;
+use types::host_check::{Check, Finding};
 
 use crate::Snapshot;
 
 /// The checks that fail for a node because it is lost.
-const CHECKS_OF_LOSS: [&str; 4] = ["managers", "ports", "routes", "volumes"];
+const CHECKS_OF_LOSS: [Check; 4] = [Check::Managers, Check::Ports, Check::Routes, Check::Volumes];
 
 /// A finding that one or more objects have, with those that follow from it.
 pub struct Problem<'a> {
-    /// The names of nodes, services or hosts.
-    pub subjects: Vec<&'a str>,
+    pub subjects: Vec<&'a Subject>,
     pub finding: &'a Finding,
     pub consequences: Vec<&'a NamedFinding>,
 }
@@ -22,13 +24,15 @@ impl Snapshot {
     pub fn problems<'a>(&self, mut found: Vec<&'a NamedFinding>) -> Vec<Problem<'a>> {
         found.sort_by_key(|(_, finding)| (!finding.is_error, &finding.check, &finding.problem));
         let of_nodes =
-            found.extract_if(.., |(_, finding)| finding.check == "node").collect::<Vec<_>>();
+            found.extract_if(.., |(_, finding)| finding.check == Check::Node).collect::<Vec<_>>();
         let mut problems = merge_equal(&of_nodes);
+        let stranded = self.stranded_services();
         found.retain(|named| {
-            let is_cause = |problem: &&mut Problem<'_>| {
-                problem.subjects.iter().any(|node| self.follows_from_loss(named, node))
-            };
-            let Some(cause) = problems.iter_mut().find(is_cause) else { return true };
+            let node = of_nodes.iter().find(|node| follows_from(named, node, &stranded));
+            let cause = node.and_then(|(_, loss)| {
+                problems.iter_mut().find(|problem| reads_the_same(problem.finding, loss))
+            });
+            let Some(cause) = cause else { return true };
             cause.consequences.push(named);
             false
         });
@@ -36,32 +40,45 @@ impl Snapshot {
         problems
     }
 
-    /// Whether a finding is about this node, names it, or concerns tasks that were running on it.
-    fn follows_from_loss(&self, (subject, finding): &NamedFinding, hostname: &str) -> bool {
-        let mut words = finding.problem.split([' ', ',', ':', '(', ')']);
-        let was_on_node = |task: &types::Task| {
-            task.service_name == *subject
-                && self.is_lost(task)
-                && self.node_of(task).is_some_and(|view| view.node.hostname() == hostname)
-        };
-        let fails_by_itself = |task: &types::Task| {
-            task.service_name == *subject && self.restarting.contains(&task.id)
-        };
-        if subject == hostname {
-            return CHECKS_OF_LOSS.contains(&finding.check.as_str());
-        }
-        (words.any(|word| word == hostname) && self.service(hostname).is_none())
-            || (finding.check == "tasks"
-                && self.tasks.iter().any(was_on_node)
-                && !self.tasks.iter().any(fails_by_itself))
+    /// The services that only lack tasks because their nodes are down, each with such a node.
+    fn stranded_services(&self) -> HashSet<(&str, NodeId)> {
+        let restarting = self.tasks.iter().filter(|task| self.restarting.contains(&task.id));
+        let failing: HashSet<_> = restarting.map(|task| task.service_id).collect();
+        let lost = self
+            .tasks
+            .iter()
+            .filter(|task| self.is_lost(task) && !failing.contains(&task.service_id));
+        lost.filter_map(|task| Some((task.service_name.as_str(), task.node_id?))).collect()
     }
+}
+
+/// Whether a finding is a consequence of the loss of a node.
+fn follows_from(
+    (subject, finding): &NamedFinding,
+    (node, loss): &NamedFinding,
+    stranded: &HashSet<(&str, NodeId)>,
+) -> bool {
+    if subject == node {
+        return CHECKS_OF_LOSS.contains(&finding.check);
+    }
+    loss.cause.iter().any(|id| {
+        finding.cause.contains(id)
+            || (finding.check == Check::Tasks && stranded.contains(&(subject.name(), *id)))
+    })
+}
+
+/// Whether two findings differ at most in their cause, which is not shown.
+fn reads_the_same(left: &Finding, right: &Finding) -> bool {
+    let Finding { is_error, check, problem, remedy, cause: _ } = left;
+    (is_error, check, problem, remedy)
+        == (&right.is_error, &right.check, &right.problem, &right.remedy)
 }
 
 /// Gives adjacent, equal findings one problem.
 fn merge_equal<'a>(found: &[&'a NamedFinding]) -> Vec<Problem<'a>> {
-    let groups = found.chunk_by(|(_, left), (_, right)| left == right);
+    let groups = found.chunk_by(|(_, left), (_, right)| reads_the_same(left, right));
     let problems = groups.map(|group| Problem {
-        subjects: group.iter().map(|(name, _)| name.as_str()).collect(),
+        subjects: group.iter().map(|(subject, _)| subject).collect(),
         finding: &group[0].1,
         consequences: vec![],
     });
@@ -74,21 +91,26 @@ mod tests {
 
     #[test]
     fn lost_node_is_one_problem_with_its_consequences() {
-        let named =
-            |name: &str, check, problem| (name.to_owned(), Finding::error(check, problem, ""));
+        let node = |name: &str| Subject::Node(name.to_owned());
+        let service = |name: &str| Subject::Service(name.to_owned());
+        let error = |check, problem| Finding::error(check, problem, "");
+        let id = NodeId::from_number;
         let found = [
-            named("db", "tasks", "db.1: its volume is on node n2, which is down"),
-            named("n2", "volumes", "only this node has volume data"),
-            named("n2", "node", "the node is down"),
-            named("a", "job", "the last run has failed"),
-            named("b", "job", "the last run has failed"),
-            named("web", "tasks", "no suitable node: n22 is full"),
+            (service("db"), error(Check::Tasks, "its volume is away").caused_by([id(2)])),
+            (node("n2"), error(Check::Volumes, "only this node has volume data")),
+            (node("n2"), error(Check::Node, "the node is down").caused_by([id(2)])),
+            (node("n3"), error(Check::Node, "the node is down").caused_by([id(3)])),
+            (service("a"), error(Check::Job, "the last run has failed")),
+            (service("b"), error(Check::Job, "the last run has failed")),
+            // Neither the output of an application nor the name of a service refers to the node.
+            (service("web"), error(Check::Tasks, "web.1 failed: cannot reach n2")),
+            (service("n2"), error(Check::Volumes, "two tasks write")),
         ];
         let problems = Snapshot::default().problems(found.iter().collect());
-        let shown: Vec<_> = problems
-            .iter()
-            .map(|problem| (problem.subjects.join(","), problem.consequences.len()))
-            .collect();
-        assert_eq!(shown, [("n2".into(), 2), ("a,b".into(), 0), ("web".into(), 0)]);
+        let shown = problems.iter().map(|problem| {
+            let names: Vec<_> = problem.subjects.iter().map(|subject| subject.name()).collect();
+            format!("{} {}", names.join(","), problem.consequences.len())
+        });
+        assert_eq!(Vec::from_iter(shown), ["n2,n3 2", "a,b 0", "web 0", "n2 0"]);
     }
 }

@@ -3,14 +3,13 @@
 use std::collections::{BTreeMap, HashSet};
 
 use syntax::{human, natural};
-use types::host_check::Finding;
 use types::node::NodeState;
 use types::route::{Route, RouteStatus, Tls};
 use types::stack::STACK_LABEL;
 use types::{Config, Node, NodeId, Secret, Service, Task, TaskId, TaskState, Timestamp};
 
-/// Problems, each with the name of its node, service or host.
-pub type Findings = Vec<(String, Finding)>;
+/// Problems, each with its subject.
+pub type Findings = Vec<findings::NamedFinding>;
 
 /// The objects of the swarm at one time. There are no nodes unless the daemon is a manager.
 #[derive(Default)]

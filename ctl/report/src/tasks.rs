@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-pub use findings::tasks::{ending, problem, with_task_name};
+pub use findings::tasks::{ending, problem, update_failure, update_message};
 use types::task_key::CANDIDATE_SUFFIX;
 use types::trial::Side;
 use types::{Service, Task, TaskId, TaskState};

@@ -5,8 +5,9 @@ use clap_complete::env::Shells;
 use clap_complete::{ArgValueCandidates, CompleteEnv, CompletionCandidate};
 use ctl_client::error::Error;
 use ctl_client::output;
+use types::missing::NameKind;
 
-use crate::cli::{Cli, names};
+use crate::cli::{Cli, Selection, names};
 
 /// Print the script with which a shell completes commands and names
 #[derive(Args, Debug)]
@@ -47,24 +48,24 @@ fn with_name_completion(command: clap::Command) -> clap::Command {
         .mut_args(|argument| {
             // Without a value name, clap shows the ID.
             let value_name = argument.get_value_names().and_then(<[_]>::first);
-            let kinds = match (argument.get_id().as_str(), value_name) {
+            let words = match (argument.get_id().as_str(), value_name) {
                 ("context", _) => "context".to_owned(),
                 ("name", Some(name)) if name == "HOST" => "route".to_owned(),
                 (_, Some(name)) => name.to_lowercase(),
                 (id, None) => id.to_owned(),
             };
-            if kinds == "file" {
+            if words == "file" {
                 return argument.value_hint(clap::ValueHint::AnyPath);
             }
-            if !kinds.split('|').all(names::is_kind) {
+            let Some(kinds) = words.split('|').map(NameKind::named).collect::<Option<Vec<_>>>()
+            else {
                 return argument;
-            }
+            };
             argument.add(ArgValueCandidates::new(move || {
                 // The arguments of this process are `--` and the line that the user is typing.
-                let line: Vec<String> =
-                    std::env::args_os().skip(3).flat_map(|word| word.into_string()).collect();
-                let all = kinds.split('|').flat_map(|kind| names::list(kind, &line));
-                all.map(CompletionCandidate::new).collect()
+                let selection = Selection::of_partial_line(std::env::args_os().skip(2));
+                let listed = crate::block_on(async { Ok(names::list(&kinds, &selection).await) });
+                listed.into_iter().flatten().map(CompletionCandidate::new).collect()
             }))
         })
         .mut_subcommands(with_name_completion)

@@ -1,141 +1,198 @@
-//! The names of existing objects, for completion and for errors about a mistyped name. This program
-//! lists them in a child process, with the daemon and the role that the user has selected.
+//! The names of existing objects, for completion and for errors about a mistyped name. They come
+//! from the daemon that the user has selected, and with that user's role.
 
-use std::collections::BTreeSet;
-use std::process::{Command, Stdio};
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
 
+use ctl_client::connection::connect::Connection;
+use ctl_client::connection::context::{self, ContextStore};
 use ctl_client::error::Error;
+use proto::control::{
+    ListNetworksRequest, ListNodesRequest, ListServicesRequest, ListTasksRequest,
+};
+use proto::daemon::{ListImagesRequest, ListPluginsRequest, ListVolumesRequest};
+use proto::local::ListRequest;
+use types::missing::{Missing, NameKind};
 use types::similar::similar;
+use types::stack::STACK_LABEL;
+use types::{ConfigId, Node, SecretId, Service};
 
-/// Each kind of object, with the commands that list its names.
-const KINDS: [(&str, &[&str]); 14] = [
-    ("config", &["config ls --format={{.Name}}"]),
-    ("container", &["container ls --all --format={{.Names}}"]),
-    ("context", &["context ls --format={{.Name}}"]),
-    ("image", &["image ls --filter=dangling=false --format={{.Repository}}:{{.Tag}}"]),
-    ("job", &["job ls --format={{.Name}}"]),
-    ("network", &["network ls --format={{.Name}}"]),
-    ("node", &["node ls --format={{.Hostname}}"]),
-    ("plugin", &["plugin ls --format={{.Name}}"]),
-    ("route", &["route ls --quiet"]),
-    ("secret", &["secret ls --format={{.Name}}"]),
-    ("service", &["service ls --format={{.Name}}"]),
-    ("stack", &["stack ls --format={{.Name}}"]),
-    // `list` adds the tasks of the swarm. Commands for tasks also accept other containers.
-    ("task", &["container ls --format={{.Names}}"]),
-    ("volume", &["volume ls --format={{.Name}}", "volume ls --all-nodes --format={{.Name}}"]),
-];
+use super::Selection;
+use crate::commands::content::commands::ContentKind as _;
+use crate::commands::route;
 
-/// Set for the child, whose own errors need no suggestion.
-const IS_LISTING_VAR: &str = "SWARMCTL_LISTS_NAMES";
+/// A daemon that does not respond must not block a shell, or hold back an error.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Each suggestion costs requests, so a long list of errors only gets them for its first ones.
+const SUGGESTIONS_MAX: usize = 3;
 
-pub(super) fn is_kind(word: &str) -> bool {
-    KINDS.iter().any(|(kind, _)| *kind == word)
-}
-
-/// The names of a kind of object; none without a daemon. `line` has the user's arguments.
-pub(super) fn list(kind: &str, line: &[String]) -> BTreeSet<String> {
-    let commands =
-        KINDS.iter().filter(|(known, _)| *known == kind).flat_map(|(_, commands)| *commands);
-    let mut names: BTreeSet<String> = commands.flat_map(|command| run(command, line)).collect();
-    if kind == "route" {
-        // Commands take the host of a route without its path.
-        return names.iter().filter_map(|name| name.split('/').next()).map(str::to_owned).collect();
-    }
-    let services = if kind == "task" { run("service ls --quiet", line) } else { vec![] };
-    if !services.is_empty() {
-        let format = "{{.Name}}\\t{{.CurrentState}}";
-        let command = format!("service ps --filter=desired-state=running --format={format}");
-        for row in run(&format!("{command} {}", services.join(" ")), line) {
-            let (name, state) = row.split_once('\t').unwrap_or((&row, ""));
-            let suffix =
-                if state.contains("(candidate") { types::task_key::CANDIDATE_SUFFIX } else { "" };
-            // The container of a task on this machine has a longer name.
-            names.retain(|other| {
-                !other.starts_with(&format!("{name}."))
-                    || other.ends_with(types::task_key::CANDIDATE_SUFFIX)
-            });
-            names.insert(format!("{name}{suffix}"));
+/// The names that can be read. A worker only has those of its machine, and a remote context only
+/// those of the swarm, so errors are expected.
+pub(super) async fn list(kinds: &[NameKind], selection: &Selection) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    let reading = async {
+        if kinds == [NameKind::Context] {
+            names.insert(context::DEFAULT.to_owned());
+            names.extend(ContextStore::of_user()?.names()?);
+            return Ok(());
         }
-    }
+        let connection = selection.target()?.host()?.connect().await?;
+        for &kind in kinds {
+            let mut local = on_machine(&connection, kind).await.unwrap_or_default();
+            names.extend(in_swarm(&connection, kind).await.unwrap_or_default());
+            if kind == NameKind::Task {
+                // The container of a task has the name of the task, followed by its ID.
+                local.retain(|name| {
+                    name.rsplit_once('.').is_none_or(|(task, _)| !names.contains(task))
+                });
+            }
+            names.extend(local);
+        }
+        Ok::<(), Error>(())
+    };
+    drop(tokio::time::timeout(TIMEOUT, Box::pin(reading)).await);
     names
 }
 
-fn run(command: &str, line: &[String]) -> Vec<String> {
-    let Ok(program) = std::env::current_exe() else { return vec![] };
-    let selection = match line {
-        [flag, _value, ..] if matches!(flag.as_str(), "-H" | "--host" | "-c" | "--context") => 2,
-        [flag, ..]
-            if ["-H", "--host=", "-c", "--context="]
+async fn on_machine(connection: &Connection, kind: NameKind) -> Result<Vec<String>, Error> {
+    Ok(match kind {
+        // Commands for tasks also accept other running containers.
+        NameKind::Container | NameKind::Task => {
+            let request =
+                ListRequest { all: kind == NameKind::Container, ..ListRequest::default() };
+            let list = connection.local_containers()?.list(request).await?;
+            list.containers.into_iter().map(|container| container.name).collect()
+        }
+        NameKind::Image => {
+            let list = connection.images()?.list(ListImagesRequest {}).await?;
+            list.images.into_iter().flat_map(|image| image.names).collect()
+        }
+        NameKind::Network => {
+            let list = connection
+                .local_networks()?
+                .list(proto::local::ListNetworksRequest::default())
+                .await?;
+            list.networks
                 .iter()
-                .any(|start| flag.starts_with(start)) =>
-        {
-            1
+                .filter_map(|view| Some(view.to_network().ok()?.spec.name))
+                .collect()
         }
-        _ => 0,
-    };
-    let result = Command::new(program)
-        .args(&line[..selection])
-        .args(command.split(' '))
-        // With this variable, the child would complete a command line instead of listing.
-        .env_remove("COMPLETE")
-        .env(IS_LISTING_VAR, "1")
-        .stdin(Stdio::null())
-        .stderr(Stdio::null())
-        .output();
-    let Ok(output) = result else { return vec![] };
-    String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect()
+        NameKind::Plugin => {
+            let list = connection.plugins()?.list(ListPluginsRequest {}).await?;
+            let name = |json: &String| {
+                let plugin: serde_json::Value = serde_json::from_str(json).ok()?;
+                Some(plugin["Name"].as_str()?.to_owned())
+            };
+            list.plugins.iter().filter_map(name).collect()
+        }
+        NameKind::Volume => {
+            let list = connection.volumes()?.list(ListVolumesRequest::default()).await?;
+            list.volumes.into_iter().map(|volume| volume.name).collect()
+        }
+        _ => vec![],
+    })
 }
 
-/// Adds the nearest name to an error about a missing object. `command` is the one that has failed,
+async fn in_swarm(connection: &Connection, kind: NameKind) -> Result<Vec<String>, Error> {
+    Ok(match kind {
+        NameKind::Config => {
+            let configs = ConfigId::list(connection, vec![]).await?;
+            configs.into_iter().map(|config| config.spec.name).collect()
+        }
+        NameKind::Secret => {
+            let secrets = SecretId::list(connection, vec![]).await?;
+            secrets.into_iter().map(|secret| secret.spec.name).collect()
+        }
+        NameKind::Network => {
+            let list = connection.control().list_networks(ListNetworksRequest::default()).await?;
+            list.networks
+                .iter()
+                .filter_map(|view| Some(view.to_network().ok()?.spec.name))
+                .collect()
+        }
+        NameKind::Node => nodes(connection).await?.map(|node| node.hostname()).collect(),
+        NameKind::Volume => {
+            let described = nodes(connection).await?.filter_map(|node| node.description);
+            described.flat_map(|node| node.volumes).map(|volume| volume.name).collect()
+        }
+        NameKind::Route => {
+            let list = route::list(connection).await?;
+            list.routes.into_iter().map(|status| status.route.host).collect()
+        }
+        NameKind::Service => services(connection).await?.map(|service| service.spec.name).collect(),
+        NameKind::Job => {
+            let jobs = services(connection).await?.filter(|service| service.spec.mode.is_job());
+            jobs.map(|job| job.spec.name).collect()
+        }
+        NameKind::Stack => {
+            let all = services(connection).await?;
+            all.filter_map(|mut service| service.spec.labels.remove(STACK_LABEL)).collect()
+        }
+        NameKind::Task => {
+            let by_id: HashMap<_, _> =
+                services(connection).await?.map(|service| (service.id, service)).collect();
+            let tasks =
+                connection.control().list_tasks(ListTasksRequest::default()).await?.into_tasks()?;
+            let runnable = tasks.iter().filter(|task| task.is_runnable());
+            runnable.map(|task| report::tasks::name(by_id.get(&task.service_id), task)).collect()
+        }
+        NameKind::Container | NameKind::Context | NameKind::Image | NameKind::Plugin => vec![],
+    })
+}
+
+async fn nodes(connection: &Connection) -> Result<impl Iterator<Item = Node>, Error> {
+    let list = connection.control().list_nodes(ListNodesRequest::default()).await?;
+    Ok(list.into_views()?.into_iter().map(|view| view.node))
+}
+
+async fn services(connection: &Connection) -> Result<impl Iterator<Item = Service>, Error> {
+    let list = connection.control().list_services(ListServicesRequest::default()).await?;
+    Ok(list.into_views()?.into_iter().map(|view| view.service))
+}
+
+/// Adds the nearest names to errors about missing objects. `command` is the one that has failed,
 /// such as `swarmctl service create`.
-pub(crate) fn with_suggestion(error: Error, command: &str) -> Error {
-    if let Error::Several(errors) = error {
-        // Each suggestion costs a request, so a long list only gets them for its first errors.
-        let suggested = errors
-            .into_iter()
-            .enumerate()
-            .map(|(index, error)| if index < 3 { with_suggestion(error, command) } else { error });
-        return Error::Several(suggested.collect());
-    }
-    let text = error.to_string();
-    let missing = missing_object(&text).filter(|_| std::env::var_os(IS_LISTING_VAR).is_none());
-    let Some((kinds, name)) = missing else { return error };
-    let line: Vec<String> =
-        std::env::args_os().skip(1).flat_map(|word| word.into_string()).collect();
-    let known: Vec<String> = kinds.iter().flat_map(|kind| list(kind, &line)).collect();
-    let others = || known.iter().map(String::as_str).filter(|other| *other != name);
-    // The objects of a stack have its name as a prefix, which users often leave out.
-    let in_stack =
-        || others().find(|other| other.split_once('_').is_some_and(|(_, own)| own == name));
-    let advice = match (in_stack().or_else(|| similar(name, others())), &kinds[..]) {
-        (Some(nearest), _) => format!("{text} (did you mean {nearest}?)"),
-        (None, [kind @ ("secret" | "config")]) if !command.contains(kind) => {
-            format!("{text}: create it with `swarmctl {kind} create {name} FILE`")
-        }
-        (None, ["service"]) if name.contains('.') && command.ends_with("exec") => {
-            format!("{text}: for a task, use `swarmctl exec {name}`")
-        }
-        (None, _) => return error,
+pub(crate) async fn with_suggestions(
+    mut error: Error,
+    command: &str,
+    selection: &Selection,
+) -> Error {
+    let errors = match &mut error {
+        Error::Several(errors) => errors.as_mut_slice(),
+        only => std::slice::from_mut(only),
     };
-    match error {
-        Error::Program { code, .. } => Error::Program { code, reason: advice },
-        Error::Usage(_) => Error::Usage(advice),
-        _ => Error::Failed(advice),
+    for error in errors.iter_mut().take(SUGGESTIONS_MAX) {
+        let Some(mut missing) = error.missing() else { continue };
+        if missing.kinds == [NameKind::Container] {
+            missing.kinds.extend([NameKind::Task, NameKind::Service]);
+        }
+        let known = list(&missing.kinds, selection).await;
+        if let Some(advice) = advice(&missing, &known, command) {
+            *error = Error::Program { code: error.exit_code(), reason: format!("{error}{advice}") };
+        }
     }
+    error
 }
 
-/// The possible kinds and the name of the object that a message reports as missing.
-fn missing_object(message: &str) -> Option<(Vec<&str>, &str)> {
-    let (kinds, name) = if let Some(name) = message.strip_prefix("No such container: ") {
-        (vec!["container", "task", "service"], name)
-    } else if let Some(name) = message.strip_prefix("nothing found in stack: ") {
-        (vec!["stack"], name)
-    } else if let Some((_, name)) = message.split_once("no such volume: ") {
-        (vec!["volume"], name)
-    } else {
-        let (kinds, name) = message.strip_suffix(" not found")?.rsplit_once(' ')?;
-        (kinds.split(" or ").collect(), name)
-    };
-    kinds.iter().all(|kind| is_kind(kind)).then_some((kinds, name))
+/// The text that follows an error about a missing object.
+fn advice(
+    Missing { kinds, name }: &Missing,
+    known: &BTreeSet<String>,
+    command: &str,
+) -> Option<String> {
+    let others = || known.iter().map(String::as_str).filter(|other| other != name);
+    // The objects of a stack have its name as a prefix, which users often leave out.
+    let in_stack = others().find(|other| other.split_once('_').is_some_and(|(_, own)| own == name));
+    match (in_stack.or_else(|| similar(name, others())), &kinds[..]) {
+        (Some(nearest), _) => Some(format!(" (did you mean {nearest}?)")),
+        (None, [kind @ (NameKind::Secret | NameKind::Config)])
+            if !command.contains(kind.as_str()) =>
+        {
+            Some(format!(": create it with `swarmctl {} create {name} FILE`", kind.as_str()))
+        }
+        (None, [NameKind::Service]) if name.contains('.') && command.ends_with("exec") => {
+            Some(format!(": for a task, use `swarmctl exec {name}`"))
+        }
+        (None, _) => None,
+    }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster;
 pub(crate) mod node;
+pub(crate) mod objects;
 
 use std::path::Path;
 
@@ -13,13 +14,13 @@ use ctl_client::error::Error;
 use ctl_client::output;
 use ctl_client::output::format::{Column, Format, Row, print_rows, row, shown};
 use ctl_client::output::human::count;
-use findings::NamedFinding;
+use findings::{NamedFinding, Subject};
 use proto::daemon::GetStatusRequest;
 use proto::daemon::get_status_response::State;
 use proto::objects::NodeRole;
 use serde_json::Value;
 use types::Timestamp;
-use types::host_check::Finding;
+use types::host_check::{Check, Finding};
 
 /// The state directory to check if no daemon runs that could report its own.
 const STATE_DIR_DEFAULT: &str = "/var/lib/swarmd";
@@ -107,7 +108,7 @@ async fn check_without_daemon(error: &Error) -> Vec<NamedFinding> {
     } else {
         "it only runs on Linux: run `swarmctl init ssh://HOST`, or `swarmctl context use NAME`"
     };
-    let mut findings = vec![Finding::error("daemon", error.to_string(), remedy)];
+    let mut findings = vec![Finding::error(Check::Daemon, error.to_string(), remedy)];
     if cfg!(target_os = "linux") {
         findings.extend(check_machine(STATE_DIR_DEFAULT.to_owned(), Ports::MustBeFree).await);
     }
@@ -136,7 +137,7 @@ async fn check_machine(state_dir: String, ports: Ports) -> Vec<Finding> {
 
 fn with_hostname(findings: Vec<Finding>) -> Vec<NamedFinding> {
     let hostname = hostname();
-    findings.into_iter().map(|finding| (hostname.clone(), finding)).collect()
+    findings.into_iter().map(|finding| (Subject::Node(hostname.clone()), finding)).collect()
 }
 
 /// What the command has checked.
@@ -166,7 +167,7 @@ async fn check(connection: &Connection) -> Result<(Scope, Vec<NamedFinding>), Er
             }
             Err(error) => {
                 let remedy = "start the other managers: more than half of them must run";
-                let finding = Finding::error("swarm", error.to_string(), remedy);
+                let finding = Finding::error(Check::Swarm, error.to_string(), remedy);
                 findings.extend(with_hostname(vec![finding]));
             }
         }
@@ -184,7 +185,7 @@ fn level(finding: &Finding) -> &'static str {
 
 fn to_row((subject, finding): &NamedFinding) -> Row {
     let values = [
-        subject.as_str(),
+        subject.name(),
         level(finding),
         finding.check.as_str(),
         finding.problem.as_str(),
@@ -223,8 +224,8 @@ mod tests {
 
     #[test]
     fn problems_are_followed_by_their_remedy() {
-        let finding = Finding::warning("disk", "full", "clean\nup");
-        let findings = [("n1".to_owned(), finding)];
+        let finding = Finding::warning(Check::Disk, "full", "clean\nup");
+        let findings = [(Subject::Node("n1".to_owned()), finding)];
         assert_eq!(
             page(Scope::Nodes(2), &findings, usize::MAX),
             "n1: warning: disk: full\n    clean\\nup\nChecked 2 nodes: 1 problem\n"

@@ -132,7 +132,8 @@ fn problem_lines(swarm: &Snapshot) -> Vec<String> {
     for problem in problems.iter().take(ROWS_MAX) {
         let finding = problem.finding;
         let level = if finding.is_error { "error" } else { "warning" };
-        lines.push(format!("{level}: {}: {}", problem.subjects.join(", "), finding.problem));
+        let names: Vec<&str> = problem.subjects.iter().map(|subject| subject.name()).collect();
+        lines.push(format!("{level}: {}: {}", names.join(", "), finding.problem));
         let consequences = problem.consequences.iter().take(ROWS_MAX);
         lines.extend(consequences.map(|(name, effect)| format!("  - {name}: {}", effect.problem)));
         lines.push(format!("  {}", finding.remedy));
@@ -201,8 +202,7 @@ fn releases(swarm: &Snapshot, counters: &Counters, now: Timestamp) -> Vec<String
             counts.unwrap_or_else(|| format!("{} of {} updated", view.updated, view.desired));
         let headline =
             format!("Release of {}: {}, {counts}", view.name(), report::services::image(service));
-        let message =
-            report::tasks::with_task_name(&service.update_status.as_ref()?.message, &swarm.tasks);
+        let message = report::tasks::update_message(service.update_status.as_ref()?, &swarm.tasks);
         Some([vec![headline, format!("  {message}")], counters.describe(service, now)].concat())
     });
     described.take(ROWS_MAX).flatten().collect()
@@ -212,7 +212,7 @@ fn backups(swarm: &Snapshot, now: Timestamp) -> String {
     let records = || swarm.backups.iter().map(|backup| &backup.record);
     let mut states = BTreeMap::<_, usize>::new();
     for record in records() {
-        *states.entry(record.state()).or_default() += 1;
+        *states.entry(record.state().as_str()).or_default() += 1;
     }
     if states.is_empty() {
         return "Backups: none; `swarmctl backup setup` enables them".to_owned();

@@ -2,6 +2,7 @@
 
 mod config;
 mod deploy;
+mod failure;
 mod files;
 mod history;
 mod logs;
@@ -23,6 +24,7 @@ use ctl_client::error::Error;
 use proto::control::{Filter, ListServicesRequest};
 use proto::convert::ServiceView;
 use types::change_plan::ObjectPlan;
+use types::missing::{Missing, NameKind};
 use types::stack::STACK_LABEL;
 
 /// The subcommands of `swarmctl stack`.
@@ -82,7 +84,8 @@ async fn service_ids(connection: &Connection, stack: &str) -> Result<Vec<String>
     let views = all_services(connection, stack).await?;
     let ids: Vec<String> = views.iter().map(|view| view.service.id.to_string()).collect();
     if ids.is_empty() {
-        Err(Error::Failed(format!("nothing found in stack: {stack}")))
+        let missing = Missing::new(NameKind::Stack, stack);
+        Err(Error::not_found(&missing, format!("nothing found in stack: {stack}")))
     } else {
         Ok(ids)
     }

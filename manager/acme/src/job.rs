@@ -53,7 +53,7 @@ const PROXIES_MAX: usize = 16;
 const FAILURES_PER_ORDER: u32 = 8;
 /// Maximum number of addresses of a host that are stored.
 const ADDRESSES_MAX: usize = 16;
-/// The stored error of a host without addresses. The stored format has no other mark for this case.
+/// The stored error of a host without addresses.
 const NO_ADDRESS: &str = "the host has no address in DNS, or the manager's resolver fails";
 
 /// One attempt to order the certificate of a host, or to update the time of its renewal.
@@ -181,10 +181,12 @@ impl<'a> Attempt<'a> {
         let found = self.issuer.internet.resolve(host.clone()).await;
         if found.is_empty() {
             NO_ADDRESS.clone_into(&mut failures.error);
+            // When DNS answers again, even the same addresses are new.
+            addresses.clear();
             return false;
         }
         let new_addresses = found.into_iter().take(ADDRESSES_MAX).collect();
-        if new_addresses != *addresses || failures.error == NO_ADDRESS {
+        if new_addresses != *addresses {
             *addresses = new_addresses;
             schedule::record_new_addresses(failures);
         }

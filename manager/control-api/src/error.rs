@@ -1,6 +1,7 @@
 //! Errors of requests, with messages for users.
 
 use store::{Kind, ProposeError, Refusal, RefusalReason};
+use types::missing::{Missing, NameKind};
 
 use crate::Invalid;
 
@@ -20,6 +21,12 @@ pub enum Error {
         /// The name, ID or ID prefix in the request.
         key: String,
     },
+    /// Like `NotFound`, for a request that accepts both kinds.
+    #[error("service or task {0} not found")]
+    NoServiceOrTask(String),
+    /// No object belongs to a stack with this name.
+    #[error("nothing found in stack: {0}")]
+    NoStack(String),
     /// Several objects have this name or ID prefix.
     #[error("{kind} {key} is ambiguous ({count} matches found): use more characters of the ID")]
     Ambiguous {
@@ -125,6 +132,21 @@ fn one_per_line(problems: &[ObjectProblem]) -> String {
 }
 
 impl Error {
+    /// The object that the request has not found.
+    #[must_use]
+    pub fn missing(&self) -> Option<Missing> {
+        match self {
+            Self::NotFound { kind, key } => {
+                Some(Missing::new(NameKind::named(&kind.to_string())?, key))
+            }
+            Self::NoServiceOrTask(key) => {
+                Some(Missing { kinds: vec![NameKind::Service, NameKind::Task], name: key.clone() })
+            }
+            Self::NoStack(name) => Some(Missing::new(NameKind::Stack, name)),
+            _ => None,
+        }
+    }
+
     /// Converts a refusal by a `State::check_*` method, which runs before a proposal, into the
     /// error that the proposal would have had. The index of the action is irrelevant here.
     pub(crate) fn from_check((reason, object): (RefusalReason, String)) -> Self {

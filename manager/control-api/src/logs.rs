@@ -43,7 +43,7 @@ fn add_to_selector(state: &State, key: &str, selector: &mut LogSelector) -> Resu
         }
         Err(Error::NotFound { .. }) => {
             let task = key::task(state, key).map_err(|error| match error {
-                Error::NotFound { .. } => service_or_task_not_found(key),
+                Error::NotFound { .. } => Error::NoServiceOrTask(key.to_owned()),
                 other => other,
             })?;
             selector.tasks.insert(task.id);
@@ -75,9 +75,4 @@ fn check_readable<'a>(
         }
     };
     Err(Error::Precondition(format!("{subject} does not support reading")))
-}
-
-/// An error that reads "service or task KEY not found". The variant has room for only one kind.
-fn service_or_task_not_found(key: &str) -> Error {
-    Error::NotFound { kind: Kind::Service, key: format!("or task {key}") }
 }

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use findings::{NamedFinding, Objects};
+use findings::{NamedFinding, Objects, Subject};
 use notifier::{Message, Schedule, Source, Webhook};
 use proto::convert::{NodeView, ServiceView};
 use store::{Kind, Propose};
 use types::cluster::Notifications;
+use types::host_check::Check;
 use types::secret::ContentKey;
 use types::stack::STACK_LABEL;
 use types::{Node, Service, Task, Timestamp};
@@ -179,9 +180,11 @@ impl ControlApi {
         // A paused update is announced as a release.
         let is_paused =
             |name: &str| state.service_by_name(name).is_some_and(|found| found.is_paused());
-        problems.retain(|(name, finding)| finding.check != "update" || !is_paused(name));
+        problems.retain(|(subject, finding)| {
+            finding.check != Check::Update || !is_paused(subject.name())
+        });
         let releases = services.iter().filter_map(|view| {
-            Some((view.service.spec.name.clone(), findings::services::release(&view.service)?))
+            Some((Subject::of_service(&view.service), findings::services::release(&view.service)?))
         });
         Ok((problems, releases.collect()))
     }

@@ -1,6 +1,7 @@
 //! The events of scheduled backups and of restores. A backup that succeeds as usual has none.
 
 use store::Change;
+use types::backup::BackupState;
 use types::backup::{RestoreKind, Subject};
 use types::volume_move::MovePhase;
 use types::{Event, EventKind, Timestamp};
@@ -21,9 +22,11 @@ pub(crate) fn events_of(change: &Change, now: Timestamp) -> Vec<Event> {
     for record in &after.records {
         let action =
             match (before.record(record.subject).map(|earlier| earlier.state()), record.state()) {
-                (Some("late" | "failed"), "ok") => "backup_ok",
-                (Some(earlier), "late") if earlier != "late" => "backup_late",
-                (Some("ok" | "waiting"), "failed") => "backup_failed",
+                (Some(BackupState::Late | BackupState::Failed), BackupState::Ok) => "backup_ok",
+                (Some(earlier), BackupState::Late) if earlier != BackupState::Late => "backup_late",
+                (Some(BackupState::Ok | BackupState::Waiting), BackupState::Failed) => {
+                    "backup_failed"
+                }
                 _ => continue,
             };
         events.push(

@@ -280,12 +280,12 @@ impl HubState {
         source.push(lines, spent);
         source.unread_tail_lines += message.tail_length;
         source.has_caught_up |= message.caught_up;
+        source.is_done |= message.done;
         subscriber.wake.notify_one();
+        if !message.error.is_empty() {
+            subscriber.note_error(node, &message.error);
+        }
         if message.done {
-            source.is_done = true;
-            if !message.error.is_empty() {
-                subscriber.incomplete_reasons.push(format!("node {node}: {}", message.error));
-            }
             subscriber.finish_if_done();
         }
         Ok(())
@@ -305,17 +305,18 @@ impl HubState {
                 send_message(&mut self.publishers, *node, Message::Credit(credit));
             }
         }
-        if !lines.is_empty() {
-            return ReadResult::Batch(LogBatch { lines, incomplete: vec![] });
+        // A reader that follows would never see reasons that wait for the end.
+        let reports_now =
+            if subscriber.is_over { lines.is_empty() } else { subscriber.options.follow };
+        let incomplete =
+            if reports_now { std::mem::take(&mut subscriber.incomplete_reasons) } else { vec![] };
+        if !lines.is_empty() || !incomplete.is_empty() {
+            ReadResult::Batch(LogBatch { lines, incomplete })
+        } else if subscriber.is_over {
+            ReadResult::End
+        } else {
+            ReadResult::Nothing
         }
-        if !subscriber.is_over {
-            return ReadResult::Nothing;
-        }
-        if subscriber.incomplete_reasons.is_empty() {
-            return ReadResult::End;
-        }
-        let incomplete = std::mem::take(&mut subscriber.incomplete_reasons);
-        ReadResult::Batch(LogBatch { lines: vec![], incomplete })
     }
 }
 

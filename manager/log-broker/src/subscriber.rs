@@ -13,6 +13,9 @@ use types::{NodeId, Timestamp};
 const BATCH_LINES_MAX: usize = 256;
 /// Maximum size of a batch in bytes, except for a single longer line.
 const BATCH_BYTES_MAX: usize = 32 << 10;
+/// Limits for the unread errors of nodes, which cost no credit.
+const ERRORS_MAX: usize = 256;
+const ERROR_BYTES_MAX: usize = 4 << 10;
 
 /// The broker's state for one reader of logs.
 #[derive(Debug)]
@@ -20,7 +23,7 @@ pub(crate) struct Subscriber {
     pub(crate) selector: LogSelector,
     pub(crate) options: LogOptions,
     pub(crate) sources: BTreeMap<NodeId, Source>,
-    /// Reasons why output is missing. They are sent with the last batch.
+    /// Reasons why output is missing. They are sent with the last batch, or at once with `follow`.
     pub(crate) incomplete_reasons: Vec<String>,
     /// Whether no more lines will arrive.
     pub(crate) is_over: bool,
@@ -50,6 +53,14 @@ pub(crate) struct Source {
 }
 
 impl Subscriber {
+    /// Records that a node could not read a log.
+    pub(crate) fn note_error(&mut self, node: NodeId, error: &str) {
+        if self.incomplete_reasons.len() < ERRORS_MAX {
+            let start = &error[..error.floor_char_boundary(ERROR_BYTES_MAX)];
+            self.incomplete_reasons.push(format!("node {node}: {start}"));
+        }
+    }
+
     /// Ends a subscription without `follow` when all its nodes are done.
     pub(crate) fn finish_if_done(&mut self) {
         if !self.options.follow && self.sources.values().all(|source| source.is_done) {

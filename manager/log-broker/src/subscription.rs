@@ -32,7 +32,8 @@ impl Subscription {
     }
 
     /// Returns the next lines, or `None` at the end of the stream. If the logs of some nodes or
-    /// tasks are incomplete, a last batch names them. Cancel safe.
+    /// tasks are incomplete, a batch names them: the last one, or the next with `follow`.
+    /// Cancel safe.
     #[boxed::future]
     pub async fn next(&mut self) -> Option<LogBatch> {
         let mut silence_deadline = Some(Instant::now() + SILENT_GRACE);

@@ -380,3 +380,23 @@ async fn subscriptions_end_with_leadership() {
     let refused = fixture.broker.subscribe(LogSelector::default(), LogOptions::default());
     assert_eq!(refused.map(drop).unwrap_err(), Error::NotLeading);
 }
+
+#[tokio::test]
+async fn follower_learns_of_a_damaged_log_and_keeps_the_others() {
+    let mut fixture = Fixture::new(&[task(1, Some(1))]).await;
+    let mut node = fixture.connect_node(1).await;
+    let mut subscription = fixture.subscribe(LogOptions { follow: true, ..LogOptions::default() });
+    let opened = node.expect_open().await;
+    let message = wire::PublishMessage {
+        subscription_id: opened.id.clone(),
+        error: "task x: damaged".to_owned(),
+        caught_up: true,
+        ..Default::default()
+    };
+    node.outgoing.send(message).await.unwrap();
+    let reason = format!("node {}: task x: damaged", NodeId::from_number(1));
+    assert_eq!(read(&mut subscription).await.unwrap().incomplete, [reason]);
+    node.send(&opened.id, 1, &["a"]).await;
+    let next = Output { lines: lines(&[(1, "a")]), incomplete: vec![] };
+    assert_eq!(read(&mut subscription).await, Some(next));
+}

@@ -88,7 +88,12 @@ impl Schedule {
     }
 
     /// Records the present findings of a source, each with its subject.
-    pub fn observe(&mut self, source: Source, findings: &[(String, Finding)], now: Timestamp) {
+    pub fn observe(
+        &mut self,
+        source: Source,
+        findings: &[(impl std::fmt::Display, Finding)],
+        now: Timestamp,
+    ) {
         if source == Source::Machine {
             self.machines_checked_at.get_or_insert(now);
         }

@@ -21,7 +21,7 @@ mod steps;
 use types::deployment::Rollout;
 use types::service::labels::Settings;
 use types::trial::{Side, Trial, TrialState, Verdict};
-use types::update::{UpdateOrder, UpdateState, UpdateStatus};
+use types::update::{UpdateCause, UpdateOrder, UpdateState, UpdateStatus};
 use types::{Service, Task, TaskState, Timestamp, Version};
 
 use self::steps::Summary;
@@ -78,6 +78,7 @@ pub(crate) fn plan(
         started_at: started_at.unwrap_or(context.now),
         completed_at: Timestamp::default(),
         message,
+        cause: None,
     };
     // The error rate only counts while the candidates have the share of the step.
     let limit = if trial.has_reached_step() { max_error_rate } else { None };
@@ -115,15 +116,14 @@ fn stop_on_failure(
     if let Some(first) = failed.first()
         && update::exceeds_ratio(context.update_config(), failed.len(), needed)
     {
-        update::fail_for_task(context, status, first, plan);
+        update::fail_because(context, status, UpdateCause::TaskFailed(first.id), plan);
     } else if verdict == Some(Verdict::Bad) {
-        update::fail_because(context, status, &update::error_rate_cause(trial.requests), plan);
+        update::fail_because(context, status, UpdateCause::Errors(trial.requests.into()), plan);
     } else if let Some(task) = candidates.values().find_map(|slot| abandoned(context, trial, slot))
     {
         // A step only ends when all of its candidates run, which can no longer happen.
-        let message =
-            format!("update paused, because task {} has ended and will not be restarted", task.id);
-        let paused = UpdateStatus { state: UpdateState::Paused, message, ..status.clone() };
+        let paused =
+            status.with_state(UpdateState::Paused, Some(UpdateCause::TaskAbandoned(task.id)));
         update::set_status(context, paused, plan);
     }
     // A failure that has not rolled the trial back pauses it, and takes the candidates out of

@@ -105,12 +105,8 @@ mod tests {
             // A start-first rollback lets an outdated task run beside a current one.
             let rolling_back = Fixture::replicated(1, 3).service(|service| {
                 service.spec.rollback_config.order = UpdateOrder::StartFirst;
-                service.update_status = Some(UpdateStatus {
-                    state: UpdateState::RollbackStarted,
-                    started_at: at(0),
-                    completed_at: at(0),
-                    message: String::new(),
-                });
+                service.update_status =
+                    Some(UpdateStatus::begin(UpdateState::RollbackStarted, at(0)));
             });
             let fixture = rolling_back.task(outdated).task(slot(1).is(Assigned));
             assert_eq!(unreachable(fixture).actions(), expected, "{state:?}");

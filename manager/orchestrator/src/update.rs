@@ -15,18 +15,16 @@
 //! ```
 
 mod failure;
-mod message;
 mod progress;
 
 use std::collections::BTreeSet;
 
 use store::Action;
 use types::deployment::{Effect, Event, Outcome, Rollout, Working};
-use types::update::{FailureAction, UpdateState, UpdateStatus};
-use types::{Service, ServiceSpec, Task, TaskState, Timestamp};
+use types::update::{FailureAction, UpdateCause, UpdateState, UpdateStatus};
+use types::{Service, ServiceSpec, Task, TaskState};
 
-pub(crate) use self::failure::{fail_because, fail_for_task, usable_previous};
-pub(crate) use self::message::error_rate_cause;
+pub(crate) use self::failure::{fail_because, usable_previous};
 pub(crate) use self::progress::{RunningSince, exceeds_ratio, has_failed, monitoring_ends_at};
 use self::progress::{Turn, UpdateProgress};
 use crate::service_context::ServiceContext;
@@ -98,7 +96,7 @@ fn advance(
     };
     let progress = UpdateProgress::new(context, filled, running_since);
     if let Some(failed) = progress.failure_beyond_ratio(context.update_config()) {
-        fail_for_task(context, status, failed, plan);
+        fail_because(context, status, UpdateCause::TaskFailed(failed.id), plan);
         return None;
     }
     if let Some(at) = progress.finished_at(context) {
@@ -194,12 +192,8 @@ pub(crate) fn store_start(
     filled: &Slots<'_>,
     plan: &mut ServicePlan<'_>,
 ) {
-    let mut service = context.service.clone().with_status(Some(UpdateStatus {
-        state: UpdateState::Updating,
-        started_at: context.now,
-        completed_at: Timestamp::default(),
-        message: "update in progress".to_owned(),
-    }));
+    let status = UpdateStatus::begin(UpdateState::Updating, context.now);
+    let mut service = context.service.clone().with_status(Some(status));
     if let Some(rollout) = &mut service.rollout
         && first_version_runs(context, filled)
     {
@@ -262,13 +256,12 @@ fn store_completion(
     progress: &UpdateProgress<'_>,
     plan: &mut ServicePlan<'_>,
 ) {
-    let (state, message) = if context.is_rolling_back() {
-        (UpdateState::RollbackCompleted, message::rollback_completed(&status.message))
+    let completed = if context.is_rolling_back() {
+        status.with_state(UpdateState::RollbackCompleted, status.cause)
     } else {
-        (UpdateState::Completed, "update completed".to_owned())
+        status.with_state(UpdateState::Completed, None)
     };
-    let status =
-        UpdateStatus { state, completed_at: context.now, message, started_at: status.started_at };
+    let status = UpdateStatus { completed_at: context.now, ..completed };
     let mut service = context.service.clone().with_status(Some(status));
     // An update that ignores failures, or without a task that has worked, proves nothing about its
     // spec. The control loop in `results` then decides on the outcome.
@@ -295,9 +288,9 @@ fn report_waiting(
         Some(task) => Some(format!("waiting for {}: {}", task.name(), task.status.err)),
         None => context.update_obstacle(),
     };
-    let message = message::with_waiting(&status.message, reason.as_deref());
-    if message != status.message {
-        set_status(context, UpdateStatus { message, ..status.clone() }, plan);
+    let described = status.clone().with_remark(reason.as_deref());
+    if described != *status {
+        set_status(context, described, plan);
     }
 }
 

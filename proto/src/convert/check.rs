@@ -42,10 +42,32 @@ messages! {
     }
 }
 
-// These have the same field types on both sides, so decoding cannot fail.
+// A filter has the same field types on both sides, so decoding cannot fail.
 plain_messages! {
-    Finding = objects::Finding { is_error, check, problem, remedy }
     Filter = control::Filter { key, value }
+}
+
+impl From<&Finding> for objects::Finding {
+    fn from(finding: &Finding) -> Self {
+        let Finding { is_error, check, problem, remedy, cause: _ } = finding.clone();
+        Self { is_error, check: check.into(), problem, remedy }
+    }
+}
+
+impl From<objects::Finding> for Finding {
+    fn from(objects::Finding { is_error, check, problem, remedy }: objects::Finding) -> Self {
+        Self { is_error, check: check.into(), problem, remedy, cause: vec![] }
+    }
+}
+
+impl Field<objects::Finding> for Finding {
+    fn encode(&self) -> objects::Finding {
+        self.into()
+    }
+
+    fn decode(message: objects::Finding) -> Result<Self, ConvertError> {
+        Ok(message.into())
+    }
 }
 
 /// For `CheckedNode::manager`, to which the host check connects. Anything but `IP:PORT` is `None`.

@@ -7,7 +7,7 @@ use types::rebalance::{Rebalancing, TaskMove};
 use types::schedule::Overlap;
 use types::service::{JobIteration, JobStatus, ServiceMode, Spelling};
 use types::trial::{Trial, TrialState};
-use types::update::{FailureAction, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus};
+use types::update::{FailureAction, UpdateConfig, UpdateOrder, UpdateState};
 use types::{Schedule, SecretBytes, Service, ServiceSpec};
 
 use super::ConvertError;
@@ -116,7 +116,6 @@ messages! {
     default UpdateConfig = objects::UpdateConfig {
         parallelism, delay, failure_action, monitor, max_failure_ratio, order,
     }
-    default UpdateStatus = objects::UpdateStatus { state, started_at, completed_at, message }
 }
 
 /// The form in which a client of Docker's API wrote the spec, so that it reads back the same.

@@ -6,7 +6,7 @@ use types::resources::{
     BlockIo, BlockIoKind, BlockIoLimit, CpuOptions, Limits, ResourceRequirements,
 };
 use types::task::{ContainerStatus, Placement, RestartCondition, RestartPolicy};
-use types::{LogDriver, Task, TaskSpec, TaskStatus};
+use types::{LogDriver, Task, TaskSpec};
 
 use super::message::{enums, messages};
 use super::{ConvertError, Field, decode};
@@ -26,9 +26,6 @@ messages! {
     required Task = objects::Task {
         id, meta, service_id, service_name, slot, node_id, spec, spec_version, status,
         desired_state, attachments, host_ports, service_labels, job_iteration, routes, listen_timeout,
-    }
-    default TaskStatus = objects::TaskStatus {
-        state, timestamp, message, err, container_status, applied_at,
     }
     default ContainerStatus = objects::ContainerStatus {
         container_id, pid, exit_code, oom_killed, ports,

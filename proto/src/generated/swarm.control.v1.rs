@@ -824,7 +824,7 @@ pub struct ServiceLogsRequest {
 pub struct ServiceLogsResponse {
     #[prost(message, repeated, tag = "1")]
     pub lines: ::prost::alloc::vec::Vec<super::super::logs::v1::LogLine>,
-    /// Errors of tasks or nodes whose logs are missing. Sent last.
+    /// Errors of tasks or nodes whose logs are missing. Sent last, or at once with `follow`.
     #[prost(string, repeated, tag = "2")]
     pub incomplete: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }

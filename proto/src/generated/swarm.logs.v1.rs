@@ -73,9 +73,10 @@ pub struct PublishMessage {
     pub subscription_id: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "2")]
     pub lines: ::prost::alloc::vec::Vec<LogLine>,
-    /// The subscription is complete. Contains the reason if it failed.
+    /// The subscription is complete.
     #[prost(bool, tag = "3")]
     pub done: bool,
+    /// Why logs could not be read. With `follow`, the other logs continue.
     #[prost(string, tag = "4")]
     pub error: ::prost::alloc::string::String,
     /// Number of existing lines that follow, if only the last ones are requested.

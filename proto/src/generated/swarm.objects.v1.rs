@@ -280,6 +280,33 @@ pub struct UpdateStatus {
     pub completed_at: u64,
     #[prost(string, tag = "4")]
     pub message: ::prost::alloc::string::String,
+    /// The failure that has paused the update or rolled it back. Earlier releases only keep the message.
+    #[prost(oneof = "update_status::Cause", tags = "5, 6, 7")]
+    pub cause: ::core::option::Option<update_status::Cause>,
+}
+/// Nested message and enum types in `UpdateStatus`.
+pub mod update_status {
+    /// The failure that has paused the update or rolled it back. Earlier releases only keep the message.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Cause {
+        #[prost(string, tag = "5")]
+        FailedTaskId(::prost::alloc::string::String),
+        /// A candidate of a trial that has ended and will not be restarted.
+        #[prost(string, tag = "6")]
+        AbandonedTaskId(::prost::alloc::string::String),
+        #[prost(message, tag = "7")]
+        Errors(super::ErrorRates),
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ErrorRates {
+    /// The number of requests to the candidates.
+    #[prost(uint64, tag = "1")]
+    pub requests: u64,
+    #[prost(uint32, tag = "2")]
+    pub candidate_permille: u32,
+    #[prost(uint32, tag = "3")]
+    pub stable_permille: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Task {
@@ -338,6 +365,65 @@ pub struct TaskStatus {
     pub container_status: ::core::option::Option<ContainerStatus>,
     #[prost(uint64, tag = "6")]
     pub applied_at: u64,
+    /// Why the node has failed or rejected the task. Earlier releases only keep the error.
+    #[prost(message, optional, tag = "7")]
+    pub cause: ::core::option::Option<TaskCause>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TaskCause {
+    #[prost(enumeration = "task_cause::Kind", tag = "1")]
+    pub kind: i32,
+    /// Only for KIND_EXITED.
+    #[prost(int32, tag = "2")]
+    pub exit_code: i32,
+}
+/// Nested message and enum types in `TaskCause`.
+pub mod task_cause {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        Other = 0,
+        Exited = 1,
+        Unhealthy = 2,
+        Lost = 3,
+        Missing = 4,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Other => "KIND_OTHER",
+                Self::Exited => "KIND_EXITED",
+                Self::Unhealthy => "KIND_UNHEALTHY",
+                Self::Lost => "KIND_LOST",
+                Self::Missing => "KIND_MISSING",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "KIND_OTHER" => Some(Self::Other),
+                "KIND_EXITED" => Some(Self::Exited),
+                "KIND_UNHEALTHY" => Some(Self::Unhealthy),
+                "KIND_LOST" => Some(Self::Lost),
+                "KIND_MISSING" => Some(Self::Missing),
+                _ => None,
+            }
+        }
+    }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ContainerStatus {

@@ -223,6 +223,7 @@ fn service_roundtrips() {
                 started_at: Timestamp(1),
                 completed_at: Timestamp(2),
                 message: "m".into(),
+                cause: Some(types::update::UpdateCause::TaskFailed(TaskId::from_number(4))),
             }),
             job_status: Some(JobStatus {
                 job_iteration: JobIteration { index: 3 },
@@ -277,6 +278,7 @@ fn task_roundtrips() {
                 timestamp: Timestamp(1),
                 message: "m".into(),
                 err: "e".into(),
+                cause: Some(types::task::TaskCause::Exited(3)),
                 container_status: Some(ContainerStatus {
                     container_id: "c".into(),
                     pid: 2,

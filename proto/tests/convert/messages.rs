@@ -2,7 +2,9 @@
 
 use swarm_proto::convert::{decode_event, encode_event};
 use swarm_proto::{control, dispatcher, logs, objects};
-use types::host_check::{BlockedPath, CheckedNode, Finding, Firewall, HostCheck, HostCheckOrder};
+use types::host_check::{
+    BlockedPath, Check, CheckedNode, Finding, Firewall, HostCheck, HostCheckOrder,
+};
 use types::logs::{LogBatch, LogLine, LogOptions, LogSelector, LogStreamName, TaskLogLine};
 use types::network_check::{NetworkCheck, NetworkDifference, NodeCheck};
 use types::stack::{StackContent, StackSpec};
@@ -85,7 +87,7 @@ fn node_check_roundtrips() {
             failed_changes: 3,
         },
         host: HostCheck {
-            findings: vec![Finding::error("disk", "full", "clean up")],
+            findings: vec![Finding::error(Check::Disk, "full", "clean up")],
             blocked: vec![BlockedPath {
                 from: NodeId::from_number(1),
                 to: NodeId::from_number(2),

@@ -162,7 +162,7 @@ impl ContainerRouter {
             Some(Err(error)) if !matches!(error, Error::NotFound { .. }) => Err(status::of(error)),
             // Managers only know the containers of tasks, so the result of this node counts.
             Some(Err(_)) | None => {
-                let missing = || Status::not_found(format!("No such container: {key}"));
+                let missing = || api_grpc_machine::status::of(worker_api::Error::no_container(key));
                 let found = here?.ok_or_else(missing)?;
                 Ok(Target::on_this_node(Some(found.id)))
             }

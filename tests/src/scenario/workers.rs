@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use store::{Action, State};
-use types::task::CONTAINER_LOST;
+use types::task::TaskCause;
 use types::{NodeId, ServiceId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp};
 
 use super::{EXIT_ERROR, values};
@@ -77,6 +77,7 @@ struct TaskRecord {
     since: Timestamp,
     stopping_since: Option<Timestamp>,
     error: String,
+    cause: Option<TaskCause>,
     has_container: bool,
 }
 
@@ -124,7 +125,8 @@ impl Workers {
         let Some(worker) = self.nodes.get_mut(&node) else { return };
         for record in worker.tasks.values_mut() {
             if record.has_container && !record.state.is_terminal() {
-                record.end(TaskState::Failed, CONTAINER_LOST, now);
+                record.end(TaskState::Failed, &TaskCause::Lost.error(""), now);
+                record.cause = Some(TaskCause::Lost);
             }
         }
     }
@@ -213,6 +215,7 @@ impl Worker {
                         timestamp: now,
                         message: record.state.to_string(),
                         err: record.error.clone(),
+                        cause: record.cause,
                         container_status: record.has_container.then(Default::default),
                         ..TaskStatus::default()
                     },
@@ -236,6 +239,7 @@ impl TaskRecord {
             since: now,
             stopping_since: None,
             error: String::new(),
+            cause: None,
             has_container: false,
         }
     }

@@ -133,8 +133,10 @@ impl Publication {
             |source: &LogSource| !options.follow || has_started(&source.observed.borrow());
         let (read_now, unstarted): (Vec<_>, Vec<_>) = sources.into_iter().partition(is_read_now);
         let (logs, problems) = self.publish_history(read_now, options, tasks.now()).await;
+        let mut error = problems.into_iter().collect::<Vec<_>>().join("; ");
         if options.follow {
-            let caught_up = wire::PublishMessage { caught_up: true, ..self.empty_message() };
+            let error = std::mem::take(&mut error);
+            let caught_up = wire::PublishMessage { caught_up: true, error, ..self.empty_message() };
             self.send(caught_up).await;
             let mut readers = JoinSet::new();
             for log in logs {
@@ -155,8 +157,7 @@ impl Publication {
                 new_sources.retain(|source| seen.insert(source.task.id));
             }
         }
-        // The error is empty without problems. With `follow`, the broker closes before this point.
-        let error = problems.into_iter().collect::<Vec<_>>().join("; ");
+        // With `follow`, the broker closes before this point.
         self.send(wire::PublishMessage { done: true, error, ..self.empty_message() }).await;
         self.id
     }
@@ -191,7 +192,7 @@ impl Publication {
         self.follow(TaskLog { source, stream: Some(stream), lines: VecDeque::new() }).await;
     }
 
-    /// Publishes new lines of a task until its log ends, or fails to be read.
+    /// Publishes new lines of a task until its log ends, or the error if it cannot be read.
     async fn follow(&self, log: TaskLog) {
         let mut lines = LineBuffer::new(self);
         for line in log.lines {
@@ -199,7 +200,14 @@ impl Publication {
         }
         lines.flush().await;
         let Some(mut stream) = log.stream else { return };
-        while let Some(Ok(batch)) = stream.next().await {
+        while let Some(result) = stream.next().await {
+            let batch = match result {
+                Ok(batch) => batch,
+                Err(cause) => {
+                    let error = format!("task {}: {cause}", log.source.task.id);
+                    return self.send(wire::PublishMessage { error, ..self.empty_message() }).await;
+                }
+            };
             for line in batch {
                 lines.add(&log.source, line).await;
             }

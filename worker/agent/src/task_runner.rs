@@ -107,7 +107,8 @@ impl TaskRunner {
             }
             match self.interruptible_step().await {
                 None => self.adopt_desired().await,
-                Some(Outcome::Moved { state, message, err }) => {
+                Some(Outcome::Moved { state, message, err, cause }) => {
+                    self.task.status.cause = cause;
                     self.enter_state(state, message, err);
                 }
                 Some(Outcome::Retry { err }) => {
@@ -223,6 +224,7 @@ impl TaskRunner {
             timestamp: self.shared.system.now(),
             message,
             err,
+            cause: self.task.status.cause,
             container_status: self
                 .controller
                 .status()

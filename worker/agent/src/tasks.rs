@@ -244,9 +244,11 @@ fn rejected_status(error: &proto::ConvertError, system: &System) -> TaskStatus {
     }
 }
 
-/// Whether the stored status differs from the observed one, apart from the manager's timestamp.
+/// Whether the stored status differs from the observed one, apart from the manager's timestamp
+/// and the cause, which an older manager drops.
 fn needs_report(observed: &TaskStatus, stored: &TaskStatus) -> bool {
     // Before the agent has accepted a task, its status belongs to the managers.
     observed.state > TaskState::Assigned
-        && TaskStatus { applied_at: stored.applied_at, ..observed.clone() } != *stored
+        && TaskStatus { applied_at: stored.applied_at, cause: stored.cause, ..observed.clone() }
+            != *stored
 }

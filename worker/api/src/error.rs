@@ -3,6 +3,7 @@
 use failure::chain;
 use image_transfer::PullError;
 use network_services::LocalNetworkError;
+use types::missing::{Missing, NameKind};
 
 /// A request has failed. Front ends choose their gRPC or HTTP status by its kind.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -11,6 +12,19 @@ pub struct Error {
     pub kind: ErrorKind,
     /// The text for the user, with all causes.
     pub message: String,
+    /// The object that was not found, if the user has named it.
+    pub missing: Option<Missing>,
+}
+
+impl Error {
+    #[must_use]
+    pub fn no_container(key: &str) -> Self {
+        Self::not_found(NameKind::Container, key, format!("No such container: {key}"))
+    }
+
+    fn not_found(kind: NameKind, name: &str, message: String) -> Self {
+        Self { kind: ErrorKind::NotFound, message, missing: Some(Missing::new(kind, name)) }
+    }
 }
 
 /// The class of an [`Error`].
@@ -48,7 +62,7 @@ pub enum ErrorKind {
 
 impl ErrorKind {
     pub(crate) fn error(self, message: impl Into<String>) -> Error {
-        Error { kind: self, message: message.into() }
+        Error { kind: self, message: message.into(), missing: None }
     }
 }
 
@@ -56,7 +70,8 @@ impl From<selection::Error> for Error {
     fn from(error: selection::Error) -> Self {
         use selection::Error as Cause;
         let kind = match error {
-            Cause::NoContainer(_) | Cause::NoImage(_) => ErrorKind::NotFound,
+            Cause::NoContainer(key) => return Self::no_container(&key),
+            Cause::NoImage(_) => ErrorKind::NotFound,
             Cause::Unknown(_) | Cause::Value { .. } => ErrorKind::Invalid,
         };
         kind.error(error.to_string())
@@ -86,7 +101,8 @@ impl From<local::Error> for Error {
         let message = chain(&error);
         let kind = match error {
             Cause::Network(error) => return error.into(),
-            Cause::NoSuchContainer(_) | Cause::NoSuchImage(_) => ErrorKind::NotFound,
+            Cause::NoSuchContainer(key) => return Self::no_container(&key),
+            Cause::NoSuchImage(_) => ErrorKind::NotFound,
             Cause::Ambiguous { .. }
             | Cause::InvalidName(_)
             | Cause::Invalid(_)
@@ -133,7 +149,7 @@ impl From<volume::Error> for Error {
             Cause::InvalidName(_) | Cause::InvalidDriver { .. } | Cause::Archive(_) => {
                 ErrorKind::Invalid
             }
-            Cause::Unknown(_) => ErrorKind::NotFound,
+            Cause::Unknown(name) => return Self::not_found(NameKind::Volume, &name, message),
             Cause::Exists { .. } | Cause::Occupied(_) | Cause::OfOtherStack { .. } => {
                 ErrorKind::Exists
             }
@@ -156,7 +172,7 @@ impl From<plugin::Error> for Error {
         use plugin::Error as Cause;
         let kind = match &error {
             Cause::Invalid(_) | Cause::Pull(PullError::NoPlugin { .. }) => ErrorKind::Invalid,
-            Cause::Unknown(_) => ErrorKind::NotFound,
+            Cause::Unknown(name) => return Self::not_found(NameKind::Plugin, name, chain(&error)),
             // Many registries deny access to missing repositories, so that counts as not found.
             Cause::Pull(PullError::Registry(cause))
                 if cause.is_not_found() || cause.is_denied() =>
@@ -176,8 +192,8 @@ impl From<plugin::Error> for Error {
 impl From<LocalNetworkError> for Error {
     fn from(error: LocalNetworkError) -> Self {
         use LocalNetworkError as Cause;
-        let kind = match error {
-            Cause::NotFound(_) => ErrorKind::NotFound,
+        let kind = match &error {
+            Cause::NotFound(key) => return Self::not_found(NameKind::Network, key, chain(&error)),
             Cause::Ambiguous(_) | Cause::Invalid(_) => ErrorKind::Invalid,
             Cause::Node(network_services::Error::NameTaken(_)) => ErrorKind::Exists,
             Cause::Predefined(_) | Cause::Refused(_) | Cause::Node(_) => ErrorKind::NetworkRefused,

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use runtime::{Container, Runtime, RuntimeOptions};
 use tokio_util::task::TaskTracker;
 use types::container_spec::ContainerSpec;
-use types::host_check::Finding;
+use types::host_check::{Check, Finding};
 use types::image_copies::ImageCopy;
 use types::logs::LogOptions;
 use types::node::{NODE_IMAGES_MAX, NodeDescription, NodeImage};
@@ -248,7 +248,7 @@ impl Executor for ContainerExecutor {
             findings.extend_from_slice(&shared.warnings);
             if shared.runtime.lacks_selinux_labels() {
                 findings.push(Finding::warning(
-                    "selinux",
+                    Check::Selinux,
                     "containers run without SELinux labels",
                     "start swarmd with --selinux-enabled; its log names the problem if that fails",
                 ));
@@ -256,7 +256,7 @@ impl Executor for ContainerExecutor {
             // If the node's addresses cannot be read, no conflict is known.
             if let Ok(Some((bridge_subnet, used_subnet))) = network::outbound_conflict() {
                 findings.push(Finding::warning(
-                    "addresses",
+                    Check::Addresses,
                     format!(
                         "subnet {bridge_subnet} of the containers' outbound bridge overlaps with \
                          {used_subnet}, which this machine uses: connections there fail"
@@ -267,7 +267,7 @@ impl Executor for ContainerExecutor {
             }
             for volume in shared.volumes.paused() {
                 findings.push(Finding::warning(
-                    "volumes",
+                    Check::Volumes,
                     format!("the containers of volume {volume} are paused for its export"),
                     "wait, or end the export; with room for a copy on the disk, the pause is short",
                 ));
@@ -276,7 +276,7 @@ impl Executor for ContainerExecutor {
                 let port = conflict.port;
                 let container = &conflict.container;
                 findings.push(Finding::warning(
-                    "ports",
+                    Check::Ports,
                     format!(
                         "clients of port {port}/{} reach container {container} on this node, and \
                          not service {}",
@@ -287,7 +287,7 @@ impl Executor for ContainerExecutor {
             }
             for (port, program) in network::programs_on_node_ports() {
                 findings.push(Finding::error(
-                    "ports",
+                    Check::Ports,
                     format!("{program} uses {port}, but this node needs it"),
                     "stop this program, and restart swarmd",
                 ));

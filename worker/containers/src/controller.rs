@@ -31,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 use trace::Span;
 use types::logs::LogOptions;
 use types::network::PublishedPort;
-use types::task::{ContainerStatus, lost_container_error, missing_container_error};
+use types::task::{ContainerStatus, TaskCause};
 use types::{Event, Task, TaskId, Timestamp};
 
 use crate::health::{CheckTarget, Probe};
@@ -313,7 +313,7 @@ impl ContainerController {
     async fn end_unhealthy(&self, why: &str) -> Error {
         tracing::warn!(task = %self.inner.id, reason = why, "stopping unhealthy container");
         match self.shutdown().await {
-            Ok(()) => Error::Fatal(format!("unhealthy container: {why}")),
+            Ok(()) => Error::Ended { cause: TaskCause::Unhealthy, detail: why.to_owned() },
             Err(error) => error,
         }
     }
@@ -511,7 +511,7 @@ impl Inner {
 
     /// The error for a container that another program has removed.
     fn missing_error(&self) -> Error {
-        Error::Fatal(missing_container_error(self.id))
+        Error::Ended { cause: TaskCause::Missing, detail: self.id.to_string() }
     }
 }
 
@@ -520,8 +520,8 @@ fn task_result(exit: &ExitStatus) -> Result<Exit, Error> {
     match &exit.error {
         Some(fault) if exit.is_of_dead_shim() => {
             tracing::warn!(%fault, "a container has ended together with its shim");
-            let cause = "its machine has rebooted, or its shim process was killed";
-            Err(Error::Fatal(lost_container_error(cause)))
+            let detail = "its machine has rebooted, or its shim process was killed".to_owned();
+            Err(Error::Ended { cause: TaskCause::Lost, detail })
         }
         Some(fault) => Err(start_error(fault)),
         None => Ok(Exit {

@@ -11,6 +11,9 @@ pub enum Error {
     /// The task is rejected or fails.
     #[error("{0}")]
     Fatal(String),
+    /// The container has ended for a cause that the managers distinguish, so the task fails.
+    #[error("{}", cause.error(detail))]
+    Ended { cause: types::task::TaskCause, detail: String },
 }
 
 impl Error {

@@ -12,6 +12,7 @@
 
 use std::time::Duration;
 
+use types::task::TaskCause;
 use types::{Task, TaskState};
 
 use crate::{Controller, Error, Exit};
@@ -79,6 +80,8 @@ pub enum Outcome {
         message: &'static str,
         /// The error, or empty.
         err: String,
+        /// The cause of the error.
+        cause: Option<TaskCause>,
     },
     /// The step failed temporarily and is repeated after [`RETRY_DELAY`].
     Retry { err: String },
@@ -123,18 +126,22 @@ async fn wait(from: TaskState, controller: &dyn Controller) -> Outcome {
 }
 
 fn moved(state: TaskState, message: &'static str) -> Outcome {
-    Outcome::Moved { state, message, err: String::new() }
+    Outcome::Moved { state, message, err: String::new(), cause: None }
 }
 
 /// Converts the error of a step in the state `from` to a retry, a rejection or a failure.
 fn outcome_of_error(from: TaskState, failure_message: &'static str, error: Error) -> Outcome {
-    match error {
-        Error::Temporary(err) => Outcome::Retry { err },
-        Error::Fatal(err) => {
-            let state =
-                if from < TaskState::Starting { TaskState::Rejected } else { TaskState::Failed };
-            Outcome::Moved { state, message: failure_message, err }
-        }
+    let (cause, detail) = match error {
+        Error::Temporary(err) => return Outcome::Retry { err },
+        Error::Fatal(detail) => (TaskCause::Other, detail),
+        Error::Ended { cause, detail } => (cause, detail),
+    };
+    let state = if from < TaskState::Starting { TaskState::Rejected } else { TaskState::Failed };
+    Outcome::Moved {
+        state,
+        message: failure_message,
+        err: cause.error(&detail),
+        cause: Some(cause),
     }
 }
 
@@ -142,12 +149,9 @@ fn outcome_of_exit(exit: &Exit) -> Outcome {
     if exit.code == 0 {
         return moved(TaskState::Complete, "finished");
     }
-    let mut err = format!("task: non-zero exit ({})", exit.code);
-    if !exit.reason.is_empty() {
-        err.push_str(": ");
-        err.push_str(&exit.reason);
-    }
-    Outcome::Moved { state: TaskState::Failed, message: STARTED_MESSAGE, err }
+    let cause = TaskCause::Exited(exit.code);
+    let err = cause.error(&exit.reason);
+    Outcome::Moved { state: TaskState::Failed, message: STARTED_MESSAGE, err, cause: Some(cause) }
 }
 
 #[cfg(test)]

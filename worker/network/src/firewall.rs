@@ -18,7 +18,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
-use types::host_check::{Finding, Firewall};
+use types::host_check::{Check, Finding, Firewall};
 
 use crate::state::LINK_PREFIX;
 
@@ -212,7 +212,7 @@ pub fn closed_ports(ports: &[String], callers: Callers) -> Option<(Firewall, Vec
 pub fn forwarding_findings() -> Vec<Finding> {
     let finding = |subject: &str, remedy: String| {
         let problem = format!("{subject} drops forwarded packets: containers have no network");
-        Finding::warning("firewall", problem, remedy)
+        Finding::warning(Check::Firewall, problem, remedy)
     };
     let remedy_with = |command: String| {
         format!(

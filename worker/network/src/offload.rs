@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use types::host_check::Finding;
+use types::host_check::{Check, Finding};
 
 use crate::program::{Finished, NO_INPUT, run};
 
@@ -40,7 +40,7 @@ fn findings(devices: &Path, features: impl Fn(&str) -> String) -> Vec<Finding> {
         );
         let remedy =
             format!("run `ethtool -K {name} {CHECKSUM_OFFLOAD} off`, now and at each boot");
-        Some(Finding::warning("offload", problem, remedy))
+        Some(Finding::warning(Check::Offload, problem, remedy))
     };
     entries.flatten().filter_map(finding).collect()
 }

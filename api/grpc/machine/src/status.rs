@@ -8,7 +8,7 @@ use worker_api::{Error, ErrorKind};
 /// Converts an error of the machine's API. If a container's program could not be started, the
 /// metadata contains the exit code for that failure.
 pub fn of(error: impl Into<Error>) -> Status {
-    let Error { kind, message } = error.into();
+    let Error { kind, message, missing } = error.into();
     let code = match kind {
         ErrorKind::Invalid => Code::InvalidArgument,
         ErrorKind::NotFound => Code::NotFound,
@@ -28,7 +28,10 @@ pub fn of(error: impl Into<Error>) -> Status {
     if let ErrorKind::NotStarted { exit_code: Some(exit_code) } = kind {
         status.metadata_mut().insert(EXIT_CODE_KEY, MetadataValue::from(exit_code));
     }
-    status
+    match missing {
+        Some(missing) => proto::reason::with_missing(status, &missing),
+        None => status,
+    }
 }
 
 /// The error for a protobuf request that does not convert to domain types.

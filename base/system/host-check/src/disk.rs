@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use rustix::fs::StatVfs;
-use types::host_check::Finding;
+use types::host_check::{Check, Finding};
 
 const MIB: u64 = 1 << 20;
 /// A file system is nearly full if less than a twentieth of its space or inodes is free. So that
@@ -46,7 +46,7 @@ pub fn check(state_dir: &Path) -> Option<Finding> {
     let dir = state_dir.ancestors().find(|dir| dir.exists())?;
     let shortage = shortage(dir)?;
     Some(Finding::error(
-        "disk",
+        Check::Disk,
         format!("{shortage} in {}: the node accepts no new tasks", dir.display()),
         "run `swarmctl system prune --all`, remove unused services or enlarge the disk",
     ))

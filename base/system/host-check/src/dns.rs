@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use types::host_check::Finding;
+use types::host_check::{Check, Finding};
 
 /// How long a server may take to respond.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -32,7 +32,7 @@ pub(crate) fn check() -> Option<Finding> {
         None => "/etc/resolv.conf contains no DNS server".to_owned(),
     };
     Some(Finding::warning(
-        "dns",
+        Check::Dns,
         format!("{problem}: the node cannot download images from registries by name"),
         "correct the servers in /etc/resolv.conf, or allow 53/udp in the firewall",
     ))

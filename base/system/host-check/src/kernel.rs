@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use types::host_check::Finding;
+use types::host_check::{Check, Finding};
 
 /// The oldest supported kernel, as major and minor version.
 const VERSION_MIN: (u32, u32) = (5, 10);
@@ -36,7 +36,7 @@ pub(crate) fn check() -> Vec<Finding> {
     findings.extend(check_cgroups(&read_or_empty("/proc/cgroups"), &controllers_v2));
     if !read_or_empty("/proc/self/status").contains("\nSeccomp:") {
         findings.push(Finding::warning(
-            "kernel",
+            Check::Kernel,
             "seccomp is missing: containers can use all system calls",
             "install a kernel with CONFIG_SECCOMP_FILTER",
         ));
@@ -53,13 +53,13 @@ fn missing_module(module: &str, consequence: &str) -> Finding {
     // module may still be available, and this is only a warning.
     if this_process::is_in_user_namespace() {
         Finding::warning(
-            "kernel",
+            Check::Kernel,
             format!("the module {module} is not loaded: without it, {consequence}"),
             format!("run `modprobe {module}` on the host of this container"),
         )
     } else {
         Finding::error(
-            "kernel",
+            Check::Kernel,
             format!("the module {module} is missing: {consequence}"),
             format!("run `modprobe {module}`, or install a kernel with this module"),
         )
@@ -90,7 +90,7 @@ fn check_version(release: &str) -> Option<Finding> {
     let (major, minor) = VERSION_MIN;
     is_older(release, VERSION_MIN).then(|| {
         let problem = format!("Linux {release} is too old: containers need Linux {major}.{minor}");
-        Finding::error("kernel", problem, remedy)
+        Finding::error(Check::Kernel, problem, remedy)
     })
 }
 
@@ -139,7 +139,7 @@ fn check_cgroups(proc_cgroups: &str, controllers_v2: &str) -> Vec<Finding> {
     let missing = CONTROLLERS.into_iter().filter(|name| !is_enabled(name));
     let finding = |name| {
         Finding::error(
-            "cgroups",
+            Check::Cgroups,
             format!(
                 "the {name} controller is disabled: services with a {name} limit do not start on \
                  this node"
@@ -157,7 +157,7 @@ fn check_apparmor(enabled: &str, profiles: &str) -> Option<Finding> {
     let is_missing = !profiles.is_empty() && !names.any(|name| name == APPARMOR_PROFILE);
     (enabled.trim() == "Y" && is_missing).then(|| {
         Finding::warning(
-            "apparmor",
+            Check::Apparmor,
             "the AppArmor profile of containers is not loaded: they run without one",
             format!("run `apparmor_parser -r /etc/apparmor.d/{APPARMOR_PROFILE}`"),
         )

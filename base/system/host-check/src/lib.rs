@@ -10,7 +10,7 @@ mod user_namespace;
 use std::path::Path;
 
 use types::Timestamp;
-use types::host_check::Finding;
+use types::host_check::{Check, Finding};
 
 pub use kernel::is_kernel_older;
 pub use ports::check_ports;
@@ -40,7 +40,7 @@ pub fn check(state_dir: &Path, now: Timestamp) -> Vec<Finding> {
     findings.extend(check_upgrade(Path::new(UPGRADE_DIR)).filter(|_| is_installed()));
     findings.extend(reboot_reason().map(|reason| {
         let remedy = "run `swarmctl node reboot --all --if-required`";
-        Finding::warning("reboot", format!("the machine needs a reboot: {reason}"), remedy)
+        Finding::warning(Check::Reboot, format!("the machine needs a reboot: {reason}"), remedy)
     }));
     findings
 }
@@ -58,7 +58,7 @@ fn check_upgrade(dir: &Path) -> Option<Finding> {
     let problem = format!("the upgrade to {version} has failed, and {outcome}");
     let dir = dir.display();
     let remedy = format!("see {dir}/log, then repeat `swarmctl upgrade`, or remove {dir}/phase");
-    Some(Finding::warning("upgrade", problem, remedy))
+    Some(Finding::warning(Check::Upgrade, problem, remedy))
 }
 
 /// Whether the running program belongs to an installation, and not to a demo, a test or a user.
@@ -91,7 +91,7 @@ fn check_clock(now: Timestamp) -> Option<Finding> {
     let is_wrong = now < Timestamp::from_secs(CLOCK_MIN_SECS);
     is_wrong.then(|| {
         Finding::error(
-            "clock",
+            Check::Clock,
             format!("the clock shows {now}: certificates are not valid yet"),
             "set the clock, for example with `timedatectl set-ntp true`",
         )
@@ -102,7 +102,7 @@ fn check_hostname(name: &str) -> Option<Finding> {
     let is_default = matches!(name, "" | "(none)" | "localhost" | "localhost.localdomain");
     is_default.then(|| {
         Finding::warning(
-            "hostname",
+            Check::Hostname,
             format!("the hostname is {name:?}: commands cannot distinguish this node by name"),
             "set a unique name with `hostnamectl hostname NAME` and restart swarmd",
         )
@@ -112,7 +112,7 @@ fn check_hostname(name: &str) -> Option<Finding> {
 fn check_installation(marker: &Path) -> Option<Finding> {
     marker.exists().then(|| {
         Finding::error(
-            "installation",
+            Check::Installation,
             "an installation or upgrade was interrupted: programs can have different versions",
             "run install.sh again",
         )

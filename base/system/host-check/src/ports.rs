@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 
-use types::host_check::Finding;
+use types::host_check::{Check, Finding};
 use types::network::{
     DATA_PATH_PORT_DEFAULT, ENCRYPTED_PORT, GOSSIP_PORT, IMAGE_PORT, MANAGER_PORT_DEFAULT,
 };
@@ -45,7 +45,7 @@ fn finding(port: u16, protocol: Protocol) -> Finding {
         Protocol::Udp => ("udp", "-lunp"),
     };
     Finding::error(
-        "ports",
+        Check::Ports,
         format!("{port}/{protocol_name} is already in use by another program, but a node needs it"),
         format!("find the program with `ss {ss_options} 'sport = :{port}'` and stop it"),
     )

@@ -99,12 +99,7 @@ impl Service {
         if self.job_status.is_some() {
             return changed.with_status(None);
         }
-        changed.with_status(Some(UpdateStatus {
-            state: UpdateState::RollbackStarted,
-            started_at: now,
-            completed_at: Timestamp::default(), // Zero until the rollback ends.
-            message: "manually requested rollback".to_owned(),
-        }))
+        changed.with_status(Some(UpdateStatus::begin(UpdateState::RollbackStarted, now)))
     }
 
     /// The service after a promotion, which ends the present step of its trial, repeats a paused
@@ -147,11 +142,7 @@ impl Service {
         self.trial = Some(trial);
         let status = self.update_status.clone().map(|status| match trial.state {
             TrialState::Paused => status,
-            _ => UpdateStatus {
-                state: UpdateState::Updating,
-                message: "update in progress".to_owned(),
-                ..status
-            },
+            _ => status.with_state(UpdateState::Updating, None),
         });
         self.with_status(status)
     }

@@ -92,7 +92,7 @@ fn tabs(
         (Tab::History, "/history", "History"),
     ];
     html! {
-        (findings(view, |subject| services.iter().any(|service| service.name() == subject)))
+        (findings(view, |subject| services.iter().any(|service| subject.is_service(service.name()))))
         div { (streams::last_output(view).unwrap_or_default()) }
         div { (releases::cards(view).unwrap_or_default()) }
         nav.tabs aria-label="Views" {
@@ -173,7 +173,7 @@ pub(super) fn node(view: &View<'_>, node_view: &NodeView) -> Markup {
             @if node.spec.availability != Availability::Drain { (node_button(Verb::Drain)) }
         }
         (details)
-        (findings(view, |subject| subject == name))
+        (findings(view, |subject| subject.is_service(&name)))
         @if serves_routes { (charts::resources_and_requests(view)) }
         @else { (charts::resources(view)) }
         (section("Tasks", lists::tasks(view)))

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use maud::{Markup, html};
 use report::{NodeView, ServiceView, Snapshot};
 use syntax::human;
+use types::backup::BackupState;
 use types::route::{RouteStatus, Tls};
 use types::secret::{Content, ContentId};
 use types::{Labels, Node, Task, Timestamp};
@@ -207,16 +208,16 @@ pub(super) fn backups(view: &View<'_>) -> Option<Markup> {
     table(&["Task", "Node", "Last backup", "State", ""], backups, |backup| {
         let record = &backup.record;
         let tone = match record.state() {
-            "ok" => Tone::Good,
-            "late" | "failed" => Tone::Bad,
-            "waiting" => Tone::Busy,
-            _ => Tone::Quiet,
+            BackupState::Ok => Tone::Good,
+            BackupState::Late | BackupState::Failed => Tone::Bad,
+            BackupState::Waiting => Tone::Busy,
+            BackupState::Stopped => Tone::Quiet,
         };
         html! { tr {
             td { b { (record.name) } }
             td { (backup.node) }
             td { @if record.has_snapshot() { (ago(view.now, record.result.saved_at)) } @else { "never" } }
-            td.wide { (badge(tone, record.state())) " " (record.result.error) }
+            td.wide { (badge(tone, record.state().as_str())) " " (record.result.error) }
             td { @if backup.is_running { (button(view.swarm, Verb::BackUp, &backup.service)) } }
         } }
     })

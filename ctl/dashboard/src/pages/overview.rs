@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 
 use maud::{Markup, html};
-use report::{NodeView, Problem};
+use report::{NodeView, Problem, Subject};
 use syntax::human;
 use types::Task;
-use types::host_check::Finding;
+use types::host_check::{Check, Finding};
 
 use super::{charts, machine, releases, states};
 use crate::address::{Page, object_url};
@@ -32,7 +32,7 @@ pub(super) fn page(view: &View<'_>) -> Markup {
     if !swarm.is_swarm() {
         return html! {
             header { h1 { "This machine" } }
-            (findings(view, |_any_name| true))
+            (findings(view, |_any_subject| true))
             (charts::resources(view))
             (section("Containers", machine::containers(view)))
             .empty {
@@ -57,7 +57,7 @@ pub(super) fn page(view: &View<'_>) -> Markup {
     }
     html! {
         header { h1 { "Overview" } p.note #totals { (swarm.totals()) } }
-        (findings(view, |_any_name| true))
+        (findings(view, |_any_subject| true))
         (check_status(view))
         (section("Releases", releases::cards(view)))
         (section("Waiting for a node", tasks_by_node.get(&None).map(|tasks| tiles(view, tasks))))
@@ -75,13 +75,13 @@ pub(super) fn page(view: &View<'_>) -> Markup {
 }
 
 /// The problems in the snapshot and from the last check of all machines, with the objects' names.
-fn all_findings<'a>(view: &View<'a>) -> impl Iterator<Item = &'a (String, Finding)> {
+fn all_findings<'a>(view: &View<'a>) -> impl Iterator<Item = &'a (Subject, Finding)> {
     let examined = view.examination.and_then(|last| last.findings.as_ref().ok());
     view.swarm.findings.iter().chain(examined.into_iter().flatten())
 }
 
 /// The problems of the objects with the selected names, with one card for each cause.
-pub(super) fn findings(view: &View<'_>, is_selected: impl Fn(&str) -> bool) -> Markup {
+pub(super) fn findings(view: &View<'_>, is_selected: impl Fn(&Subject) -> bool) -> Markup {
     let found = all_findings(view).filter(|(name, _)| is_selected(name));
     let problems = view.swarm.problems(found.collect());
     html! {
@@ -109,18 +109,18 @@ fn problem_card(
                     }
                     ": " (prose_with(&finding.problem, str::to_owned))
                 }
-                @match (finding.check.as_str(), &subjects[..]) {
+                @match (&finding.check, &subjects[..]) {
                     // The page of the service has its tasks and their last output.
                     // The card of the update has buttons for both remedies.
-                    ("update", [name]) if view.swarm.service(name).is_some_and(|entry| entry.service.is_paused()) => {}
-                    ("tasks", _) if matches!(view.page, Page::Service(..)) => {}
-                    ("tasks", [name]) => p { a href=(object_url("services", name)) { "See its tasks and last output" } },
+                    (Check::Update, [Subject::Service(name)]) if view.swarm.service(name).is_some_and(|entry| entry.service.is_paused()) => {}
+                    (Check::Tasks, _) if matches!(view.page, Page::Service(..)) => {}
+                    (Check::Tasks, [Subject::Service(name)]) => p { a href=(object_url("services", name)) { "See its tasks and last output" } },
                     _ => p.note.sentence { (remedy(view, finding)) },
                 }
                 @if !consequences.is_empty() { ul {
                     @for (name, effect) in consequences.iter().take(FINDINGS_MAX) { li {
                         (subject(view, name)) ": " (effect.problem)
-                        @if effect.check != "tasks" { p.note.sentence { (remedy(view, effect)) } }
+                        @if effect.check != Check::Tasks { p.note.sentence { (remedy(view, effect)) } }
                     } }
                 } }
             }
@@ -142,12 +142,16 @@ fn remedy(view: &View<'_>, finding: &Finding) -> Markup {
 }
 
 /// The name of the object that has a problem, as a link if it is a node or service.
-fn subject(view: &View<'_>, name: &str) -> Markup {
-    match view.swarm.nodes.values().find(|node| node.node.hostname() == name) {
-        None if view.swarm.service(name).is_some() => link("services", name),
-        None => html! { b { (name) } },
-        Some(node) => node_link(Some(node)),
-    }
+fn subject(view: &View<'_>, subject: &Subject) -> Markup {
+    let linked = match subject {
+        Subject::Node(name) => {
+            let node = view.swarm.nodes.values().find(|node| node.node.hostname() == *name);
+            node.map(|node| node_link(Some(node)))
+        }
+        Subject::Service(name) => Some(link("services", name)),
+        _ => None,
+    };
+    linked.unwrap_or_else(|| html! { b { (subject.name()) } })
 }
 
 /// Shows whether all is well, and when the expensive checks of the machines last ran.

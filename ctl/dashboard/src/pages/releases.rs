@@ -3,12 +3,12 @@
 
 use maud::{Markup, html};
 use report::ServiceView;
+use report::trials::COMPARED_TIME;
 use syntax::human;
 use types::trial::{Trial, TrialState};
 
 use super::states;
 use crate::action::{Action, Verb};
-use crate::meter::COMPARED_TIME;
 use crate::parts::{Tone, action_button, badge, button, link, prose, table};
 use crate::view::View;
 
@@ -34,7 +34,7 @@ fn card(view: &View<'_>, service_view: &ServiceView) -> Option<Markup> {
                 span.note {
                     @if trial.is_some_and(|trial| trial.state == TrialState::Waiting) {
                         "The new version waits for your decision."
-                    } @else { (prose(&report::tasks::with_task_name(&status.message, &view.swarm.tasks))) }
+                    } @else { (prose(&report::tasks::update_message(status, &view.swarm.tasks))) }
                 }
                 @if service.is_paused() { (action_button(view.swarm, &retry, "Try again")) }
                 @else if trial.is_some() { (button(view.swarm, Verb::Promote, name)) }
@@ -79,7 +79,7 @@ fn steps(ServiceView { service, .. }: &ServiceView, trial: Trial) -> Markup {
 
 /// One row for each version, with the requests that the proxies have counted in the present step.
 fn comparison(view: &View<'_>, ServiceView { service, .. }: &ServiceView, trial: Trial) -> Markup {
-    let traffic = view.meter.traffic(service.id.as_str(), trial.reached_at);
+    let traffic = view.meter.trials.traffic(service.id);
     let has_routes = service.spec.has_routes();
     let stable_spec = service.previous_spec.as_ref().unwrap_or(&service.spec);
     let versions = [

@@ -13,7 +13,7 @@ use proto::daemon::get_status_response::State;
 use proto::daemon::{GetStatusRequest, JoinRequest, JoinResponse, LeaveRequest};
 use tokio::sync::Mutex;
 use tonic::Code;
-use types::host_check::NAT_CHECK;
+use types::host_check::Check;
 use types::node::NodeState;
 use types::{Node, NodeId, NodeRole, NodeSpec};
 
@@ -175,7 +175,9 @@ impl<'a> Joiner<'a> {
         response: JoinResponse,
     ) -> Result<String, Error> {
         // The other warnings concern ports, which are checked with real packets later.
-        let Some(nat) = response.warnings.iter().find(|warning| warning.check == NAT_CHECK) else {
+        let Some(nat) =
+            response.warnings.iter().find(|warning| warning.check == Check::Nat.as_str())
+        else {
             return Ok(response.node_id);
         };
         // The Raft group cannot add a manager without reaching it, so its NAT passes connections.

@@ -2,7 +2,7 @@
 
 use ctl_client::connection::connect::Connection;
 use ctl_client::connection::session::{Session, SessionEnd, SessionOptions};
-use ctl_client::error::{Error, NOT_EXECUTED};
+use ctl_client::error::Error;
 use ctl_client::output::Stream;
 use proto::EXIT_CODE_KEY;
 use proto::containers::{WaitCondition, WaitRequest};
@@ -52,9 +52,12 @@ pub(crate) async fn start(connection: &Connection, id: &str) -> Result<(), Error
 }
 
 /// The error for a failed start. As in a shell, the daemon reports the exit code 127 for a missing
-/// program and 126 for one that cannot be executed; other failures get 125 ([`NOT_EXECUTED`]).
+/// program and 126 for one that cannot be executed; other failures get 125.
 fn not_started(status: &Status) -> Error {
     let code =
         status.metadata().get(EXIT_CODE_KEY).and_then(|code| code.to_str().ok()?.parse().ok());
-    Error::Program { code: code.unwrap_or(NOT_EXECUTED), reason: status.message().to_owned() }
+    match code {
+        Some(code) => Error::Program { code, reason: status.message().to_owned() },
+        None => Error::NotExecuted(Box::new(status.clone().into())),
+    }
 }

@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 use ctl_client::connection::connect::Host;
 use ctl_client::connection::session::{DetachKeys, SessionOptions};
-use ctl_client::error::{Error, NOT_EXECUTED};
+use ctl_client::error::Error;
 use ctl_client::output::{self, Stream};
 
 use super::foreground;
@@ -54,7 +54,7 @@ impl Run {
         // the program. An interrupt and a failed output keep their own exit codes.
         Box::pin(self.execute(host)).await.map_err(|error| match error {
             Error::Program { .. } | Error::Interrupted(_) | Error::Output(_) => error,
-            error => Error::Program { code: NOT_EXECUTED, reason: error.to_string() },
+            error => Error::NotExecuted(Box::new(error)),
         })
     }
 

@@ -14,6 +14,7 @@ use proto::local::{ListNetworksRequest, LocalNetwork};
 use proto::objects::{self, NodeRole};
 use selection::network::Keys;
 use tonic::Code;
+use types::missing::{Missing, NameKind};
 use types::network::predefined::canonical_key;
 
 /// How long a command for a local network waits to learn whether the swarm has one of that name.
@@ -128,7 +129,8 @@ impl Scopes {
             } else {
                 ""
             };
-            tonic::Status::not_found(format!("network {key} not found{hint}")).into()
+            let missing = Missing::new(NameKind::Network, key);
+            Error::not_found(&missing, format!("network {key} not found{hint}"))
         })
     }
 

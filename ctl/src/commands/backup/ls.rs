@@ -98,7 +98,7 @@ impl Ls {
             let selected = list
                 .backups
                 .iter()
-                .filter(|view| states.is_empty() || states.contains(&view.record.state()));
+                .filter(|view| states.is_empty() || states.contains(&view.record.state().as_str()));
             return self.list.print(&COLUMNS, selected.map(|view| backup_row(view, now)).collect());
         };
         if service.is_empty() {
@@ -137,7 +137,7 @@ fn backup_row(view: &BackupView, now: Timestamp) -> Row {
         or_dash(Some(view.node.clone())),
         or_dash(saved_at.map(|time| human::ago(now, time))),
         or_dash(pause(view)),
-        record.state().to_owned(),
+        record.state().as_str().to_owned(),
         result.error.clone(),
         result.snapshot.clone(),
         saved_at.map(|time| time.to_string()).unwrap_or_default(),

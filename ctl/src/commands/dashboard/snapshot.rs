@@ -3,18 +3,16 @@
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use futures::TryFutureExt as _;
-use proto::control::{
-    GetClusterRequest, ListNetworksRequest, ListNodesRequest, ListServicesRequest,
-    ListTasksRequest, WatchServiceRequest,
-};
+use proto::control::{ListNetworksRequest, WatchServiceRequest};
 use proto::convert;
 use proto::daemon::GetStatusRequest;
-use report::{Job, NodeView, RouteView, ServiceView, Snapshot, quote};
+use report::{Job, NodeView, RouteView, ServiceView, Snapshot, Subject, quote};
 use types::route::RouteSettings;
 use types::update::UpdateState;
 use types::{ConfigId, SecretId, TaskState, Timestamp};
 
 use crate::commands::content::commands::ContentKind as _;
+use crate::commands::doctor::objects::{Purpose, StoredObjects};
 use crate::commands::{doctor, job, route};
 
 pub(super) async fn read(
@@ -39,8 +37,7 @@ pub(super) async fn read(
         if !is_manager {
             findings.extend(doctor::node::ignored_settings(&status));
         }
-        let subject = "swarmd";
-        snapshot.findings.extend(findings.into_iter().map(|finding| (subject.to_owned(), finding)));
+        snapshot.findings.extend(findings.into_iter().map(|finding| (Subject::Daemon, finding)));
     }
     if is_manager {
         Box::pin(add_objects(connection, &mut snapshot)).await?;
@@ -51,38 +48,23 @@ pub(super) async fn read(
 
 async fn add_objects(connection: &Connection, snapshot: &mut Snapshot) -> Result<(), Error> {
     let control = connection.control();
-    let (nodes, services, tasks, network_list, route_list, secrets, configs) = tokio::try_join!(
-        control.list_nodes(ListNodesRequest::default()).err_into(),
-        control.list_services(ListServicesRequest::default()).err_into(),
-        control.list_tasks(ListTasksRequest::default()).err_into(),
+    let (stored, network_list, secrets, configs) = tokio::try_join!(
+        StoredObjects::read(connection, Purpose::Display),
         control.list_networks(ListNetworksRequest::default()).err_into(),
-        route::list(connection),
         SecretId::list(connection, vec![]),
         ConfigId::list(connection, vec![]),
     )?;
     snapshot.secrets = secrets;
     snapshot.configs = configs;
-    let backups = crate::commands::backup::ls::list(connection).await?;
+    snapshot.findings.extend(stored.objects().findings(Timestamp::now()));
+    let StoredObjects { cluster, nodes, services, tasks, routes: route_list, backups } = stored;
     snapshot.proxies = findings::routes::addresses(&route_list);
-    snapshot.tasks = tasks.into_tasks()?;
+    snapshot.tasks = tasks;
     for view in network_list.networks.iter().filter(|view| !view.predefined) {
         snapshot.networks.push(view.to_network()?);
     }
-    let services = services.into_views()?;
-    let nodes = nodes.into_views()?;
-    let cluster = control.get_cluster(GetClusterRequest {}).await?.cluster.unwrap_or_default();
     let routing = cluster.spec.and_then(|spec| RouteSettings::try_from(spec.routes?).ok());
     snapshot.route_ports = routing.unwrap_or_default().proxy.ports();
-    let objects = findings::Objects {
-        nodes: &nodes,
-        services: &services,
-        tasks: &snapshot.tasks,
-        routes: &route_list,
-        backups: &backups,
-        notify_failure: &cluster.notify_failure,
-    };
-    let found = objects.findings(Timestamp::now());
-    snapshot.findings.extend(found);
     snapshot.backups = backups.backups;
     for view in services {
         snapshot.services.push(Box::pin(service_view(connection, view)).await?);

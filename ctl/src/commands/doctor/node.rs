@@ -5,20 +5,21 @@ use std::time::Duration;
 use proto::daemon::GetStatusResponse;
 use proto::daemon::get_status_response::State;
 use tokio::net::TcpStream;
-use types::host_check::Finding;
+use types::host_check::{Check, Finding};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) fn check(status: &GetStatusResponse) -> Vec<Finding> {
     // Outside a swarm, the daemon's problems are no faults. Disk problems are left out, because
     // `swarmctl doctor` examines the disk separately.
-    let is_shown = |finding: &Finding| finding.check != "disk" && status.state() != State::Inactive;
+    let is_shown =
+        |finding: &Finding| finding.check != Check::Disk && status.state() != State::Inactive;
     let problems = status.problems.iter().cloned().map(Finding::from);
     let mut findings: Vec<Finding> = problems.filter(is_shown).collect();
     let version = this_process::version();
     if status.version != version {
         findings.push(Finding::warning(
-            "version",
+            Check::Version,
             format!("the daemon has version {}, swarmctl {version}", status.version),
             "restart the daemon with `systemctl restart swarmd`; containers keep running",
         ));
@@ -48,7 +49,7 @@ pub(super) async fn unreachable_managers(status: &GetStatusResponse) -> Vec<Find
             "check that swarmd runs there, and that firewalls and NAT pass connections to {address}"
         );
         let problem = format!("cannot connect to the manager at {address}: {cause}");
-        findings.push(Finding::error("managers", problem, remedy));
+        findings.push(Finding::error(Check::Managers, problem, remedy));
     }
     findings
 }
@@ -59,7 +60,7 @@ mod tests {
 
     #[test]
     fn problems_of_the_daemon_and_its_version_are_reported() {
-        let problem = |check| (&Finding::error(check, "", "")).into();
+        let problem = |check: &str| (&Finding::error(check.to_owned().into(), "", "")).into();
         let mut status = GetStatusResponse {
             state: State::Active.into(),
             version: this_process::version().to_owned(),
@@ -68,7 +69,7 @@ mod tests {
         };
         let found = |status: &GetStatusResponse| -> Vec<String> {
             let findings = check(status).into_iter();
-            findings.map(|finding| finding.check).collect()
+            findings.map(|finding| finding.check.to_string()).collect()
         };
         assert_eq!(found(&status), ["managers"]);
         // Outside a swarm, only the differing version is reported.

@@ -5,7 +5,7 @@ use proto::control::{NetworkView, NodeView, ServiceView};
 use proto::daemon::GetStatusResponse;
 use proto::daemon::get_status_response::State;
 use proto::objects::{NodeRole, NodeState};
-use types::host_check::Finding;
+use types::host_check::{Check, Finding};
 
 use super::ClusterSummary;
 
@@ -23,7 +23,7 @@ pub(super) fn line(
         // If the node reports problems itself, they are the likely cause of the failed summary.
         Some(Err(error)) if problems.is_empty() => {
             let remedy = "run `swarmctl doctor`";
-            problems.push(Finding::error("swarm", error.to_string(), remedy));
+            problems.push(Finding::error(Check::Swarm, error.to_string(), remedy));
         }
         Some(Err(_)) | None => {}
     }
@@ -67,7 +67,7 @@ fn node_problem(view: &NodeView) -> Option<Finding> {
         NodeState::Ready | NodeState::Unknown => return None,
     };
     let remedy = "start swarmd there, or remove the node with `swarmctl node rm --force`";
-    Some(Finding::error("node", problem, remedy))
+    Some(Finding::error(Check::Node, problem, remedy))
 }
 
 fn service_problem(view: &ServiceView) -> Option<Finding> {
@@ -77,14 +77,14 @@ fn service_problem(view: &ServiceView) -> Option<Finding> {
     (running < desired).then(|| {
         let problem = format!("service {name} runs {running} of {desired} tasks");
         let remedy = format!("`swarmctl service ps {name}` shows the reason");
-        Finding::warning("service", problem, remedy)
+        Finding::warning(Check::Service, problem, remedy)
     })
 }
 
 fn network_problem(view: &NetworkView) -> Option<Finding> {
     // The managers send one text, `PROBLEM: REMEDY`, which is empty for a usable network.
     let (problem, remedy) = view.error.rsplit_once(": ")?;
-    Some(Finding::warning("network", problem, remedy))
+    Some(Finding::warning(Check::Network, problem, remedy))
 }
 
 #[cfg(test)]
@@ -151,8 +151,8 @@ mod tests {
         let summary = |problems| Some(Ok(ClusterSummary { problems, ..ClusterSummary::default() }));
         assert_eq!(line(&status, summary(vec![]).as_ref()), "healthy");
         let problems = vec![
-            Finding::warning("service", "slow", "wait"),
-            Finding::error("node", "down", "start"),
+            Finding::warning(Check::Service, "slow", "wait"),
+            Finding::error(Check::Node, "down", "start"),
         ];
         let with_problems = summary(problems);
         assert_eq!(
@@ -162,7 +162,7 @@ mod tests {
         let failed = Some(Err(Error::Failed("no leader".to_owned())));
         let expected = "no leader: run `swarmctl doctor`";
         assert_eq!(line(&status, failed.as_ref()), expected);
-        status.problems = vec![(&Finding::error("managers", "lost", "reconnect")).into()];
+        status.problems = vec![(&Finding::error(Check::Managers, "lost", "reconnect")).into()];
         assert_eq!(line(&status, failed.as_ref()), "lost: reconnect", "the node knows the cause");
         assert_eq!(line(&GetStatusResponse::default(), None), "");
     }

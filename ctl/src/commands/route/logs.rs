@@ -176,7 +176,7 @@ async fn open(
         // A node denies the RPCs that it does not know to the manager.
         Err(status)
             if status.code() == Code::Unimplemented
-                || status.message().contains("a manager may not") =>
+                || proto::legacy::is_unknown_to_node(&status) =>
         {
             return Err(Error::Failed("it has an earlier version: upgrade it".to_owned()));
         }

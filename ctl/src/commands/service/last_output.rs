@@ -7,7 +7,7 @@ use ctl_client::error::Error;
 use ctl_client::output;
 use proto::control::{ListTasksRequest, ServiceLogsRequest};
 use proto::logs::LogOptions;
-use types::{Service, TaskId};
+use types::{Service, Task, TaskId};
 
 const LINES: u64 = 10;
 const LINE_CHARS_MAX: usize = 500;
@@ -26,15 +26,38 @@ pub(crate) async fn print(
     drop(tokio::time::timeout(TIMEOUT, reading).await);
 }
 
+/// The error of a command whose update was rolled back: the cause, and what runs now.
+pub(super) async fn rolled_back(connection: &Connection, service: &Service) -> Error {
+    // Without the tasks, the message of the update still has the ID of the failed one.
+    let listed = tokio::time::timeout(TIMEOUT, tasks_of(connection, service)).await;
+    let tasks = listed.ok().and_then(Result::ok).unwrap_or_default();
+    let status = service.update_status.clone().unwrap_or_default();
+    let result = match report::tasks::update_failure(&status, &tasks) {
+        Some(failure) => format!("rollback completed after {failure}"),
+        None => status.message,
+    };
+    let version = match service.present_deployment().restores {
+        Some(number) => format!("deployment {number}"),
+        None => "the previous version".to_owned(),
+    };
+    let image = report::without_digest(&service.spec.task.container.image);
+    Error::Failed(format!(
+        "service rolled back: {result}; {version} runs again, with image {image}"
+    ))
+}
+
+async fn tasks_of(connection: &Connection, service: &Service) -> Result<Vec<Task>, Error> {
+    let request =
+        ListTasksRequest { services: vec![service.id.to_string()], ..ListTasksRequest::default() };
+    Ok(connection.control().list_tasks(request).await?.into_tasks()?)
+}
+
 async fn try_print(
     connection: &Connection,
     service: &Service,
     explained: &mut Option<TaskId>,
 ) -> Result<(), Error> {
-    let control = connection.control();
-    let services = vec![service.id.to_string()];
-    let request = ListTasksRequest { services, ..ListTasksRequest::default() };
-    let tasks = control.list_tasks(request).await?.into_tasks()?;
+    let tasks = tasks_of(connection, service).await?;
     let recent = tasks.iter().filter(|task| task.meta.version >= service.meta.version);
     let waiting = || tasks.iter().find(|task| task.is_runnable() && !task.status.err.is_empty());
     let Some(task) = report::tasks::last_failed(recent).or_else(waiting) else { return Ok(()) };
@@ -46,7 +69,7 @@ async fn try_print(
     output::note(format!("{}{verb} {}", task.name(), report::tasks::problem(task)));
     let options = LogOptions { tail: Some(LINES), ..LogOptions::default() };
     let request = ServiceLogsRequest { keys: vec![task.id.to_string()], options: Some(options) };
-    let mut batches = control.service_logs(request).await?;
+    let mut batches = connection.control().service_logs(request).await?;
     while let Some(batch) = batches.message().await? {
         for line in batch.lines {
             let text = String::from_utf8_lossy(&line.line);

@@ -388,6 +388,7 @@ mod tests {
                 started_at: Timestamp::from_secs(100),
                 completed_at: Timestamp::from_secs(120),
                 message: "update completed".into(),
+                cause: None,
             }),
             ..Service::new(ServiceId::from_number(1), spec)
         };

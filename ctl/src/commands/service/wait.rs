@@ -71,7 +71,7 @@ pub(crate) enum Operation {
 impl Operation {
     /// Treats `Unchanged` as `Update` while an earlier update is still being deployed, so that a
     /// rollback to the previous spec (the fallback) also fails this command.
-    fn for_service(self, service: &Service) -> Self {
+    pub(crate) fn for_service(self, service: &Service) -> Self {
         let is_deploying = service.fallback().is_some()
             && matches!(service.update_state(), None | Some(UpdateState::Updating));
         match self {
@@ -215,6 +215,9 @@ pub(crate) async fn watch(
                     steady = Some(Steady { since: Instant::now(), convergence, progress });
                 }
             },
+            Convergence::RolledBack if operation == Operation::Update => {
+                return Err(Box::pin(last_output::rolled_back(connection, &progress.service)).await);
+            }
             Convergence::Converged | Convergence::Paused | Convergence::RolledBack => {
                 return finish(convergence, &progress, operation, display);
             }

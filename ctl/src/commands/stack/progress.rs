@@ -13,9 +13,10 @@ use futures::stream::FuturesUnordered;
 use types::change_plan::ObjectEffect;
 use types::{ChangePlan, Service};
 
+use super::failure::Failure;
 use super::rm::DetachFlags;
 use super::{all_services, is_service};
-use crate::commands::service::progress::Progress;
+use crate::commands::service::progress::{Convergence, Progress};
 use crate::commands::service::wait::{ProgressDisplay, ProgressOutput, watch};
 use crate::commands::service::{Operation, image_copies, last_output};
 
@@ -106,11 +107,20 @@ impl WaitFlags {
         }
         let board = RefCell::new(Board::new(self.quiet, &pending));
         let watches = pending.iter().enumerate().map(|(index, (service, operation))| {
-            let mut line = ServiceLine { board: &board, index, failures: BTreeMap::new() };
+            let mut line = ServiceLine {
+                board: &board,
+                index,
+                failures: BTreeMap::new(),
+                is_rolled_back: false,
+            };
             async move {
                 let result = watch(connection, service, *operation, &mut line).await;
                 let name = &service.spec.name;
-                result.map_err(|error| Error::Failed(format!("service {name}: {error}")))?;
+                result.map_err(|error| Failure {
+                    error: Error::Failed(format!("service {name}: {error}")),
+                    is_rolled_back: line.is_rolled_back
+                        && operation.for_service(service) == Operation::Update,
+                })?;
                 line.board.borrow_mut().finish(index);
                 unfinished.borrow_mut().retain(|other| other.id != service.id);
                 Ok(())
@@ -130,19 +140,12 @@ impl WaitFlags {
                 result => result,
             }
         });
-        outcome.await.map_err(|error| with_remedy(error, stack, plan))?;
+        if let Err(failure) = outcome.await {
+            return Err(failure.with_remedy(connection, stack, plan).await);
+        }
         // Images that no registry has must also reach a second node. The future is large.
         Box::pin(image_copies::wait(connection, images, self.quiet)).await
     }
-}
-
-fn with_remedy(error: Error, stack: &str, plan: &ChangePlan) -> Error {
-    let remedy = if plan.objects.iter().all(|object| object.effect == ObjectEffect::Create) {
-        format!("deploy a correction, or remove the stack with `swarmctl stack rm {stack}`")
-    } else {
-        format!("return to the last one that worked with `swarmctl stack rollback {stack}`")
-    };
-    Error::Several(vec![error, Error::Failed(format!("the deployment is incomplete: {remedy}"))])
 }
 
 struct Board {
@@ -230,10 +233,13 @@ struct ServiceLine<'b> {
     index: usize,
     /// The IDs of the failed tasks, by slot.
     failures: BTreeMap<String, BTreeSet<String>>,
+    /// Whether the latest progress shows a completed rollback.
+    is_rolled_back: bool,
 }
 
 impl ProgressDisplay for ServiceLine<'_> {
     fn show(&mut self, progress: &Progress) -> Result<(), Error> {
+        self.is_rolled_back = progress.convergence() == Convergence::RolledBack;
         let reason = progress.main_reason();
         for (slot, task) in &progress.failed {
             let failed = self.failures.entry(slot.clone()).or_default();

@@ -41,7 +41,7 @@ impl ControlApi {
 
 #[cfg(test)]
 mod tests {
-    use types::host_check::{Finding, HostCheck};
+    use types::host_check::{Check, Finding, HostCheck};
     use types::network::AddressPool;
     use types::network_check::{NetworkCheck, NetworkDifference};
     use types::node::{NodeDescription, NodeStatus};
@@ -120,7 +120,8 @@ mod tests {
         };
         fixture.commit(action).await;
         let mut check = node_check(1, "", vec![]);
-        check.host.findings = vec![Finding::warning("addresses", "conflict", "use another subnet")];
+        check.host.findings =
+            vec![Finding::warning(Check::Addresses, "conflict", "use another subnet")];
         *fixture.leader.checks.lock() = vec![check.clone()];
         let with_hosts = true;
         let shown = fixture.api.verify_networks("", with_hosts).await.unwrap();

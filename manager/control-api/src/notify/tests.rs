@@ -8,7 +8,7 @@ use http::{Request, Response};
 use parking_lot::Mutex;
 use seal::Plain;
 use store::Action;
-use types::host_check::{Finding, HostCheck};
+use types::host_check::{Check, Finding, HostCheck};
 use types::network_check::NodeCheck;
 use types::node::NodeState;
 use types::secret::ContentSpec;
@@ -114,6 +114,7 @@ impl Swarm {
             started_at: self.now,
             completed_at: Timestamp::default(),
             message: "<!here> @all\n\x1b[2J".to_owned(),
+            cause: None,
         });
         self.fixture.commit(Action::Update(service.into())).await;
     }
@@ -188,7 +189,7 @@ async fn releases_are_announced_at_once_within_the_limits_of_all_leaders() {
 async fn new_leader_keeps_findings_of_machines() {
     let mut swarm = Swarm::new().await;
     let host = HostCheck {
-        findings: vec![Finding::warning("disk", "it is full", "")],
+        findings: vec![Finding::warning(Check::Disk, "it is full", "")],
         ..Default::default()
     };
     *swarm.fixture.leader.checks.lock() = vec![NodeCheck {

@@ -39,11 +39,12 @@ impl ControlApi {
         let state = self.state();
         let services: Vec<_> = stack_services(&state, name).filter(is_selected).cloned().collect();
         if services.is_empty() {
-            let reason = match stack_services(&state, name).next() {
-                Some(_) => format!("no service of stack {name} waits for a promotion"),
-                None => format!("nothing found in stack: {name}"),
-            };
-            return Err(Error::Precondition(reason));
+            return Err(match stack_services(&state, name).next() {
+                Some(_) => {
+                    Error::Precondition(format!("no service of stack {name} waits for a promotion"))
+                }
+                None => Error::NoStack(name.to_owned()),
+            });
         }
         let last_outcome = self.stack_history(name)?.last().map(|deployment| deployment.outcome);
         if last_outcome == Some(Outcome::Failed) {

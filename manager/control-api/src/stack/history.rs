@@ -23,7 +23,7 @@ impl ControlApi {
         self.check_own_stack(name)?;
         let state = self.state();
         if !has_objects(&state, name) {
-            return Err(Error::Precondition(format!("nothing found in stack: {name}")));
+            return Err(Error::NoStack(name.to_owned()));
         }
         let stack = state.stack_by_name(name);
         let earlier =

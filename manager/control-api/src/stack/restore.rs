@@ -22,7 +22,7 @@ use crate::service::check_change;
 pub(super) fn plan(draft: &mut Draft<'_>, deployment_number: Option<u64>) -> Result<(), Error> {
     let Some(target) = select(&draft.before, &draft.stack, deployment_number)? else {
         if draft.is_empty() {
-            return Err(Error::Precondition(format!("nothing found in stack: {}", draft.stack)));
+            return Err(Error::NoStack(draft.stack.clone()));
         }
         let problem = "the stack has no earlier deployment: revert single services with `swarmctl \
                        service rollback`, or remove it with `swarmctl stack rm`";

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use types::TaskState::{Complete, Failed, Preparing, Remove, Running, Shutdown};
-use types::Timestamp;
 use types::container_spec::{Mount, MountKind};
 use types::task::RestartCondition::{None as Never, OnFailure};
 use types::update::{UpdateState, UpdateStatus};
@@ -82,12 +81,7 @@ fn rollback_to_fewer_replicas_keeps_the_tasks_to_which_it_returns() {
             slot(2).on(3).outdated().created(1).is(state),
         ];
         let fixture = scaled(1, tasks).now(2).service(|service| {
-            service.update_status = Some(UpdateStatus {
-                state: UpdateState::RollbackStarted,
-                started_at: at(2),
-                completed_at: Timestamp::default(),
-                message: String::new(),
-            });
+            service.update_status = Some(UpdateStatus::begin(UpdateState::RollbackStarted, at(2)));
         });
         assert_eq!(fixture.actions(), ["3 remove", "2 shutdown"], "{state}");
     }

@@ -6,48 +6,37 @@ use store::State;
 use types::deployment::{Deployment, Effect, Event, Outcome, Working};
 use types::route::Route;
 use types::secret::ContentId;
-use types::update::{FailureAction, UpdateState, UpdateStatus};
-use types::{Service, ServiceSpec, Task};
+use types::update::{FailureAction, UpdateCause, UpdateState, UpdateStatus};
+use types::{Service, ServiceSpec};
 
 use crate::held::has_started_with_data;
 use crate::service_context::ServiceContext;
 use crate::service_plan::ServicePlan;
 
-/// Calls [`fail_because`] with the failed task as the cause.
-pub(crate) fn fail_for_task(
-    context: &ServiceContext<'_>,
-    status: &UpdateStatus,
-    failed: &Task,
-    plan: &mut ServicePlan<'_>,
-) {
-    let cause = format!("due to failure or early termination of task {}", failed.id);
-    fail_because(context, status, &cause, plan);
-}
-
-/// Pauses the update or rolls it back. `cause` starts with "due to".
+/// Pauses the update or rolls it back.
 pub(crate) fn fail_because(
     context: &ServiceContext<'_>,
     status: &UpdateStatus,
-    cause: &str,
+    cause: UpdateCause,
     plan: &mut ServicePlan<'_>,
 ) {
     // Only some phases of a deployment permit an automatic rollback.
     let may_roll_back = context.update_config().failure_action == FailureAction::Rollback
         && context.service.phase().effect(Event::Failure) == Effect::Fail;
-    let (state, message) = if context.is_rolling_back() {
-        (UpdateState::RollbackPaused, format!("rollback paused {cause}"))
+    let (state, obstacle) = if context.is_rolling_back() {
+        (UpdateState::RollbackPaused, None)
     } else if may_roll_back {
         match usable_previous(context.state, context.service) {
             Ok(previous) => {
                 plan.service = Some(after_rollback(context, previous, cause));
                 return;
             }
-            Err(problem) => (UpdateState::Paused, format!("update paused {cause}; {problem}")),
+            Err(problem) => (UpdateState::Paused, Some(problem)),
         }
     } else {
-        (UpdateState::Paused, format!("update paused {cause}"))
+        (UpdateState::Paused, None)
     };
-    let status = UpdateStatus { state, message, ..status.clone() };
+    let status = status.with_state(state, Some(cause)).with_remark(obstacle.as_deref());
     let mut service = context.service.clone().with_status(Some(status));
     if let Some(rollout) = &mut service.rollout {
         // The failed version may have migrated data. New slots then do not get the previous one.
@@ -60,14 +49,18 @@ pub(crate) fn fail_because(
 
 /// The service after an automatic rollback. The rollback is a deployment of its own, so that the
 /// history shows the deployment that failed.
-fn after_rollback(context: &ServiceContext<'_>, previous: ServiceSpec, cause: &str) -> Service {
+fn after_rollback(
+    context: &ServiceContext<'_>,
+    previous: ServiceSpec,
+    cause: UpdateCause,
+) -> Service {
     // `previous` may have been adjusted, and must still count as the previous spec.
     let failed = Service { previous_spec: Some(previous.clone()), ..context.service.clone() };
     let mut service = failed.rolled_back(previous, context.now);
     // As in Docker, no rollback returns to the spec that has failed.
     service.previous_spec = None;
     if let Some(status) = &mut service.update_status {
-        status.message = format!("update rolled back {cause}");
+        *status = status.with_state(status.state, Some(cause));
     }
     // A rollback that leaves the spec unchanged begins no deployment.
     if service.deployment != failed.deployment {

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use types::TaskState::{Complete, Failed, Pending, Ready, Rejected, Running, Shutdown, Starting};
-use types::task::RestartCondition;
+use types::task::{RestartCondition, TaskCause};
 use types::update::UpdateConfig;
 use types::update::UpdateOrder::{StartFirst, StopFirst};
 use types::{Service, Task};
@@ -25,8 +25,7 @@ fn updating(replicas: u64, edit: impl FnOnce(&mut UpdateConfig)) -> Fixture {
 }
 
 fn status_of(state: UpdateState) -> UpdateStatus {
-    let message = "update in progress".to_owned();
-    UpdateStatus { state, started_at: at(10), completed_at: Timestamp::default(), message }
+    UpdateStatus::begin(state, at(10))
 }
 
 fn old(number: u64) -> TaskBuilder {
@@ -152,6 +151,23 @@ fn failed_task_pauses_update() {
     }
     // A task that was stopped has not failed, for example on a drained node.
     assert_eq!(failing(Shutdown, 12, |_| {}).actions()[0], "4 shutdown", "slot 2 is updated next");
+}
+
+#[test]
+fn only_the_cause_of_a_task_excuses_its_failure() {
+    let actions = |cause: TaskCause| {
+        let mut fixture = failing(Failed, 12, |_| {});
+        let task = Fixture::task_id(2);
+        let status = types::TaskStatus {
+            err: cause.error("No such container: db: the container was lost"),
+            cause: Some(cause),
+            ..fixture.state.task(task).unwrap().status.clone()
+        };
+        fixture.apply(at(12), vec![store::Action::TaskStatus { task, status }]);
+        fixture.actions()
+    };
+    assert_eq!(actions(TaskCause::Unhealthy), [PAUSED]);
+    assert_ne!(actions(TaskCause::Lost), [PAUSED]);
 }
 
 #[test]

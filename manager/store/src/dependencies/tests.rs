@@ -127,6 +127,7 @@ fn restarts_wait_for_the_end_of_an_update() {
             started_at: Timestamp(1),
             completed_at: Timestamp(1),
             message: String::new(),
+            cause: None,
         });
     };
     let expected = Some("waiting for the update of db".to_owned());

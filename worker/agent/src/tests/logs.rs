@@ -121,3 +121,22 @@ async fn lines_of_several_tasks_are_in_the_order_of_time() {
         }
     }
 }
+
+#[tokio::test]
+async fn follow_reports_damaged_logs_of_new_and_existing_tasks() {
+    let (mut manager, node, mut session) = start_in_session().await;
+    let mut publisher = manager.accept_publisher().await;
+    let follow = wire::LogOptions { follow: true, ..Default::default() };
+    let damage = || node.machine.fail_next("logs", executor::Error::Fatal("damaged".to_owned()));
+    let expected = format!("task {}: damaged", TaskId::from_number(1));
+    publisher.subscribe("a", AMPLE_CREDIT, follow).await;
+    assert!(publisher.next().await.caught_up);
+    damage();
+    session.assign_all(&[task(1)]).await;
+    assert_eq!(publisher.next().await.error, expected);
+
+    damage();
+    publisher.subscribe("b", AMPLE_CREDIT, follow).await;
+    let message = publisher.next().await;
+    assert_eq!((message.error, message.caught_up, message.done), (expected, true, false));
+}

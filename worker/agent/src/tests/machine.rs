@@ -99,6 +99,9 @@ impl SimulatedExecutor for MachineExecutor {
         let Some(mut exit_code) = self.0.containers.exit_code(task) else {
             return Box::pin(futures::stream::empty());
         };
+        if let Some((_, error)) = self.0.errors.lock().pop_if(|(request, _)| *request == "logs") {
+            return Box::pin(futures::stream::iter([Err(error)]));
+        }
         let line = |at| LogLine {
             timestamp: Timestamp(at),
             stream: LogStreamName::Stdout,

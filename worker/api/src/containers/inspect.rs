@@ -24,7 +24,7 @@ impl Containers {
         let id = found.task.id;
         let described = self.build_document(found, with_size).await;
         if described.is_err() && self.wait_if_removing(id).await {
-            return Err(ErrorKind::NotFound.error(format!("No such container: {key}")));
+            return Err(Error::no_container(key));
         }
         described
     }

@@ -177,7 +177,7 @@ impl Containers {
         }
         let containers = self.containers().await;
         let found = select(&containers, key)?.map(|(found, _)| found.clone());
-        found.ok_or_else(|| ErrorKind::NotFound.error(format!("No such container: {key}")))
+        found.ok_or_else(|| Error::no_container(key))
     }
 
     pub(super) async fn open(&self, found: &NodeContainer) -> Result<Container, Error> {

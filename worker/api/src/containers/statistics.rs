@@ -139,7 +139,7 @@ impl Containers {
         if !tasks_only && matches!(self.find(key).await, Ok(Some(_))) {
             return Err(ErrorKind::Conflict.error(format!("container {key} is not running")));
         }
-        Err(ErrorKind::NotFound.error(format!("No such container: {key}")))
+        Err(Error::no_container(key))
     }
 
     /// A further measurement, without the containers that have ended.

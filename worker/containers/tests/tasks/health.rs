@@ -115,6 +115,7 @@ async fn task_that_never_becomes_healthy_fails() {
     advance_to(&*controller, &mut task, TaskState::Running).await;
     assert_eq!(task.status.state, TaskState::Failed);
     assert_eq!(task.status.err, "unhealthy container: exit code 1: none there");
+    assert_eq!(task.status.cause, Some(types::task::TaskCause::Unhealthy));
     let container = controller.status().unwrap();
     assert_eq!((container.pid, container.exit_code), (0, Some(0)), "it received the stop signal");
     with_timeout(controller.remove()).await.unwrap();

@@ -290,11 +290,12 @@ pub(crate) async fn advance_to(controller: &dyn Controller, task: &mut Task, sta
     while task.status.state < state && !task.status.state.is_terminal() {
         match with_timeout(step(task, controller)).await {
             Outcome::Rest => panic!("the task remains in state {}", task.status.state),
-            Outcome::Moved { state, message, err } => {
+            Outcome::Moved { state, message, err, cause } => {
                 task.status = TaskStatus {
                     state,
                     message: message.to_owned(),
                     err,
+                    cause,
                     container_status: controller.status(),
                     ..TaskStatus::default()
                 };

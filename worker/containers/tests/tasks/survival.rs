@@ -103,6 +103,7 @@ async fn shim_crash_during_restart_fails_the_task() {
         advance_to(&*controller, &mut task, TaskState::Complete).await;
         assert_eq!(task.status.state, TaskState::Failed);
         assert!(task.status.err.starts_with("the container was lost: "), "{}", task.status.err);
+        assert!(task.was_lost());
         assert_eq!(task.status.container_status.unwrap().exit_code, Some(137), "as if killed");
     }
     with_timeout(machine.controller(&task).remove()).await.unwrap();
@@ -124,6 +125,7 @@ async fn shim_crash_fails_the_task() {
     tokio::join!(waiting, killing);
     assert_eq!(task.status.state, TaskState::Failed);
     assert!(task.status.err.starts_with("the container was lost: "), "{}", task.status.err);
+    assert!(task.was_lost());
 }
 
 #[tokio::test]

@@ -85,7 +85,8 @@ async fn advance(
     loop {
         match step(&task, controller).await {
             Outcome::Rest => return steps,
-            Outcome::Moved { state, message, err } => {
+            Outcome::Moved { state, message, err, cause } => {
+                assert_eq!(cause.is_none(), err.is_empty(), "each error has a cause");
                 assert!(state > task.status.state, "states only grow");
                 task.status.state = state;
                 steps.push((state, message, err));

@@ -25,7 +25,7 @@ use rustix::net::{
 };
 use types::NodeId;
 use types::endpoint_table::EndpointTable;
-use types::host_check::{BlockedPath, CheckedNode, Finding, HostCheck, HostCheckOrder};
+use types::host_check::{BlockedPath, Check, CheckedNode, Finding, HostCheck, HostCheckOrder};
 use types::network::{ENCRYPTED_PORT, GOSSIP_PORT, IMAGE_PORT};
 
 /// How long a node sends probes and waits for those of the others, which start a little later.
@@ -168,7 +168,7 @@ impl PortCheck {
         match probed {
             Ok(blocked) => check.blocked = blocked,
             Err(error) => check.findings.push(Finding::warning(
-                "ports",
+                Check::Ports,
                 format!("connections to other nodes cannot be checked: {error}"),
                 "run swarmd as root with CAP_NET_RAW",
             )),
@@ -187,7 +187,7 @@ impl PortCheck {
                 let name = firewall.name();
                 let ports = closed.join(" and ");
                 check.findings.push(Finding::warning(
-                    "firewall",
+                    Check::Firewall,
                     format!("{name} blocks {ports}: clients do not reach routes on this node"),
                     format!("run `{}` there", firewall.command(&closed, None)),
                 ));

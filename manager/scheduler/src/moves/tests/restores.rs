@@ -150,7 +150,10 @@ fn failover_waits_for_the_lease_and_a_new_leader_begins_again() {
     assert!(!may_renew(&world.state, node, lease()));
     let mut watch = BackupWatch::default();
     assert!(!world.has_restore_at(&mut watch, 0) && !world.has_restore_at(&mut watch, 149));
-    assert_eq!(world.state.backup_record(world.task(1).backup_subject()).unwrap().state(), "late");
+    assert_eq!(
+        world.state.backup_record(world.task(1).backup_subject()).unwrap().state().as_str(),
+        "late"
+    );
     watch.resync(&world.state);
     assert!(!world.has_restore_at(&mut watch, 150) && !world.has_restore_at(&mut watch, 299));
 

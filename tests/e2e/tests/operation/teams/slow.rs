@@ -42,7 +42,14 @@ fn ci_script_migrates_tries_rolls_back_and_previews() {
 
     // Without its page, the new version fails its health check.
     fs::remove_file(ci.dir.join("app/site/index.html")).unwrap();
-    assert_exit(&ci, "release shop", 1, "roll");
+    let failed = run_script(&ci, "release shop");
+    let text = failed.text();
+    let last_lines: Vec<&str> = text.trim_end().lines().rev().take(2).collect();
+    assert_eq!(failed.code, 1, "{text}");
+    assert!(last_lines[0].contains("the deployment was rolled back"), "{text}");
+    for part in ["failed its health check", "deployment 2 runs again"] {
+        assert!(last_lines[1].contains(part), "{text}");
+    }
     assert_eq!(page("shop.test"), "second");
 
     ci.write("app/site/index.html", "third");

@@ -1,0 +1,88 @@
+//! Reads the objects in which `doctor`, `overview` and the dashboard find problems.
+
+use ctl_client::connection::connect::Connection;
+use ctl_client::error::Error;
+use findings::Objects;
+use futures::TryFutureExt as _;
+use proto::control::{
+    ClusterView, GetClusterRequest, ListNodesRequest, ListServicesRequest, ListTasksRequest,
+};
+use proto::convert::{NodeView, ServiceView};
+use types::Task;
+use types::backup::BackupList;
+use types::route::RouteList;
+
+use crate::commands::{backup, route};
+
+#[derive(Clone, Copy)]
+pub(crate) enum Purpose {
+    /// One examination: with the DNS records of routes, and only the tasks that findings need.
+    Diagnosis,
+    /// A view that is read repeatedly: with all tasks, and without the slow lookups in DNS.
+    Display,
+}
+
+pub(crate) struct StoredObjects {
+    pub(crate) cluster: ClusterView,
+    pub(crate) nodes: Vec<NodeView>,
+    pub(crate) services: Vec<ServiceView>,
+    pub(crate) tasks: Vec<Task>,
+    pub(crate) routes: RouteList,
+    pub(crate) backups: BackupList,
+}
+
+impl StoredObjects {
+    pub(crate) async fn read(connection: &Connection, purpose: Purpose) -> Result<Self, Error> {
+        let control = connection.control();
+        let (cluster, nodes, service_list, backups) = tokio::try_join!(
+            control.get_cluster(GetClusterRequest {}).err_into(),
+            control.list_nodes(ListNodesRequest::default()).err_into(),
+            control.list_services(ListServicesRequest::default()).err_into(),
+            backup::ls::list(connection),
+        )?;
+        let services = service_list.into_views()?;
+        let tasks = match purpose {
+            Purpose::Diagnosis => needed_tasks(connection, &services).await?,
+            Purpose::Display => {
+                control.list_tasks(ListTasksRequest::default()).await?.into_tasks()?
+            }
+        };
+        let routes = match purpose {
+            Purpose::Diagnosis => route::list_with_dns(connection).await?,
+            Purpose::Display => route::list(connection).await?,
+        };
+        Ok(Self {
+            cluster: cluster.cluster.unwrap_or_default(),
+            nodes: nodes.into_views()?,
+            services,
+            tasks,
+            routes,
+            backups,
+        })
+    }
+
+    pub(crate) fn objects(&self) -> Objects<'_> {
+        Objects {
+            nodes: &self.nodes,
+            services: &self.services,
+            tasks: &self.tasks,
+            routes: &self.routes,
+            backups: &self.backups,
+            notify_failure: &self.cluster.notify_failure,
+        }
+    }
+}
+
+async fn needed_tasks(connection: &Connection, views: &[ServiceView]) -> Result<Vec<Task>, Error> {
+    let mut tasks = vec![];
+    for view in views.iter().filter(|view| findings::services::needs_tasks(view)) {
+        let services = vec![view.service.id.to_string()];
+        let request = ListTasksRequest { services, ..ListTasksRequest::default() };
+        match connection.control().list_tasks(request).await {
+            // The service was removed in the meantime.
+            Err(status) if status.code() == tonic::Code::NotFound => {}
+            list => tasks.extend(list?.into_tasks()?),
+        }
+    }
+    Ok(tasks)
+}

@@ -1,0 +1,123 @@
+//! The last line of a failed deployment: what runs now, and what the user can do.
+
+use std::collections::BTreeSet;
+
+use ctl_client::connection::connect::Connection;
+use ctl_client::error::Error;
+use types::change_plan::ObjectEffect;
+use types::update::UpdateState;
+use types::{ChangePlan, Service};
+
+use super::{all_services, is_service};
+
+const NAMES_MAX: usize = 5;
+
+/// The first service that has failed.
+pub(super) struct Failure {
+    pub(super) error: Error,
+    /// Whether that service has returned to its previous version.
+    pub(super) is_rolled_back: bool,
+}
+
+impl Failure {
+    pub(super) async fn with_remedy(
+        self,
+        connection: &Connection,
+        stack: &str,
+        plan: &ChangePlan,
+    ) -> Error {
+        let text = if self.is_rolled_back
+            && let Ok(views) = all_services(connection, stack).await
+        {
+            let changed = plan
+                .objects
+                .iter()
+                .filter(|object| is_service(object) && object.effect != ObjectEffect::Keep);
+            let names = changed.map(|object| object.name.as_str()).collect();
+            after_rollback(stack, names, views.iter().map(|view| &view.service))
+        } else if plan.objects.iter().all(|object| object.effect == ObjectEffect::Create) {
+            format!(
+                "the deployment is incomplete: deploy a correction, or remove the stack with \
+                 `swarmctl stack rm {stack}`"
+            )
+        } else {
+            format!("the deployment is incomplete: {}", rollback_advice(stack))
+        };
+        Error::Several(vec![self.error, Error::Failed(text)])
+    }
+}
+
+fn rollback_advice(stack: &str) -> String {
+    format!("return to the last one that worked with `swarmctl stack rollback {stack}`")
+}
+
+/// Each service rolls back by itself, so others among the `changed` ones can keep the new version.
+fn after_rollback<'a>(
+    stack: &str,
+    mut changed: BTreeSet<&'a str>,
+    services: impl Iterator<Item = &'a Service>,
+) -> String {
+    let mut jobs = BTreeSet::new();
+    for service in services {
+        let name = service.spec.name.as_str();
+        if matches!(
+            service.update_state(),
+            Some(UpdateState::RollbackStarted | UpdateState::RollbackCompleted)
+        ) {
+            changed.remove(name);
+        } else if service.spec.mode.is_job() && service.spec.schedule.is_none() {
+            // No rollback undoes the work of a job, such as a migration.
+            jobs.extend(changed.take(name));
+        }
+    }
+    if !changed.is_empty() {
+        let remedy = rollback_advice(stack);
+        format!("the deployment is incomplete, and still applies to {}: {remedy}", list(&changed))
+    } else if jobs.is_empty() {
+        "the deployment was rolled back: deploy a correction".to_owned()
+    } else {
+        format!(
+            "the deployment was rolled back, except for the work of {}: deploy a correction",
+            list(&jobs)
+        )
+    }
+}
+
+fn list(names: &BTreeSet<&str>) -> String {
+    let first = Vec::from_iter(names.iter().copied().take(NAMES_MAX)).join(", ");
+    match names.len().saturating_sub(NAMES_MAX) {
+        0 => first,
+        rest => format!("{first} and {rest} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::Timestamp;
+    use types::service::ServiceMode;
+    use types::update::UpdateStatus;
+
+    use super::*;
+
+    #[test]
+    fn rollback_of_the_stack_is_only_advised_if_a_change_remains() {
+        let mut services = ["web", "migrate", "api"].map(|name| {
+            let mut service = types::testing::service(1);
+            service.spec.name = name.to_owned();
+            service
+        });
+        services[0].update_status =
+            Some(UpdateStatus::begin(UpdateState::RollbackCompleted, Timestamp(1)));
+        services[1].spec.mode = ServiceMode::GlobalJob {};
+        for (changed, expected, is_advised) in [
+            ("web", "was rolled back: deploy", false),
+            ("web migrate", "except for the work of migrate:", false),
+            ("web migrate api", "still applies to api:", true),
+            ("web pruned", "still applies to pruned:", true),
+        ] {
+            let text = after_rollback("shop", changed.split(' ').collect(), services.iter());
+            assert!(text.contains(expected), "{text}");
+            assert_eq!(text.contains("swarmctl stack rollback shop"), is_advised, "{text}");
+        }
+    }
+}

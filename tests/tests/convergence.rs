@@ -4,7 +4,10 @@
 //! A failing test prints its seed; `SEED=n cargo xtask test -p swarm-tests convergence::` runs it
 //! alone. `SEEDS=n` runs the first n.
 
+mod cluster;
+mod data;
 pub(crate) mod random;
+mod search;
 mod sequences;
 
 use std::collections::BTreeMap;

@@ -56,6 +56,7 @@ mod wireguard_keys;
 mod writer;
 
 pub use dispatcher::Dispatcher;
+pub use node_notice::move_orders;
 pub use options::{Answers, LeaderAddr, Options};
 pub use secret_driver::SecretDrivers;
 pub use volume_owners::volume_owners;

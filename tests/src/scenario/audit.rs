@@ -43,7 +43,11 @@ pub(super) fn check_plan(planner: &str, actions: &[Action], state: &State) {
                 planner == "allocator"
             }
             Action::Update(Object::Cluster(_)) => {
-                matches!(planner, "gossip keys" | "volume mover")
+                matches!(planner, "gossip keys" | "volume mover" | "backup watch")
+            }
+            // A failover writes its source unchanged, so that it fails if that node has returned.
+            Action::Update(Object::Node(node)) => {
+                planner == "backup watch" && state.node(node.id) == Some(node)
             }
             Action::Update(Object::Secret(_)) => planner == "version reaper",
             Action::Remove { id: store::ObjectId::Stack(_), .. } => planner == "stack reaper",

@@ -1,6 +1,7 @@
 //! Simulated workers. Each step advances a task by one state toward its desired state.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use store::{Action, State};
@@ -64,6 +65,8 @@ impl Behavior {
 /// The node's record of a task.
 #[derive(Clone, Debug)]
 struct TaskRecord {
+    /// The task as the node has first received it.
+    task: Arc<Task>,
     behavior: Behavior,
     /// Whether a route leads to a port on which the container does not listen.
     has_wrong_port: bool,
@@ -79,6 +82,8 @@ struct TaskRecord {
     error: String,
     cause: Option<TaskCause>,
     has_container: bool,
+    /// Whether it stays in PREPARING, as while a move locks its volume.
+    is_held: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -125,8 +130,7 @@ impl Workers {
         let Some(worker) = self.nodes.get_mut(&node) else { return };
         for record in worker.tasks.values_mut() {
             if record.has_container && !record.state.is_terminal() {
-                record.end(TaskState::Failed, &TaskCause::Lost.error(""), now);
-                record.cause = Some(TaskCause::Lost);
+                record.lose_container(now);
             }
         }
     }
@@ -152,7 +156,7 @@ impl Workers {
                 }
             }
             if worker.is_reachable {
-                worker.report(store, now, &mut reports);
+                worker.report(*node, store, now, &mut reports);
             }
         }
         reports
@@ -172,6 +176,23 @@ impl Workers {
             running.extend(records.map(|(task, _)| (*node, *task)));
         }
         running
+    }
+
+    /// The tasks of a node that have not ended, with their states, whatever the managers know.
+    pub fn live_tasks(&self, node: NodeId) -> impl Iterator<Item = (&Arc<Task>, TaskState)> {
+        let records = self.nodes.get(&node).into_iter().flat_map(|worker| worker.tasks.values());
+        let live = records.filter(|record| !record.state.is_terminal());
+        live.map(|record| (&record.task, record.state))
+    }
+
+    /// Offers each task of a node that is in PREPARING to `prepare`. It stays there if that fails.
+    pub fn prepare_with(&mut self, node: NodeId, mut prepare: impl FnMut(&Task) -> bool) {
+        let Some(worker) = self.nodes.get_mut(&node) else { return };
+        for record in worker.tasks.values_mut() {
+            if record.state == TaskState::Preparing {
+                record.is_held = !prepare(&record.task);
+            }
+        }
     }
 
     /// Whether the program of a task has started and not ended, whatever the managers know.
@@ -198,16 +219,19 @@ impl Worker {
             record.desired = record.desired.max(task.desired_state);
         }
         for (id, record) in &mut self.tasks {
-            if store.task(*id).is_none() {
+            if assigned_task(store, node, *id).is_none() {
                 record.desired = TaskState::Remove;
             }
         }
-        self.tasks.retain(|id, record| store.task(*id).is_some() || !record.state.is_terminal());
+        self.tasks.retain(|id, record| {
+            assigned_task(store, node, *id).is_some() || !record.state.is_terminal()
+        });
     }
 
-    fn report(&self, store: &State, now: Timestamp, reports: &mut Vec<Action>) {
+    fn report(&self, node: NodeId, store: &State, now: Timestamp, reports: &mut Vec<Action>) {
         for (id, record) in &self.tasks {
-            if store.task(*id).is_some_and(|task| task.status.state < record.state) {
+            if assigned_task(store, node, *id).is_some_and(|task| task.status.state < record.state)
+            {
                 reports.push(Action::TaskStatus {
                     task: *id,
                     status: TaskStatus {
@@ -225,11 +249,17 @@ impl Worker {
     }
 }
 
+/// A task that the managers assign to this node. Restored managers may have given it to another one.
+fn assigned_task(store: &State, node: NodeId, id: TaskId) -> Option<&Arc<Task>> {
+    store.task(id).filter(|task| task.node_id == Some(node))
+}
+
 impl TaskRecord {
-    fn new(task: &Task, now: Timestamp) -> Self {
+    fn new(task: &Arc<Task>, now: Timestamp) -> Self {
         let behavior = Behavior::of(&task.spec);
         let has_volumes = task.spec.lasting_data().is_some();
-        Self {
+        let mut record = Self {
+            task: Arc::clone(task),
             behavior,
             has_wrong_port: task.routes.iter().any(|route| route.port != behavior.port),
             listen_timeout: task.listen_timeout,
@@ -240,8 +270,14 @@ impl TaskRecord {
             stopping_since: None,
             error: String::new(),
             cause: None,
-            has_container: false,
+            has_container: task.status.container_status.is_some(),
+            is_held: false,
+        };
+        // Restored managers can assign a task whose container the node has removed since.
+        if record.has_container {
+            record.lose_container(now);
         }
+        record
     }
 
     fn enter(&mut self, state: TaskState, now: Timestamp) {
@@ -253,6 +289,11 @@ impl TaskRecord {
     fn end(&mut self, state: TaskState, error: &str, now: Timestamp) {
         self.enter(state, now);
         error.clone_into(&mut self.error);
+    }
+
+    fn lose_container(&mut self, now: Timestamp) {
+        self.end(TaskState::Failed, &TaskCause::Lost.error(""), now);
+        self.cause = Some(TaskCause::Lost);
     }
 
     fn step(&mut self, now: Timestamp) {
@@ -273,6 +314,7 @@ impl TaskRecord {
             TaskState::Preparing if self.behavior.is_rejected => {
                 self.end(TaskState::Rejected, "no such image", now);
             }
+            TaskState::Preparing if self.is_held => {}
             TaskState::Preparing => self.enter(TaskState::Ready, now),
             TaskState::Ready if self.desired > TaskState::Ready => {
                 self.enter(TaskState::Starting, now);

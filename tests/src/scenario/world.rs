@@ -9,7 +9,7 @@ use store::{
 };
 use types::cluster::LostVolume;
 use types::id::RandomSource;
-use types::node::{NodeDescription, NodeState, NodeStatus};
+use types::node::{ManagerStatus, NodeDescription, NodeState, NodeStatus};
 use types::resources::Resources;
 use types::service::JobStatus;
 use types::{
@@ -46,6 +46,8 @@ pub struct World {
     ids: CountedIds,
     /// The leader loops, which implement [`Planner`], with their names.
     planners: Vec<(&'static str, Box<dyn Planner>)>,
+    /// The earliest future time for which the last plans have asked.
+    wake_at: Option<Timestamp>,
     workers: Workers,
     /// The simulated CPU load of each service.
     demands: Demands,
@@ -78,6 +80,7 @@ impl Default for World {
             now: EPOCH,
             ids: CountedIds::default(),
             planners: planners().chain(demands.planners()).collect(),
+            wake_at: None,
             demands,
             workers: Workers::default(),
             nodes_added: 0,
@@ -94,6 +97,10 @@ impl World {
 
     pub fn workers(&self) -> &Workers {
         &self.workers
+    }
+
+    pub fn workers_mut(&mut self) -> &mut Workers {
+        &mut self.workers
     }
 
     pub fn now(&self) -> Timestamp {
@@ -149,17 +156,8 @@ impl World {
         }
     }
 
-    fn next_event(&mut self) -> Option<Timestamp> {
-        // Nothing is left to change, so planning again only returns the next wake-up times.
-        let wakes: Vec<_> = (0..self.planners.len())
-            .filter_map(|index| {
-                let plan = self.plan(index);
-                assert!(plan.transactions.is_empty(), "a settled planner has nothing to change");
-                plan.wake_at
-            })
-            .collect();
-        let due = self.workers.next_event(self.now);
-        wakes.into_iter().chain(due).filter(|at| *at > self.now).min()
+    fn next_event(&self) -> Option<Timestamp> {
+        self.wake_at.into_iter().chain(self.workers.next_event(self.now)).min()
     }
 
     fn plan(&mut self, index: usize) -> store::Plan {
@@ -174,12 +172,15 @@ impl World {
     /// Runs each leader loop once. Returns false if nothing changed.
     fn plan_once(&mut self) -> bool {
         let mut has_changed = false;
+        self.wake_at = None;
         for index in 0..self.planners.len() {
             let plan = self.plan(index);
             let (name, _) = self.planners[index];
             let mut is_refused = false;
             // A planner that wants to run again at once has only done a part of its work.
             has_changed |= plan.wake_at == Some(self.now);
+            let later = plan.wake_at.filter(|at| *at > self.now);
+            self.wake_at = self.wake_at.into_iter().chain(later).min();
             for actions in plan.transactions {
                 has_changed = true;
                 self.transaction_count += 1;
@@ -222,6 +223,16 @@ impl World {
         for (_, planner) in &mut self.planners {
             planner.resync(&self.state);
         }
+    }
+
+    /// Returns the managers to an earlier state, as `swarmctl restore` on the node `manager` does.
+    pub fn restore(&mut self, backup: State, manager: NodeId) {
+        let version = Version { index: self.state.version().index + 1 };
+        let recover = Action::Recover { node: manager, member: ManagerStatus::default() };
+        let transaction = Transaction { now: self.now, actions: vec![recover] };
+        self.state = backup;
+        self.state.apply(version, &transaction).expect("the backup has the cluster and the node");
+        self.change_leader();
     }
 
     /// Advances the clock without running the leader loops or the workers.

@@ -2,90 +2,29 @@
 //!
 //! A sequence deploys a stack with a routed service and a database, and then changes them, their
 //! secret, their volume and the nodes, mostly without waiting for the last command to settle.
-//! The module `rules` checks what a user and a client of the routes would see. A sequence that
-//! breaks a rule is shortened, and printed with its seed.
-//!
-//! `SEED=n` runs one sequence. `RUN_SECONDS=n` runs new ones for that time, beginning with
-//! `FIRST_SEED`.
+//! The module `rules` checks what a user and a client of the routes would see.
 
-mod cluster;
 mod command;
 mod operator;
 mod rules;
+mod volumes;
 
-use std::panic::catch_unwind;
-use std::time::{Duration, Instant};
-
-use test_machine::{number_from_env, short_or_long};
+use test_machine::short_or_long;
 
 use self::command::Command;
 use self::operator::Operator;
-use crate::convergence::random::Random;
-
-/// The name of a rule, and how it was broken.
-type Violation = (&'static str, String);
-type Verdict = Result<(), Violation>;
+use crate::convergence::search::{Search, Verdict};
 
 /// Issues the commands, then repairs the cluster and checks that a good version can be deployed.
 fn run(commands: &[Command]) -> Verdict {
-    let result = catch_unwind(|| {
-        let mut operator = Operator::start();
-        commands.iter().try_for_each(|command| operator.issue(command))?;
-        operator.heal()
-    });
-    result.unwrap_or_else(|_| Err(("no command panics", "the panic is printed above".to_owned())))
-}
-
-/// Removes ever smaller chunks of commands, as long as the rest still breaks the same rule.
-fn shrink(mut commands: Vec<Command>, mut violation: Violation) -> (Vec<Command>, Violation) {
-    let (broken_rule, _) = violation;
-    // Single commands are tried twice, because one removal can permit another.
-    for chunk_size in [8, 4, 2, 1, 1] {
-        let mut end = commands.len();
-        while end > 0 {
-            let start = end.saturating_sub(chunk_size);
-            let shorter = [&commands[..start], &commands[end..]].concat();
-            if let Err((rule, problem)) = run(&shorter)
-                && rule == broken_rule
-            {
-                commands = shorter;
-                violation = (rule, problem);
-            }
-            end = start;
-        }
-    }
-    (commands, violation)
-}
-
-/// The report on the sequence with this seed, if it breaks a rule.
-fn check(seed: u64) -> Option<String> {
-    let commands = command::sequence(&mut Random::new(seed));
-    let violation = run(&commands).err()?;
-    let (commands, (rule, problem)) = shrink(commands, violation);
-    Some(format!("SEED={seed} breaks \"{rule}\": {problem}\n{commands:?}"))
+    let mut operator = Operator::start();
+    commands.iter().try_for_each(|command| operator.issue(command))?;
+    operator.heal()
 }
 
 #[test]
 fn no_sequence_of_commands_takes_down_the_version_that_works() {
-    let first_seed = number_from_env("FIRST_SEED").unwrap_or(0);
-    let time_limit = number_from_env("RUN_SECONDS").map(Duration::from_secs);
-    let seeds = match (number_from_env::<u64>("SEED"), time_limit) {
-        (Some(seed), _) => seed..seed + 1,
-        (None, Some(_)) => first_seed..u64::MAX,
-        (None, None) => first_seed..first_seed + short_or_long(100, 1000),
-    };
-    let started = Instant::now();
-    let mut sequence_count = 0;
-    let mut failure_count = 0;
-    for seed in seeds.take_while(|_| time_limit.is_none_or(|limit| started.elapsed() < limit)) {
-        sequence_count += 1;
-        if let Some(report) = check(seed) {
-            eprintln!("{report}");
-            failure_count += 1;
-        }
-    }
-    eprintln!("{sequence_count} sequences");
-    assert_eq!(failure_count, 0, "sequences break rules");
+    Search { generate: command::sequence, run }.assert_rules_hold(short_or_long(100, 1000));
 }
 
 /// Regressions that long random runs found. `Wait` takes milliseconds, `Settings` a parallelism,

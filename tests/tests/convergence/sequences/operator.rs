@@ -21,9 +21,10 @@ use types::update::{FailureAction, UpdateConfig, UpdateOrder};
 use types::{NetworkSpec, NodeId, NodeSpec, SecretId, SecretSpec, Service, ServiceSpec, StackSpec};
 
 use super::Verdict;
-use super::cluster::{Manager, report_volumes};
 use super::command::{Command, Kind, Target};
 use super::rules::{Rules, SECOND_HOST, STACK};
+use super::volumes::report_volumes;
+use crate::convergence::cluster::Manager;
 
 const SECRET: &str = "pw";
 const VOLUME: &str = "data";
@@ -50,7 +51,7 @@ pub(super) struct Operator {
 
 impl Operator {
     pub(super) fn start() -> Self {
-        let (manager, api) = Manager::start();
+        let (manager, api) = Manager::start(3);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         let ingress =
             NetworkSpec { name: "ingress".to_owned(), ingress: true, ..NetworkSpec::default() };

@@ -15,8 +15,8 @@ use types::update::{FailureAction, UpdateState};
 use types::{Service, ServiceId, ServiceSpec, TaskSpec};
 
 use self::visitors::{VisitorView, check_stops, check_writers};
-use super::Verdict;
 use super::command::{Command, Target};
+use crate::convergence::search::{Verdict, ensure};
 
 /// The stack has the service `s_web`, and a database that is renamed between `s_db` and `s_pg`.
 pub(super) const STACK: &str = "s";
@@ -66,10 +66,6 @@ struct Deployment {
     version: u64,
     /// Whether it had to run tasks. If not, its success does not show that its version works.
     has_tasks: bool,
-}
-
-fn ensure(holds: bool, rule: &'static str, problem: impl FnOnce() -> String) -> Verdict {
-    if holds { Ok(()) } else { Err((rule, problem())) }
 }
 
 pub(super) fn target_of(service: &Service) -> Option<Target> {

@@ -1,0 +1,183 @@
+//! The rows that services have confirmed to their clients, and the rules that protect them.
+//!
+//! Rows are numbered across all volumes. A row is only confirmed on a copy that has the previous
+//! confirmed row, so the last one stands for all. For example, a task confirms row 7 on `n1`. If a
+//! later task runs on a copy without row 7, be it empty or outdated, it has lost data.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use store::State;
+use types::risk::{Risk, RiskKind};
+use types::update::UpdateOrder;
+use types::{NodeId, Service, Task};
+
+use super::stack::{Role, database, names, source_of, volume_of};
+use crate::convergence::search::{Verdict, ensure};
+
+pub(super) type Row = u64;
+pub(super) type Rows = BTreeSet<Row>;
+
+/// What the users of one volume rely on.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Claim {
+    /// The last confirmed row, and the node on which it was written.
+    pub(super) row: Row,
+    pub(super) node: NodeId,
+    /// The last confirmed row that a backup has.
+    pub(super) saved_row: Option<Row>,
+}
+
+#[derive(Default)]
+pub(super) struct Ledger {
+    /// The claims by the name of their volume.
+    pub(super) claims: BTreeMap<String, Claim>,
+    /// The risks that commands have named, and whose cause may still exist.
+    pub(super) risks: Vec<Risk>,
+    /// The volumes of which several replicas were meant to have their own copies at some time.
+    pub(super) replicated: BTreeSet<String>,
+    last_row: Row,
+}
+
+impl Ledger {
+    pub(super) fn give_up(&mut self, volume: &str) {
+        self.claims.remove(volume);
+    }
+
+    /// Whether a volume has confirmed rows, and this copy has all of them.
+    pub(super) fn is_valid_copy(&self, volume: &str, rows: &Rows) -> bool {
+        self.claims.get(volume).is_some_and(|claim| rows.contains(&claim.row))
+    }
+
+    pub(super) fn last_node(&self) -> Option<NodeId> {
+        self.claims.values().max_by_key(|claim| claim.row).map(|claim| claim.node)
+    }
+
+    fn was_named(&self, kind: RiskKind, volume: &str) -> bool {
+        self.risks.iter().any(|risk| risk.kind == kind && names(&risk.subject, volume))
+    }
+
+    /// Lets a task write a row to its copy, which must have all confirmed rows.
+    pub(super) fn write(&mut self, state: &State, task: &Task, rows: &mut Rows) -> Verdict {
+        let volume = volume_of(task);
+        let node = task.node_id.expect("a task that runs has a node");
+        self.last_row += 1;
+        let row = self.last_row;
+        rows.insert(row);
+        let may_have_own_copy = self.may_have_own_copy(state, task, &volume);
+        match self.claims.get_mut(&volume) {
+            Some(claim) if rows.contains(&claim.row) => *claim = Claim { row, node, ..*claim },
+            _ if may_have_own_copy => {}
+            Some(claim) => {
+                let problem = format!(
+                    "{} runs on node {node} without the rows of {volume} from node {}",
+                    task.name(),
+                    claim.node
+                );
+                return Err(("a task has the confirmed rows", problem));
+            }
+            None if is_wanted(state, task) => {
+                self.claims.insert(volume, Claim { row, node, saved_row: None });
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Whether the user was told that this task may not get the same files as the others. That ends
+    /// for the database when it has one replica again: this one must have the original data.
+    fn may_have_own_copy(&self, state: &State, task: &Task, volume: &str) -> bool {
+        if Role::of(&task.service_name) != Role::Database {
+            return self.was_named(RiskKind::SplitVolume, volume)
+                || self.replicated.contains(volume);
+        }
+        let is_surplus = has_replicas(state) || !is_wanted(state, task);
+        is_surplus && self.replicated.contains(volume)
+    }
+
+    /// Checks the tasks whose programs run on one node.
+    pub(super) fn check_writers(&self, tasks: &[&Task]) -> Verdict {
+        for (index, first) in tasks.iter().enumerate() {
+            for second in &tasks[index + 1..] {
+                let roles = [first, second].map(|task| Role::of(&task.service_name));
+                let volume = volume_of(first);
+                let is_allowed = volume != volume_of(second)
+                    || (roles.contains(&Role::Database) && roles.contains(&Role::Sharer))
+                    || self.was_named(RiskKind::SecondWriter, &volume);
+                ensure(is_allowed, "a volume has one writer", || {
+                    format!("{} and {} write to {volume}", first.name(), second.name())
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that a command has named the data that its services leave, and notes its risks.
+    pub(super) fn check_command(
+        &mut self,
+        before: &State,
+        after: &State,
+        risks: Vec<Risk>,
+    ) -> Verdict {
+        let source = |state| database(state).map(|service| source_of(&service.spec.task));
+        if let Some((old, new)) = source(before).zip(source(after)) {
+            let is_left = |volume: &&String| names(old, volume) && !names(new, volume);
+            for volume in self.claims.keys().filter(is_left) {
+                let is_named =
+                    |risk: &Risk| risk.kind == RiskKind::LeftData && names(&risk.subject, volume);
+                ensure(
+                    risks.iter().any(is_named),
+                    "a command names the data that it leaves",
+                    || format!("{volume} is not among {risks:?}"),
+                )?;
+            }
+        }
+        self.risks.extend(risks);
+        if let Some(volume) = source(after)
+            && has_replicas(after)
+            && self.was_named(RiskKind::SecondWriter, volume)
+        {
+            self.replicated.insert(volume.to_owned());
+        }
+        Ok(())
+    }
+
+    /// Forgets the warnings of second writers once their causes are gone, so that they do not
+    /// excuse a later one. The managers must know all tasks that run.
+    pub(super) fn expire_risks(&mut self, state: &State) {
+        let is_safe = |service: &Service| {
+            Role::of(&service.spec.name) != Role::Stranger
+                && service.spec.update_config.order == UpdateOrder::StopFirst
+                && !service.is_changing()
+        };
+        if !has_replicas(state)
+            && state.services().all(|service| is_safe(service))
+            && state.tasks().all(|task| task.is_runnable() || !task.holds_resources())
+        {
+            self.risks.retain(|risk| risk.kind != RiskKind::SecondWriter);
+        }
+    }
+
+    pub(super) fn note_backup(&mut self, volume: &str, rows: &Rows) {
+        if let Some(claim) = self.claims.get_mut(volume).filter(|claim| rows.contains(&claim.row)) {
+            claim.saved_row = Some(claim.row);
+        }
+    }
+
+    /// Gives up the rows after `row`, because the user has asked for a restore or for failovers.
+    pub(super) fn fall_back(&mut self, state: &State, volume: &str, row: Row, node: NodeId) {
+        // The replicas may have shared one copy, and none of their restored ones is the original.
+        if has_replicas(state) && self.replicated.contains(volume) {
+            self.give_up(volume);
+        } else {
+            self.claims.insert(volume.to_owned(), Claim { row, node, saved_row: Some(row) });
+        }
+    }
+}
+
+fn has_replicas(state: &State) -> bool {
+    database(state).is_some_and(|service| service.spec.mode.replicas() > Some(1))
+}
+
+pub(super) fn is_wanted(state: &State, task: &Task) -> bool {
+    state.task(task.id).is_some_and(|stored| stored.is_runnable() && stored.holds_resources())
+}

@@ -1,0 +1,367 @@
+//! Executes commands as `swarmctl` would, lets time pass, and tells the ledger what the user was
+//! told or has given up.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use manager::control_api::{
+    ControlApi, DeployStack, Error, RestoreService, Restoring, UpdateService, UpdateTo,
+};
+use store::State;
+use tokio::runtime::Runtime;
+use types::backup::{BackupResult, Repository, RestoreKind};
+use types::node::{Availability, NodeState};
+use types::risk::Risk;
+use types::service::ServiceMode;
+use types::{NodeId, NodeSpec, Service, ServiceSpec, TaskState};
+
+use super::command::{Command, Fault, Place};
+use super::site::{Machine, Site};
+use super::stack::{self, ComposeFile, STACK, STRANGER, is_mounted, volume_of};
+use crate::convergence::cluster::Manager;
+use crate::convergence::search::{Verdict, ensure};
+
+/// The last node restores the managers, and is never removed.
+const NODES: u128 = 4;
+/// The time between two renewals of a lease. While no volume moves, nodes do nothing more often.
+const IDLE_SECS: u64 = 10;
+/// The refusal of a command whose object does not exist. The kind of error does not matter.
+const ABSENT: Error = Error::NotReady;
+
+pub(super) struct Operator {
+    runtime: Runtime,
+    manager: Arc<Manager>,
+    api: ControlApi,
+    site: Site,
+    file: ComposeFile,
+    /// The backup of the managers, with the risks that the user had been told of at that time.
+    saved: Option<(Arc<State>, Vec<Risk>)>,
+    has_restored_managers: bool,
+}
+
+fn nodes() -> impl Iterator<Item = NodeId> {
+    (1..=NODES).map(NodeId::from_number)
+}
+
+impl Operator {
+    pub(super) fn start() -> Self {
+        let (manager, api) = Manager::start(NODES);
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        let destination = Repository { address: "/backups".to_owned(), ..Repository::default() };
+        runtime.block_on(api.set_up_backups(&destination, &BackupResult::default())).unwrap();
+        let mut site = Site::default();
+        for node in nodes() {
+            site.machines.insert(node, Machine::default());
+            site.connect(&mut manager.world(), node);
+        }
+        site.exchange_messages(&mut manager.world());
+        let file = ComposeFile::default();
+        Self { runtime, manager, api, site, file, saved: None, has_restored_managers: false }
+    }
+
+    pub(super) fn issue(&mut self, command: Command) -> Verdict {
+        // Distinct timestamps keep the effects of consecutive commands in order.
+        self.manager.world().skip(Duration::from_millis(1));
+        let before = self.manager.publish();
+        match command {
+            Command::Wait(seconds) => return self.wait(seconds),
+            Command::Edit(edit) => self.file.edit(edit),
+            Command::Prune => self.site.prune(&self.manager.world())?,
+            Command::RemoveVolume(place) => {
+                let node = self.node(place);
+                self.site.remove_volume(&self.manager.world(), node, &self.file.volume());
+            }
+            Command::Fail(fault, place) => self.fail(self.node(place), fault),
+            Command::RemoveNode(place) => self.remove_node(self.node(place)),
+            Command::Abandon => self.abandon(&before),
+            Command::NodesUp => self.bring_nodes_up()?,
+            Command::ChangeLeader(last) => self.elect_leader(self.node(last))?,
+            Command::SaveManagers => self.saved = Some((before, self.site.ledger.risks.clone())),
+            Command::RestoreManagers(last) => self.restore_managers(self.node(last))?,
+            request => {
+                // A refused request names no risk, and so excuses nothing.
+                let risks = self.request(request).unwrap_or_default();
+                self.site.ledger.check_command(&before, &self.manager.publish(), risks)?;
+            }
+        }
+        self.site.exchange_messages(&mut self.manager.world());
+        Ok(())
+    }
+
+    /// Repairs the nodes, and returns to one replica. Each service must then run. It may only wait
+    /// if the user has to decide about its data, and then has to name the volume.
+    pub(super) fn heal(&mut self) -> Verdict {
+        for command in [Command::NodesUp, Command::Deploy, Command::Scale(1), Command::Wait(30)] {
+            self.issue(command)?;
+        }
+        let state = self.manager.publish();
+        for service in state.services() {
+            const RULE: &str = "a service reaches its data";
+            let name = &service.spec.name;
+            let tasks = state.tasks_of_service(service.id).filter(|task| task.is_runnable());
+            let task = tasks.max_by_key(|task| task.status.state);
+            let task = task.ok_or_else(|| (RULE, format!("{name} has no task")))?;
+            let volume = volume_of(task);
+            let needs_decision = self.has_restored_managers
+                || self.site.ledger.replicated.contains(&volume)
+                || self.site.holders(&volume).next().is_none();
+            // A node explains by itself that the managers have forgotten the move of a volume.
+            let machine = task.node_id.and_then(|node| self.site.machines.get(&node));
+            let is_explained = task.status.err.contains(&volume)
+                || machine.is_some_and(|machine| machine.disk.fence(&volume).is_some());
+            let runs = task.status.state == TaskState::Running;
+            ensure(runs || (needs_decision && is_explained), RULE, || {
+                format!("{name} is {}: {}", task.status.state, task.status.err)
+            })?;
+        }
+        Ok(())
+    }
+
+    fn wait(&mut self, seconds: u64) -> Verdict {
+        self.advance(Duration::ZERO)?;
+        let mut remaining = seconds;
+        while remaining > 0 {
+            let mut machines = self.site.machines.values();
+            let is_busy =
+                machines.any(|machine| machine.is_connected && !machine.daemon.moves.is_empty());
+            let step = if is_busy { 1 } else { remaining.min(IDLE_SECS) };
+            remaining -= step;
+            nodes().try_for_each(|node| self.work(node))?;
+            self.site.exchange_messages(&mut self.manager.world());
+            self.advance(Duration::from_secs(step))?;
+        }
+        let world = self.manager.world();
+        let mut tasks = nodes().flat_map(|node| world.workers().live_tasks(node));
+        if tasks.all(|(task, _)| super::ledger::is_wanted(world.state(), task)) {
+            self.site.ledger.expire_risks(world.state());
+        }
+        Ok(())
+    }
+
+    /// Runs the leader loops and the tasks.
+    fn advance(&mut self, time: Duration) -> Verdict {
+        let mut verdict = Ok(());
+        let mut world = self.manager.world();
+        world.advance_with(time, &mut |world| {
+            if verdict.is_ok() {
+                verdict = self.site.run_tasks(world);
+            }
+        });
+        self.site.exchange_messages(&mut world);
+        verdict
+    }
+
+    /// Lets a machine enforce and renew its leases, make its backups, and continue its moves.
+    fn work(&mut self, node: NodeId) -> Verdict {
+        let results = self.site.back_up(&self.manager.world(), node);
+        let Some(machine) = self.site.machines.get_mut(&node) else { return Ok(()) };
+        let now = self.manager.world().now();
+        for (task, _) in machine.leases.iter().filter(|(_, end)| **end <= now) {
+            self.manager.world().end_task(*task, TaskState::Failed, "its lease has ended");
+        }
+        if !machine.is_connected {
+            return Ok(());
+        }
+        let leases = scheduler::backups::leases(self.manager.world().state(), node);
+        let (ended, limited): (Vec<_>, Vec<_>) =
+            leases.into_iter().partition(|lease| lease.duration.is_zero());
+        machine.leases.retain(|task, _| ended.iter().all(|lease| lease.task != *task));
+        if !results.is_empty() || !limited.is_empty() {
+            self.manager.publish();
+            let report = self.api.report_backups(node, &results, &limited);
+            let renewed = self.runtime.block_on(report).unwrap();
+            for lease in limited {
+                if renewed.contains(&lease.task) || !machine.leases.contains_key(&lease.task) {
+                    machine.leases.insert(lease.task, now.plus(lease.duration));
+                }
+            }
+        }
+        self.site.advance_moves(&self.manager.world(), node)
+    }
+
+    /// Sends a command to the control API, and returns the risks that it names.
+    fn request(&mut self, command: Command) -> Result<Vec<Risk>, Error> {
+        let api = &self.api;
+        let volume = self.file.volume();
+        let dry_run = false;
+        let waits = false;
+        let any_source = "";
+        match command {
+            Command::Deploy => {
+                let request =
+                    DeployStack { spec: self.file.stack(), prune: true, ..DeployStack::default() };
+                return Ok(self.call(api.deploy_stack(request))?.risks);
+            }
+            Command::StackRollback => {
+                return Ok(self.call(api.roll_back_stack(STACK, None, dry_run))?.risks);
+            }
+            Command::Rollback => return self.update_to(UpdateTo::Previous),
+            Command::Force => {
+                return self.update(|spec| Arc::make_mut(&mut spec.task).force_update += 1);
+            }
+            Command::Scale(replicas) => {
+                return self.update(|spec| spec.mode = ServiceMode::Replicated { replicas });
+            }
+            Command::ToggleStranger => {
+                if self.call(api.remove_service(STRANGER)).is_err() {
+                    return Ok(self
+                        .call(api.create_service(stack::service(STRANGER, volume)))?
+                        .risks);
+                }
+            }
+            Command::RemoveStack => _ = self.call(api.remove_stack(STACK, waits))?,
+            Command::Move(to) => {
+                let from = self.node(Place::Data);
+                let to = self.node(to);
+                self.call(api.move_volume(&volume, Some(from.as_str()), Some(to.as_str())))?;
+            }
+            Command::CancelMove => _ = self.call(api.cancel_volume_move(&volume, any_source))?,
+            Command::RunBackup => _ = self.call(api.run_backup(None))?,
+            Command::Restore(to) => {
+                self.restore(to.map(|to| self.node(to)), RestoreKind::Replace)?
+            }
+            Command::Drain(place) => self.set_availability(self.node(place), Availability::Drain),
+            other => unreachable!("{other:?} is no request"),
+        }
+        Ok(vec![])
+    }
+
+    fn call<T>(&self, request: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        self.manager.publish();
+        self.runtime.block_on(request)
+    }
+
+    fn node(&self, place: Place) -> NodeId {
+        let found = match place {
+            Place::Data => self.site.ledger.last_node(),
+            Place::Target => self.manager.publish().volume_moves().last().map(|moving| moving.to),
+            Place::Node(number) => Some(NodeId::from_number(number)),
+        };
+        found.unwrap_or(NodeId::from_number(1))
+    }
+
+    fn database(&self) -> Result<Arc<Service>, Error> {
+        stack::database(&self.manager.publish()).cloned().ok_or(ABSENT)
+    }
+
+    fn update_to(&self, to: UpdateTo) -> Result<Vec<Risk>, Error> {
+        let service = self.database()?;
+        let update =
+            UpdateService { to, ..UpdateService::rollback(service.id, service.meta.version) };
+        Ok(self.call(self.api.update_service(update))?.risks)
+    }
+
+    fn update(&self, edit: impl FnOnce(&mut ServiceSpec)) -> Result<Vec<Risk>, Error> {
+        let mut spec = self.database()?.spec.clone();
+        edit(&mut spec);
+        self.update_to(UpdateTo::Spec(Box::new(spec)))
+    }
+
+    fn restore(&mut self, to: Option<NodeId>, kind: RestoreKind) -> Result<(), Error> {
+        let key = &self.database()?.spec.name;
+        let target = to.as_ref().map(NodeId::as_str);
+        let request = RestoreService { key, slot: None, snapshot: "", to: target, kind };
+        match self.call(self.api.restore_service(request))? {
+            Restoring::Started(id) => self.site.repositories.requested.push(id),
+            Restoring::NeedsConfirmation(hostname) => {
+                self.fail(self.api.get_node(&hostname)?.node.id, Fault::PowerOff);
+                self.restore(to, RestoreKind::SwitchedOff)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn fail(&mut self, node: NodeId, fault: Fault) {
+        self.site.fail(&mut self.manager.world(), node, fault);
+    }
+
+    fn set_availability(&self, id: NodeId, availability: Availability) {
+        let state = self.manager.publish();
+        if let Some(node) = state.node(id).filter(|node| node.spec.availability != availability) {
+            let spec = NodeSpec { availability, ..node.spec.clone() };
+            self.call(self.api.update_node(id, node.meta.version, spec)).unwrap();
+        }
+    }
+
+    fn bring_nodes_up(&mut self) -> Verdict {
+        for node in nodes() {
+            self.set_availability(node, Availability::Active);
+            if !self.site.is_connected(node) {
+                self.site.connect(&mut self.manager.world(), node);
+                self.advance(Duration::ZERO)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn remove_node(&mut self, node: NodeId) {
+        let state = self.manager.publish();
+        if node == NodeId::from_number(NODES) || state.node(node).is_none() {
+            return;
+        }
+        self.fail(node, Fault::PowerOff);
+        self.site.machines.remove(&node);
+        self.manager.world().workers_mut().remove(node);
+        let force = false;
+        self.call(self.api.remove_node(node.as_str(), force)).unwrap();
+        // The removal of a node gives up those of its volumes that no service mounts.
+        for volume in self.site.ledger.claims.clone().keys() {
+            if !is_mounted(&state, volume) && self.site.holders(volume).next().is_none() {
+                self.site.ledger.give_up(volume);
+            }
+        }
+    }
+
+    fn abandon(&mut self, state: &State) {
+        for node in nodes() {
+            let names = match state.node(node) {
+                Some(stored) => stored.missing_volumes().to_vec(),
+                None => self.api.lost_volumes(node).into_iter().map(|lost| lost.name).collect(),
+            };
+            if !names.is_empty() {
+                self.call(self.api.abandon_volumes(node.as_str(), &names)).unwrap();
+                names.iter().for_each(|name| self.site.ledger.give_up(name));
+            }
+        }
+    }
+
+    /// A new leader plans while the nodes connect one after the other.
+    fn elect_leader(&mut self, last: NodeId) -> Verdict {
+        let (mut present, absent): (Vec<_>, Vec<_>) =
+            nodes().partition(|node| self.site.is_connected(*node));
+        present.sort_by_key(|node| *node == last);
+        self.manager.world().change_leader();
+        for node in nodes() {
+            let state = self.manager.publish();
+            let is_down = state.node(node).is_some_and(|node| node.status.state == NodeState::Down);
+            let inherited = if is_down { NodeState::Down } else { NodeState::Unknown };
+            self.site.disconnect(&mut self.manager.world(), node, inherited);
+        }
+        for node in present {
+            self.advance(Duration::ZERO)?;
+            self.site.connect(&mut self.manager.world(), node);
+        }
+        for node in absent {
+            self.manager.world().set_node_state(node, NodeState::Down);
+        }
+        Ok(())
+    }
+
+    fn restore_managers(&mut self, last: NodeId) -> Verdict {
+        let Some((backup, risks)) = self.saved.clone() else { return Ok(()) };
+        // Nothing can tell the managers of data that neither their backup nor any node reports.
+        for (volume, claim) in self.site.ledger.claims.clone() {
+            let description = backup.node(claim.node).and_then(|node| node.description.as_ref());
+            let mut listed = description.into_iter().flat_map(|description| &description.volumes);
+            if !listed.any(|listed| listed.name == volume)
+                && !self.site.holders(&volume).any(|node| self.site.is_connected(node))
+            {
+                self.site.ledger.give_up(&volume);
+            }
+        }
+        self.site.ledger.risks.extend(risks);
+        self.has_restored_managers = true;
+        self.manager.world().restore(State::clone(&backup), NodeId::from_number(NODES));
+        self.elect_leader(last)
+    }
+}

@@ -16,6 +16,7 @@ use proto::convert::{NodeView, ServiceView};
 use types::backup::BackupList;
 use types::host_check::{Check, Finding};
 use types::route::RouteList;
+use types::volume_view::SwarmVolumes;
 use types::{Node, Task, Timestamp};
 
 pub use self::subject::Subject;
@@ -31,6 +32,8 @@ pub struct Objects<'a> {
     pub tasks: &'a [Task],
     pub routes: &'a RouteList,
     pub backups: &'a BackupList,
+    /// `None` if the managers do not list them.
+    pub volumes: Option<&'a SwarmVolumes>,
     /// The reason why the last notification has not arrived; empty if it has.
     pub notify_failure: &'a str,
 }
@@ -48,6 +51,9 @@ impl Objects<'_> {
     pub fn of_workloads(&self, now: Timestamp) -> Vec<NamedFinding> {
         let nodes: Vec<Node> = self.nodes.iter().map(|view| view.node.clone()).collect();
         let mut found = services::findings(self.services, self.tasks, &nodes);
+        if let Some(list) = self.volumes {
+            found.extend(volumes::findings(list, self.services, &nodes));
+        }
         found.extend(routes::findings(self.routes, now));
         found.extend(backups::findings(self.backups, &nodes, now));
         if !self.notify_failure.is_empty() {

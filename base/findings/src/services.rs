@@ -1,4 +1,4 @@
-//! Problems of services and jobs, and of the volumes that they need.
+//! Problems of services and jobs.
 
 use std::collections::BTreeMap;
 
@@ -15,19 +15,19 @@ use types::volume::can_name;
 use types::{Node, NodeId, Service, Task, TaskState, TaskStatus};
 
 use crate::tasks::{ending, repeated_ending, update_message};
-use crate::{NamedFinding, Subject, images, volumes};
+use crate::{NamedFinding, Subject, images};
 
 /// Whether the findings of a service depend on its tasks.
 #[must_use]
 pub fn needs_tasks(view: &ServiceView) -> bool {
-    lacks_tasks(view) || view.service.is_paused() || volumes::depends_on_node_volumes(&view.service)
+    lacks_tasks(view) || view.service.is_paused()
 }
 
 fn lacks_tasks(view: &ServiceView) -> bool {
     view.job.is_none() && view.running_tasks < view.desired_tasks
 }
 
-/// Returns the problems of services, each with its service name, then those of volumes by hostname.
+/// Returns the problems of services, sorted by name.
 pub(crate) fn findings(views: &[ServiceView], tasks: &[Task], nodes: &[Node]) -> Vec<NamedFinding> {
     let mut tasks_by_service: BTreeMap<_, Vec<Task>> = views
         .iter()
@@ -40,7 +40,6 @@ pub(crate) fn findings(views: &[ServiceView], tasks: &[Task], nodes: &[Node]) ->
     let absent_nodes: Vec<&Node> =
         nodes.iter().filter(|node| node.status.state != NodeState::Ready).collect();
     let mut findings = vec![];
-    let mut services_with_volumes = vec![];
     for view in views {
         let service = &view.service;
         let tasks = tasks_by_service.remove(&service.id).unwrap_or_default();
@@ -55,18 +54,10 @@ pub(crate) fn findings(views: &[ServiceView], tasks: &[Task], nodes: &[Node]) ->
             .chain(scaling_problem(service))
             .chain(ignored_share(service, nodes));
         findings.extend(service_findings.map(|finding| (Subject::of_service(service), finding)));
-        if volumes::depends_on_node_volumes(service) {
-            services_with_volumes
-                .push(volumes::ServiceWithTasks { service: service.clone(), tasks });
-        }
     }
     let services: Vec<Service> = views.iter().map(|view| view.service.clone()).collect();
     findings.extend(images::check(&services, nodes));
     findings.sort_by(|(left, _), (right, _)| natural::order(left.name(), right.name()));
-    for node in nodes {
-        let volume_findings = volumes::check(node, nodes, &services_with_volumes).into_iter();
-        findings.extend(volume_findings.map(|finding| (Subject::of_node(node), finding)));
-    }
     findings
 }
 

@@ -167,12 +167,14 @@ impl ControlApi {
         let services: Vec<_> = views.collect();
         let examined = services.iter().filter(|view| findings::services::needs_tasks(view));
         let tasks = examined.flat_map(|view| state.tasks_of_service(view.service.id));
+        let volumes = self.list_volumes();
         let objects = Objects {
             nodes,
             services: &services,
             tasks: &Vec::from_iter(tasks.map(|task| Task::clone(task))),
             routes: &route_list(&state),
             backups: &self.list_backups(),
+            volumes: Some(&volumes),
             // The receiver cannot be informed that it is unreachable.
             notify_failure: "",
         };

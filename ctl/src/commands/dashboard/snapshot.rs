@@ -57,9 +57,11 @@ async fn add_objects(connection: &Connection, snapshot: &mut Snapshot) -> Result
     snapshot.secrets = secrets;
     snapshot.configs = configs;
     snapshot.findings.extend(stored.objects().findings(Timestamp::now()));
-    let StoredObjects { cluster, nodes, services, tasks, routes: route_list, backups } = stored;
+    let StoredObjects { cluster, nodes, services, tasks, routes: route_list, backups, volumes } =
+        stored;
     snapshot.proxies = findings::routes::addresses(&route_list);
     snapshot.tasks = tasks;
+    snapshot.volumes = volumes.map(|list| list.volumes);
     for view in network_list.networks.iter().filter(|view| !view.predefined) {
         snapshot.networks.push(view.to_network()?);
     }

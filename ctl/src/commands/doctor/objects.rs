@@ -11,6 +11,7 @@ use proto::convert::{NodeView, ServiceView};
 use types::Task;
 use types::backup::BackupList;
 use types::route::RouteList;
+use types::volume_view::SwarmVolumes;
 
 use crate::commands::{backup, route};
 
@@ -29,16 +30,18 @@ pub(crate) struct StoredObjects {
     pub(crate) tasks: Vec<Task>,
     pub(crate) routes: RouteList,
     pub(crate) backups: BackupList,
+    pub(crate) volumes: Option<SwarmVolumes>,
 }
 
 impl StoredObjects {
     pub(crate) async fn read(connection: &Connection, purpose: Purpose) -> Result<Self, Error> {
         let control = connection.control();
-        let (cluster, nodes, service_list, backups) = tokio::try_join!(
+        let (cluster, nodes, service_list, backups, volumes) = tokio::try_join!(
             control.get_cluster(GetClusterRequest {}).err_into(),
             control.list_nodes(ListNodesRequest::default()).err_into(),
             control.list_services(ListServicesRequest::default()).err_into(),
             backup::ls::list(connection),
+            ctl_local::volume::all_nodes::of_managers(connection),
         )?;
         let services = service_list.into_views()?;
         let tasks = match purpose {
@@ -58,6 +61,7 @@ impl StoredObjects {
             tasks,
             routes,
             backups,
+            volumes,
         })
     }
 
@@ -68,6 +72,7 @@ impl StoredObjects {
             tasks: &self.tasks,
             routes: &self.routes,
             backups: &self.backups,
+            volumes: self.volumes.as_ref(),
             notify_failure: &self.cluster.notify_failure,
         }
     }

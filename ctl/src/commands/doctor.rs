@@ -140,7 +140,7 @@ fn with_hostname(findings: Vec<Finding>) -> Vec<NamedFinding> {
     findings.into_iter().map(|finding| (Subject::Node(hostname.clone()), finding)).collect()
 }
 
-/// What the command has checked.
+/// The machines that the command has checked.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scope {
     Nodes(usize),

@@ -78,16 +78,3 @@ pub fn missing(status: &Status) -> Option<Missing> {
         name: String::from_utf8(name.to_bytes().ok()?.to_vec()).ok()?,
     })
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn missing_object_needs_no_known_text() {
-        let kinds = vec![NameKind::Service, NameKind::Task];
-        let sent = Missing { kinds, name: "wéb\n 1".to_owned() };
-        let status = with_missing(Status::not_found("secret other not found"), &sent);
-        assert_eq!(missing(&status), Some(sent));
-    }
-}

@@ -2,6 +2,7 @@
 //! lost field fails the comparison, except for the few fields that are empty or have their default.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod causes;
 mod cluster;
 mod errors;
 mod messages;

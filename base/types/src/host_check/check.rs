@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 macro_rules! checks {
     ($($variant:ident = $name:literal,)+) => {
-        /// What a finding is about. Its name is sent between nodes, and is part of the stored keys
+        /// The topic of a finding. Its name is sent between nodes, and is part of the stored keys
         /// of notifications, so it must not change.
         #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         #[serde(from = "String", into = "String")]

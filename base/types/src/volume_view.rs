@@ -1,4 +1,4 @@
-//! What the managers know about a volume: where it is, in which state, and whose it is.
+//! A volume as the managers know it: where it is, in which state, and whose it is.
 
 use std::collections::BTreeSet;
 

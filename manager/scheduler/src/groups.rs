@@ -84,7 +84,7 @@ enum Verdict {
     Unfit(Unfit),
 }
 
-/// What its groups demand of a task.
+/// The demand of a group on one of its tasks.
 pub(crate) enum Demand {
     Wait(Placement),
     /// Sets of nodes, the most important first. Each applies unless it would leave no node.

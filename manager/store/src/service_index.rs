@@ -1,16 +1,12 @@
-//! Finds services by their stack and by what they mount, without reading all of them.
-
-use std::sync::Arc;
+//! An index of the services by their stack and by what they mount.
 
 use imbl::OrdSet;
 use types::container_spec::{Mount, MountKind};
 use types::stack::STACK_LABEL;
 use types::{Service, ServiceId, TaskSpec};
 
-use crate::State;
-
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Key {
+pub(crate) enum Key {
     Stack(String),
     SocketInStack(String),
     Volume(String),
@@ -23,6 +19,10 @@ pub(crate) struct ServiceIndex {
 }
 
 impl ServiceIndex {
+    pub(crate) fn get(&self, key: Key) -> impl Iterator<Item = ServiceId> {
+        self.entries.range((key.clone(), ServiceId::MIN)..=(key, ServiceId::MAX)).map(|(_, id)| *id)
+    }
+
     pub(crate) fn add(&mut self, service: &Service) {
         for key in keys(service) {
             self.entries.insert((key, service.id));
@@ -62,40 +62,4 @@ fn keys(service: &Service) -> Vec<Key> {
 pub fn volume_mounts(spec: &TaskSpec) -> impl Iterator<Item = &Mount> {
     let mounts = spec.container.mounts.iter();
     mounts.filter(|mount| mount.kind == MountKind::Volume && !mount.source.is_empty())
-}
-
-impl State {
-    /// The services with the label of a stack, ordered by ID.
-    pub fn services_of_stack<'s>(
-        &'s self,
-        stack: &str,
-    ) -> impl Iterator<Item = &'s Arc<Service>> + use<'s> {
-        self.services_with(Key::Stack(stack.to_owned()))
-    }
-
-    /// The services of a stack that mount the `docker.sock` of their node.
-    pub fn services_with_socket<'s>(
-        &'s self,
-        stack: &str,
-    ) -> impl Iterator<Item = &'s Arc<Service>> + use<'s> {
-        self.services_with(Key::SocketInStack(stack.to_owned()))
-    }
-
-    /// The services whose present or previous spec names this volume without a placeholder.
-    pub fn services_with_volume<'s>(
-        &'s self,
-        name: &str,
-    ) -> impl Iterator<Item = &'s Arc<Service>> + use<'s> {
-        self.services_with(Key::Volume(name.to_owned()))
-    }
-
-    /// The services whose present or previous spec has a placeholder in the name of a volume.
-    pub fn services_with_volume_template(&self) -> impl Iterator<Item = &Arc<Service>> {
-        self.services_with(Key::VolumeTemplate)
-    }
-
-    fn services_with(&self, key: Key) -> impl Iterator<Item = &Arc<Service>> {
-        let all = (key.clone(), ServiceId::MIN)..=(key, ServiceId::MAX);
-        self.service_index.entries.range(all).filter_map(|(_, id)| self.service(*id))
-    }
 }

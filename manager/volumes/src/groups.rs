@@ -13,7 +13,7 @@ use types::{NodeId, Service, ServiceSpec, Task};
 use crate::mounts::lasting_volumes;
 use crate::{Placement, Volumes, fixed_name, is_evicted};
 
-/// What the members of a group share.
+/// The thing that the members of a group share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Bond {
     /// Local volumes.

@@ -38,13 +38,13 @@ impl<'t> Claim<'t> {
     }
 }
 
-/// Who has last used a copy, as seen by a slot that looks for its data. The best comes first.
+/// The last user of a copy, as seen by a slot that looks for its data. The best comes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum LastUser {
     ThisSlot,
     /// The present slot of a single service.
     GroupMember,
-    /// Nobody is known, or a slot of another service with the same number.
+    /// No user is known, or a slot of another service with the same number.
     Unknown,
     OtherSlot,
 }
@@ -140,7 +140,7 @@ impl<'s> Volumes<'s> {
             }
         };
         let last_user = |copy: &VolumeCopy<'_>| {
-            // An import that nobody has used was made for the slot that comes next.
+            // An import that no slot has used was made for the slot that comes next.
             let is_import = copy.imported_at().is_some();
             let default = if is_import { LastUser::ThisSlot } else { LastUser::Unknown };
             copy.last_slots().iter().map(classify).min().unwrap_or(default)

@@ -64,7 +64,7 @@ impl Ownership {
         }
     }
 
-    /// Whose data a volume with these labels has, such as `service shop_db`. While the owners are
+    /// Names the owners of a volume with these labels, such as `service shop_db`. While they are
     /// unknown, the stack that has created the volume stands for them.
     pub fn holder(&self, labels: &Labels) -> Option<String> {
         let Self::Known(owners) = self else {

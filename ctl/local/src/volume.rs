@@ -70,7 +70,7 @@ pub(crate) fn reason_to_keep(volume: &Volume) -> Option<String> {
     let ownership = volume.ownership();
     ownership.keeps(&volume.labels).then(|| match ownership.holder(&volume.labels) {
         Some(holder) => format!("it belongs to {holder}"),
-        None => "no manager has told the node yet whether a service owns it".to_owned(),
+        None => "the node does not know yet whether a service owns it".to_owned(),
     })
 }
 

@@ -91,7 +91,7 @@ impl Volumes {
         Ok(blocking(move || store.update_labels(&name, &removed, added)).await?)
     }
 
-    /// Whose data a volume has, such as `service shop_db`. `None` also if there is no such volume.
+    /// Names the owners of a volume, such as `service shop_db`. `None` also for a missing volume.
     pub fn holder(&self, name: &str) -> Option<String> {
         self.store.get(name).ok()?.volume.holder()
     }

@@ -23,6 +23,7 @@ mod directory;
 mod error;
 mod local;
 mod moves;
+mod owner_record;
 mod owners;
 mod plugin;
 mod plugin_users;

@@ -13,42 +13,12 @@
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
+use types::TaskId;
 use types::volume_owner::{OwnerList, Ownership, VolumeOwner};
-use types::{TaskId, Timestamp};
 
 use crate::VolumeStore;
+use crate::owner_record::{OwnerRecord, Revision};
 use crate::volume::Volume;
-
-/// The content of `owners.json`. In the default, the owners are unknown.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct OwnerRecord {
-    pub(crate) ownership: Ownership,
-    /// The state in which the leader has named these owners. `None` if no leader has named any.
-    listed_in: Option<Revision>,
-}
-
-/// A state of the managers. A later state is greater.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-struct Revision {
-    recovered_at: Timestamp,
-    version: u64,
-}
-
-impl OwnerRecord {
-    pub(crate) const NONE: Self = Self { ownership: Ownership::NONE, listed_in: None };
-
-    /// The record after a leader has listed the owners; `None` if it stays.
-    fn after_listing(&self, owners: &[VolumeOwner], revision: Revision) -> Option<Self> {
-        // Managers that run on an old copy of their state lack services that no one has removed.
-        let is_outdated = self.listed_in.is_some_and(|known| revision < known);
-        let is_same = self.listed_in.is_some() && self.ownership.owners() == owners;
-        (!is_outdated && !is_same).then(|| Self {
-            ownership: Ownership::Known(owners.to_vec()),
-            listed_in: (!owners.is_empty()).then_some(revision),
-        })
-    }
-}
 
 impl VolumeStore {
     /// Adopts the owners that the leader has listed. Blocks.

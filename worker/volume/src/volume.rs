@@ -9,7 +9,7 @@ use types::volume_owner::Ownership;
 use types::{FormatVersion, Labels, TaskId, Timestamp};
 
 use crate::Error;
-use crate::owners::OwnerRecord;
+use crate::owner_record::OwnerRecord;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewVolume {
@@ -102,7 +102,7 @@ impl Volume {
         self.ownership().keeps(&self.labels)
     }
 
-    /// Whose data it has, such as `service shop_db`.
+    /// Names its owners, such as `service shop_db`.
     pub fn holder(&self) -> Option<String> {
         self.ownership().holder(&self.labels)
     }

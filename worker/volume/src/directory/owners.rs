@@ -6,7 +6,7 @@ use std::path::Path;
 use files::{FileError, failed_to};
 
 use super::Directory;
-use crate::owners::OwnerRecord;
+use crate::owner_record::OwnerRecord;
 
 const OWNERS: &str = "owners.json";
 

@@ -17,7 +17,7 @@ use types::{Labels, Timestamp};
 use super::writeback::{self, Writeback};
 use super::{CAUGHT_UP, Header, LAST_PASS, PASS, SYNC};
 use crate::Error;
-use crate::owners::OwnerRecord;
+use crate::owner_record::OwnerRecord;
 use crate::reservation::{Purpose, Reservation};
 use crate::store::VolumeStore;
 use crate::volume::{Fence, NewVolume, Volume};

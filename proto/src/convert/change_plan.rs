@@ -35,14 +35,3 @@ messages! {
     default FieldChange = control::FieldChange { field, old, new }
     default TaskPlan = control::TaskPlan { name, effect, node, reason }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn risk_of_a_newer_manager_is_kept() {
-        let message = control::Risk { kind: 999, ..control::Risk::default() };
-        assert_eq!(Risk::try_from(message).unwrap().kind, RiskKind::Other);
-    }
-}

@@ -162,3 +162,9 @@ fn log_batch_roundtrips() {
     let response = control::ServiceLogsResponse::from(batch.clone());
     assert_eq!(LogBatch::from(response), batch);
 }
+
+#[test]
+fn risk_of_a_newer_manager_is_kept() {
+    let message = swarm_proto::control::Risk { kind: 999, ..Default::default() };
+    assert_eq!(types::risk::Risk::try_from(message).unwrap().kind, types::risk::RiskKind::Other);
+}

@@ -26,8 +26,10 @@ use crate::convergence::search::{Search, Verdict};
 /// Issues the commands, then repairs the nodes and checks that the services have their data.
 fn run(commands: &[Command]) -> Verdict {
     let mut operator = Operator::start();
-    commands.iter().try_for_each(|command| operator.issue(*command))?;
-    operator.heal()
+    let verdict = commands.iter().try_for_each(|command| operator.issue(*command));
+    verdict
+        .and_then(|()| operator.heal())
+        .map_err(|(rule, problem)| (rule, problem + &operator.summary()))
 }
 
 #[test]

@@ -5,7 +5,7 @@ use crate::convergence::random::Random;
 
 /// Selects a node at the time of a command.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Place {
+pub(super) enum NodeChoice {
     /// The node on which the last row was confirmed.
     Data,
     /// The target of the last move or restore.
@@ -57,24 +57,24 @@ pub(super) enum Command {
     ToggleStranger,
     /// `volume prune --all` on every node, also on those without contact to the managers.
     Prune,
-    RemoveVolume(Place),
-    Move(Place),
+    RemoveVolume(NodeChoice),
+    Move(NodeChoice),
     CancelMove,
     RunBackup,
     /// Restores the database from its backup. If asked, the user first switches its node off.
-    Restore(Option<Place>),
-    Drain(Place),
+    Restore(Option<NodeChoice>),
+    Drain(NodeChoice),
     /// Destroys a machine, and removes its node.
-    RemoveNode(Place),
+    RemoveNode(NodeChoice),
     /// Gives up each volume that the managers call lost or missing.
     Abandon,
-    Fail(Fault, Place),
+    Fail(Fault, NodeChoice),
     /// Connects and activates all nodes whose machines exist.
     NodesUp,
-    /// Here and in `RestoreManagers`, the place is the node that connects last.
-    ChangeLeader(Place),
+    /// Here and in `RestoreManagers`, the choice is the node that connects last.
+    ChangeLeader(NodeChoice),
     SaveManagers,
-    RestoreManagers(Place),
+    RestoreManagers(NodeChoice),
     /// Lets seconds pass. Between most other commands, the leader loops do not run.
     Wait(u64),
 }
@@ -105,13 +105,13 @@ fn wait(random: &mut Random) -> Command {
     Command::Wait(random.one_of([0, 1, 2, 3, 4, 8, 8]))
 }
 
-fn node(random: &mut Random) -> Place {
-    Place::Node(random.one_of([1, 2, 3, 4]))
+fn node(random: &mut Random) -> NodeChoice {
+    NodeChoice::Node(random.one_of([1, 2, 3, 4]))
 }
 
-fn place(random: &mut Random) -> Place {
+fn choice(random: &mut Random) -> NodeChoice {
     let any = node(random);
-    random.one_of([Place::Data, Place::Data, Place::Data, Place::Target, any])
+    random.one_of([NodeChoice::Data, NodeChoice::Data, NodeChoice::Data, NodeChoice::Target, any])
 }
 
 /// A few commands that belong together. Chance alone would rarely interrupt a procedure.
@@ -123,7 +123,7 @@ fn episode(random: &mut Random) -> Vec<Command> {
         3 => vec![Restore(random.one_in(2).then(|| node(random))), pause, incident(random)],
         4 => {
             let fault = random.one_of([Fault::CutOff, Fault::StopDaemon, Fault::PowerOff]);
-            vec![Fail(fault, Place::Data), Wait(FAILOVER_SECS), pause, incident(random)]
+            vec![Fail(fault, NodeChoice::Data), Wait(FAILOVER_SECS), pause, incident(random)]
         }
         5..=8 => {
             let (begin, end) =
@@ -153,27 +153,27 @@ fn edit(random: &mut Random) -> Edit {
 
 fn incident(random: &mut Random) -> Command {
     use Fault::{CutOff, LoseDisk, PowerOff, Reboot, RestartDaemon, StopDaemon};
-    let place = place(random);
+    let choice = choice(random);
     match random.roll(36) {
         0..=7 => {
             let faults = [CutOff, StopDaemon, RestartDaemon, PowerOff, Reboot, LoseDisk, LoseDisk];
-            Command::Fail(random.one_of(faults), place)
+            Command::Fail(random.one_of(faults), choice)
         }
         8..=11 => Command::Prune,
-        12..=15 => Command::RestoreManagers(place),
+        12..=15 => Command::RestoreManagers(choice),
         16..=19 => Command::NodesUp,
-        20 | 21 => Command::Drain(place),
+        20 | 21 => Command::Drain(choice),
         22 | 23 => Command::Scale(random.roll(4)),
         24 | 25 => Command::SaveManagers,
-        26 => Command::RemoveNode(place),
+        26 => Command::RemoveNode(choice),
         27 => Command::Abandon,
         28 => Command::Restore(None),
         29 => Command::Move(node(random)),
-        30 => Command::ChangeLeader(place),
+        30 => Command::ChangeLeader(choice),
         31 => Command::Force,
         32 => Command::Rollback,
         33 => Command::StackRollback,
         34 => random.one_of([Command::CancelMove, Command::RunBackup]),
-        _ => random.one_of([Command::ToggleStranger, Command::RemoveVolume(place)]),
+        _ => random.one_of([Command::ToggleStranger, Command::RemoveVolume(choice)]),
     }
 }

@@ -17,7 +17,7 @@ use crate::convergence::search::{Verdict, ensure};
 pub(super) type Row = u64;
 pub(super) type Rows = BTreeSet<Row>;
 
-/// What the users of one volume rely on.
+/// The rows on which the users of one volume rely.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Claim {
     /// The last confirmed row, and the node on which it was written.
@@ -69,9 +69,10 @@ impl Ledger {
             _ if may_have_own_copy => {}
             Some(claim) => {
                 let problem = format!(
-                    "{} runs on node {node} without the rows of {volume} from node {}",
+                    "{} runs on {} without row {} of {volume}",
                     task.name(),
-                    claim.node
+                    volumes::hostname(state, node),
+                    claim.row
                 );
                 return Err(("a task has the confirmed rows", problem));
             }
@@ -83,7 +84,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Whether the user was told that this task may not get the same files as the others. That ends
+    /// Whether the user was warned that this task may not get the same files as the others. That ends
     /// for the database when it has one replica again: this one must have the original data.
     fn may_have_own_copy(&self, state: &State, task: &Task, volume: &str) -> bool {
         if Role::of(&task.service_name) != Role::Database {

@@ -1,5 +1,5 @@
-//! Executes commands as `swarmctl` would, lets time pass, and tells the ledger what the user was
-//! told or has given up.
+//! Executes commands as `swarmctl` would, lets time pass, and notes in the ledger what the user
+//! was warned of or has given up.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use types::risk::Risk;
 use types::service::ServiceMode;
 use types::{NodeId, NodeSpec, Service, ServiceSpec, TaskState};
 
-use super::command::{Command, Fault, Place};
+use super::command::{Command, Fault, NodeChoice};
 use super::site::{Machine, Site};
 use super::stack::{self, ComposeFile, STACK, STRANGER, is_mounted, volume_of};
 use crate::convergence::cluster::Manager;
@@ -34,7 +34,7 @@ pub(super) struct Operator {
     api: ControlApi,
     site: Site,
     file: ComposeFile,
-    /// The backup of the managers, with the risks that the user had been told of at that time.
+    /// The backup of the managers, with the risks that the user had been warned of at that time.
     saved: Option<(Arc<State>, Vec<Risk>)>,
     has_restored_managers: bool,
 }
@@ -67,12 +67,12 @@ impl Operator {
             Command::Wait(seconds) => return self.wait(seconds),
             Command::Edit(edit) => self.file.edit(edit),
             Command::Prune => self.site.prune(&self.manager.world())?,
-            Command::RemoveVolume(place) => {
-                let node = self.node(place);
+            Command::RemoveVolume(choice) => {
+                let node = self.node(choice);
                 self.site.remove_volume(&self.manager.world(), node, &self.file.volume());
             }
-            Command::Fail(fault, place) => self.fail(self.node(place), fault),
-            Command::RemoveNode(place) => self.remove_node(self.node(place)),
+            Command::Fail(fault, choice) => self.fail(self.node(choice), fault),
+            Command::RemoveNode(choice) => self.remove_node(self.node(choice)),
             Command::Abandon => self.abandon(&before),
             Command::NodesUp => self.bring_nodes_up()?,
             Command::ChangeLeader(last) => self.elect_leader(self.node(last))?,
@@ -99,8 +99,9 @@ impl Operator {
             const RULE: &str = "a service reaches its data";
             let name = &service.spec.name;
             let tasks = state.tasks_of_service(service.id).filter(|task| task.is_runnable());
-            let task = tasks.max_by_key(|task| task.status.state);
-            let task = task.ok_or_else(|| (RULE, format!("{name} has no task")))?;
+            let task = tasks
+                .max_by_key(|task| task.status.state)
+                .ok_or_else(|| (RULE, format!("{name} has no task")))?;
             let volume = volume_of(task);
             let needs_decision = self.has_restored_managers
                 || self.site.ledger.replicated.contains(&volume)
@@ -115,6 +116,10 @@ impl Operator {
             })?;
         }
         Ok(())
+    }
+
+    pub(super) fn summary(&self) -> String {
+        self.site.summary(&self.manager.publish())
     }
 
     fn wait(&mut self, seconds: u64) -> Verdict {
@@ -211,7 +216,7 @@ impl Operator {
             }
             Command::RemoveStack => _ = self.call(api.remove_stack(STACK, waits))?,
             Command::Move(to) => {
-                let from = self.node(Place::Data);
+                let from = self.node(NodeChoice::Data);
                 let to = self.node(to);
                 self.call(api.move_volume(&volume, Some(from.as_str()), Some(to.as_str())))?;
             }
@@ -220,7 +225,7 @@ impl Operator {
             Command::Restore(to) => {
                 self.restore(to.map(|to| self.node(to)), RestoreKind::Replace)?
             }
-            Command::Drain(place) => self.set_availability(self.node(place), Availability::Drain),
+            Command::Drain(choice) => self.set_availability(self.node(choice), Availability::Drain),
             other => unreachable!("{other:?} is no request"),
         }
         Ok(vec![])
@@ -231,11 +236,13 @@ impl Operator {
         self.runtime.block_on(request)
     }
 
-    fn node(&self, place: Place) -> NodeId {
-        let found = match place {
-            Place::Data => self.site.ledger.last_node(),
-            Place::Target => self.manager.publish().volume_moves().last().map(|moving| moving.to),
-            Place::Node(number) => Some(NodeId::from_number(number)),
+    fn node(&self, choice: NodeChoice) -> NodeId {
+        let found = match choice {
+            NodeChoice::Data => self.site.ledger.last_node(),
+            NodeChoice::Target => {
+                self.manager.publish().volume_moves().last().map(|moving| moving.to)
+            }
+            NodeChoice::Node(number) => Some(NodeId::from_number(number)),
         };
         found.unwrap_or(NodeId::from_number(1))
     }

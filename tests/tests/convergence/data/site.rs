@@ -18,7 +18,7 @@ use super::orders::Repositories;
 use super::stack::{is_mounted, volume_of};
 use crate::convergence::search::{Verdict, ensure};
 
-/// What a daemon forgets when it restarts.
+/// The state that a daemon loses when it restarts.
 #[derive(Default)]
 pub(super) struct Daemon {
     /// The progress of its moves; `None` until the leader has sent its orders.
@@ -228,6 +228,23 @@ impl Site {
             }
         }
         Ok(())
+    }
+
+    /// A line for each machine, with the last rows of its volumes and the managers' view of them.
+    pub(super) fn summary(&self, state: &State) -> String {
+        let mut text = String::new();
+        for (id, machine) in &self.machines {
+            let Some(node) = state.node(*id) else { continue };
+            let missing = node.missing_volumes();
+            text +=
+                &format!("\n  {} is {}, misses {missing:?}", node.hostname(), node.status.state);
+            for (name, volume) in &machine.disk.volumes {
+                let row = volume.rows.last().unwrap_or(&0);
+                let fence = if volume.fence.is_some() { " (fenced)" } else { "" };
+                text += &format!(", has {name}{fence} to row {row}");
+            }
+        }
+        text
     }
 
     /// The nodes that have all confirmed rows of a volume under its name.

@@ -86,7 +86,7 @@ impl ComposeFile {
     }
 }
 
-/// A service with one replica, which keeps writing for two seconds after it is told to stop.
+/// A service with one replica, which keeps writing for two seconds after its stop signal.
 pub(super) fn service(name: &str, source: String) -> ServiceSpec {
     let mode = ServiceMode::Replicated { replicas: 1 };
     let mut spec = ServiceSpec { name: name.to_owned(), mode, ..ServiceSpec::default() };

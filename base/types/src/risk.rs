@@ -8,7 +8,7 @@ pub struct Risk {
     pub kind: RiskKind,
     /// The name of the service.
     pub service: String,
-    /// What is at risk: the source of a mount, which can have placeholders, or the path in the
+    /// The data at risk: the source of a mount, which can have placeholders, or the path in the
     /// container for a volume without a name.
     pub subject: String,
     /// A sentence that names the service and the subject.

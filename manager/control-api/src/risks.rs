@@ -86,6 +86,7 @@ fn introduced(
     for id in write.services {
         match (before.service(*id), after.service(*id)) {
             (None, Some(new)) => {
+                risks.extend(losses::of_creation(&after, new));
                 risks.extend(hazards::of(&after, new).into_iter().map(|hazard| hazard.risk));
             }
             (Some(old), Some(new)) => {

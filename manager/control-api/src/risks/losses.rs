@@ -10,6 +10,29 @@ use types::volume_view::VolumeState;
 use super::survey::{Survey, admits, describe, holds_data, mounts, source_of, target_of};
 use super::{abbreviated, risk, task_count};
 
+/// A service is created again, as after `swarmctl stack rm`, but with a volume that does not exist.
+pub(super) fn of_creation(after: &Survey<'_>, new: &Service) -> Vec<Risk> {
+    let is_empty = |mount: &&Mount| {
+        after.is_local_volume(new, mount) && after.reports_of(new, mount).is_empty()
+    };
+    let Some(empty) = mounts(new).iter().find(is_empty) else { return vec![] };
+    let earlier = after.last_used_by(new).iter();
+    let left = earlier
+        .filter(|(node, volume)| after.volumes.services_of(&volume.name, node.id).is_empty());
+    let risks = left.map(|(node, volume)| {
+        let problem = format!(
+            "service {} starts with the empty {}, but its earlier data is in volume {} on node {}",
+            new.spec.name,
+            describe(empty),
+            volume.name,
+            node.hostname()
+        );
+        let remedy = "if it needs the data, mount that volume before you prune volumes";
+        risk(LeftData, new, &volume.name, problem, remedy)
+    });
+    risks.collect()
+}
+
 pub(super) fn of_update(before: &Survey<'_>, old: &Service, new: &Service) -> Vec<Risk> {
     let mut found = vec![];
     for mount in mounts(old).iter().filter(|mount| holds_data(mount)) {

@@ -40,8 +40,10 @@ pub(super) struct Survey<'s> {
     leftovers: BTreeSet<ServiceId>,
     /// The mounts of all services by [`source_of`], and then by application.
     users: OnceCell<HashMap<String, BTreeMap<Application<'s>, Vec<User<'s>>>>>,
-    /// What the nodes report about the volumes with each name.
+    /// The reports of the nodes about the volumes with each name.
     reports: OnceCell<HashMap<&'s str, Vec<(&'s Node, &'s NodeVolume)>>>,
+    /// The volumes that each service has used last, by its name.
+    last_used: OnceCell<HashMap<&'s str, Vec<(&'s Node, &'s NodeVolume)>>>,
     /// The paths that the images on the nodes declare, by digest, ID and name.
     image_volumes: OnceCell<HashMap<&'s str, &'s [String]>>,
 }
@@ -73,6 +75,7 @@ impl<'s> Survey<'s> {
             leftovers: BTreeSet::new(),
             users: OnceCell::new(),
             reports: OnceCell::new(),
+            last_used: OnceCell::new(),
             image_volumes: OnceCell::new(),
         }
     }
@@ -133,6 +136,25 @@ impl<'s> Survey<'s> {
             by_name
         });
         reports.get(source_of(service, mount).as_str()).map_or(&[], Vec::as_slice)
+    }
+
+    /// The volumes that a service with the same name has used last, even if it was removed since.
+    pub(super) fn last_used_by(&self, service: &Service) -> &[(&'s Node, &'s NodeVolume)] {
+        let last_used = self.last_used.get_or_init(|| {
+            let mut by_service: HashMap<_, Vec<_>> = HashMap::new();
+            for node in self.state.nodes() {
+                for volume in node.description.iter().flat_map(|description| &description.volumes) {
+                    for slot in &volume.slots {
+                        by_service
+                            .entry(slot.service.as_str())
+                            .or_default()
+                            .push((&**node, volume));
+                    }
+                }
+            }
+            by_service
+        });
+        last_used.get(service.spec.name.as_str()).map_or(&[], Vec::as_slice)
     }
 
     /// Whether another service mounts the same volume or path.

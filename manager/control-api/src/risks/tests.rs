@@ -51,7 +51,7 @@ fn spec(name: &str, words: &str) -> ServiceSpec {
     spec
 }
 
-/// Two nodes. The first has an image with `VOLUME /pg/data`, and the volumes `nfs` and `busy`.
+/// Two nodes. The first has an image with `VOLUME /pg/data`, and three volumes.
 async fn swarm() -> Fixture {
     let fixture = Fixture::manager_with_workers(1).await;
     let mut node = Node::clone(fixture.store.state().node(node_id("n1")).unwrap());
@@ -64,6 +64,11 @@ async fn swarm() -> Fixture {
     description.volumes = vec![
         NodeVolume { name: "busy".into(), has_local_writer: true, ..NodeVolume::default() },
         NodeVolume { name: "nfs".into(), is_shared: true, ..NodeVolume::default() },
+        NodeVolume {
+            name: "old".into(),
+            slots: vec![types::node::SlotName { service: "removed".into(), slot: 1 }],
+            ..NodeVolume::default()
+        },
     ];
     fixture.commit(Action::Update(node.into())).await;
     fixture
@@ -189,6 +194,14 @@ async fn service_outside_of_a_stack_is_a_second_writer() {
         api.create_service(spec("first", first)).await.unwrap();
         let created = api.create_service(spec("second", second)).await.unwrap();
         assert_eq!(summary(&created.risks), expected, "{first}, {second}");
+    }
+}
+
+#[tokio::test]
+async fn service_that_returns_with_another_volume_names_its_earlier_one() {
+    for (words, expected) in [("new:/d", "LeftData old"), ("old:/d new:/e", "")] {
+        let created = swarm().await.api.create_service(spec("removed", words)).await.unwrap();
+        assert_eq!(summary(&created.risks), expected, "{words}");
     }
 }
 

@@ -238,6 +238,7 @@ const ALLOWED_INTERNAL: &[(&str, &[&str])] = &[
             "swarm-oci",
             "swarm-proto",
             "swarm-registry",
+            "swarm-report",
             "swarm-selection",
             "swarm-signature",
             "swarm-syntax",

@@ -13,7 +13,7 @@ use types::{ConfigId, SecretId, TaskState, Timestamp};
 
 use crate::commands::content::commands::ContentKind as _;
 use crate::commands::doctor::objects::{Purpose, StoredObjects};
-use crate::commands::{doctor, job, route};
+use crate::commands::{doctor, job};
 
 pub(super) async fn read(
     host: &Host,

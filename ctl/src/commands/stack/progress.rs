@@ -123,7 +123,7 @@ impl WaitFlags {
                 })?;
                 line.board.borrow_mut().finish(index);
                 unfinished.borrow_mut().retain(|other| other.id != service.id);
-                Ok(())
+                Ok::<(), Failure>(())
             }
         });
         // The first failure ends the wait, because dependent services would wait forever.

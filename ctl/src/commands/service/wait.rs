@@ -141,6 +141,15 @@ struct Steady {
     progress: Progress,
 }
 
+/// Waits until the state has lasted long enough. While tasks still stop, this never returns.
+async fn period_end(steady: Option<&Steady>, monitor: Duration) -> &Steady {
+    let settled = steady.filter(|steady| steady.progress.stopping_tasks == 0);
+    let Some(steady) = settled else { return std::future::pending().await };
+    let period = time_to_result(&steady.progress, monitor);
+    tokio::time::sleep(period.saturating_sub(steady.since.elapsed())).await;
+    steady
+}
+
 /// Watches a service until all of its tasks run the current spec, or until this cannot be expected.
 pub(crate) async fn watch(
     connection: &Connection,
@@ -160,16 +169,9 @@ pub(crate) async fn watch(
     // A service that has been running all along needs no monitoring.
     let mut was_always_stable = operation == Operation::Unchanged;
     loop {
-        let period_end = async {
-            let settled = steady.as_ref().filter(|steady| steady.progress.stopping_tasks == 0);
-            let Some(steady) = settled else { return std::future::pending().await };
-            let period = time_to_result(&steady.progress, monitor);
-            tokio::time::sleep(period.saturating_sub(steady.since.elapsed())).await;
-            steady
-        };
         let message = tokio::select! {
             message = views.message() => message,
-            steady = period_end => {
+            steady = period_end(steady.as_ref(), monitor) => {
                 return finish(steady.convergence, &steady.progress, operation, display);
             }
         };

@@ -76,9 +76,11 @@ impl Planner for BackupWatch {
             if let (Some(kind), None) = (kind, &failover) {
                 let request =
                     RestoreRequest { subject: record.subject, snapshot: "", to: None, kind };
-                let id = u128::from_le_bytes(context.ids.bytes()) as u64;
+                let id = u128::from_be_bytes(context.ids.bytes()) as u64;
                 // Without a suitable node, the task waits until that changes.
-                failover = plan_restore(state, &request, id, context.now).ok();
+                let planned = plan_restore(state, &request, id, context.now).ok();
+                // A stored restore can already cover the volumes, such as that of a removed service.
+                failover = planned.filter(|moving| moving.id == id);
             }
         }
         if records == backups.records && failover.is_none() {
@@ -116,7 +118,10 @@ impl BackupWatch {
         let (kind, mut due_at) =
             if let Some(node) = state.node(node_id).filter(|node| is_ready(node)) {
                 // A node that has returned without the data has no copy that could be live.
-                volumes.iter().find(|name| model.state(name, node.id) == VolumeState::Missing)?;
+                volumes.iter().find(|name| {
+                    model.state(name, node.id) == VolumeState::Missing
+                        && !model.may_have_moved_unseen(name, node.id)
+                })?;
                 (RestoreKind::Replace, now)
             } else {
                 let lease = record.lease?;

@@ -48,6 +48,7 @@ pub fn unfit_groups<'s>(
     services: impl IntoIterator<Item = &'s Service>,
 ) -> Vec<UnfitGroup> {
     let volumes = Volumes::new(state);
+    let no_loads = Loads::default();
     let mut all_loads = None;
     let mut seen = HashSet::new();
     let mut found = vec![];
@@ -57,7 +58,16 @@ pub fn unfit_groups<'s>(
         }
         let Some(group) = volumes.group_of(service, Bond::Volumes) else { continue };
         seen.extend(group.members.iter().map(|member| member.id));
-        let loads = all_loads.get_or_insert_with(|| Loads::of(state.tasks()));
+        // The loads cost a look at all tasks, and most groups fit beside any load.
+        let needs_room = group.members.iter().any(|member| {
+            member.spec.task.resources.reservations != Resources::default()
+                || state.tasks_of_service(member.id).any(|task| !task.host_ports.is_empty())
+        });
+        let loads = if needs_room {
+            &*all_loads.get_or_insert_with(|| Loads::of(state.tasks()))
+        } else {
+            &no_loads
+        };
         let survey = Survey { state, volumes: &volumes, loads, planned: &HashMap::new() };
         if let Verdict::Unfit(cause) = survey.site(&group, Bond::Volumes).verdict {
             let mut services: Vec<_> =

@@ -10,7 +10,8 @@ pub(crate) enum Key {
     Stack(String),
     SocketInStack(String),
     Volume(String),
-    VolumeTemplate,
+    /// The start of all names to which a source with placeholders can expand.
+    VolumePrefix(String),
 }
 
 #[derive(Clone, Debug, Default)]
@@ -40,12 +41,7 @@ fn keys(service: &Service) -> Vec<Key> {
     let mut keys = vec![];
     let specs = service.previous_spec.iter().chain([&service.spec]);
     for mount in specs.flat_map(|spec| volume_mounts(&spec.task)) {
-        let is_template = mount.source.contains("{{");
-        keys.push(if is_template {
-            Key::VolumeTemplate
-        } else {
-            Key::Volume(mount.source.clone())
-        });
+        keys.push(volume_key(service, &mount.source));
     }
     if let Some(stack) = service.spec.labels.get(STACK_LABEL) {
         keys.push(Key::Stack(stack.clone()));
@@ -56,6 +52,17 @@ fn keys(service: &Service) -> Vec<Key> {
         }
     }
     keys
+}
+
+fn volume_key(service: &Service, source: &str) -> Key {
+    let Some((text, rest)) = source.split_once("{{") else { return Key::Volume(source.to_owned()) };
+    // Many services can have the same source, such as `{{.Service.Name}}-data`.
+    let first_value = match rest.split_once("}}").map(|(field, _)| field.trim()) {
+        Some(".Service.Name") => service.spec.name.as_str(),
+        Some(".Service.ID") => service.id.as_str(),
+        Some(_) | None => "",
+    };
+    Key::VolumePrefix(format!("{text}{first_value}"))
 }
 
 /// The mounts of volumes with a name, whatever their driver is.

@@ -46,7 +46,9 @@ impl<'s> VolumeCopy<'s> {
         self.report.map(|report| report.imported_at).filter(|time| time.is_set())
     }
 
-    pub(crate) fn last_slots(self) -> &'s [SlotName] {
+    /// The slots that have last used it, as far as the leader has noted them.
+    #[must_use]
+    pub fn last_slots(self) -> &'s [SlotName] {
         self.report.map_or(&[], |report| &report.slots)
     }
 }

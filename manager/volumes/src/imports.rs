@@ -7,6 +7,7 @@ use std::time::Duration;
 use types::container_spec::Mount;
 use types::feature_level::{VOLUME_MOVE_LEVEL, supports};
 use types::node::{Availability, NodeState};
+use types::volume::is_old_copy_name;
 use types::volume_move::MovePhase;
 use types::volume_view::VolumeState;
 use types::{Node, NodeId, Task, Timestamp};
@@ -97,7 +98,33 @@ impl<'s> Volumes<'s> {
             && fixed_name(claim.mount, earlier).as_ref() == Some(&claim.name)
     }
 
+    /// Whether the managers have recovered, and a node keeps the old copy that a move or a restore
+    /// of this volume leaves. If it lacks the volume, it has then not simply lost its disk.
+    #[must_use]
+    pub fn may_have_moved_unseen(&self, name: &str, source: NodeId) -> bool {
+        let is_old_copy = |other: &str| {
+            is_old_copy_name(other)
+                && other.rsplit_once('.').is_some_and(|(start, _)| start == name)
+        };
+        let mut listed = self.state.node(source).into_iter().flat_map(|node| reports(node));
+        self.recovered_at().is_some() && listed.any(|report| is_old_copy(&report.name))
+    }
+
+    /// Fails while recovered managers still expect a node to connect. Its list is that of their
+    /// backup, so it does not show that the node lacks a volume.
+    pub(crate) fn check_reports_since_recovery(&self, name: &str) -> Result<(), Obstacle> {
+        let Some(recovered_at) = self.recovered_at() else { return Ok(()) };
+        let awaited = self.state.nodes().find(|node| {
+            node.status.state == NodeState::Unknown
+                && node.meta.updated_at.since(recovered_at) < RECOVERY_EFFECT_MAX
+        });
+        awaited.map_or(Ok(()), |node| {
+            Err(Obstacle::Unreported { volume: name.to_owned(), node: node.hostname() })
+        })
+    }
+
     /// The result of a move that the managers have missed: the only copy, if it was not imported.
+    /// Without a trace of that move on the source, the copy can be that of another replica.
     fn find_moved(
         &self,
         name: &str,
@@ -109,8 +136,9 @@ impl<'s> Volumes<'s> {
         let are_reports_current = nodes.all(|node| node.status.state != NodeState::Unknown)
             && self.open_moves_of(name, source).next().is_none();
         let listed: Vec<_> = free.iter().copied().filter(|copy| copy.is_listed()).collect();
+        let has_moved = are_reports_current && self.may_have_moved_unseen(name, source);
         match listed[..] {
-            [only] if are_reports_current && only.imported_at().is_none() => Ok(only),
+            [only] if has_moved && only.imported_at().is_none() => Ok(only),
             _ => Err(Obstacle::LeftSinceBackup {
                 volume: name.to_owned(),
                 source: hostname(self.state, source),

@@ -43,7 +43,7 @@ pub use mounts::{
 };
 pub use obstacle::Obstacle;
 pub use placement::Placement;
-pub use reports::{Occasion, note_description, reject_without_volumes};
+pub use reports::{Occasion, note_description, reject_without_volumes, with_noted_slots};
 pub use table::{Effect, Event, TABLE};
 
 /// The volumes of a swarm in one state of the store. Its indexes are built on first use, so one
@@ -55,7 +55,6 @@ pub struct Volumes<'s> {
     open_moves: OnceCell<Vec<&'s VolumeMove>>,
     /// The nodes that may have a copy, by the name of the volume.
     nodes_by_name: OnceCell<HashMap<&'s str, BTreeSet<NodeId>>>,
-    templates: OnceCell<owners::Templates<'s>>,
     /// The slots of each service that have used a node, or that [`Self::assign`] has given to it.
     slots_by_node: RefCell<HashMap<ServiceId, slots::SlotsByNode>>,
 }
@@ -67,7 +66,6 @@ impl<'s> Volumes<'s> {
             state,
             open_moves: OnceCell::new(),
             nodes_by_name: OnceCell::new(),
-            templates: OnceCell::new(),
             slots_by_node: RefCell::default(),
         }
     }

@@ -66,11 +66,8 @@ pub fn name_on(node: &Node, mount: &Mount, task: &Task) -> Option<String> {
 /// The name of a volume; `None` if it depends on the node, or if its template is invalid.
 #[must_use]
 pub fn fixed_name(mount: &Mount, task: &Task) -> Option<String> {
-    if has_node_in_name(mount) { None } else { expand_without_node(&mount.source, task) }
-}
-
-pub(crate) fn expand_without_node(text: &str, task: &Task) -> Option<String> {
-    expand(text, task, TaskNode { hostname: "", platform: &Platform::default() }).ok()
+    let unused_node = TaskNode { hostname: "", platform: &Platform::default() };
+    if has_node_in_name(mount) { None } else { expand(&mount.source, task, unused_node).ok() }
 }
 
 /// A task that a slot could get in the future. No stored task has its ID.

@@ -22,6 +22,11 @@ pub enum Obstacle {
     OnlyBackup {
         volume: String,
     },
+    /// Restored managers have not heard from a node that may have created the volume.
+    Unreported {
+        volume: String,
+        node: String,
+    },
     /// Restored managers expect the volume on `source`, but only `nodes` have one.
     LeftSinceBackup {
         volume: String,
@@ -54,6 +59,9 @@ impl fmt::Display for Obstacle {
                 "volume {volume}, which has a backup but is on no node: to start without its \
                  data, run `swarmctl volume create --node NODE {volume}`"
             ),
+            Self::Unreported { volume, node } => {
+                format!("node {node} to report whether it has volume {volume}")
+            }
             Self::LeftSinceBackup { volume, source, nodes } => {
                 let found = if nodes.is_empty() {
                     "no other node reports it".to_owned()

@@ -1,7 +1,7 @@
 //! The services that own a volume. Ownership follows from the specs, so it does not depend on a
 //! running task. A service also owns the volumes of its previous spec, to which a rollback returns.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use store::volume_mounts;
 use types::container_spec::Mount;
@@ -11,13 +11,9 @@ use types::volume_move::MovePhase;
 use types::volume_view::Owner;
 use types::{Node, NodeId, Service, ServiceId, Task, TaskState};
 
-use crate::mounts::{expand_without_node, future_task, has_slot_in_name, lasting_volumes};
+use crate::mounts::{future_task, has_slot_in_name, lasting_volumes};
 use crate::slots::may_have_written;
 use crate::{Volumes, fixed_name, has_task_in_name, name_on};
-
-/// The services with placeholders in the name of a volume, by the start of that name which is the
-/// same for all their tasks: `db-` for `{{.Service.Name}}-{{.Task.Slot}}`.
-pub(crate) type Templates<'s> = HashMap<String, Vec<&'s Service>>;
 
 impl<'s> Volumes<'s> {
     /// The services that own the volume with this name on a node, whether it exists or not.
@@ -98,20 +94,9 @@ impl<'s> Volumes<'s> {
 
     /// At least the owners of a name on all nodes, ordered by ID.
     pub(crate) fn possible_owners(&self, name: &str) -> Vec<&'s Service> {
-        let templates = self.templates.get_or_init(|| {
-            let mut templates = Templates::new();
-            for service in self.state.services_with_volume_template() {
-                let mounts = owned_mounts(service).filter(|mount| mount.source.contains("{{"));
-                for start in mounts.filter_map(|mount| fixed_start(service, mount)) {
-                    templates.entry(start).or_default().push(service);
-                }
-            }
-            templates
-        });
-        let starts = (0..=name.len()).filter_map(|length| name.get(..length));
-        let mut services: Vec<&Service> =
-            starts.filter_map(|start| templates.get(start)).flatten().copied().collect();
-        services.extend(self.state.services_with_volume(name).map(|service| &**service));
+        let literal = self.state.services_with_volume(name);
+        let all = literal.chain(self.state.services_with_volume_template(name));
+        let mut services: Vec<&Service> = all.map(|service| &**service).collect();
         services.sort_by_key(|service| service.id);
         services.dedup_by_key(|service| service.id);
         services
@@ -149,14 +134,6 @@ pub(crate) fn owner(service: &Service) -> Owner {
 fn owned_mounts(service: &Service) -> impl Iterator<Item = &Mount> {
     let specs = service.previous_spec.iter().chain([&service.spec]);
     specs.flat_map(|spec| volume_mounts(&spec.task)).filter(|mount| !has_task_in_name(mount))
-}
-
-/// The name of a volume up to its first placeholder for a task or a node.
-fn fixed_start(service: &Service, mount: &Mount) -> Option<String> {
-    let source = &mount.source;
-    let field = [".Task.", ".Node."].iter().filter_map(|field| source.find(field)).min();
-    let end = field.map_or(source.len(), |field| source[..field].rfind("{{").unwrap_or(0));
-    expand_without_node(&source[..end], &future_task(service, 0))
 }
 
 /// Each number that adjacent digits of a name form: 1, 2 and 12 for `db12`.

@@ -45,6 +45,19 @@ pub fn note_description(
     let volumes = Volumes::new(state);
     new.missing_volumes = volumes.missing_in(stored, new, occasion);
     new.removed_volumes.clear();
+    note_slots(&volumes, stored, new);
+}
+
+/// The node with the present slots of its volumes; `None` if these are stored already. A task that
+/// starts on an existing volume causes no new description.
+#[must_use]
+pub fn with_noted_slots(state: &State, stored: &Node) -> Option<Node> {
+    let mut node = stored.clone();
+    note_slots(&Volumes::new(state), stored, node.description.as_mut()?);
+    (node.description != stored.description).then_some(node)
+}
+
+fn note_slots(volumes: &Volumes<'_>, stored: &Node, new: &mut NodeDescription) {
     if new.volumes.is_empty() {
         return;
     }

@@ -19,7 +19,7 @@ use types::volume_view::VolumeState;
 use types::{ClusterSpec, NodeId, Service, ServiceId, Task, TaskState, Timestamp};
 
 use crate::copies::{may_be_truncated, reports};
-use crate::mounts::{future_task, has_slot_in_name, lasting_volumes};
+use crate::mounts::{future_task, has_slot_in_name, has_task_in_name, lasting_volumes};
 use crate::{Obstacle, VolumeCopy, Volumes, fixed_name, is_single, named_volumes, saved_mounts};
 
 pub(crate) type SlotsByNode = HashMap<NodeId, BTreeSet<u64>>;
@@ -44,7 +44,10 @@ enum LastUser {
     ThisSlot,
     /// The present slot of a single service.
     GroupMember,
-    /// No user is known, or a slot of another service with the same number.
+    /// A slot with the same number in another service, as before the service was renamed.
+    SameNumber,
+    /// The copy is missing, lost or fenced, and its users have vanished with its report.
+    Unlisted,
     Unknown,
     OtherSlot,
 }
@@ -64,7 +67,11 @@ impl<'s> Volumes<'s> {
             Some((earlier, copy)) => vec![self.copy_or_import(claim, earlier, copy, &free)?],
             None => self.most_familiar(claim, self.without_rival_imports(claim, free)?),
         };
-        self.without_empty_start(claim, found)
+        let found = self.without_empty_start(claim, found)?;
+        if found.is_empty() && !has_task_in_name(claim.mount) {
+            self.check_reports_since_recovery(&claim.name)?;
+        }
+        Ok(found)
     }
 
     /// The latest other task of the slot whose container had the volume, and the copy with its data.
@@ -135,19 +142,27 @@ impl<'s> Volumes<'s> {
             match (last.slot == task.slot, last.service == task.service_name) {
                 (true, true) => LastUser::ThisSlot,
                 _ if is_member => LastUser::GroupMember,
-                (true, false) => LastUser::Unknown,
+                (true, false) => LastUser::SameNumber,
                 (false, _) => LastUser::OtherSlot,
             }
         };
         let last_user = |copy: &VolumeCopy<'_>| {
+            if !copy.is_listed() {
+                return LastUser::Unlisted;
+            }
             // An import that no slot has used was made for the slot that comes next.
             let is_import = copy.imported_at().is_some();
             let default = if is_import { LastUser::ThisSlot } else { LastUser::Unknown };
             copy.last_slots().iter().map(classify).min().unwrap_or(default)
         };
-        // A user can select any of the copies with a constraint.
-        let allowed = copies.iter().filter(|copy| self.is_allowed(task, **copy));
-        if let Some(best) = allowed.map(last_user).min() {
+        // A constraint selects among copies, but only an import outweighs the slot's own data.
+        let has_import =
+            copies.iter().any(|copy| copy.imported_at().is_some() && self.is_allowed(task, *copy));
+        let candidates = copies.iter().filter(|copy| {
+            let is_own = copy.last_slots().iter().any(|last| classify(last) == LastUser::ThisSlot);
+            self.is_allowed(task, **copy) || (is_own && !has_import)
+        });
+        if let Some(best) = candidates.map(last_user).min() {
             copies.retain(|copy| last_user(copy) == best);
         }
         copies
@@ -263,8 +278,10 @@ impl<'s> Volumes<'s> {
     /// tasks prove that it has filled a gap later.
     #[must_use]
     pub fn slots_by_age(&self, service: &Service) -> Vec<u64> {
-        let writable = lasting_volumes(&service.spec.task).filter(|mount| !mount.read_only);
-        let mounts: Vec<_> = writable.collect();
+        // One update can both rename a volume and scale down, and its rollback needs the old data.
+        let specs = service.previous_spec.iter().chain([&service.spec]);
+        let lasting = specs.flat_map(|spec| lasting_volumes(&spec.task));
+        let mounts: Vec<_> = lasting.filter(|mount| !mount.read_only).collect();
         if mounts.is_empty() {
             return vec![];
         }
@@ -281,11 +298,11 @@ impl<'s> Volumes<'s> {
         let mut earliest = Timestamp(u64::MAX);
         for (slot, times) in histories.into_iter().rev() {
             let Some(&first) = times.iter().min() else { continue };
-            earliest = earliest.min(first);
             // A negative limit keeps all tasks.
             let may_lack_tasks = usize::try_from(limit).is_ok_and(|limit| times.len() >= limit);
             let task = self.next_task(service, slot);
             if mounts.iter().any(|mount| self.has_own_data(&Claim::new(&task, mount))) {
+                earliest = earliest.min(first);
                 ages.push((if may_lack_tasks { earliest } else { first }, slot));
             }
         }

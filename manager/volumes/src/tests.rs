@@ -194,7 +194,7 @@ fn slot_finds_its_own_copy_after_its_tasks_are_gone() {
     assert_eq!(nodes(&world, &first), Some([id(3)].into()));
     let mut pinned = first.clone();
     Arc::make_mut(&mut pinned.spec).placement.constraints = vec!["node.hostname==n1".into()];
-    assert_eq!(nodes(&world, &pinned), Some([id(1)].into()), "a user selects the other copy");
+    assert_eq!(nodes(&world, &pinned), Some([id(3)].into()), "a constraint selects no spare copy");
     let second = world.add_task(2, None);
     assert_eq!(nodes(&world, &second), Some([id(1)].into()));
     let third = world.add_task(3, None);

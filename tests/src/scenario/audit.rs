@@ -45,9 +45,8 @@ pub(super) fn check_plan(planner: &str, actions: &[Action], state: &State) {
             Action::Update(Object::Cluster(_)) => {
                 matches!(planner, "gossip keys" | "volume mover" | "backup watch")
             }
-            // A failover writes its source unchanged, so that it fails if that node has returned.
             Action::Update(Object::Node(node)) => {
-                planner == "backup watch" && state.node(node.id) == Some(node)
+                state.node(node.id).is_some_and(|stored| may_update_node(planner, stored, node))
             }
             Action::Update(Object::Secret(_)) => planner == "version reaper",
             Action::Remove { id: store::ObjectId::Stack(_), .. } => planner == "stack reaper",
@@ -64,6 +63,21 @@ pub(super) fn check_plan(planner: &str, actions: &[Action], state: &State) {
     }
 }
 
+fn may_update_node(planner: &str, stored: &types::Node, new: &types::Node) -> bool {
+    let without_slots = |node: &types::Node| {
+        let mut node = node.clone();
+        let volumes = node.description.iter_mut().flat_map(|description| &mut description.volumes);
+        volumes.for_each(|volume| volume.slots.clear());
+        node
+    };
+    match planner {
+        // A failover writes its source unchanged, so that it fails if that node has returned.
+        "backup watch" => stored == new,
+        "volume mover" => without_slots(stored) == without_slots(new),
+        _ => false,
+    }
+}
+
 /// Checks that task states never move backward, that assigned tasks keep their node, and that a
 /// task is only deleted before its assignment, after its end, or without its node.
 pub(super) fn check_change(change: &Change, state: &State) {
@@ -72,6 +86,10 @@ pub(super) fn check_change(change: &Change, state: &State) {
             assert!(new.status.state >= old.status.state, "backwards: {old:?} → {new:?}");
             assert!(new.desired_state >= old.desired_state, "backwards: {old:?} → {new:?}");
             assert!(old.node_id.is_none() || new.node_id == old.node_id, "moved: {new:?}");
+        }
+        (_, Some(Object::Cluster(new))) => {
+            let ids: BTreeSet<u64> = new.volume_moves.iter().map(|moving| moving.id).collect();
+            assert_eq!(ids.len(), new.volume_moves.len(), "a move is stored twice");
         }
         (Some(Object::Task(old)), None) => {
             let is_node_removed = old.node_id.is_some_and(|node| state.node(node).is_none());

@@ -11,7 +11,7 @@ use types::image_copies::Holders;
 use types::node::{Availability, NodeState};
 use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
 use types::{Cluster, Node, NodeId, Task, TaskId, Timestamp};
-use volumes::{has_volumes, hostname, name_on, named_volumes, note_switch};
+use volumes::{has_volumes, hostname, name_on, named_volumes, note_switch, with_noted_slots};
 
 use super::imports::import_move;
 use super::restores;
@@ -25,11 +25,14 @@ const IMAGE_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 /// Maximum length of the error of a node, in bytes.
 const ERROR_BYTES_MAX: usize = 500;
 
-/// Advances moves of volumes, and deletes those that are no longer needed.
+/// Advances moves of volumes, and deletes those that are no longer needed. It also records which
+/// copies the tasks use.
 #[derive(Debug, Default)]
 pub struct VolumeMover {
     /// Newly assigned tasks with volumes. Each may use an imported volume, which needs a record.
     unchecked_tasks: BTreeSet<TaskId>,
+    /// The nodes of such tasks, until their volumes have the slots of these tasks.
+    unchecked_nodes: BTreeSet<NodeId>,
 }
 
 impl Planner for VolumeMover {
@@ -97,6 +100,15 @@ impl Planner for VolumeMover {
             }
             plan.transactions.push(vec![Action::Update(cluster.into())]);
         }
+        self.unchecked_nodes.retain(|id| {
+            // Any other node will send a description when it returns.
+            let ready = state.node(*id).filter(|node| node.status.state == NodeState::Ready);
+            let Some(noted) = ready.and_then(|node| with_noted_slots(state, node)) else {
+                return false;
+            };
+            plan.transactions.push(vec![Action::Update(noted.into())]);
+            true
+        });
         plan
     }
 }
@@ -105,6 +117,7 @@ impl VolumeMover {
     fn queue_check(&mut self, task: &Task) {
         if task.node_id.is_some() && has_volumes(&task.spec) {
             self.unchecked_tasks.insert(task.id);
+            self.unchecked_nodes.extend(task.node_id);
         }
     }
 
@@ -114,7 +127,7 @@ impl VolumeMover {
         let state = context.state;
         let now = context.now;
         while let Some(&id) = self.unchecked_tasks.first() {
-            let new_id = || u128::from_le_bytes(context.ids.bytes()) as u64;
+            let new_id = || u128::from_be_bytes(context.ids.bytes()) as u64;
             let task = state.task(id);
             if let Some(moving) = task.and_then(|task| import_move(state, task, new_id, now)) {
                 return Some(moving);

@@ -134,7 +134,13 @@ fn find_source<'s>(
         }
         ([], None) => Err(format!("no node has a volume {volume} of its own")),
         (several, _) => {
-            let hostnames = several.iter().take(NAMED_NODES_MAX).map(|(node, _)| node.hostname());
+            let hostnames = several.iter().take(NAMED_NODES_MAX).map(|(node, copy)| {
+                let name = node.hostname();
+                match copy.last_slots().first() {
+                    Some(last) => format!("{name} (last used by {}.{})", last.service, last.slot),
+                    None => name,
+                }
+            });
             let names = hostnames.collect::<Vec<_>>().join(", ");
             Err(format!(
                 "{} nodes have a volume {volume}: select one with --from, such as {names}",

@@ -481,3 +481,14 @@ fn target_needs_room_for_all_services_of_a_volume() {
     let error = world.start_move_to(2).unwrap_err();
     assert!(error.contains("insufficient resources for all services"), "{error}");
 }
+
+#[test]
+fn slot_remembers_a_volume_that_existed_before_its_task() {
+    let mut world = World::new();
+    world.plan_at(NOW_SECS);
+    let next = Task { slot: 1, ..task(2, 1, &world.task(1).spec) };
+    world.remove_task(1);
+    world.set_volumes(2, &["db", "wal"]);
+    let placement = Volumes::new(&world.state).placement(&next).unwrap();
+    assert_eq!(placement.nodes, [NodeId::from_number(1)].into());
+}

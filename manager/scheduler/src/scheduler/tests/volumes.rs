@@ -217,6 +217,8 @@ fn waiting_task_starts_where_its_volume_is_imported() {
 fn task_follows_a_move_that_the_restored_backup_lacks() {
     let mut world = World::restored("db");
     world.report_volumes(3, &["db"]);
+    assert_eq!(world.plan_node_of(1), None, "the copy may be that of another replica");
+    world.report_volumes(2, &[&types::volume::old_copy_name("db", 7)]);
     world.edit_node(4, |node| node.status.state = NodeState::Unknown);
     assert_eq!(world.plan_node_of(1), None, "node 4 may have a copy, too");
     world.edit_node(4, |node| node.status.state = NodeState::Down);
@@ -233,6 +235,7 @@ fn restored_task_waits_for_an_import_unless_one_copy_is_left() {
     ];
     for (edit, expected) in table {
         let mut world = World::restored("db");
+        world.report_volumes(2, &[&types::volume::old_copy_name("db", 7)]);
         edit(&mut world);
         assert_eq!(world.plan_node_of(1), None, "{expected}");
         let reason = world.reason_of(1);

@@ -8,11 +8,20 @@ use anyhow::{Result, ensure};
 use crate::accepted::{Accepted, Location};
 use crate::action::Compose::{self, Docker, Swarmctl};
 use crate::compare::{compare, describe};
-use crate::engine::Daemon;
+use crate::engine::{CLIENTS, Daemon};
 use crate::facts::matches;
 use crate::run::Runner;
 use crate::scenario::{Scenario, Suite};
 use crate::{files, workers};
+
+/// The facts that depend on the version of a client, with their scenarios. They are not compared
+/// if Debian's clients stand in for those of the recordings.
+const FACTS_OF_CLIENTS: [(&str, &str); 2] = [
+    // Before version 29, the CLI sends an empty list instead of none.
+    ("cli/run with common flags", "HostConfig.Dns"),
+    // Compose 2 calculates another hash of this service than Compose 5 and swarmctl.
+    ("compose/other program continues *", "containers.*"),
+];
 
 #[derive(Debug, Default)]
 pub struct Report {
@@ -50,7 +59,7 @@ pub fn replay(prefix: &str) -> Result<Report> {
         total.failures.extend(run.report.failures);
         used.extend(run.used);
     }
-    if prefix.is_empty() {
+    if prefix.is_empty() && has_recorded_clients() {
         // After a complete run, an accepted difference that has not appeared is outdated. Those in
         // `builds/` are checked by the tests of the builder instead.
         let is_outdated = |location: &&Location| {
@@ -63,6 +72,10 @@ pub fn replay(prefix: &str) -> Result<Report> {
         }
     }
     Ok(total)
+}
+
+fn has_recorded_clients() -> bool {
+    CLIENTS.iter().all(|client| client.or_substitute() == *client)
 }
 
 struct SuiteRun<'a> {
@@ -88,6 +101,11 @@ impl SuiteRun<'_> {
                 let mut differences = compare(recorded, &runner.run(scenario, *programs)?);
                 let accepting_locations = self.accepted.remove_from(&name, &mut differences);
                 self.used.extend(accepting_locations);
+                for (scenarios, facts) in FACTS_OF_CLIENTS {
+                    if matches(scenarios, &name) && !has_recorded_clients() {
+                        differences.retain(|difference| !matches(facts, &difference.fact));
+                    }
+                }
                 if !differences.is_empty() {
                     let failure = format!("{name}\n{}", describe(&differences));
                     self.report.failures.push(failure);

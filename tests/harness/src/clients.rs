@@ -110,7 +110,8 @@ impl Client {
 
     /// This client, or Debian's build of it on a machine without micromamba, which Debian does not
     /// package. Only slow tests may use a client from conda-forge that has no such substitute.
-    fn or_substitute(self) -> Self {
+    #[must_use]
+    pub fn or_substitute(self) -> Self {
         let substitute = match self {
             Self::Cli29 => Self::DebianCli,
             Self::Compose => Self::DebianCompose,

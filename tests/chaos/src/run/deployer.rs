@@ -11,7 +11,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 
 use super::application::{LOCAL_IMAGE, WORK_TIMEOUT};
 use super::cluster::Cluster;
@@ -61,9 +61,8 @@ impl Deployer<'_> {
         let key = self.key();
         let (manager, _nodes) = cluster.list_nodes(self.job % cluster.addresses.len())?;
         let file = format!("{}/{key}.context", cluster.dir.display());
-        let role = format!(
-            "--role deployer --stack {STACK} --allow image=localhost/local --allow managers"
-        );
+        let grants = "--allow image=localhost/local --allow label=key --allow managers";
+        let role = format!("--role deployer --stack {STACK} {grants}");
         cluster.ctl(manager, &format!("client create {role} --output {file} {key}"))?;
         self.ctl(&format!("context import {key} {file}"))?;
 
@@ -118,7 +117,7 @@ impl Deployer<'_> {
                 ensure!(clients.lines().all(|name| name != key), "{key} is listed again");
             }
         }
-        let key = self.key();
+        let key = self.revoked.last().context("no job has reached its end")?;
         ensure!(self.ctl(&format!("--context {key} stack ls")).is_err(), "{key} still works");
         Ok(())
     }

@@ -284,6 +284,8 @@ async fn silent_connections_do_not_block_others() {
     let beyond_limit = HANDSHAKES_MAX + 50;
     for _ in 0..beyond_limit {
         silent.push(TcpStream::connect(server.addr).await.unwrap());
+        // The rate of handshakes is limited. All steps together stay below the timeout.
+        tokio::time::advance(HANDSHAKE_TIMEOUT / 2 / u32::try_from(beyond_limit).unwrap()).await;
     }
     let channel = dial(&tls(cluster.worker(2)), server.addr).await.unwrap();
     call(&channel, NODES).await.unwrap();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use store::{Action, State};
 use types::task::TaskCause;
-use types::{NodeId, ServiceId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp};
+use types::{NodeId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp};
 
 use super::{EXIT_ERROR, values};
 
@@ -71,7 +71,7 @@ struct TaskRecord {
     /// Whether a route leads to a port on which the container does not listen.
     has_wrong_port: bool,
     /// Its service and slot, if it has volumes. Tasks with the same value share those volumes.
-    volume_slot: Option<(ServiceId, u64)>,
+    volume_slot: Option<(String, u64)>,
     /// The time after which a task with a wrong port fails; `None` if it waits forever.
     listen_timeout: Option<Duration>,
     desired: TaskState,
@@ -146,9 +146,11 @@ impl Workers {
             let stopping = worker.tasks.values().filter(|record| {
                 record.desired >= TaskState::Shutdown && !record.state.is_terminal()
             });
-            let slots_in_use: Vec<_> = stopping.filter_map(|record| record.volume_slot).collect();
+            let slots_in_use: Vec<_> =
+                stopping.filter_map(|record| record.volume_slot.clone()).collect();
             for record in worker.tasks.values_mut() {
-                let is_in_use = record.volume_slot.is_some_and(|slot| slots_in_use.contains(&slot));
+                let is_in_use =
+                    record.volume_slot.as_ref().is_some_and(|slot| slots_in_use.contains(slot));
                 let is_about_to_start =
                     record.state == TaskState::Ready && record.desired == TaskState::Running;
                 if !(is_in_use && is_about_to_start) {
@@ -263,7 +265,7 @@ impl TaskRecord {
             behavior,
             has_wrong_port: task.routes.iter().any(|route| route.port != behavior.port),
             listen_timeout: task.listen_timeout,
-            volume_slot: has_volumes.then_some((task.service_id, task.slot)),
+            volume_slot: has_volumes.then(|| (task.service_name.clone(), task.slot)),
             desired: task.desired_state,
             state: TaskState::Assigned,
             since: now,

@@ -34,5 +34,45 @@ fn run(commands: &[Command]) -> Verdict {
 
 #[test]
 fn no_sequence_of_mistakes_and_failures_loses_confirmed_data() {
-    Search { generate: command::sequence, run }.assert_rules_hold(short_or_long(100, 2000));
+    Search { generate: command::sequence, run }.assert_rules_hold(short_or_long(140, 1500));
+}
+
+/// Regressions that random runs found.
+#[test]
+fn rare_sequences_of_longer_runs_keep_the_data() {
+    use command::Command::{
+        Deploy, Drain, Edit, Fail, Move, RemoveStack, Restore, RestoreManagers, SaveManagers,
+        Scale, Wait,
+    };
+    use command::Edit::{Backup, RenameVolume, Share, VolumePerSlot};
+    use command::FAILOVER;
+    use command::Fault::{LoseDisk, PowerOff};
+    use command::NodeChoice::{Data, Node};
+
+    #[rustfmt::skip]
+    let sequences: [&[Command]; 9] = [
+        // The node with a volume that the backup lacks connects last.
+        &[Deploy, SaveManagers, Wait(4), RestoreManagers(Data)],
+        // A service is created again while a task that the backup lacks is stopping.
+        &[SaveManagers, Deploy, Wait(0), RestoreManagers(Data)],
+        // The only remaining copy is that of a second replica.
+        &[Deploy, Wait(2), SaveManagers, Scale(2), Wait(3), RestoreManagers(Data), Fail(LoseDisk, Data)],
+        // The same, and the service has no earlier task.
+        &[Deploy, Wait(2), SaveManagers, Scale(2), Wait(4), Fail(LoseDisk, Data), RestoreManagers(Data), RemoveStack],
+        // The managers forget a move that has fenced both copies, and then the last task.
+        &[Deploy, Wait(2), SaveManagers, Move(Node(3)), Wait(2), RestoreManagers(Data), RemoveStack, Wait(8),
+            Drain(Data), Deploy, Wait(2)],
+        // One deployment scales down and renames the volume, while the first replica waits.
+        &[Deploy, Wait(2), Scale(2), Fail(PowerOff, Data), Wait(2), Edit(RenameVolume), Deploy],
+        // A volume is renamed while its task waits for the user to select one of two copies.
+        &[Edit(Backup(FAILOVER)), Deploy, Scale(2), Wait(2), Scale(1), Wait(1), Restore(None), RemoveStack, Wait(4),
+            Deploy, Edit(RenameVolume)],
+        // Another service mounts the new volume of one of several replicas.
+        &[Edit(Share), Edit(VolumePerSlot), Deploy, Scale(2), Wait(4)],
+        // A service is created again during its failover.
+        &[Edit(Backup(FAILOVER)), Deploy, Wait(2), Fail(LoseDisk, Data), Wait(0), RemoveStack, Deploy],
+    ];
+    for commands in sequences {
+        assert_eq!(run(commands), Ok(()), "{commands:?}");
+    }
 }

@@ -12,6 +12,9 @@ use test_machine::number_from_env;
 
 use super::random::Random;
 
+/// Shrinking is slow, and one fault can break most sequences.
+const FAILURES_MAX: usize = 5;
+
 /// The name of a rule, and how it was broken.
 pub(super) type Violation = (&'static str, String);
 pub(super) type Verdict = Result<(), Violation>;
@@ -46,6 +49,9 @@ impl<Command: Copy + Debug + RefUnwindSafe> Search<Command> {
                 let (commands, (rule, problem)) = self.shrink(commands, violation);
                 eprintln!("SEED={seed} breaks \"{rule}\": {problem}\n{commands:?}");
                 failure_count += 1;
+            }
+            if failure_count == FAILURES_MAX {
+                break;
             }
         }
         eprintln!("{sequence_count} sequences");

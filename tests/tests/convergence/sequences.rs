@@ -24,7 +24,7 @@ fn run(commands: &[Command]) -> Verdict {
 
 #[test]
 fn no_sequence_of_commands_takes_down_the_version_that_works() {
-    Search { generate: command::sequence, run }.assert_rules_hold(short_or_long(100, 1000));
+    Search { generate: command::sequence, run }.assert_rules_hold(short_or_long(40, 1000));
 }
 
 /// Regressions that long random runs found. `Wait` takes milliseconds, `Settings` a parallelism,

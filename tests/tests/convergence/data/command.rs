@@ -98,6 +98,10 @@ pub(super) fn sequence(random: &mut Random) -> Vec<Command> {
             commands.push(wait(random));
         }
     }
+    // Without earlier tasks, the managers know least about a volume. The last deployment follows.
+    if random.one_in(3) {
+        commands.extend([Command::RemoveStack, Command::Wait(4)]);
+    }
     commands
 }
 
@@ -119,7 +123,9 @@ fn episode(random: &mut Random) -> Vec<Command> {
     use Command::{Deploy, Fail, Move, RemoveStack, Restore, Scale, Wait};
     let pause = wait(random);
     match random.roll(16) {
-        0..=2 => vec![Move(node(random)), pause, incident(random)],
+        0..=2 => {
+            vec![Move(node(random)), Wait(random.one_of([0, 1, 2, 2, 3, 3, 4])), incident(random)]
+        }
         3 => vec![Restore(random.one_in(2).then(|| node(random))), pause, incident(random)],
         4 => {
             let fault = random.one_of([Fault::CutOff, Fault::StopDaemon, Fault::PowerOff]);

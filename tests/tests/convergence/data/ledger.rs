@@ -11,7 +11,7 @@ use types::risk::{Risk, RiskKind};
 use types::update::UpdateOrder;
 use types::{NodeId, Service, Task};
 
-use super::stack::{Role, database, names, source_of, volume_of};
+use super::stack::{Role, database, first_volume, names, source_of, volume_of};
 use crate::convergence::search::{Verdict, ensure};
 
 pub(super) type Row = u64;
@@ -63,6 +63,9 @@ impl Ledger {
         self.last_row += 1;
         let row = self.last_row;
         rows.insert(row);
+        if !is_known(state, task) {
+            return Ok(()); // No client reaches it, so it confirms nothing.
+        }
         let may_have_own_copy = self.may_have_own_copy(state, task, &volume);
         match self.claims.get_mut(&volume) {
             Some(claim) if rows.contains(&claim.row) => *claim = Claim { row, node, ..*claim },
@@ -96,12 +99,15 @@ impl Ledger {
     }
 
     /// Checks the tasks whose programs run on one node.
-    pub(super) fn check_writers(&self, tasks: &[&Task]) -> Verdict {
+    pub(super) fn check_writers(&self, state: &State, tasks: &[&Task]) -> Verdict {
         for (index, first) in tasks.iter().enumerate() {
             for second in &tasks[index + 1..] {
                 let roles = [first, second].map(|task| Role::of(&task.service_name));
                 let volume = volume_of(first);
+                // A node only relates a task that the managers have forgotten to its own slot.
+                let is_forgotten = !is_known(state, first) || !is_known(state, second);
                 let is_allowed = volume != volume_of(second)
+                    || (is_forgotten && first.name() != second.name())
                     || (roles.contains(&Role::Database) && roles.contains(&Role::Sharer))
                     || self.was_named(RiskKind::SecondWriter, &volume);
                 ensure(is_allowed, "a volume has one writer", || {
@@ -121,7 +127,17 @@ impl Ledger {
     ) -> Verdict {
         let source = |state| database(state).map(|service| source_of(&service.spec.task));
         if let Some((old, new)) = source(before).zip(source(after)) {
-            let is_left = |volume: &&String| names(old, volume) && !names(new, volume);
+            // The volume of a removed replica was already left by an earlier command.
+            let is_used = |volume: &str| {
+                first_volume(old) == volume
+                    || before.tasks().any(|task| {
+                        task.is_runnable()
+                            && before.service(task.service_id).is_some()
+                            && volume_of(task) == volume
+                    })
+            };
+            let is_left =
+                |volume: &&String| names(old, volume) && is_used(volume) && !names(new, volume);
             for volume in self.claims.keys().filter(is_left) {
                 let is_named =
                     |risk: &Risk| risk.kind == RiskKind::LeftData && names(&risk.subject, volume);
@@ -133,6 +149,7 @@ impl Ledger {
             }
         }
         self.risks.extend(risks);
+        self.note_repository(before, after);
         if let Some(volume) = source(after)
             && has_replicas(after)
             && self.was_named(RiskKind::SecondWriter, volume)
@@ -158,6 +175,14 @@ impl Ledger {
         }
     }
 
+    /// A database with another name has another repository, which lacks the saved rows.
+    pub(super) fn note_repository(&mut self, before: &State, after: &State) {
+        let name = |state| database(state).map(|service| &service.spec.name);
+        if name(before) != name(after) {
+            self.claims.values_mut().for_each(|claim| claim.saved_row = None);
+        }
+    }
+
     pub(super) fn note_backup(&mut self, volume: &str, rows: &Rows) {
         if let Some(claim) = self.claims.get_mut(volume).filter(|claim| rows.contains(&claim.row)) {
             claim.saved_row = Some(claim.row);
@@ -177,6 +202,11 @@ impl Ledger {
 
 fn has_replicas(state: &State) -> bool {
     database(state).is_some_and(|service| service.spec.mode.replicas() > Some(1))
+}
+
+/// Only managers that were restored from a backup can lack a task that runs.
+fn is_known(state: &State, task: &Task) -> bool {
+    state.task(task.id).is_some_and(|stored| stored.node_id == task.node_id)
 }
 
 pub(super) fn is_wanted(state: &State, task: &Task) -> bool {

@@ -219,6 +219,10 @@ impl Operator {
                 let from = self.node(NodeChoice::Data);
                 let to = self.node(to);
                 self.call(api.move_volume(&volume, Some(from.as_str()), Some(to.as_str())))?;
+                // A copy that moves without tasks looks like that of a replica which the backup lacks.
+                if self.has_restored_managers && self.site.ledger.replicated.contains(&volume) {
+                    self.site.ledger.give_up(&volume);
+                }
             }
             Command::CancelMove => _ = self.call(api.cancel_volume_move(&volume, any_source))?,
             Command::RunBackup => _ = self.call(api.run_backup(None))?,
@@ -325,9 +329,12 @@ impl Operator {
                 Some(stored) => stored.missing_volumes().to_vec(),
                 None => self.api.lost_volumes(node).into_iter().map(|lost| lost.name).collect(),
             };
-            if !names.is_empty() {
-                self.call(self.api.abandon_volumes(node.as_str(), &names)).unwrap();
-                names.iter().for_each(|name| self.site.ledger.give_up(name));
+            for name in names {
+                // The managers refuse this if a restore has already replaced the volume.
+                let request = self.api.abandon_volumes(node.as_str(), std::slice::from_ref(&name));
+                if self.call(request).is_ok() {
+                    self.site.ledger.give_up(&name);
+                }
             }
         }
     }
@@ -356,17 +363,20 @@ impl Operator {
 
     fn restore_managers(&mut self, last: NodeId) -> Verdict {
         let Some((backup, risks)) = self.saved.clone() else { return Ok(()) };
-        // Nothing can tell the managers of data that neither their backup nor any node reports.
+        // The managers cannot recognize a copy that their backup lacks, unless it is the only one.
         for (volume, claim) in self.site.ledger.claims.clone() {
             let description = backup.node(claim.node).and_then(|node| node.description.as_ref());
             let mut listed = description.into_iter().flat_map(|description| &description.volumes);
-            if !listed.any(|listed| listed.name == volume)
-                && !self.site.holders(&volume).any(|node| self.site.is_connected(node))
-            {
+            // Another replica can take the place of a copy that has moved.
+            let may_be_confused = self.site.switched.contains(&volume)
+                && self.site.ledger.replicated.contains(&volume);
+            let is_known = listed.any(|listed| listed.name == volume) && !may_be_confused;
+            if !is_known && !self.site.reports_sole_copy(&volume) {
                 self.site.ledger.give_up(&volume);
             }
         }
         self.site.ledger.risks.extend(risks);
+        self.site.ledger.note_repository(&self.manager.publish(), &backup);
         self.has_restored_managers = true;
         self.manager.world().restore(State::clone(&backup), NodeId::from_number(NODES));
         self.elect_leader(last)

@@ -184,6 +184,9 @@ impl Site {
         if !machine.disk.settle(node, order, &used_volumes(world, node)) {
             return None;
         }
+        if order.phase == MovePhase::Switched {
+            self.switched.insert(name.clone());
+        }
         if let Some(row) = restored_row.filter(|_| order.phase == MovePhase::Switched) {
             self.ledger.fall_back(world.state(), name, row, node);
         }

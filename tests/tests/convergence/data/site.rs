@@ -49,6 +49,8 @@ pub(super) struct Site {
     pub(super) machines: BTreeMap<NodeId, Machine>,
     pub(super) repositories: Repositories,
     pub(super) ledger: Ledger,
+    /// The volumes of which a move or a restore has made another copy valid.
+    pub(super) switched: BTreeSet<String>,
 }
 
 /// The volumes that the containers of a node have mounted.
@@ -60,6 +62,7 @@ pub(super) fn used_volumes(world: &World, node: NodeId) -> BTreeSet<String> {
 impl Machine {
     /// Sends the description of the node if it has changed, and stores it as the dispatcher does.
     fn describe(&mut self, world: &mut World, node: NodeId, occasion: Occasion) {
+        self.daemon.removed_volumes.retain(|name| !self.disk.volumes.contains_key(name));
         let steps = self.daemon.steps.clone().unwrap_or_else(|| {
             let fences = self.disk.volumes.values().filter_map(|volume| volume.fence);
             fences.map(|fence| (fence.move_id(), MoveStep::Copying)).collect()
@@ -168,7 +171,7 @@ impl Site {
             let tasks = world.workers().live_tasks(*node);
             let started = tasks.filter(|(_, state)| *state >= TaskState::Starting);
             let writers: Vec<&Task> = started.map(|(task, _)| task.as_ref()).collect();
-            self.ledger.check_writers(&writers)?;
+            self.ledger.check_writers(world.state(), &writers)?;
             for task in writers {
                 let volume = machine.disk.volumes.get_mut(&volume_of(task));
                 let rows = &mut volume.expect("a volume that is in use keeps its name").rows;
@@ -245,6 +248,13 @@ impl Site {
             }
         }
         text
+    }
+
+    /// Whether a connected node lists the valid copy of a volume, and no other node lists one.
+    pub(super) fn reports_sole_copy(&self, name: &str) -> bool {
+        let listing = self.machines.iter().filter(|(_, machine)| machine.disk.is_usable(name));
+        let nodes: Vec<NodeId> = listing.map(|(node, _)| *node).collect();
+        self.holders(name).any(|holder| nodes == [holder] && self.is_connected(holder))
     }
 
     /// The nodes that have all confirmed rows of a volume under its name.

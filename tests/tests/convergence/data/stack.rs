@@ -67,7 +67,7 @@ impl ComposeFile {
 
     /// The volume of the first replica.
     pub(super) fn volume(&self) -> String {
-        self.source().replace(SLOT, "1")
+        first_volume(&self.source())
     }
 
     pub(super) fn stack(&self) -> StackSpec {
@@ -106,6 +106,10 @@ pub(super) fn database(state: &State) -> Option<&Arc<Service>> {
 /// The volume as the mount names it, possibly with a placeholder.
 pub(super) fn source_of(spec: &TaskSpec) -> &str {
     &spec.container.mounts[0].source
+}
+
+pub(super) fn first_volume(source: &str) -> String {
+    source.replace(SLOT, "1")
 }
 
 pub(super) fn volume_of(task: &Task) -> String {

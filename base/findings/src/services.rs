@@ -68,7 +68,9 @@ pub(crate) fn findings(views: &[ServiceView], tasks: &[Task], nodes: &[Node]) ->
 pub fn release(service: &Service) -> Option<Finding> {
     let name = &service.spec.name;
     let deployment = service.present_deployment();
-    let message = service.update_status.as_ref().map_or("", |status| &status.message);
+    // Scaling removes the status of an update that has ended.
+    let status = service.update_status.as_ref();
+    let message = status.map_or("an update has failed", |status| &status.message);
     let position = service.trial_position().unwrap_or_default();
     let check = |state: &str| Check::Other(format!("deployment {} {state}", deployment.number));
     if service.is_paused() {

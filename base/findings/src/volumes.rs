@@ -125,8 +125,9 @@ impl Swarm<'_> {
             owner.service_name,
             other.hostname()
         );
+        let origin = if volume.imported_at.is_some() { "imported" } else { "original" };
         let remedy = format!(
-            "if it is outdated, remove it with `swarmctl volume rm --node {} {name}`",
+            "if this {origin} copy is outdated, remove it with `swarmctl volume rm --node {} {name}`",
             node.hostname()
         );
         Some(Finding::warning(Check::Volumes, problem, remedy))

@@ -1,5 +1,6 @@
 //! Notifications: the leader posts the findings of `swarmctl doctor` to the URL in a secret.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +18,9 @@ use crate::{ControlApi, Error, key, route_list};
 
 /// The checks of machines cause load on all nodes.
 const MACHINE_CHECK_PERIOD: Duration = Duration::from_mins(15);
+/// A new finding of a machine is checked again before it is announced. Otherwise, an outage of a few
+/// seconds during a check would seem to last until the next regular one.
+const CONFIRMATION_DELAY: Duration = Duration::from_secs(90);
 /// The delay after a failure, which doubles with each further one.
 const RETRY_PAUSE_MIN: Duration = Duration::from_mins(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_hours(1);
@@ -61,7 +65,12 @@ impl Notifier {
             self.next_check_at = now.plus(MACHINE_CHECK_PERIOD);
             let with_hosts = true;
             let checks = self.api.leader.check_networks(with_hosts).await?;
-            self.machine_findings = Some(findings::nodes::of_machines(checks, &nodes));
+            let found = findings::nodes::of_machines(checks, &nodes);
+            let known = titles(self.machine_findings.iter().flatten());
+            if !titles(found.iter()).is_subset(&known) {
+                self.next_check_at = now.plus(CONFIRMATION_DELAY);
+            }
+            self.machine_findings = Some(found);
         }
         let schedule = self.schedule.get_or_insert_with(|| Schedule::new(now));
         let (problems, releases) = self.api.stored_findings(&nodes, now)?;
@@ -105,6 +114,11 @@ impl Notifier {
         self.retry = None;
         Ok(())
     }
+}
+
+/// The subjects and checks of findings, which stay the same while their texts change.
+fn titles<'a>(found: impl Iterator<Item = &'a NamedFinding>) -> BTreeSet<String> {
+    found.map(|(subject, finding)| format!("{subject}: {}", finding.check)).collect()
 }
 
 impl ControlApi {

@@ -1,6 +1,5 @@
 //! A notifier with a simulated receiver, stepped in virtual time.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use bytes::Bytes;
@@ -185,13 +184,9 @@ async fn releases_are_announced_at_once_within_the_limits_of_all_leaders() {
     assert_eq!(messages.concat().matches("is paused").count(), 30);
 }
 
-#[tokio::test]
-async fn new_leader_keeps_findings_of_machines() {
-    let mut swarm = Swarm::new().await;
-    let host = HostCheck {
-        findings: vec![Finding::warning(Check::Disk, "it is full", "")],
-        ..Default::default()
-    };
+/// Lets the checks of machines find this on the node n2.
+fn report_on_worker(swarm: &Swarm, finding: Finding) {
+    let host = HostCheck { findings: vec![finding], ..Default::default() };
     *swarm.fixture.leader.checks.lock() = vec![NodeCheck {
         node: node_id("n2"),
         hostname: "n2".to_owned(),
@@ -202,6 +197,21 @@ async fn new_leader_keeps_findings_of_machines() {
         check: Default::default(),
         host,
     }];
+}
+
+#[tokio::test]
+async fn short_problem_during_a_check_of_machines_is_not_announced() {
+    let mut swarm = Swarm::new().await;
+    report_on_worker(&swarm, Finding::error(Check::Disk, "it is full", ""));
+    assert!(swarm.run(1).await.is_empty());
+    swarm.fixture.leader.checks.lock().clear();
+    assert!(swarm.run(30).await.is_empty());
+}
+
+#[tokio::test]
+async fn new_leader_keeps_findings_of_machines() {
+    let mut swarm = Swarm::new().await;
+    report_on_worker(&swarm, Finding::warning(Check::Disk, "it is full", ""));
     assert!(swarm.run(9).await.is_empty());
     assert_eq!(swarm.run(2).await, ["warning: n2: disk: it is full"]);
     swarm.replace_leader();

@@ -53,6 +53,34 @@ pub(super) fn of(survey: &Survey<'_>, service: &Service) -> Vec<Hazard> {
     found
 }
 
+/// The services of a stack may share a volume. But a new one that runs the same program on the same
+/// mount as an existing one is probably a copied block of a Compose file.
+pub(super) fn of_twins<'s>(before: &Survey<'s>, after: &Survey<'s>, new: &'s Service) -> Vec<Risk> {
+    let ours = &new.spec.task.container;
+    let is_twin = |other: &Service| {
+        let theirs = &other.spec.task.container;
+        task_count(other) > 0
+            && (&ours.image, &ours.command, &ours.args)
+                == (&theirs.image, &theirs.command, &theirs.args)
+    };
+    let written = mounts(new)
+        .iter()
+        .filter(|mount| has_one_writer(mount) && after.is_local_volume(new, mount));
+    let risks = written.filter_map(|mount| {
+        let siblings = before.siblings_with(new, mount).into_iter();
+        let twin = siblings.filter_map(|old| after.service(old.id)).find(|other| is_twin(other))?;
+        let writers = format!(
+            "services {} and {}, which run the same program,",
+            new.spec.name, twin.spec.name
+        );
+        Some(
+            second_writer(Cause::OtherService, new, mount, &writers, "give each its own volume")
+                .risk,
+        )
+    });
+    risks.collect()
+}
+
 fn second_writer(
     cause: Cause,
     service: &Service,
@@ -101,24 +129,26 @@ fn overlap(service: &Service, mount: &Mount) -> Option<Hazard> {
 
 /// Several tasks mount one name. They share the files on one node, and not on different nodes.
 fn replicas(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Option<Hazard> {
-    if task_count(service) < 2 || mount.source.contains(".Task.Slot") {
+    if task_count(service) < 2 {
         return None;
+    }
+    if mount.source.contains(".Task.Slot") {
+        return shared_slot_volume(survey, service, mount);
     }
     let name = &service.spec.name;
     let volume = &mount.source;
     let tasks = survey.placed_tasks(service);
     let nodes: BTreeSet<_> = tasks.iter().map(|task| task.node_id).collect();
-    let is_shared = survey.has_other_user(service, mount);
+    let is_shared = survey.mounts_of_others(service, mount).next().is_some();
     let is_split = is_shared && nodes.len() > 1;
     if has_one_writer(mount) && service.spec.task.placement.max_replicas != 1 {
-        let slots: BTreeSet<_> = tasks.iter().map(|task| (task.node_id, task.slot)).collect();
         let writers = format!("replicas of service {name} on one node");
         let remedy = "run one replica, or use a volume for each, with {{.Task.Slot}} in its name";
         let mut hazard = second_writer(Cause::Replicas, service, mount, &writers, remedy);
         if survey.can_spread(service) {
             hazard.risk.problem += ", and each other node starts with an empty volume of its own";
         }
-        return Some(Hazard { lasts: slots.len() > nodes.len() || is_split, ..hazard });
+        return Some(hazard);
     }
     if (mount.read_only && !is_shared) || !survey.can_spread(service) {
         return None;
@@ -131,6 +161,21 @@ fn replicas(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Option<Haz
     Some(Hazard { cause: Cause::Replicas, risk, lasts: is_split })
 }
 
+/// Replicas belong to no group, so nothing keeps one beside another service that mounts its volume.
+fn shared_slot_volume(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Option<Hazard> {
+    let is_shared = survey.mounts_of_others(service, mount).next().is_some();
+    (is_shared && survey.can_spread(service)).then(|| {
+        let volume = &mount.source;
+        let problem = format!(
+            "a replica of service {} and another service can each create their own volume {volume} on different nodes",
+            service.spec.name
+        );
+        let remedy = "create the volumes beforehand, or add a constraint for one node";
+        let risk = risk(SplitVolume, service, volume, problem, remedy);
+        Hazard { cause: Cause::Replicas, risk, lasts: false }
+    })
+}
+
 fn other_service(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Option<Hazard> {
     let other = survey.outside_writer(service, mount)?;
     let name = &service.spec.name;
@@ -139,7 +184,11 @@ fn other_service(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Optio
     } else {
         format!("service {name} and a service outside of its stack")
     };
-    let remedy = "remove one of them, or give it another volume or a read-only mount";
+    let remedy = if survey.is_leftover(other) {
+        "deploy with --prune, which removes the service that the files no longer have"
+    } else {
+        "remove one of them, or give it another volume or a read-only mount"
+    };
     Some(second_writer(Cause::OtherService, service, mount, &writers, remedy))
 }
 
@@ -228,7 +277,7 @@ pub(super) fn split_groups<'s>(
             let Some(first) = users.values().next() else { continue };
             let names = Vec::from_iter(users.keys().cloned());
             let problem = format!(
-                "the services of volume {volume} ({}) do not all see the same files, because {reason}",
+                "the services of volume {volume} ({}) cannot all see the same files, because {reason}",
                 abbreviated(&names)
             );
             let key = (volume.clone(), BTreeSet::from_iter(names));

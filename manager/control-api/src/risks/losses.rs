@@ -3,15 +3,84 @@
 use types::Service;
 use types::container_spec::{Mount, MountKind};
 use types::risk::Risk;
-use types::risk::RiskKind::{LeftData, UnkeptData};
+use types::risk::RiskKind::{LeftData, SplitVolume, UnkeptData};
 use types::volume::can_name;
 use types::volume_view::VolumeState;
 
 use super::survey::{Survey, admits, describe, holds_data, mounts, source_of, target_of};
 use super::{abbreviated, risk, task_count};
 
-/// A service is created again, as after `swarmctl stack rm`, but with a volume that does not exist.
+/// The risks of a service that is created again, as after `swarmctl stack rm`.
 pub(super) fn of_creation(after: &Survey<'_>, new: &Service) -> Vec<Risk> {
+    let mut found = left_volumes(after, new);
+    for mount in
+        mounts(new).iter().filter(|mount| holds_data(mount) && after.is_local_volume(new, mount))
+    {
+        found.extend(changed_copies(after, new, mount));
+        found.extend(excluded_volume(after, new, new, mount));
+    }
+    found
+}
+
+/// The service has had fewer copies of a volume than it gets now, or more.
+fn changed_copies(after: &Survey<'_>, new: &Service, mount: &Mount) -> Option<Risk> {
+    let name = &new.spec.name;
+    let mut earlier = after.last_used_by(new).to_vec();
+    earlier.retain(|(_, volume)| can_name(&mount.source, &volume.name));
+    let mut copies: Vec<_> = earlier
+        .iter()
+        .map(|(node, volume)| format!("volume {} on node {}", volume.name, node.hostname()))
+        .collect();
+    copies.dedup();
+    let data = abbreviated(&copies);
+    if new.spec.mode.is_global() {
+        // The tasks of a global service have the slot 0.
+        let mut slots = earlier.iter().flat_map(|(_, volume)| &volume.slots);
+        let was_replicated = slots.any(|slot| slot.service == *name && slot.slot > 0);
+        let problem = format!(
+            "service {name} becomes global, so its tasks on other nodes lack the data of {data}"
+        );
+        let remedy = "if all tasks need the same data, create it with one replica instead";
+        return (was_replicated && after.can_spread(new))
+            .then(|| risk(SplitVolume, new, &mount.source, problem, remedy));
+    }
+    let problem = format!("service {name} has written to more copies than it will use: {data}");
+    let remedy =
+        "find the spare ones with `swarmctl volume ls --all-nodes`, and export or remove them";
+    (copies.len() as u64 > new.spec.mode.replicas()?.max(1))
+        .then(|| risk(LeftData, new, &mount.source, problem, remedy))
+}
+
+/// The constraints of `new` exclude the node with the volume of `user`, so that its task waits.
+fn excluded_volume(
+    survey: &Survey<'_>,
+    user: &Service,
+    new: &Service,
+    mount: &Mount,
+) -> Option<Risk> {
+    let replicas = new.spec.mode.replicas();
+    if replicas.is_none() || new.spec.task.placement.constraints.is_empty() {
+        return None;
+    }
+    survey.volumes.views_of(user).into_iter().find_map(|view| {
+        let node = survey.state.node(view.node?)?;
+        if view.is_shared || !can_name(&mount.source, &view.name) || admits(new, node) {
+            return None;
+        }
+        let problem = format!(
+            "the constraints of service {} exclude node {}, which has its volume {}",
+            new.spec.name,
+            node.hostname(),
+            view.name
+        );
+        let remedy =
+            format!("allow that node, or run `swarmctl volume move {} --to NODE`", view.name);
+        Some(risk(LeftData, new, &mount.source, problem, &remedy))
+    })
+}
+
+/// The service mounts a volume that does not exist, instead of its earlier one.
+fn left_volumes(after: &Survey<'_>, new: &Service) -> Vec<Risk> {
     let is_empty = |mount: &&Mount| {
         after.is_local_volume(new, mount) && after.reports_of(new, mount).is_empty()
     };
@@ -53,8 +122,9 @@ pub(super) fn of_update(before: &Survey<'_>, old: &Service, new: &Service) -> Ve
 
 /// The risks of a service that a deployment or a rollback removes from its stack.
 pub(super) fn of_removal(before: &Survey<'_>, after: &Survey<'_>, old: &Service) -> Vec<Risk> {
-    let left =
-        mounts(old).iter().filter(|mount| holds_data(mount) && !after.has_other_user(old, mount));
+    let left = mounts(old)
+        .iter()
+        .filter(|mount| holds_data(mount) && !after.mounts_of_others(old, mount).any(holds_data));
     let risks = left.filter_map(|mount| {
         let data = describe_data(before, old, mount)?;
         let problem = format!("service {} is removed, and leaves {data}", old.spec.name);
@@ -79,10 +149,15 @@ fn left_mount(before: &Survey<'_>, old: &Service, mount: &Mount) -> Option<Risk>
     Some(risk(LeftData, old, &mount.source, problem, remedy))
 }
 
-/// New constraints drive a task away from its bind mount. With a volume, it would wait instead.
+/// New constraints drive a task away from its bind mount, or let it wait for its volume.
 fn left_node(before: &Survey<'_>, old: &Service, new: &Service, mount: &Mount) -> Option<Risk> {
-    if mount.kind != MountKind::Bind || old.spec.mode.replicas().is_none() {
+    if old.spec.task.placement.constraints == new.spec.task.placement.constraints
+        || old.spec.mode.replicas().is_none()
+    {
         return None;
+    }
+    if mount.kind == MountKind::Volume {
+        return excluded_volume(before, old, new, mount);
     }
     let tasks = before.placed_tasks(old);
     let mut nodes = tasks.iter().filter_map(|task| before.state.node(task.node_id?));
@@ -146,12 +221,15 @@ fn describe_data(before: &Survey<'_>, old: &Service, mount: &Mount) -> Option<St
     }
     // Nodes report no bind mounts, and a service that is scaled to 0 has no tasks to tell.
     let mut tasks = before.state.tasks_of_service(old.id);
-    let may_have_run = task_count(old) == 0
+    let may_exist = mount.source.contains("{{") || !before.is_local_volume(old, mount);
+    let may_have_run = (task_count(old) == 0 && may_exist)
         || tasks.any(|task| {
             (task.holds_resources() || task.status.container_status.is_some())
                 && task.spec.container.mounts.iter().any(|used| used.source == mount.source)
         });
-    may_have_run.then(|| describe(mount))
+    // While a slot waits for the user to select one of several copies, none is its own.
+    let is_reported = !before.reports_of(old, mount).is_empty();
+    (may_have_run || is_reported).then(|| describe(mount))
 }
 
 /// The copies that the slots of a service use for a mount, each as `volume NAME on node HOSTNAME`.

@@ -90,6 +90,10 @@ impl<'s> Survey<'s> {
         self.state.service(id).map(AsRef::as_ref)
     }
 
+    pub(super) fn is_leftover(&self, service: &Service) -> bool {
+        self.leftovers.contains(&service.id)
+    }
+
     pub(super) fn may_name(&self, service: &Service) -> bool {
         self.deployer.is_none_or(|deployer| deployer.owns(&service.spec.labels))
     }
@@ -157,11 +161,23 @@ impl<'s> Survey<'s> {
         last_used.get(service.spec.name.as_str()).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether another service mounts the same volume or path.
-    pub(super) fn has_other_user(&self, service: &Service, mount: &Mount) -> bool {
+    /// The mounts with which other services use the same volume or path.
+    pub(super) fn mounts_of_others(
+        &self,
+        service: &Service,
+        mount: &Mount,
+    ) -> impl Iterator<Item = &'s Mount> {
         let applications = self.users().get(&source_of(service, mount));
-        let mut users = applications.into_iter().flat_map(BTreeMap::values).flatten();
-        users.any(|user| user.service.id != service.id)
+        let users = applications.into_iter().flat_map(BTreeMap::values).flatten();
+        users.filter(move |user| user.service.id != service.id).map(|user| user.mount)
+    }
+
+    /// The services of the same application that have exactly this mount.
+    pub(super) fn siblings_with(&self, service: &'s Service, mount: &Mount) -> Vec<&'s Service> {
+        let applications = self.users().get(&source_of(service, mount));
+        let users = applications.and_then(|all| all.get(&self.application(service)));
+        let equal = users.into_iter().flatten().filter(|user| user.mount == mount);
+        equal.map(|user| user.service).collect()
     }
 
     /// A service of another application that can write to the same volume on the same node.
@@ -187,7 +203,7 @@ impl<'s> Survey<'s> {
 
     fn application<'a>(&self, service: &'a Service) -> Application<'a> {
         match service.spec.labels.get(STACK_LABEL) {
-            Some(stack) if !self.leftovers.contains(&service.id) => Application::Stack(stack),
+            Some(stack) if !self.is_leftover(service) => Application::Stack(stack),
             Some(_) | None => Application::Alone(service.id),
         }
     }

@@ -56,6 +56,7 @@ async fn swarm() -> Fixture {
     let fixture = Fixture::manager_with_workers(1).await;
     let mut node = Node::clone(fixture.store.state().node(node_id("n1")).unwrap());
     let description = node.description.as_mut().unwrap();
+    description.feature_level = types::feature_level::FEATURE_LEVEL;
     description.images = vec![NodeImage {
         names: vec!["docker.io/library/postgres:17".into()],
         volumes: vec!["/pg/data/".into()],
@@ -106,12 +107,12 @@ async fn new_service_has_the_risks_of_its_plan_and_some_last() {
         ("d:/d many start-first", "", false),
         ("d:/d ro start-first 2", "", false),
         ("nfs:/d start-first 2", "", false),
-        ("d:/d 2", "SecondWriter d", false),
+        ("d:/d 2", "SecondWriter d", true),
         ("d:/d many 2", "SplitVolume d", false),
         ("d:/d many 2 n1", "", false),
         ("d{{.Task.Slot}}:/d 2", "", false),
         ("busy:/d", "SecondWriter busy", true),
-        ("busy:/d n2", "", false),
+        ("busy:/d n2", "LeftData busy", false),
         (":/d", "UnkeptData /d", true),
         ("d{{.Task.ID}}:/d", "UnkeptData /d", true),
         (":/d postgres 2", "", false),
@@ -155,7 +156,9 @@ async fn update_only_has_the_risks_that_it_adds_or_sets_off() {
         ("d:/d", "d:/d 0", ""),
         ("d:/d 0", "d:/d", ""),
         ("d:/d", "e:/d", "LeftData d"),
-        ("d:/d 0", "e:/d", "LeftData d"),
+        ("d:/d 0", "e:/d", ""),
+        ("old:/d 0", "e:/d", "LeftData old"),
+        ("d:/d", "d:/d n2", "LeftData d"),
         ("d:/d", "d:/e", "LeftData d"),
         ("d:/d", "d:/d subpath", "LeftData d"),
         ("nfs:/d", "", "LeftData nfs"),
@@ -198,8 +201,13 @@ async fn service_outside_of_a_stack_is_a_second_writer() {
 }
 
 #[tokio::test]
-async fn service_that_returns_with_another_volume_names_its_earlier_one() {
-    for (words, expected) in [("new:/d", "LeftData old"), ("old:/d new:/e", "")] {
+async fn service_that_returns_with_other_settings_names_its_earlier_data() {
+    for (words, expected) in [
+        ("new:/d", "LeftData old"),
+        ("old:/d new:/e", ""),
+        ("old:/d global", "SplitVolume old"),
+        ("old:/d n2", "LeftData old"),
+    ] {
         let created = swarm().await.api.create_service(spec("removed", words)).await.unwrap();
         assert_eq!(summary(&created.risks), expected, "{words}");
     }
@@ -214,13 +222,15 @@ fn stack(services: &[(&str, &str)]) -> DeployStack {
 #[tokio::test]
 async fn deployment_has_the_risks_of_its_plan_and_none_if_repeated() {
     for (services, prune, expected) in [
-        (&[("s_db", "d:/d"), ("s_cron", "d:/d")][..], false, ""),
+        (&[("s_db", "d:/d"), ("s_cron", "d:/e")][..], false, ""),
+        (&[("s_db", "d:/d"), ("s_copy", "d:/d")], false, "SecondWriter d"),
         (&[("s_db", "d:/d start-first")], false, "SecondWriter d"),
         (&[("s_db", "e:/d")], false, "LeftData d"),
         (&[("s_renamed", "d:/d")], false, "SecondWriter d"),
         (&[("s_renamed", "d:/d")], true, ""),
         (&[("s_renamed", "e:/d")], true, "LeftData d"),
-        (&[("s_db", "d:/d n1"), ("s_cron", "d:/d n2")], false, "SplitVolume d"),
+        (&[("s_renamed", "e:/d"), ("s_dump", "d:/d ro")], true, "LeftData d"),
+        (&[("s_db", "d:/d n1"), ("s_cron", "d:/e n2")], false, "SplitVolume d"),
     ] {
         let fixture = swarm().await;
         fixture.api.deploy_stack(stack(&[("s_db", "d:/d")])).await.unwrap();

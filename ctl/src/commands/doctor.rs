@@ -231,7 +231,7 @@ mod tests {
             "n1: warning: disk: full\n    clean\\nup\nChecked 2 nodes: 1 problem\n"
         );
         assert_eq!(page(Scope::Nodes(1), &[], usize::MAX), "Checked 1 node: 0 problems\n");
-        assert!(page(Scope::NoSwarm, &[], usize::MAX).starts_with("This machine is in no swarm."));
+        assert!(page(Scope::NoSwarm, &[], usize::MAX).starts_with("This machine is in no swarm:"));
     }
 
     #[test]

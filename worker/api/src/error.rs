@@ -108,7 +108,9 @@ impl From<local::Error> for Error {
             | Cause::Invalid(_)
             | Cause::InvalidNetworks(_) => ErrorKind::Invalid,
             Cause::NameInUse { .. } => ErrorKind::Exists,
-            Cause::Conflict { .. } | Cause::Removing(_) => ErrorKind::Conflict,
+            Cause::Conflict { .. } | Cause::OwnedVolume { .. } | Cause::Removing(_) => {
+                ErrorKind::Conflict
+            }
             Cause::Start { exit_code, .. } => ErrorKind::NotStarted { exit_code },
             Cause::Stopping => ErrorKind::Unavailable,
             Cause::Runtime(_)

@@ -101,7 +101,11 @@ impl Volumes {
         self.store.adopt(name).await?;
         self.store.wait_for_release(name).await;
         let holder = self.store.remove(name).await?.holder();
-        Ok(holder.map(|holder| format!("the removed volume {name} belonged to {holder}")))
+        Ok(holder.map(|holder| {
+            format!(
+                "the removed volume {name} belonged to {holder}; any copies on other nodes stay"
+            )
+        }))
     }
 
     /// The names of the unused volumes that pruning selects: only anonymous ones, unless `all`.

@@ -45,7 +45,8 @@ impl VolumeTasks {
             self.0.lock().values().filter(|receiver| has_controller(receiver)).cloned().collect();
         for receiver in receivers {
             let other = Arc::clone(&receiver.borrow());
-            let is_same_slot = (other.service_id, other.slot) == (task.service_id, task.slot);
+            // Restored managers can create a service again without knowing that its old task runs.
+            let is_same_slot = other.service_name == task.service_name && other.slot == task.slot;
             // There is no wait for a predecessor that should still run, as in a start-first update.
             let should_stop = other.desired_state > TaskState::Running;
             if other.id != task.id && is_same_slot && should_stop {

@@ -11,13 +11,14 @@ use types::container_spec::{Mount, MountKind, SelinuxContext, Signal, clean_path
 use types::id::OsRandom;
 use types::image::ImageName;
 use types::local::{HostMode, IpcMode, LocalSpec, NetworkMode, PidMode, RestartCondition};
-use types::volume::{ANONYMOUS_LABEL, allows_many_writers};
+use types::volume::ANONYMOUS_LABEL;
 use types::{TaskId, TaskSpec, Text};
 use volume::NewVolume;
 
 use crate::container::{Goal, LocalContainer};
 use crate::entry::Entry;
 use crate::limits::check_limits;
+use crate::owned_volumes::written_volumes;
 use crate::run::retry_temporary;
 use crate::sharing::independent_options;
 use crate::step::crash_point;
@@ -86,19 +87,6 @@ impl LocalContainers {
             return Err(error);
         }
         Ok(Created { id: container_id(id), name, warnings })
-    }
-
-    /// The warning for a container that would be another writer on the volume of a service.
-    fn owner_warning(&self, mount: &Mount) -> Option<String> {
-        let name = &mount.source;
-        let volume = self.shared.executor.volumes().get(name).ok()?.volume;
-        let is_expected = allows_many_writers(&mount.volume.labels)
-            || volume.ownership().allows_many_writers(&volume.labels);
-        let holder = volume.holder().filter(|_| !is_expected)?;
-        Some(format!(
-            "volume {name} belongs to {holder}, and a second writer can corrupt its data: mount \
-             it read-only, or keep the service scaled to 0 while this container runs"
-        ))
     }
 
     /// Resolves the images of image mounts, so that the container keeps them when their tags move.
@@ -339,15 +327,6 @@ fn warnings(spec: &LocalSpec) -> Vec<String> {
         return vec!["Published ports are discarded when using host network mode".to_owned()];
     }
     vec![]
-}
-
-/// The mounts of named volumes to which a container can write.
-pub(crate) fn written_volumes(spec: &LocalSpec) -> impl Iterator<Item = &Mount> {
-    spec.task.container.mounts.iter().filter(|mount| {
-        mount.kind == MountKind::Volume
-            && !mount.read_only
-            && !mount.volume.labels.contains_key(ANONYMOUS_LABEL)
-    })
 }
 
 fn new_volume(mount: &Mount) -> NewVolume {

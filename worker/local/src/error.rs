@@ -34,6 +34,11 @@ pub enum Error {
         /// Completes the message with the state and the remedy, such as `is paused: unpause it`.
         problem: &'static str,
     },
+    #[error(
+        "volume {volume} belongs to {holder}: scale the service to 0, or remove this container of \
+         a Compose project"
+    )]
+    OwnedVolume { volume: String, holder: String },
     /// Another request removes the container.
     #[error("removal of container {0} is already in progress")]
     Removing(String),

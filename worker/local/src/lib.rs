@@ -26,6 +26,7 @@ mod limits;
 mod links;
 mod names;
 mod network;
+mod owned_volumes;
 mod query;
 mod remove;
 mod restart;

@@ -109,6 +109,7 @@ impl LocalContainers {
         entry.is_restarted_by_user.store(false, Ordering::Relaxed);
         let container = entry.get();
         let launching = async {
+            self.check_project_volumes(&container.spec)?;
             let options = self.options(&container).await?;
             let networks = container.networks()?.keeping_ports(keeps_ports);
             let executor = &self.shared.executor;

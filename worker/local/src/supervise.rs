@@ -29,8 +29,8 @@ use runtime::control::Phase;
 use types::{Event, Timestamp};
 
 use crate::container::{Activity, Exit, Goal, LocalContainer, State};
-use crate::create::written_volumes;
 use crate::entry::Entry;
+use crate::owned_volumes::written_volumes;
 use crate::sharing::independent_options;
 use crate::{Error, LocalContainers, RemoveOptions, StopOptions, restart};
 

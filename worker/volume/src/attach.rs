@@ -281,6 +281,10 @@ impl VolumeStore {
     pub fn unmount(&self, task: TaskId) {
         let mut state = self.shared.lock();
         if let Some(user) = state.users.get_mut(&task) {
+            if user.activity != Activity::Idle && !user.is_local && !user.volumes.is_empty() {
+                // If its service was removed, the ownership of its volumes can end now.
+                self.shared.notify();
+            }
             user.activity = Activity::Idle;
         }
         let state = &mut *state; // Unlike the guard, a reference lets two fields be borrowed.

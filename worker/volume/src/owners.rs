@@ -18,6 +18,7 @@ use types::volume_owner::{OwnerList, Ownership, VolumeOwner};
 
 use crate::VolumeStore;
 use crate::owner_record::{OwnerRecord, Revision};
+use crate::store::Activity;
 use crate::volume::Volume;
 
 impl VolumeStore {
@@ -25,8 +26,18 @@ impl VolumeStore {
     pub fn set_owners(&self, list: &OwnerList) {
         let revision = Revision { recovered_at: list.recovered_at, version: list.version };
         for (name, owners) in &list.volumes {
-            self.change_owners(name, |record| record.after_listing(owners, revision));
+            // The task of a removed service still writes while it stops.
+            if !owners.is_empty() || !self.may_have_running_task(name) {
+                self.change_owners(name, |record| record.after_listing(owners, revision));
+            }
         }
+    }
+
+    /// Whether a volume has owners, and a task that is not known to have ended.
+    fn may_have_running_task(&self, name: &str) -> bool {
+        let state = self.shared.lock();
+        state.volumes.get(name).is_some_and(Volume::is_kept)
+            && state.users_of(name).any(|user| !user.is_local && user.activity != Activity::Idle)
     }
 
     /// Adds the service of a task that mounts a volume. The leader's list may come later, or never

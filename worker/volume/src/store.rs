@@ -333,7 +333,10 @@ impl VolumeStore {
 
     /// The latest volumes that were removed on request, which the managers must not consider lost.
     pub fn removed(&self) -> Vec<String> {
-        self.shared.lock().removed.iter().cloned().collect()
+        let state = &mut *self.shared.lock();
+        // An earlier removal does not explain the absence of a new volume with the same name.
+        state.removed.retain(|name| !state.volumes.contains_key(name));
+        state.removed.iter().cloned().collect()
     }
 
     /// Size of a volume's files in bytes; `None` if they are not in the directory of this store.

@@ -102,6 +102,14 @@ impl Volume {
         self.ownership().keeps(&self.labels)
     }
 
+    /// Whether a slot of a service may use this copy, or wait for it.
+    pub fn may_have_slots(&self) -> bool {
+        match self.ownership() {
+            Ownership::Unknown => true,
+            Ownership::Known(owners) => owners.iter().any(|owner| !owner.slots.is_empty()),
+        }
+    }
+
     /// Names its owners, such as `service shop_db`.
     pub fn holder(&self) -> Option<String> {
         self.ownership().holder(&self.labels)

@@ -1,8 +1,8 @@
 //! The owners of volumes: what a prune keeps, also after a restart without managers.
 
-use swarm_volume::IfNotEmpty;
-use types::Timestamp;
+use swarm_volume::{HasRun, IfNotEmpty};
 use types::volume_owner::{OwnerList, VolumeOwner};
+use types::{TaskId, Timestamp};
 
 use crate::store::{named, new_store, open};
 
@@ -79,4 +79,39 @@ async fn prune_keeps_volumes_that_a_service_may_own() {
         assert_eq!(removed.is_empty(), is_kept, "{name}");
         assert_eq!(restarted.remove("db").await.is_ok(), is_kept, "{name}: removal by name");
     }
+}
+
+#[tokio::test]
+async fn ended_task_only_holds_the_copy_that_its_slot_uses() {
+    for (slots, has_ended, is_removed) in
+        [(vec![1], true, false), (vec![], false, false), (vec![], true, true)]
+    {
+        let (_dir, store) = new_store();
+        store.create(named("db")).await.unwrap();
+        let slots = slots.into_iter().collect();
+        store.add_owner("db", &VolumeOwner { slots, ..VolumeOwner::default() });
+        let task = TaskId::from_number(1);
+        store.restore(task, "db.1".into(), vec!["db".into()], HasRun::Possibly);
+        if has_ended {
+            store.unmount(task);
+        }
+        assert_eq!(store.remove("db").await.is_ok(), is_removed);
+    }
+}
+
+#[tokio::test]
+async fn removed_service_owns_its_volume_until_its_task_has_ended() {
+    let (_dir, store) = new_store();
+    store.create(named("db")).await.unwrap();
+    store.add_owner("db", &VolumeOwner::default());
+    let task = TaskId::from_number(1);
+    store.restore(task, "db.1".into(), vec!["db".into()], HasRun::Possibly);
+    let list = OwnerList { volumes: [("db".to_owned(), vec![])].into(), ..OwnerList::default() };
+    store.set_owners(&list);
+    assert!(store.get("db").unwrap().volume.is_kept());
+    let changes = store.watch();
+    store.unmount(task);
+    assert!(changes.has_changed().unwrap(), "the worker then applies the list again");
+    store.set_owners(&list);
+    assert!(!store.get("db").unwrap().volume.is_kept());
 }

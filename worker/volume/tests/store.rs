@@ -363,6 +363,8 @@ async fn volume_that_a_plugin_already_has_is_used() {
 
     store.remove("other").await.unwrap();
     assert_eq!(store.removed(), ["other"]);
+    store.create(named("other")).await.unwrap();
+    assert!(store.removed().is_empty());
 }
 
 #[tokio::test]

@@ -1,7 +1,8 @@
 //! Volumes of an application on this node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use compose::{PROJECT_LABEL, Project};
 use ctl_client::connection::connect::Connection;
@@ -16,6 +17,11 @@ use types::volume::ANONYMOUS_LABEL;
 
 use super::application::is_of_project;
 use crate::container::new::Image;
+use crate::volume::all_nodes::of_managers;
+use crate::volume::reason_to_keep;
+
+/// Time limit for asking the managers about the volumes of other nodes.
+const MANAGERS_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn list(connection: &Connection) -> Result<Vec<Volume>, Error> {
     Ok(connection.volumes()?.list(ListVolumesRequest::default()).await?.volumes)
@@ -45,20 +51,38 @@ pub(super) async fn check_owners(
     mounted: &BTreeSet<String>,
 ) -> Result<(), Error> {
     let declared = project.map(Project::local_volumes).unwrap_or_default();
-    let mut errors = vec![];
-    for volume in list(connection).await? {
-        let name = &volume.name;
-        if mounted.contains(name)
+    let is_checked = |name: &String| {
+        mounted.contains(name)
             && !declared.iter().any(|(other, is_external)| other == name && *is_external)
-            && let Some(holder) = volume.ownership().holder(&volume.labels)
-        {
-            errors.push(Error::Failed(format!(
-                "volume {name} belongs to {holder}: use `swarmctl stack deploy` to update a stack, \
-                 --project-name for separate data, or `external: true` to mount it on purpose"
-            )));
-        }
+    };
+    let existing = list(connection).await?;
+    let mut holders = BTreeMap::new();
+    let is_new = |name: &String| existing.iter().all(|volume| volume.name != *name);
+    if declared.iter().any(|(name, _)| is_checked(name) && is_new(name)) {
+        holders = holders_in_swarm(connection).await;
     }
-    Error::join(errors)
+    for volume in existing {
+        let holder = volume.ownership().holder(&volume.labels);
+        holders.extend(holder.map(|holder| (volume.name, holder)));
+    }
+    let errors = holders.iter().filter(|(name, _)| is_checked(name)).map(|(name, holder)| {
+        Error::Failed(format!(
+            "volume {name} belongs to {holder}: use `swarmctl stack deploy` to update a stack, \
+             --project-name for separate data, or `external: true` to mount it on purpose"
+        ))
+    });
+    Error::join(errors.collect::<Vec<_>>())
+}
+
+/// An owner of each volume in the swarm. A project also runs on a worker, without a swarm and
+/// without a leader. The result is then empty, which at worst causes an empty copy on this node.
+async fn holders_in_swarm(connection: &Connection) -> BTreeMap<String, String> {
+    let answer = tokio::time::timeout(MANAGERS_TIMEOUT, of_managers(connection)).await;
+    let Ok(Ok(Some(known))) = answer else { return BTreeMap::new() };
+    let owned = known.volumes.into_iter().filter_map(|view| {
+        Some((view.name, format!("service {}", view.owners.first()?.service_name)))
+    });
+    owned.collect()
 }
 
 /// Gives a new container the anonymous volumes of the container that it replaces, at each path
@@ -137,7 +161,8 @@ pub(super) async fn remove(
         let is_own = is_of_project(project_name, volume.labels.get(PROJECT_LABEL));
         let should_remove = match used.iter().find(|(name, _)| *name == volume.name) {
             Some((_, is_external)) if !is_external && !is_own => {
-                let reason = "the project has not created it";
+                let reason = reason_to_keep(&volume)
+                    .unwrap_or_else(|| "the project has not created it".to_owned());
                 output::note(format_args!("Volume {} remains: {reason}", volume.name));
                 false
             }
@@ -150,7 +175,7 @@ pub(super) async fn remove(
         if !should_remove {
             continue;
         }
-        if let Some(reason) = crate::volume::reason_to_keep(&volume) {
+        if let Some(reason) = reason_to_keep(&volume) {
             output::note(format_args!("Volume {} remains: {reason}", volume.name));
             continue;
         }

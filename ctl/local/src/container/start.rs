@@ -1,10 +1,12 @@
 //! `swarmctl container start`
 
 use clap::Args;
-use ctl_client::connection::connect::Host;
+use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::connection::session::{DetachKeys, SessionOptions};
 use ctl_client::error::Error;
+use ctl_client::output;
 use ctl_client::output::object::described;
+use proto::daemon::InspectVolumeRequest;
 use proto::local::StartRequest;
 use proto::local::local_containers_client::LocalContainersClient;
 use types::local::RestartCondition;
@@ -35,6 +37,10 @@ pub struct Start {
 impl Start {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
+        for key in &self.containers {
+            // The start itself reports a missing container or volume.
+            drop(Box::pin(warn_of_owners(&connection, key)).await);
+        }
         if !self.attach && !self.interactive {
             let start =
                 async |client: LocalContainersClient, key| client.start(StartRequest { key }).await;
@@ -64,4 +70,24 @@ impl Start {
         let hidden_streams = vec![];
         foreground::run(&connection, key, options, hidden_streams, awaited_state).await?.into_exit()
     }
+}
+
+/// Names the volumes of services to which a container writes. Its creation has not warned of a
+/// service that is younger than the container.
+async fn warn_of_owners(connection: &Connection, key: &str) -> Result<(), Error> {
+    let mounts = described(&connection.container(key)?).await?.mounts;
+    for mount in mounts.into_iter().filter(|mount| mount.kind == "volume" && mount.is_writable) {
+        let request = InspectVolumeRequest { name: mount.name };
+        let Some(volume) = connection.volumes()?.inspect(request).await?.volume else { continue };
+        let ownership = volume.ownership();
+        if !ownership.allows_many_writers(&volume.labels)
+            && let Some(holder) = ownership.holder(&volume.labels)
+        {
+            output::note(format_args!(
+                "warning: volume {} belongs to {holder}, and a second writer can corrupt its data",
+                volume.name
+            ));
+        }
+    }
+    Ok(())
 }

@@ -57,8 +57,6 @@ pub(super) async fn print(
     let views = known.iter().flat_map(|known| &known.volumes);
     let unlisted: RefCell<BTreeMap<_, _>> =
         RefCell::new(views.map(|view| ((view.node, view.name.clone()), view)).collect());
-    // Nodes do not report volumes without a name to the managers.
-    let unreported = if known.is_some() { ["-", "present", "never"] } else { ["unknown"; 3] };
     let with_sizes = is_for_people(format) || !is_default_table(format);
     let read = async |node: &Node, connection: &Connection| -> Result<Vec<Row>, Error> {
         let response = connection.volumes()?.list(ListVolumesRequest { with_sizes }).await?;
@@ -66,7 +64,8 @@ pub(super) async fn print(
             select_sorted(response.volumes, filters).into_iter().map(|volume| {
                 match unlisted.borrow_mut().remove(&(Some(node.id), volume.name.clone())) {
                     Some(view) => full_row(&volume, cells(view, Some(node))),
-                    None => full_row(&volume, unreported.map(str::to_owned)),
+                    None if known.is_some() => full_row(&volume, unreported_cells(&volume)),
+                    None => full_row(&volume, ["unknown"; 3].map(str::to_owned)),
                 }
             });
         Ok(rows.collect())
@@ -75,7 +74,10 @@ pub(super) async fn print(
         node::read_nodes(&connection, &nodes, Sizes::computed_if(with_sizes), read).await;
 
     // The managers know no drivers or labels, so other filters cannot select their volumes.
-    if shows_states(format) && flags.filters.iter().all(|filter| filter.key == "name") {
+    let adds_unlisted = known.is_some()
+        && shows_states(format)
+        && flags.filters.iter().all(|filter| filter.key == "name");
+    if adds_unlisted {
         let nodes: BTreeMap<_, _> = nodes.iter().map(|node| (Some(node.id), node)).collect();
         for view in unlisted.into_inner().into_values() {
             let volume =
@@ -97,6 +99,11 @@ pub(super) async fn print(
         [NODE_COLUMN].into_iter().chain(COLUMNS).chain(MANAGER_COLUMNS).collect()
     };
     flags.print(&columns, rows)?;
+    if adds_unlisted && !errors.is_empty() {
+        ctl_client::output::note(
+            "The rows of nodes that have not answered come from the managers.",
+        );
+    }
     Error::join(errors)
 }
 
@@ -121,6 +128,11 @@ fn cells(view: &VolumeView, node: Option<&Node>) -> [String; 3] {
         view.saved_at
             .map_or_else(|| "never".to_owned(), |time| syntax::human::ago(Timestamp::now(), time)),
     ]
+}
+
+/// Nodes do not report the volumes without a name, each of which belongs to its task.
+fn unreported_cells(volume: &Volume) -> [String; 3] {
+    [volume.tasks.first().map_or("-", String::as_str), "present", "never"].map(str::to_owned)
 }
 
 fn full_row(volume: &Volume, cells: [String; 3]) -> Row {

@@ -37,11 +37,14 @@ impl Prune {
         } else {
             "This will remove all local volumes without a name that no container or service uses."
         };
+        let connection = host.connect().await?;
+        let names = prunable_names(&connection, all, &filters).await?;
+        if all && !self.flags.force && !names.is_empty() {
+            output::note(format_args!("Unused volumes: {}", names.join(", ")));
+        }
         if !self.flags.confirm(warning)? {
             return Ok(());
         }
-        let connection = host.connect().await?;
-        let names = prunable_names(&connection, all, &filters).await?;
         let request = PruneVolumesRequest { names };
         let pruned = connection.volumes()?.prune(request).await?;
         for name in pruned.removed {

@@ -4,7 +4,7 @@ use clap::Args;
 use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
 use ctl_client::output;
-use proto::daemon::LeaveRequest;
+use proto::daemon::{LeaveRequest, ListVolumesRequest};
 
 /// Leave the swarm
 #[derive(Args, Debug)]
@@ -20,6 +20,8 @@ pub(crate) struct Leave {
 impl Leave {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
+        // The node forgets the owners when it leaves.
+        let volumes = connection.volumes()?.list(ListVolumesRequest::default()).await?.volumes;
         let left = connection.daemon()?.leave(LeaveRequest { force: self.force }).await?;
         output::line("Node left the swarm.")?;
         if !left.disconnected_containers.is_empty() {
@@ -27,6 +29,14 @@ impl Leave {
                 "disconnected from its networks: {}",
                 left.disconnected_containers.join(", ")
             ));
+        }
+        for volume in volumes.iter().filter(|volume| !volume.is_shared) {
+            if let Some(holder) = volume.ownership().holder(&volume.labels) {
+                output::note(format_args!(
+                    "warning: volume {} has the data of {holder}, and a prune no longer keeps it",
+                    volume.name
+                ));
+            }
         }
         Ok(())
     }

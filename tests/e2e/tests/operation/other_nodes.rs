@@ -123,4 +123,6 @@ pub(super) fn check_lost_node(lab: &mut Lab) {
         states.contains("n2:twin:-:present") && states.contains("n4:data:lost:unreachable"),
         "{states}"
     );
+    let removed = manager.finish("node rm --force n4", "");
+    assert!(removed.errors.contains("the data of volume data"), "{removed:#?}");
 }

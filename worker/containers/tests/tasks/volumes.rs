@@ -175,6 +175,7 @@ async fn task_waits_until_its_predecessor_has_stopped() {
     let stopped = Task { desired_state: TaskState::Shutdown, ..old.clone() };
     old_controller.update(Arc::new(stopped)).await.unwrap();
     let mut new = application(2, "true", db_mounts());
+    new.service_id = types::ServiceId::from_number(99); // The service was created again.
     let new_controller = machine.controller(&new);
     advance_to(&*new_controller, &mut new, TaskState::Starting).await;
     let waiting = with_timeout(new_controller.start()).await.unwrap_err();

@@ -14,11 +14,21 @@ const RELEASE_WAIT_MAX: Duration = Duration::from_secs(5);
 const RELEASE_POLL: Duration = Duration::from_millis(20);
 
 impl State {
-    /// Whether a volume has users, but only tasks that are not known to run.
+    /// Fails if a container needs a volume. The ended tasks of a slot that has moved to another
+    /// node do not, although their containers stay as its history.
+    fn check_removable(&self, volume: &Volume) -> Result<(), Error> {
+        let is_left = volume.task.is_none()
+            && !volume.may_have_slots()
+            && self
+                .users_of(&volume.name)
+                .all(|user| !user.is_local && user.activity == Activity::Idle);
+        if is_left { Ok(()) } else { self.check_unused(volume) }
+    }
+
+    /// Whether only tasks that are not known to run prevent the removal of a volume.
     fn has_only_ended_tasks(&self, name: &str) -> bool {
-        let mut users = self.users_of(name).peekable();
-        users.peek().is_some()
-            && users.all(|user| !user.is_local && user.activity != Activity::Active)
+        self.volumes.get(name).is_some_and(|volume| self.check_removable(volume).is_err())
+            && self.users_of(name).all(|user| !user.is_local && user.activity != Activity::Active)
     }
 }
 
@@ -89,7 +99,7 @@ impl VolumeStore {
         let (volume, removal) = {
             let mut state = self.shared.lock();
             let volume = state.find(name)?.clone();
-            state.check_unused(&volume)?;
+            state.check_removable(&volume)?;
             state.check_not_moving(&volume)?;
             if is_kept(&volume) {
                 return Err(Error::Kept(volume.name));

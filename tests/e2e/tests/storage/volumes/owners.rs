@@ -41,6 +41,8 @@ fn check_other_writers(worker: &Node, file: &str) {
     for command in ["up -d", "run db", "start", "restart"] {
         worker.refuses(&format!("compose -f {file} {command}"), OWNED);
     }
+    let start = worker.refuses("start s-db-1", "scale the service to 0").text();
+    assert!(start.contains(&format!("warning: {OWNED}")), "{start}");
     let refused = as_compose(worker, "POST /containers/s-db-1/start", "");
     assert!(refused.contains("409 Conflict") && refused.contains(OWNED), "{refused}");
     for (project, status) in [("s", "409 Conflict"), ("tools", "201 Created")] {
@@ -103,6 +105,7 @@ fn volume_of_a_service_is_only_taken_by_name() {
     manager.run(&format!("stack deploy -c {file} s"));
     wait_until("the task", || Ok(log()? == "start\nstop\nstart\n"));
     check_other_writers(worker, &file);
+    manager.refuses(&format!("compose -f {file} up -d"), OWNED);
     manager.run("service scale s_db=0");
     assert_eq!(log().unwrap(), "start\nstop\nstart\nstop\n");
     wait_until("the release", || Ok(!worker.try_run("volume inspect s_data")?.contains("s_db.1")));
@@ -124,4 +127,10 @@ fn volume_of_a_service_is_only_taken_by_name() {
     wait_until("the owners", || Ok(dangling()?.is_empty()));
     manager.run("service rm s_db");
     wait_until("the end of the ownership", || Ok(dangling()?.lines().count() == 2));
+
+    manager.run("service create -d --name late --replicas 0 -v renamed:/d busybox:1");
+    wait_until("the new owner", || Ok(dangling()?.trim() == "s_data"));
+    let left = worker.finish("leave", "").text();
+    assert!(left.contains("volume renamed has the data of service late"), "{left}");
+    assert_eq!(dangling().unwrap().lines().count(), 2);
 }

@@ -9,10 +9,13 @@ use types::container_spec::{Mount, MountKind};
 use types::risk::Risk;
 use types::risk::RiskKind::{SecondWriter, SplitVolume, UnkeptData};
 use types::schedule::Overlap;
+use types::stack::STACK_LABEL;
 use types::update::UpdateOrder::StartFirst;
 use types::volume::{WRITERS_LABEL, can_name};
 
-use super::survey::{Survey, admits, describe, has_one_writer, holds_data, mount_above, mounts};
+use super::survey::{
+    Survey, admits, describe, has_one_writer, holds_data, is_tmpfs_volume, mount_above, mounts,
+};
 use super::{abbreviated, risk, task_count};
 
 pub(super) struct Hazard {
@@ -38,6 +41,7 @@ pub(super) fn of(survey: &Survey<'_>, service: &Service) -> Vec<Hazard> {
     let paths = survey.unkept_paths(service);
     let mut found: Vec<_> = paths.iter().map(|path| unkept_volume(service, path)).collect();
     for mount in mounts(service) {
+        found.extend(other_options(survey, service, mount));
         if mount.kind == MountKind::Bind && holds_data(mount) {
             found.extend(untied_bind_mount(survey, service, mount));
             found.extend(overlap(service, mount));
@@ -200,6 +204,42 @@ fn local_container(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Opt
     let writers = format!("service {} and a local container on node {hostname}", service.spec.name);
     let remedy = format!("remove the container, which `swarmctl ps --all --node {hostname}` lists");
     Some(second_writer(Cause::LocalContainer, service, mount, &writers, &remedy))
+}
+
+/// An existing volume keeps its driver options, whatever a mount declares.
+fn other_options(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Option<Hazard> {
+    // An external volume lacks the label, and is meant to have options that its mount omits.
+    let is_plain = holds_data(mount)
+        && mount.volume.labels.contains_key(STACK_LABEL)
+        && mount.volume.driver_config.is_directory();
+    let (declared, actual, remedy) = if is_plain {
+        (
+            "a plain directory",
+            "the options of a tmpfs or of shared storage",
+            "a tmpfs loses its files with each task, so save them and use a new volume name; \
+             declare shared storage as external",
+        )
+    } else if is_tmpfs_volume(mount) {
+        (
+            "a tmpfs",
+            "lasting data, which the next task may not have",
+            "remove the driver options, or give the tmpfs another name",
+        )
+    } else {
+        return None;
+    };
+    // Nodes report a tmpfs as shared.
+    let mut reports = survey.reports_of(service, mount).iter();
+    let (node, _) =
+        reports.find(|(node, volume)| volume.is_shared == is_plain && admits(service, node))?;
+    let problem = format!(
+        "service {} declares {} as {declared}, but on node {} it has {actual}",
+        service.spec.name,
+        describe(mount),
+        node.hostname()
+    );
+    let risk = risk(UnkeptData, service, &mount.source, problem, remedy);
+    Some(Hazard { cause: Cause::Unkept, risk, lasts: true })
 }
 
 fn unkept_volume(service: &Service, path: &str) -> Hazard {

@@ -7,7 +7,9 @@ use types::risk::RiskKind::{LeftData, SplitVolume, UnkeptData};
 use types::volume::can_name;
 use types::volume_view::VolumeState;
 
-use super::survey::{Survey, admits, describe, holds_data, mounts, source_of, target_of};
+use super::survey::{
+    Survey, admits, describe, holds_data, is_tmpfs_volume, mounts, source_of, target_of,
+};
 use super::{abbreviated, risk, task_count};
 
 /// The risks of a service that is created again, as after `swarmctl stack rm`.
@@ -79,14 +81,16 @@ fn excluded_volume(
     })
 }
 
-/// The service mounts a volume that does not exist, instead of its earlier one.
+/// The service mounts a volume that is new or a tmpfs, instead of its earlier one.
 fn left_volumes(after: &Survey<'_>, new: &Service) -> Vec<Risk> {
     let is_empty = |mount: &&Mount| {
-        after.is_local_volume(new, mount) && after.reports_of(new, mount).is_empty()
+        is_tmpfs_volume(mount)
+            || (after.is_local_volume(new, mount) && after.reports_of(new, mount).is_empty())
     };
     let Some(empty) = mounts(new).iter().find(is_empty) else { return vec![] };
     let earlier = after.last_used_by(new).iter();
     let left = earlier
+        .filter(|(_, volume)| !mounts(new).iter().any(|mount| mount.source == volume.name))
         .filter(|(node, volume)| after.volumes.services_of(&volume.name, node.id).is_empty());
     let risks = left.map(|(node, volume)| {
         let problem = format!(

@@ -299,10 +299,14 @@ fn is_named_volume(mount: &Mount) -> bool {
     mount.kind == MountKind::Volume && !mount.source.is_empty() && !volumes::has_task_in_name(mount)
 }
 
+pub(super) fn is_tmpfs_volume(mount: &Mount) -> bool {
+    let file_system = mount.volume.driver_config.options.get("type");
+    is_named_volume(mount) && file_system.is_some_and(|name| name == "tmpfs")
+}
+
 fn outlives_task(mount: &Mount) -> bool {
     if mount.kind != MountKind::Bind {
-        let file_system = mount.volume.driver_config.options.get("type");
-        return is_named_volume(mount) && file_system.is_none_or(|name| name != "tmpfs");
+        return is_named_volume(mount) && !is_tmpfs_volume(mount);
     }
     let path = Path::new(&mount.source);
     path.parent().is_some()

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use types::container_spec::{Mount, MountKind};
 use types::node::{NodeImage, NodeVolume};
+use types::stack::STACK_LABEL;
 use types::update::UpdateOrder::StartFirst;
 use types::volume::WRITERS_LABEL;
 use types::{Node, ServiceSpec, StackSpec, TaskState};
@@ -30,6 +31,11 @@ fn spec(name: &str, words: &str) -> ServiceSpec {
             "n1" | "n2" => task.placement.constraints.push(format!("node.hostname=={word}").into()),
             "ro" => mount.unwrap().read_only = true,
             "tmpfs" => mount.unwrap().kind = MountKind::Tmpfs,
+            "own" => _ = mount.unwrap().volume.labels.insert(STACK_LABEL.into(), "s".into()),
+            "memory" => {
+                let options = ["type", "device"].map(|key| (key.to_owned(), "tmpfs".to_owned()));
+                mount.unwrap().volume.driver_config.options.extend(options);
+            }
             "subpath" => mount.unwrap().volume.subpath = name.to_owned(),
             "many" | "several" => {
                 _ = mount.unwrap().volume.labels.insert(WRITERS_LABEL.into(), word.into())
@@ -107,6 +113,9 @@ async fn new_service_has_the_risks_of_its_plan_and_some_last() {
         ("d:/d many start-first", "", false),
         ("d:/d ro start-first 2", "", false),
         ("nfs:/d start-first 2", "", false),
+        ("d:/d own old:/e own", "", false),
+        ("d:/d own memory nfs:/e own memory", "", false),
+        ("nfs:/d own", "UnkeptData nfs", true),
         ("d:/d 2", "SecondWriter d", true),
         ("d:/d many 2", "SplitVolume d", false),
         ("d:/d many 2 n1", "", false),
@@ -159,6 +168,7 @@ async fn update_only_has_the_risks_that_it_adds_or_sets_off() {
         ("d:/d 0", "e:/d", ""),
         ("old:/d 0", "e:/d", "LeftData old"),
         ("d:/d", "d:/d n2", "LeftData d"),
+        ("d:/d", "d:/d memory", "LeftData d"),
         ("d:/d", "d:/e", "LeftData d"),
         ("d:/d", "d:/d subpath", "LeftData d"),
         ("nfs:/d", "", "LeftData nfs"),
@@ -204,6 +214,8 @@ async fn service_outside_of_a_stack_is_a_second_writer() {
 async fn service_that_returns_with_other_settings_names_its_earlier_data() {
     for (words, expected) in [
         ("new:/d", "LeftData old"),
+        ("new:/d memory", "LeftData old"),
+        ("old:/d memory", "UnkeptData old"),
         ("old:/d new:/e", ""),
         ("old:/d global", "SplitVolume old"),
         ("old:/d n2", "LeftData old"),

@@ -88,7 +88,12 @@ fn left_volumes(after: &Survey<'_>, new: &Service) -> Vec<Risk> {
             || (after.is_local_volume(new, mount) && after.reports_of(new, mount).is_empty())
     };
     let Some(empty) = mounts(new).iter().find(is_empty) else { return vec![] };
-    let earlier = after.last_used_by(new).iter();
+    let renamed = mounts(new)
+        .iter()
+        .filter(is_empty)
+        .filter(|mount| holds_data(mount))
+        .filter_map(|mount| after.namesakes(new, mount));
+    let earlier = after.last_used_by(new).iter().chain(renamed.flatten());
     let left = earlier
         .filter(|(_, volume)| !mounts(new).iter().any(|mount| mount.source == volume.name))
         .filter(|(node, volume)| after.volumes.services_of(&volume.name, node.id).is_empty());

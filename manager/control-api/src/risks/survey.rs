@@ -44,9 +44,13 @@ pub(super) struct Survey<'s> {
     reports: OnceCell<HashMap<&'s str, Vec<(&'s Node, &'s NodeVolume)>>>,
     /// The volumes that each service has used last, by its name.
     last_used: OnceCell<HashMap<&'s str, Vec<(&'s Node, &'s NodeVolume)>>>,
+    /// The volumes of stacks, by their last service and their name, both without the stack's name.
+    by_suffixes: OnceCell<HashMap<[String; 2], Vec<Report<'s>>>>,
     /// The paths that the images on the nodes declare, by digest, ID and name.
     image_volumes: OnceCell<HashMap<&'s str, &'s [String]>>,
 }
+
+type Report<'s> = (&'s Node, &'s NodeVolume);
 
 /// Services that were written to work together.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,6 +80,7 @@ impl<'s> Survey<'s> {
             users: OnceCell::new(),
             reports: OnceCell::new(),
             last_used: OnceCell::new(),
+            by_suffixes: OnceCell::new(),
             image_volumes: OnceCell::new(),
         }
     }
@@ -159,6 +164,25 @@ impl<'s> Survey<'s> {
             by_service
         });
         last_used.get(service.spec.name.as_str()).map_or(&[], Vec::as_slice)
+    }
+
+    /// The volumes that a mount has had under any name of its stack, such as `old_data` of service
+    /// `old_db` for `new_data` of `new_db`. A deployer learns of none.
+    pub(super) fn namesakes(&self, service: &Service, mount: &Mount) -> Option<&[Report<'s>]> {
+        let stack = service.spec.labels.get(STACK_LABEL).filter(|_| self.deployer.is_none())?;
+        let key = suffixes(stack, &service.spec.name, &source_of(service, mount))?;
+        let index = self.by_suffixes.get_or_init(|| {
+            let mut index: HashMap<_, Vec<_>> = HashMap::new();
+            for node in self.state.nodes() {
+                for volume in node.description.iter().flat_map(|description| &description.volumes) {
+                    for key in possible_suffixes(volume) {
+                        index.entry(key).or_default().push((&**node, volume));
+                    }
+                }
+            }
+            index
+        });
+        index.get(&key).map(Vec::as_slice)
     }
 
     /// The mounts with which other services use the same volume or path.
@@ -266,6 +290,21 @@ impl<'s> Survey<'s> {
             .or_else(|| self.image_volumes.get_or_init(on_nodes).get(key.as_str()).copied())
             .unwrap_or(&[])
     }
+}
+
+/// The names of a service and a volume without that of their stack.
+fn suffixes(stack: &str, service: &str, volume: &str) -> Option<[String; 2]> {
+    Some([service.strip_prefix(stack)?.to_owned(), volume.strip_prefix(stack)?.to_owned()])
+}
+
+/// The [`suffixes`] of a volume and its last services. Any underscore can end the stack's name.
+fn possible_suffixes(volume: &NodeVolume) -> BTreeSet<[String; 2]> {
+    let name = &volume.name;
+    let stacks = name.match_indices('_').filter_map(|(end, _)| name.get(..end));
+    let found = stacks.flat_map(|stack| {
+        volume.slots.iter().filter_map(move |slot| suffixes(stack, &slot.service, name))
+    });
+    found.collect()
 }
 
 pub(super) fn mounts(service: &Service) -> &[Mount] {

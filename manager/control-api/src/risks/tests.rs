@@ -57,7 +57,7 @@ fn spec(name: &str, words: &str) -> ServiceSpec {
     spec
 }
 
-/// Two nodes. The first has an image with `VOLUME /pg/data`, and three volumes.
+/// Two nodes. The first has an image with `VOLUME /pg/data`, and four volumes.
 async fn swarm() -> Fixture {
     let fixture = Fixture::manager_with_workers(1).await;
     let mut node = Node::clone(fixture.store.state().node(node_id("n1")).unwrap());
@@ -74,6 +74,11 @@ async fn swarm() -> Fixture {
         NodeVolume {
             name: "old".into(),
             slots: vec![types::node::SlotName { service: "removed".into(), slot: 1 }],
+            ..NodeVolume::default()
+        },
+        NodeVolume {
+            name: "my_shop_data".into(),
+            slots: vec![types::node::SlotName { service: "my_shop_db".into(), slot: 1 }],
             ..NodeVolume::default()
         },
     ];
@@ -252,6 +257,23 @@ async fn deployment_has_the_risks_of_its_plan_and_none_if_repeated() {
             let plan = fixture.api.deploy_stack(request).await.unwrap();
             assert_eq!(summary(&plan.risks), expected, "{services:?} {prune} {dry_run}");
         }
+    }
+}
+
+#[tokio::test]
+async fn renamed_stack_names_its_earlier_data() {
+    for (name, words, is_owned, expected) in [
+        ("s_db", "s_data:/d", false, "LeftData my_shop_data"),
+        ("s_db", "s_data:/d", true, ""),
+        ("s_db", "s_logs:/d", false, ""),
+        ("s_web", "s_data:/d", false, ""),
+    ] {
+        let api = swarm().await.api;
+        if is_owned {
+            api.create_service(spec("my_shop_db", "my_shop_data:/d")).await.unwrap();
+        }
+        let plan = api.deploy_stack(stack(&[(name, words)])).await.unwrap();
+        assert_eq!(summary(&plan.risks), expected, "{name} {words} {is_owned}");
     }
 }
 

@@ -119,7 +119,7 @@ pub(super) fn of_update(before: &Survey<'_>, old: &Service, new: &Service) -> Ve
                 left_node(before, old, new, mount)
                     .or_else(|| left_replicas(before, old, new, mount))
             } else {
-                left_mount(before, old, mount)
+                left_mount(before, old, new, mount)
             },
         );
     }
@@ -150,11 +150,18 @@ fn identity(service: &Service, mount: &Mount) -> (String, String, String, Option
     (source_of(service, mount), target_of(mount), subpath, device)
 }
 
-fn left_mount(before: &Survey<'_>, old: &Service, mount: &Mount) -> Option<Risk> {
+fn left_mount(before: &Survey<'_>, old: &Service, new: &Service, mount: &Mount) -> Option<Risk> {
     let data = describe_data(before, old, mount)?;
     let problem =
         format!("service {} no longer has the data of {data} at {}", old.spec.name, mount.target);
-    let remedy = "if it needs the data, return to the previous mount before you prune volumes";
+    let has_other_target = mounts(new)
+        .iter()
+        .any(|other| other.source == mount.source && target_of(other) != target_of(mount));
+    let remedy = if has_other_target {
+        "check that the program keeps its data at the mount's new path"
+    } else {
+        "if it needs the data, return to the previous mount before you prune volumes"
+    };
     Some(risk(LeftData, old, &mount.source, problem, remedy))
 }
 
@@ -214,8 +221,8 @@ fn deleted_files(before: &Survey<'_>, old: &Service) -> Vec<Risk> {
             old.spec.name
         );
         let remedy = format!(
-            "save them beforehand with `swarmctl cp`, and mount a named volume at exactly {path}, \
-             or a tmpfs if they may be lost"
+            "`swarmctl cp` can only save them while the old task exists; for future files, mount a \
+             named volume at exactly {path}, or a tmpfs if they may be lost"
         );
         risk(UnkeptData, old, &path, problem, &remedy)
     });

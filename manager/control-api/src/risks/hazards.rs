@@ -15,6 +15,7 @@ use types::volume::{WRITERS_LABEL, can_name};
 
 use super::survey::{
     Survey, admits, describe, has_one_writer, holds_data, is_tmpfs_volume, mount_above, mounts,
+    per_task_mount,
 };
 use super::{abbreviated, risk, task_count};
 
@@ -249,8 +250,10 @@ fn unkept_volume(service: &Service, path: &str) -> Hazard {
     if let Some(above) = mount_above(service, path) {
         problem += &format!(", whose files are not in {}", describe(above));
     }
-    let remedy =
-        format!("mount a named volume at exactly {path}, or a tmpfs if its files may be lost");
+    let remedy = per_task_mount(service, path).map_or_else(
+        || format!("mount a named volume at exactly {path}, or a tmpfs if its files may be lost"),
+        |mount| format!("give {} a name without .Task.ID and .Task.Name", describe(mount)),
+    );
     Hazard {
         cause: Cause::Unkept,
         risk: risk(UnkeptData, service, path, problem, &remedy),

@@ -8,7 +8,8 @@ use types::volume::can_name;
 use types::volume_view::VolumeState;
 
 use super::survey::{
-    Survey, admits, describe, holds_data, is_tmpfs_volume, mounts, source_of, target_of,
+    Survey, admits, describe, holds_data, is_tmpfs_volume, mounts, per_task_mount, source_of,
+    target_of,
 };
 use super::{abbreviated, risk, task_count};
 
@@ -216,6 +217,15 @@ fn deleted_files(before: &Survey<'_>, old: &Service) -> Vec<Risk> {
         return vec![];
     }
     let risks = before.unkept_paths(old).into_iter().map(|path| {
+        if let Some(mount) = per_task_mount(old, &path) {
+            let problem = format!(
+                "service {} leaves its files in {path} behind, because each task has its own {}",
+                old.spec.name,
+                describe(mount)
+            );
+            let remedy = "export the old volume before you prune volumes, and use a fixed name";
+            return risk(UnkeptData, old, &path, problem, remedy);
+        }
         let problem = format!(
             "service {} loses its files in {path}, because that volume ends with its task",
             old.spec.name

@@ -363,6 +363,13 @@ pub(super) fn has_one_writer(mount: &Mount) -> bool {
     !mount.read_only && !types::volume::allows_many_writers(&mount.volume.labels)
 }
 
+/// The mount at a path of the container, if its volume has another name for each task.
+pub(super) fn per_task_mount<'a>(service: &'a Service, path: &str) -> Option<&'a Mount> {
+    mounts(service)
+        .iter()
+        .find(|mount| volumes::has_task_in_name(mount) && target_of(mount) == path)
+}
+
 /// The innermost mount with data that contains a path of the container.
 pub(super) fn mount_above<'a>(service: &'a Service, path: &str) -> Option<&'a Mount> {
     let with_data = mounts(service).iter().filter(|mount| holds_data(mount));

@@ -180,6 +180,7 @@ async fn update_only_has_the_risks_that_it_adds_or_sets_off() {
         ("d:/d ro", "", ""),
         ("/srv:/d", "/srv:/d n1", ""),
         ("/srv:/d n1", "/srv:/d n2", "LeftData /srv"),
+        ("d{{.Task.Name}}:/d", "d:/d", "UnkeptData /d"),
         (":/d", ":/d label", ""),
         (":/d", ":/d 0", "UnkeptData /d"),
         (":/d", "d:/d", "UnkeptData /d"),

@@ -71,7 +71,7 @@ pub(super) const OPTIONS: &[(&str, &str, &str)] = &[
         r#"{"HostConfig": {"SecurityOpt": ["label=type:t"]}}"#),
     ("--security-opt label=level:s0", "security_opt: ['label=level:s0']",
         r#"{"HostConfig": {"SecurityOpt": ["label=level:s0"]}}"#),
-    ("--security-opt seccomp=src/commands/container/flags/options/seccomp.json",
+    ("--security-opt seccomp=src/container/flags/options/seccomp.json",
         "security_opt: [seccomp=seccomp.json]",
         r#"{"HostConfig": {"SecurityOpt": ["seccomp={\"defaultAction\":\"SCMP_ACT_ALLOW\"}"]}}"#),
     ("--security-opt writable-cgroups=true", "security_opt: ['writable-cgroups=true']",

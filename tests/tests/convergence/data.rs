@@ -41,8 +41,8 @@ fn no_sequence_of_mistakes_and_failures_loses_confirmed_data() {
 #[test]
 fn rare_sequences_of_longer_runs_keep_the_data() {
     use command::Command::{
-        Deploy, Drain, Edit, Fail, Move, RemoveStack, Restore, RestoreManagers, SaveManagers,
-        Scale, Wait,
+        Deploy, Drain, Edit, Fail, Move, RemoveNode, RemoveStack, Restore, RestoreManagers,
+        SaveManagers, Scale, Wait,
     };
     use command::Edit::{Backup, RenameVolume, Share, VolumePerSlot};
     use command::FAILOVER;
@@ -50,7 +50,7 @@ fn rare_sequences_of_longer_runs_keep_the_data() {
     use command::NodeChoice::{Data, Node};
 
     #[rustfmt::skip]
-    let sequences: [&[Command]; 9] = [
+    let sequences: [&[Command]; 10] = [
         // The node with a volume that the backup lacks connects last.
         &[Deploy, SaveManagers, Wait(4), RestoreManagers(Data)],
         // A service is created again while a task that the backup lacks is stopping.
@@ -69,6 +69,9 @@ fn rare_sequences_of_longer_runs_keep_the_data() {
             Deploy, Edit(RenameVolume)],
         // Another service mounts the new volume of one of several replicas.
         &[Edit(Share), Edit(VolumePerSlot), Deploy, Scale(2), Wait(4)],
+        // A second restore begins while the node that the first one has replaced is still down.
+        &[Edit(Backup(FAILOVER)), Deploy, Wait(2), SaveManagers, RemoveNode(Data), RestoreManagers(Data),
+            Restore(Some(Node(3))), Wait(8), Restore(None)],
         // A service is created again during its failover.
         &[Edit(Backup(FAILOVER)), Deploy, Wait(2), Fail(LoseDisk, Data), Wait(0), RemoveStack, Deploy],
     ];

@@ -178,7 +178,12 @@ pub(super) fn advance(
         .tasks
         .extend(tasks.unwrap_or_default().into_iter().chain(tasks_of_slot(state, restore.subject)));
     let mut tasks = moving.tasks.iter().filter_map(|task| state.task(*task));
-    let have_ended = !tasks.any(|task| task.holds_resources());
+    // An earlier restore can have left a task of the slot on a lost node, which never reports its end.
+    let is_left_behind = |id: NodeId| {
+        id != moving.from && state.node(id).is_none_or(|node| node.status.state != NodeState::Ready)
+    };
+    let have_ended =
+        !tasks.any(|task| task.holds_resources() && !task.node_id.is_some_and(is_left_behind));
     let is_source_gone =
         source.is_none() || (!is_source_ready && restore.kind != RestoreKind::Replace);
     if moving.phase == MovePhase::Copying {

@@ -35,12 +35,19 @@ pub(super) struct Ledger {
     pub(super) risks: Vec<Risk>,
     /// The volumes of which several replicas were meant to have their own copies at some time.
     pub(super) replicated: BTreeSet<String>,
+    /// The volumes whose valid copy restored managers cannot recognize. They get no new claim.
+    doubtful: BTreeSet<String>,
     last_row: Row,
 }
 
 impl Ledger {
     pub(super) fn give_up(&mut self, volume: &str) {
         self.claims.remove(volume);
+    }
+
+    pub(super) fn mark_doubtful(&mut self, volume: &str) {
+        self.give_up(volume);
+        self.doubtful.insert(volume.to_owned());
     }
 
     /// Whether a volume has confirmed rows, and this copy has all of them.
@@ -79,7 +86,7 @@ impl Ledger {
                 );
                 return Err(("a task has the confirmed rows", problem));
             }
-            None if is_wanted(state, task) => {
+            None if is_wanted(state, task) && !self.doubtful.contains(&volume) => {
                 self.claims.insert(volume, Claim { row, node, saved_row: None });
             }
             None => {}
@@ -192,7 +199,9 @@ impl Ledger {
     /// Gives up the rows after `row`, because the user has asked for a restore or for failovers.
     pub(super) fn fall_back(&mut self, state: &State, volume: &str, row: Row, node: NodeId) {
         // The replicas may have shared one copy, and none of their restored ones is the original.
-        if has_replicas(state) && self.replicated.contains(volume) {
+        if (has_replicas(state) && self.replicated.contains(volume))
+            || self.doubtful.contains(volume)
+        {
             self.give_up(volume);
         } else {
             self.claims.insert(volume.to_owned(), Claim { row, node, saved_row: Some(row) });

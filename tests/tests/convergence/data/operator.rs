@@ -221,7 +221,7 @@ impl Operator {
                 self.call(api.move_volume(&volume, Some(from.as_str()), Some(to.as_str())))?;
                 // A copy that moves without tasks looks like that of a replica which the backup lacks.
                 if self.has_restored_managers && self.site.ledger.replicated.contains(&volume) {
-                    self.site.ledger.give_up(&volume);
+                    self.site.ledger.mark_doubtful(&volume);
                 }
             }
             Command::CancelMove => _ = self.call(api.cancel_volume_move(&volume, any_source))?,
@@ -372,7 +372,7 @@ impl Operator {
                 && self.site.ledger.replicated.contains(&volume);
             let is_known = listed.any(|listed| listed.name == volume) && !may_be_confused;
             if !is_known && !self.site.reports_sole_copy(&volume) {
-                self.site.ledger.give_up(&volume);
+                self.site.ledger.mark_doubtful(&volume);
             }
         }
         self.site.ledger.risks.extend(risks);

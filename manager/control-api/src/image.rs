@@ -62,8 +62,18 @@ pub(crate) struct Resolved {
     digest: String,
     /// Platforms that the image supports; empty if unknown.
     platforms: Vec<Platform>,
-    /// Its index or manifest in a registry, and the credentials that the registry has accepted.
-    answer: Option<Box<(Document, Option<Credentials>)>>,
+    answer: Option<Box<Answer>>,
+}
+
+/// The documents that a registry has provided for an image.
+#[derive(Clone)]
+struct Answer {
+    /// The index or the manifest.
+    document: Document,
+    /// The configuration of a manifest.
+    configuration: Option<Vec<u8>>,
+    /// The credentials that the registry has accepted.
+    credentials: Option<Credentials>,
 }
 
 impl ControlApi {
@@ -322,11 +332,13 @@ async fn resolve_with(
     let descriptor = client.resolve(name, credentials).await?;
     let bytes = client.manifest(name, &descriptor, credentials).await?;
     let document = Document::parse(&bytes, &descriptor.media_type, &name.to_string())?;
+    let mut configuration = None;
     let platforms = match &document {
         Document::Index(index) => index.images().map(|image| image.platform()).collect(),
         Document::Manifest(manifest) => {
             manifest.check(&name.to_string())?;
             let config = client.document(name, &manifest.config, credentials).await?;
+            configuration = Some(config.to_vec());
             let platform: PlatformFields = serde_json::from_slice(&config).map_err(|error| {
                 invalid_response(name, format!("the configuration is malformed: {error}"))
             })?;
@@ -341,7 +353,11 @@ async fn resolve_with(
     Ok(Resolved {
         digest: descriptor.digest.to_string(),
         platforms: node_platforms,
-        answer: Some(Box::new((document, credentials.cloned()))),
+        answer: Some(Box::new(Answer {
+            document,
+            configuration,
+            credentials: credentials.cloned(),
+        })),
     })
 }
 

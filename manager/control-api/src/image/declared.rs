@@ -33,6 +33,7 @@ impl DeclaredVolumes {
         paths.retain(|path| path.len() <= PATH_BYTES_MAX);
         paths.truncate(PATHS_MAX);
         paths.shrink_to_fit();
+        self.0.retain(|entry| entry.0 != digest);
         self.0.push_front(Arc::new((digest, paths)));
         self.0.truncate(IMAGES_MAX);
     }
@@ -53,9 +54,12 @@ struct Defaults {
 impl ControlApi {
     /// Remembers the volumes of an image that its registry has just provided.
     pub(super) async fn note_volumes_of(&self, name: &Reference, resolved: &Resolved) {
-        if let Some((document, credentials)) = resolved.answer.as_deref() {
-            self.note_declared_volumes(name, &resolved.digest, document, credentials.as_ref())
-                .await;
+        let Some(answer) = resolved.answer.as_deref() else { return };
+        if let Some(Ok(paths)) = answer.configuration.as_ref().map(|bytes| parse(name, bytes)) {
+            self.declared_volumes.lock().insert(resolved.digest.clone(), paths);
+        } else {
+            let credentials = answer.credentials.as_ref();
+            self.note_declared_volumes(name, &resolved.digest, &answer.document, credentials).await;
         }
     }
 
@@ -107,8 +111,11 @@ async fn read(
             }
         }
     };
-    let bytes = client.document(name, &config, credentials).await?;
-    let parsed: Configuration = serde_json::from_slice(&bytes).map_err(|error| {
+    parse(name, &client.document(name, &config, credentials).await?)
+}
+
+fn parse(name: &Reference, configuration: &[u8]) -> Result<Vec<String>, registry::Error> {
+    let parsed: Configuration = serde_json::from_slice(configuration).map_err(|error| {
         invalid_response(name, format!("the configuration is malformed: {error}"))
     })?;
     Ok(parsed.config.volumes.into_keys().collect())

@@ -20,8 +20,18 @@ pub(crate) struct Leave {
 impl Leave {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        // The node forgets the owners when it leaves.
-        let volumes = connection.volumes()?.list(ListVolumesRequest::default()).await?.volumes;
+        // The node forgets the owners when it leaves. A damaged node must be able to leave too.
+        let volumes = match connection.volumes()?.list(ListVolumesRequest::default()).await {
+            Ok(response) => response.volumes,
+            Err(status) if status.code() == tonic::Code::Unimplemented => vec![],
+            Err(status) => {
+                output::note(format_args!(
+                    "warning: cannot check whether services have data on this node: {}",
+                    Error::from(status)
+                ));
+                vec![]
+            }
+        };
         let left = connection.daemon()?.leave(LeaveRequest { force: self.force }).await?;
         output::line("Node left the swarm.")?;
         if !left.disconnected_containers.is_empty() {

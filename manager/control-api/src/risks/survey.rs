@@ -2,6 +2,7 @@
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::hash::Hash;
 use std::path::Path;
 
 use store::State;
@@ -41,9 +42,9 @@ pub(super) struct Survey<'s> {
     /// The mounts of all services by [`source_of`], and then by application.
     users: OnceCell<HashMap<String, BTreeMap<Application<'s>, Vec<User<'s>>>>>,
     /// The reports of the nodes about the volumes with each name.
-    reports: OnceCell<HashMap<&'s str, Vec<(&'s Node, &'s NodeVolume)>>>,
+    reports: OnceCell<HashMap<&'s str, Vec<Report<'s>>>>,
     /// The volumes that each service has used last, by its name.
-    last_used: OnceCell<HashMap<&'s str, Vec<(&'s Node, &'s NodeVolume)>>>,
+    last_used: OnceCell<HashMap<&'s str, Vec<Report<'s>>>>,
     /// The volumes of stacks, by their last service and their name, both without the stack's name.
     by_suffixes: OnceCell<HashMap<[String; 2], Vec<Report<'s>>>>,
     /// The paths that the images on the nodes declare, by digest, ID and name.
@@ -130,38 +131,16 @@ impl<'s> Survey<'s> {
             && !reports.iter().any(|(_, volume)| volume.is_shared)
     }
 
-    pub(super) fn reports_of(
-        &self,
-        service: &Service,
-        mount: &Mount,
-    ) -> &[(&'s Node, &'s NodeVolume)] {
-        let reports = self.reports.get_or_init(|| {
-            let mut by_name: HashMap<_, Vec<_>> = HashMap::new();
-            for node in self.state.nodes() {
-                for volume in node.description.iter().flat_map(|description| &description.volumes) {
-                    by_name.entry(volume.name.as_str()).or_default().push((&**node, volume));
-                }
-            }
-            by_name
-        });
+    pub(super) fn reports_of(&self, service: &Service, mount: &Mount) -> &[Report<'s>] {
+        let reports =
+            self.reports.get_or_init(|| self.index_reports(|volume| [volume.name.as_str()]));
         reports.get(source_of(service, mount).as_str()).map_or(&[], Vec::as_slice)
     }
 
     /// The volumes that a service with the same name has used last, even if it was removed since.
-    pub(super) fn last_used_by(&self, service: &Service) -> &[(&'s Node, &'s NodeVolume)] {
+    pub(super) fn last_used_by(&self, service: &Service) -> &[Report<'s>] {
         let last_used = self.last_used.get_or_init(|| {
-            let mut by_service: HashMap<_, Vec<_>> = HashMap::new();
-            for node in self.state.nodes() {
-                for volume in node.description.iter().flat_map(|description| &description.volumes) {
-                    for slot in &volume.slots {
-                        by_service
-                            .entry(slot.service.as_str())
-                            .or_default()
-                            .push((&**node, volume));
-                    }
-                }
-            }
-            by_service
+            self.index_reports(|volume| volume.slots.iter().map(|slot| slot.service.as_str()))
         });
         last_used.get(service.spec.name.as_str()).map_or(&[], Vec::as_slice)
     }
@@ -171,18 +150,24 @@ impl<'s> Survey<'s> {
     pub(super) fn namesakes(&self, service: &Service, mount: &Mount) -> Option<&[Report<'s>]> {
         let stack = service.spec.labels.get(STACK_LABEL).filter(|_| self.deployer.is_none())?;
         let key = suffixes(stack, &service.spec.name, &source_of(service, mount))?;
-        let index = self.by_suffixes.get_or_init(|| {
-            let mut index: HashMap<_, Vec<_>> = HashMap::new();
-            for node in self.state.nodes() {
-                for volume in node.description.iter().flat_map(|description| &description.volumes) {
-                    for key in possible_suffixes(volume) {
-                        index.entry(key).or_default().push((&**node, volume));
-                    }
+        let index = self.by_suffixes.get_or_init(|| self.index_reports(possible_suffixes));
+        index.get(&key).map(Vec::as_slice)
+    }
+
+    /// The volumes that the nodes report, under each of their keys.
+    fn index_reports<Key: Eq + Hash, Keys: IntoIterator<Item = Key>>(
+        &self,
+        keys_of: impl Fn(&'s NodeVolume) -> Keys,
+    ) -> HashMap<Key, Vec<Report<'s>>> {
+        let mut index: HashMap<_, Vec<_>> = HashMap::new();
+        for node in self.state.nodes() {
+            for volume in node.description.iter().flat_map(|description| &description.volumes) {
+                for key in keys_of(volume) {
+                    index.entry(key).or_default().push((&**node, volume));
                 }
             }
-            index
-        });
-        index.get(&key).map(Vec::as_slice)
+        }
+        index
     }
 
     /// The mounts with which other services use the same volume or path.

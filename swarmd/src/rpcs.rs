@@ -124,6 +124,7 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         in_raft_log(control::DEPLOY_STACK, WRITE_STACK),
         in_raft_log(control::ROLLBACK_STACK, WRITE_STACK),
         in_raft_log(control::REMOVE_STACK, WRITE_STACK),
+        unrecorded(control::GET_STACK_RULES, READ_STACK),
         unrecorded(control::LIST_DEPLOYMENTS, READ_STACK),
         unrecorded(control::LIST_TASKS, READ_STACK),
         unrecorded(control::GET_TASK, READ_STACK),

@@ -44,11 +44,14 @@ use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 /// | 10 | the mesh between nodes, upgrades and reboots by a client |
 /// | 11 | scheduled backups, restores and leases |
 /// | 12 | deployers, notifications |
-/// | 13 | the firewall for the containers of deployers; on nodes also the origins of tags, spare copies, and loads and saves for clients |
+/// | 13 | the firewall for the containers of deployers, stacks with Compose's rules; on nodes also the origins of tags, spare copies, and loads and saves for clients |
 pub const FEATURE_LEVEL: u32 = 13;
 
 /// The feature level that managers and nodes need to [block destinations](crate::blocked).
 pub const FIREWALL_LEVEL: u32 = 13;
+
+/// The feature level that managers and nodes need for stacks with Compose's rules.
+pub const COMPOSE_LEVEL: u32 = 13;
 
 /// The feature level that managers need to store deployers, and nodes to confine their builds and
 /// volumes.
@@ -236,6 +239,7 @@ pub fn task_level(spec: &TaskSpec) -> u32 {
         (4, limits.any(|limit| limit.kind == BlockIoKind::Weight)),
         (8, !privileges.apparmor.profile.is_empty()),
         (8, Bandwidth::of(labels).is_ok_and(Bandwidth::is_limited)),
+        (COMPOSE_LEVEL, spec.compose.is_some()),
         (FIREWALL_LEVEL, labels.contains_key(BLOCKED_LABEL)),
         (
             DEPLOYER_LEVEL,

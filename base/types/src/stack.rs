@@ -1,5 +1,9 @@
 //! Stacks: the networks, secrets, configs and services that are deployed as one application.
 
+pub mod volumes;
+
+use serde::{Deserialize, Serialize};
+
 use crate::deployment::Deployment;
 use crate::secret::ContentSpec;
 use crate::{
@@ -12,6 +16,35 @@ pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 
 /// Label of a service that contains its image as written in the stack file, as in Docker.
 pub const STACK_IMAGE_LABEL: &str = "com.docker.stack.image";
+
+/// The meaning that the files of a stack have.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Rules {
+    /// That of `docker stack deploy`.
+    #[default]
+    Docker,
+    /// That of `docker compose up`: what shares a directory runs together, with that directory.
+    Compose,
+}
+
+impl std::fmt::Display for Rules {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.pad(match self {
+            Self::Docker => "docker",
+            Self::Compose => "compose",
+        })
+    }
+}
+
+/// The settings that a task can only have under [`Rules::Compose`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ComposeOptions {
+    /// Whether the container's programs can control the node.
+    pub privileged: bool,
+    /// Whether the container sees the processes of the node.
+    pub host_pid: bool,
+}
 
 /// An application as its compose files describe it. All lists have the order of the files.
 ///

@@ -16,6 +16,8 @@ use crate::preference::Preference;
 use crate::resources::ResourceRequirements;
 use crate::route::Route;
 use crate::service::JobIteration;
+use crate::stack::volumes::Derived;
+use crate::stack::{ComposeOptions, Rules};
 use crate::{
     ContainerSpec, Labels, LogDriver, Meta, NodeId, Platform, SecretId, Service, ServiceId, TaskId,
     TaskState, Timestamp, Version,
@@ -201,9 +203,25 @@ pub struct TaskSpec {
     pub force_update: u64,
     /// Log driver; `None` means the node's.
     pub log_driver: Option<LogDriver>,
+    /// Present under Compose's rules. Only a deployment of its stack sets or changes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub compose: Option<ComposeOptions>,
 }
 
 impl TaskSpec {
+    #[must_use]
+    pub fn rules(&self) -> Rules {
+        if self.compose.is_some() { Rules::Compose } else { Rules::Docker }
+    }
+
+    /// Whether one of its mounts stands for a path beside the Compose file.
+    #[must_use]
+    pub fn is_project_path(&self, mount: &Mount) -> bool {
+        self.compose.is_some()
+            && mount.kind == MountKind::Volume
+            && Derived::of(&mount.source).is_some_and(|(_, kind)| kind != Derived::Unnamed)
+    }
+
     /// True if two specs only differ in their placement settings.
     #[must_use]
     pub fn is_same_work(&self, other: &Self) -> bool {
@@ -216,6 +234,7 @@ impl TaskSpec {
             networks,
             force_update,
             log_driver,
+            compose,
         } = self;
         *container == other.container
             && *resources == other.resources
@@ -223,6 +242,7 @@ impl TaskSpec {
             && *networks == other.networks
             && *force_update == other.force_update
             && *log_driver == other.log_driver
+            && *compose == other.compose
     }
 
     /// True if `other` has a higher `force_update`, or a later version of one of its secrets.

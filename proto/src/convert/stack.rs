@@ -1,15 +1,22 @@
 //! Conversions of stacks.
 
-use types::stack::{ServiceCredentials, Stack, StackContent, StackObjects, StackSpec};
+use types::stack::{
+    ComposeOptions, Rules, ServiceCredentials, Stack, StackContent, StackObjects, StackSpec,
+};
 use types::{ConfigSpec, SecretBytes, SecretSpec};
 
 use super::ConvertError;
 use super::field::{Field, decode};
-use super::message::messages;
+use super::message::{enums, messages};
 use crate::objects::{self, StackConfig, StackSecret};
+
+enums! {
+    Rules = objects::Rules { Docker, Compose }
+}
 
 // If absent, a `required` message is an error, and a `default` one decodes as the default.
 messages! {
+    default ComposeOptions = objects::ComposeOptions { privileged, host_pid }
     required StackSpec = objects::StackSpec { name, networks, secrets, configs, services }
     required Stack = objects::Stack {
         id, meta, name, previous, leaving, deployment, is_firewalled,

@@ -31,7 +31,7 @@ messages! {
         container_id, pid, exit_code, oom_killed, ports,
     }
     required TaskSpec = objects::TaskSpec {
-        container, restart_policy, placement, networks, force_update, log_driver,
+        container, restart_policy, placement, networks, force_update, log_driver, compose,
     } + resources: ResourceRequirements {
         limits = limits,
         reservations = reservations,

@@ -67,6 +67,7 @@
     ("/swarm.control.v1.Control/DeployStack", is_valid::<packages::swarm::control::v1::DeployStackRequest>),
     ("/swarm.control.v1.Control/RollbackStack", is_valid::<packages::swarm::control::v1::RollbackStackRequest>),
     ("/swarm.control.v1.Control/RemoveStack", is_valid::<packages::swarm::control::v1::RemoveStackRequest>),
+    ("/swarm.control.v1.Control/GetStackRules", is_valid::<packages::swarm::control::v1::GetStackRulesRequest>),
     ("/swarm.control.v1.Control/ListDeployments", is_valid::<packages::swarm::control::v1::ListDeploymentsRequest>),
     ("/swarm.control.v1.Control/ListTasks", is_valid::<packages::swarm::control::v1::ListTasksRequest>),
     ("/swarm.control.v1.Control/GetTask", is_valid::<packages::swarm::control::v1::GetTaskRequest>),

@@ -848,6 +848,9 @@ pub struct DeployStackRequest {
     >,
     #[prost(bool, tag = "6")]
     pub store_credentials: bool,
+    /// Convert the stack if the services of the spec have other rules than it has.
+    #[prost(bool, tag = "7")]
+    pub changes_rules: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeployStackResponse {
@@ -856,6 +859,20 @@ pub struct DeployStackResponse {
     /// If there are any, nothing has changed.
     #[prost(message, repeated, tag = "2")]
     pub problems: ::prost::alloc::vec::Vec<ObjectProblem>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetStackRulesRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetStackRulesResponse {
+    /// Absent if the stack has neither services nor volumes.
+    #[prost(enumeration = "super::super::objects::v1::Rules", optional, tag = "1")]
+    pub rules: ::core::option::Option<i32>,
+    /// The volumes that already hold directories of the project.
+    #[prost(string, repeated, tag = "2")]
+    pub directory_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RollbackStackRequest {
@@ -1946,6 +1963,16 @@ pub mod control_client {
                     Requests::single(Box::new(request)),
                 )
         }
+        pub fn get_stack_rules(
+            &self,
+            request: GetStackRulesRequest,
+        ) -> Call<GetStackRulesResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/GetStackRules",
+                    Requests::single(Box::new(request)),
+                )
+        }
         pub fn list_deployments(
             &self,
             request: ListDeploymentsRequest,
@@ -2376,6 +2403,11 @@ pub mod control_server {
             &self,
             request: Request<RemoveStackRequest>,
         ) -> Result<Response<RemoveStackResponse>, Status>;
+        /// Tells a client how to read the files of a stack. Daemons without it only have Docker's rules.
+        async fn get_stack_rules(
+            &self,
+            request: Request<GetStackRulesRequest>,
+        ) -> Result<Response<GetStackRulesResponse>, Status>;
         /// Returns the history of a service or stack.
         async fn list_deployments(
             &self,
@@ -2612,6 +2644,9 @@ pub mod control_server {
                 }
                 "/swarm.control.v1.Control/RemoveStack" => {
                     call.single(self, Self::remove_stack, one)
+                }
+                "/swarm.control.v1.Control/GetStackRules" => {
+                    call.single(self, Self::get_stack_rules, one)
                 }
                 "/swarm.control.v1.Control/ListDeployments" => {
                     call.single(self, Self::list_deployments, one)

@@ -464,6 +464,16 @@ pub struct TaskSpec {
     pub block_io: ::core::option::Option<BlockIo>,
     #[prost(message, optional, tag = "154")]
     pub log_driver: ::core::option::Option<LogDriver>,
+    /// Present under Compose's rules.
+    #[prost(message, optional, tag = "155")]
+    pub compose: ::core::option::Option<ComposeOptions>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ComposeOptions {
+    #[prost(bool, tag = "1")]
+    pub privileged: bool,
+    #[prost(bool, tag = "2")]
+    pub host_pid: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LogDriver {
@@ -2152,6 +2162,33 @@ impl UpdateState {
             "UPDATE_STATE_ROLLBACK_STARTED" => Some(Self::RollbackStarted),
             "UPDATE_STATE_ROLLBACK_PAUSED" => Some(Self::RollbackPaused),
             "UPDATE_STATE_ROLLBACK_COMPLETED" => Some(Self::RollbackCompleted),
+            _ => None,
+        }
+    }
+}
+/// The meaning that the files of a stack have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Rules {
+    Docker = 0,
+    Compose = 1,
+}
+impl Rules {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Docker => "RULES_DOCKER",
+            Self::Compose => "RULES_COMPOSE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RULES_DOCKER" => Some(Self::Docker),
+            "RULES_COMPOSE" => Some(Self::Compose),
             _ => None,
         }
     }

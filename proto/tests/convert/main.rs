@@ -166,6 +166,7 @@ fn task_spec() -> TaskSpec {
             driver_options: labels(),
         }],
         force_update: 3,
+        compose: Some(types::stack::ComposeOptions { privileged: true, host_pid: true }),
         log_driver: Some(LogDriver { name: "syslog".into(), options: labels() }),
     }
 }

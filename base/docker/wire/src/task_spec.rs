@@ -90,6 +90,7 @@ impl TaskSpec {
             placement: self.placement.unwrap_or_default().into(),
             networks: self.networks.into_iter().map(Into::into).collect(),
             force_update: self.force_update,
+            compose: None,
             log_driver: self.log_driver,
         };
         Ok(())

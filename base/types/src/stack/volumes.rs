@@ -1,0 +1,189 @@
+//! Names of the volumes that Compose's rules add to a stack.
+//!
+//! | mount in the stack `shop` | volume |
+//! |---|---|
+//! | the directory `./data/db` | `shop.dir.data.db` |
+//! | the directory `../media` | `shop.up1.media` |
+//! | the directory `~/photos` | `shop.home.photos` |
+//! | the file `./nginx.conf` | `shop.files`, with the subpath `dir/nginx.conf` |
+//! | `/var/lib/mysql` of the service `db`, without a name | `shop.own.db.mysql--HASH.SLOT` |
+//!
+//! Declared volumes start with `shop_`, so they cannot have these names. The names lead to users'
+//! data, so no release may change them.
+
+use std::fmt;
+
+use crate::container_spec::clean_path;
+
+/// A longer name of a directory's volume is shortened, which leaves room for the suffix of a copy.
+const NAME_BYTES_MAX: usize = 200;
+/// Maximum length of the readable text in front of a hash.
+const HINT_CHARS_MAX: usize = 32;
+
+/// The directory from which a [`ProjectPath`] starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Base {
+    /// The directory of the project, or the one that is `up` levels above it.
+    Project { up: usize },
+    /// The home directory of the user who deploys.
+    Home,
+}
+
+impl Base {
+    fn word(self) -> String {
+        match self {
+            Self::Project { up: 0 } => "dir".to_owned(),
+            Self::Project { up } => format!("up{up}"),
+            Self::Home => "home".to_owned(),
+        }
+    }
+
+    fn from_word(word: &str) -> Option<Self> {
+        match word {
+            "dir" => Some(Self::Project { up: 0 }),
+            "home" => Some(Self::Home),
+            _ => word.strip_prefix("up")?.parse().ok().map(|up| Self::Project { up }),
+        }
+    }
+}
+
+/// The source of a mount, in a form that is the same in every checkout of the project. A directory
+/// sorts directly before the paths inside it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ProjectPath {
+    pub base: Base,
+    /// The components, none of which is empty, `.` or `..`.
+    pub parts: Vec<String>,
+}
+
+impl ProjectPath {
+    /// Reads a path such as `./a`, `../a` or `~/a`. `None` if it is absolute or leaves the home.
+    #[must_use]
+    pub fn parse(source: &str) -> Option<Self> {
+        let (mut base, rest) = match source.split_once('/').unwrap_or((source, "")) {
+            ("", _) => return None,
+            ("~", rest) => (Base::Home, rest),
+            _ => (Base::Project { up: 0 }, source),
+        };
+        let mut parts = vec![];
+        for part in rest.split('/').filter(|part| !matches!(*part, "" | ".")) {
+            if part != ".." {
+                parts.push(part.to_owned());
+            } else if parts.pop().is_none() {
+                let Base::Project { up } = &mut base else { return None };
+                *up += 1;
+            }
+        }
+        Some(Self { base, parts })
+    }
+
+    /// The directories that contain this path, from its base inward, and then the path itself.
+    pub fn ancestors(&self) -> impl Iterator<Item = Self> {
+        (0..=self.parts.len())
+            .map(|end| Self { base: self.base, parts: self.parts[..end].to_vec() })
+    }
+
+    /// The name of the volume that holds this directory.
+    #[must_use]
+    pub fn volume(&self, stack: &str) -> String {
+        let start = [stack.to_owned(), self.base.word()].into_iter();
+        let words: Vec<_> = start.chain(self.parts.iter().map(|part| word(part))).collect();
+        let name = words.join(".");
+        if name.len() <= NAME_BYTES_MAX {
+            return name;
+        }
+        format!("{}--{}", &name[..name.floor_char_boundary(NAME_BYTES_MAX)], hash(&name))
+    }
+
+    /// The path of this file in the [`files_volume`].
+    #[must_use]
+    pub fn file_subpath(&self) -> String {
+        format!("{}/{}", self.base.word(), self.parts.join("/"))
+    }
+
+    /// The inverse of [`Self::file_subpath`].
+    #[must_use]
+    pub fn from_file_subpath(subpath: &str) -> Option<Self> {
+        let (base, rest) = subpath.split_once('/')?;
+        let parts = rest.split('/').map(str::to_owned).collect();
+        Some(Self { base: Base::from_word(base)?, parts })
+    }
+}
+
+impl fmt::Display for ProjectPath {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.base {
+            Base::Project { up: 0 } => f.write_str(".")?,
+            Base::Project { up } => {
+                f.write_str("..")?;
+                (1..up).try_for_each(|_| f.write_str("/.."))?;
+            }
+            Base::Home => f.write_str("~")?,
+        }
+        self.parts.iter().try_for_each(|part| write!(f, "/{part}"))
+    }
+}
+
+/// The volume for all mounted files of a stack that are in no mounted directory.
+#[must_use]
+pub fn files_volume(stack: &str) -> String {
+    format!("{stack}.files")
+}
+
+/// The source for a volume that has no name. `service` is the full name, such as `shop_db`.
+#[must_use]
+pub fn unnamed_volume(stack: &str, service: &str, target: &str) -> String {
+    let service = word(service.strip_prefix(&format!("{stack}_")).unwrap_or(service));
+    let target = clean_path(target);
+    let last = target.rsplit('/').next().unwrap_or_default();
+    format!("{stack}.own.{service}.{}--{}.{{{{.Task.Slot}}}}", hint(last), hash(&target))
+}
+
+/// What a volume with a derived name holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Derived {
+    Directory,
+    Files,
+    Unnamed,
+}
+
+impl Derived {
+    /// The stack and the kind of a volume, if its name has one of the forms of this module.
+    #[must_use]
+    pub fn of(volume: &str) -> Option<(&str, Self)> {
+        let (stack, rest) = volume.split_once('.')?;
+        let kind = match rest.split('.').next()? {
+            "files" if rest == "files" => Self::Files,
+            "own" => Self::Unnamed,
+            other => Base::from_word(other).map(|_| Self::Directory)?,
+        };
+        Some((stack, kind))
+    }
+}
+
+/// A component of a name, without dots. Different texts give different components.
+fn word(text: &str) -> String {
+    // Plain components must look neither like hashed ones, nor like the suffix of a copy.
+    let is_reserved =
+        text.contains("--") || text.starts_with("moved-") || text.starts_with("restored-");
+    if text.chars().all(is_plain) && !is_reserved {
+        text.to_owned()
+    } else {
+        format!("{}--{}", hint(text), hash(text))
+    }
+}
+
+fn is_plain(character: char) -> bool {
+    character.is_ascii_alphanumeric() || matches!(character, '_' | '-')
+}
+
+fn hint(text: &str) -> String {
+    let characters = text.chars().take(HINT_CHARS_MAX);
+    characters.map(|character| if is_plain(character) { character } else { '_' }).collect()
+}
+
+/// The 32 bits of FNV-1a, which only have to tell apart the paths of one stack.
+fn hash(text: &str) -> String {
+    let step = |sum: u32, byte: u8| (sum ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+    format!("{:08x}", text.bytes().fold(0x811c_9dc5, step))
+}

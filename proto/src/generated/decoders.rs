@@ -127,6 +127,8 @@
     ("/swarm.daemon.v1.Volumes/Prune", is_valid::<packages::swarm::daemon::v1::PruneVolumesRequest>),
     ("/swarm.daemon.v1.Volumes/Export", is_valid::<packages::swarm::daemon::v1::ExportVolumeRequest>),
     ("/swarm.daemon.v1.Volumes/Import", is_valid::<packages::swarm::daemon::v1::ImportVolumeRequest>),
+    ("/swarm.daemon.v1.Volumes/CompareFiles", is_valid::<packages::swarm::daemon::v1::ProjectFilesRequest>),
+    ("/swarm.daemon.v1.Volumes/StageFiles", is_valid::<packages::swarm::daemon::v1::ProjectFilesRequest>),
     ("/swarm.daemon.v1.Plugins/GetPrivileges", is_valid::<packages::swarm::daemon::v1::GetPluginPrivilegesRequest>),
     ("/swarm.daemon.v1.Plugins/Install", is_valid::<packages::swarm::daemon::v1::InstallPluginRequest>),
     ("/swarm.daemon.v1.Plugins/List", is_valid::<packages::swarm::daemon::v1::ListPluginsRequest>),

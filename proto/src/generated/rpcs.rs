@@ -152,6 +152,8 @@ pub mod volumes {
     pub const PRUNE: Rpc<swarm::daemon::v1::PruneVolumesRequest> = Rpc::new("/swarm.daemon.v1.Volumes/Prune");
     pub const EXPORT: Rpc<swarm::daemon::v1::ExportVolumeRequest> = Rpc::new("/swarm.daemon.v1.Volumes/Export");
     pub const IMPORT: Rpc<swarm::daemon::v1::ImportVolumeRequest> = Rpc::new("/swarm.daemon.v1.Volumes/Import");
+    pub const COMPARE_FILES: Rpc<swarm::daemon::v1::ProjectFilesRequest> = Rpc::new("/swarm.daemon.v1.Volumes/CompareFiles");
+    pub const STAGE_FILES: Rpc<swarm::daemon::v1::ProjectFilesRequest> = Rpc::new("/swarm.daemon.v1.Volumes/StageFiles");
 }
 pub mod plugins {
     use crate::{packages::*, rpc::Rpc};

@@ -793,6 +793,24 @@ pub struct ImportVolumeRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ImportVolumeResponse {}
+/// The chunks form an offer, which for `StageFiles` is followed by the contents of files. The crate
+/// `base/project-files` defines these documents, because specs name them by their digests.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProjectFilesRequest {
+    /// Only in the first message.
+    #[prost(string, tag = "1")]
+    pub volume: ::prost::alloc::string::String,
+    #[prost(bytes = "vec", tag = "2")]
+    pub chunk: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CompareFilesResponse {
+    /// The JSON of a `Comparison`.
+    #[prost(bytes = "vec", tag = "1")]
+    pub comparison: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StageFilesResponse {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PruneVolumesRequest {
     #[prost(string, repeated, tag = "1")]
@@ -1399,6 +1417,23 @@ pub mod volumes_client {
         ) -> Call<ImportVolumeResponse> {
             self.0.call("/swarm.daemon.v1.Volumes/Import", Requests::stream(requests))
         }
+        pub fn compare_files(
+            &self,
+            requests: impl Stream<Item = ProjectFilesRequest> + Send + 'static,
+        ) -> Call<CompareFilesResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Volumes/CompareFiles",
+                    Requests::stream(requests),
+                )
+        }
+        pub fn stage_files(
+            &self,
+            requests: impl Stream<Item = ProjectFilesRequest> + Send + 'static,
+        ) -> Call<StageFilesResponse> {
+            self.0
+                .call("/swarm.daemon.v1.Volumes/StageFiles", Requests::stream(requests))
+        }
     }
 }
 pub mod volumes_server {
@@ -1446,6 +1481,16 @@ pub mod volumes_server {
             &self,
             request: Request<Streaming<ImportVolumeRequest>>,
         ) -> Result<Response<ImportVolumeResponse>, Status>;
+        /// Tells what the files of a project would change in the volume of a mounted path.
+        async fn compare_files(
+            &self,
+            request: Request<Streaming<ProjectFilesRequest>>,
+        ) -> Result<Response<CompareFilesResponse>, Status>;
+        /// Stores the files of a project. Containers only see them once a task names their listing.
+        async fn stage_files(
+            &self,
+            request: Request<Streaming<ProjectFilesRequest>>,
+        ) -> Result<Response<StageFilesResponse>, Status>;
     }
     pub type VolumesServer = Server<dyn Volumes>;
     impl VolumesServer {
@@ -1469,6 +1514,12 @@ pub mod volumes_server {
                     call.single(self, Self::export, many)
                 }
                 "/swarm.daemon.v1.Volumes/Import" => call.stream(self, Self::import, one),
+                "/swarm.daemon.v1.Volumes/CompareFiles" => {
+                    call.stream(self, Self::compare_files, one)
+                }
+                "/swarm.daemon.v1.Volumes/StageFiles" => {
+                    call.stream(self, Self::stage_files, one)
+                }
                 _ => Incoming::unimplemented(),
             }
         }

@@ -11,6 +11,7 @@ mod releases;
 mod requests;
 #[cfg(test)]
 pub(crate) mod testing;
+mod wiki;
 mod work;
 
 use crate::history::{History, Resource, Time, node_name};
@@ -47,6 +48,7 @@ const CHECKERS: &[(&str, Checker)] = &[
     ("requests", requests::check),
     ("releases", releases::check),
     ("notifications", notifications::check),
+    ("wiki", wiki::check),
     ("work", work::check),
     ("progress", progress),
     ("convergence", convergence),

@@ -53,6 +53,8 @@ pub struct History {
     pub daemon_starts: Vec<(usize, Span)>,
     #[serde(default)]
     pub notifications: Vec<Notification>,
+    #[serde(default)]
+    pub wiki: Wiki,
     /// The audit log of each manager at the end.
     pub audit: BTreeMap<usize, Vec<AuditEntry>>,
     pub end: FinalObservations,
@@ -242,6 +244,35 @@ pub struct Notification {
     /// Its arrival, which can precede [`History::epoch`].
     pub unix_time: Duration,
     pub text: String,
+}
+
+/// The stack with Compose's rules. An *edition* is a numbered version of all its files.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Wiki {
+    /// The editions whose connection could only carry a part of their files.
+    pub interrupted: BTreeSet<u64>,
+    /// The rows that a task has acknowledged.
+    pub rows: BTreeSet<u64>,
+    pub visits: Vec<WikiVisit>,
+}
+
+/// An answer of the wiki's task.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct WikiVisit {
+    pub at: Time,
+    /// The edition in the spec of the task.
+    pub edition: u64,
+    /// The edition of each file when the task started. A damaged file has none.
+    pub files_at_start: Vec<Option<u64>>,
+    /// The same at the time of the visit.
+    pub files: Vec<Option<u64>>,
+    /// The rows that were sent before the visit, and that the task does not have.
+    pub absent_rows: BTreeSet<u64>,
+}
+
+impl WikiVisit {
+    /// The number of files in each edition.
+    pub const FILES: usize = 4;
 }
 
 /// The result of a query for the leader, about once per second.

@@ -17,6 +17,7 @@ mod machine;
 mod notifications;
 mod operator;
 mod resources;
+mod wiki;
 mod witness;
 
 use std::path::Path;
@@ -28,6 +29,7 @@ use anyhow::{Context, Result};
 use self::cluster::Cluster;
 use self::faults::Injector;
 use self::operator::{Duty, Operator};
+use self::wiki::Author;
 use crate::history::History;
 use crate::schedule::Schedule;
 
@@ -81,9 +83,11 @@ fn run_application(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
     application::prepare(cluster)?;
     let baseline = resources::baseline(cluster)?; // The use of resources without the application.
     println!("Deploying the application");
-    std::thread::scope(|scope| {
+    let mut author = std::thread::scope(|scope| {
         let news = scope.spawn(|| notifications::create_news(cluster));
-        application::install(cluster).and(news.join().expect("the commands do not panic"))
+        let author = scope.spawn(|| Author::install(cluster));
+        application::install(cluster).and(news.join().expect("the commands do not panic"))?;
+        author.join().expect("the author does not panic")
     })?;
     cluster.retry(harness::TIMEOUT, || convergence::check(cluster))?;
     let mut injector = Injector::new(cluster)?;
@@ -95,9 +99,16 @@ fn run_application(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
         clients::start(scope, cluster, &is_over);
         scope.spawn(|| deployer::run(cluster, &is_over));
         let _stop_clients = StopClientsOnDrop(&is_over);
-        run_steps(cluster, schedule, &mut injector)?;
+        // The author stops before the clients, because the swarm cannot converge during updates.
+        let is_healed = AtomicBool::new(false);
+        std::thread::scope(|scope| {
+            scope.spawn(|| author.run(&is_healed));
+            let _stop_author = StopClientsOnDrop(&is_healed);
+            run_steps(cluster, schedule, &mut injector)
+        })?;
         cluster.history().healed = cluster.clock.now();
         cluster.print("faults and work have ended");
+        cluster.record_error("the last edition of the wiki", author.finish());
         convergence::wait(cluster);
         clients::wait_for_success(cluster);
         anyhow::Ok(())

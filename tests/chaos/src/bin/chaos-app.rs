@@ -10,11 +10,15 @@
 //! Each process stays connected to the witness, a socket on which the test sees it start and end.
 //! It sends `ROLE NODE TASK DATA`, where `DATA` is `empty` for a volume without rows and else
 //! `-`. Later it sends `exit` before it exits by itself, or `terminated` on SIGTERM.
+//!
+//! The role `Wiki` is a database that has no witness, and also answers the request `files`.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream, ToSocketAddrs};
 use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -29,6 +33,9 @@ const BUSY_TIME: Duration = Duration::from_millis(10);
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 static OPEN_REQUESTS: AtomicUsize = AtomicUsize::new(0);
+/// An error must reach the test too, which takes its words for damaged files.
+static FILES_AT_START: LazyLock<String> =
+    LazyLock::new(|| file_editions().unwrap_or_else(|error| error.to_string()));
 
 type Handler = fn(&str) -> io::Result<String>;
 
@@ -39,6 +46,11 @@ fn env_or_empty(name: &str) -> String {
 fn main() -> io::Result<()> {
     let mut signals = Signals::new([SIGTERM])?;
     let role = env_or_empty("ROLE");
+    if role == "Wiki" {
+        LazyLock::force(&FILES_AT_START);
+        serve(&TcpListener::bind(("0.0.0.0", PORT))?, wiki);
+        return Ok(());
+    }
     let mut witness = UnixStream::connect("/witness/socket")?;
     let is_empty = (role == "Database" || role == "Reader") && !std::fs::exists(ROWS_FILE)?;
     let volume_state = if is_empty { "empty" } else { "-" };
@@ -150,4 +162,31 @@ fn database(request: &str) -> io::Result<String> {
         File::open("/data")?.sync_all()?; // A new file survives a power loss only with its entry.
     }
     Ok("ok".to_owned())
+}
+
+/// The response to `files` has three lines before the rows: the edition of the task, the editions of
+/// its files at its start, and their editions now.
+fn wiki(request: &str) -> io::Result<String> {
+    if request != "files" {
+        return database(request);
+    }
+    let lines =
+        [env_or_empty("EDITION"), FILES_AT_START.clone(), file_editions()?, database("rows")?];
+    Ok(lines.join("\n"))
+}
+
+/// One word for each file of the wiki. A complete file begins and ends with its edition.
+fn file_editions() -> io::Result<String> {
+    let mut paths = vec![PathBuf::from("/title")];
+    for entry in std::fs::read_dir("/data/pages")? {
+        paths.push(entry?.path());
+    }
+    let mut editions = Vec::new();
+    for path in paths {
+        let text = std::fs::read_to_string(path)?;
+        let mut lines = text.lines();
+        let edition = lines.next().filter(|first| lines.next_back() == Some(*first));
+        editions.push(edition.unwrap_or("damaged").to_owned());
+    }
+    Ok(editions.join(" "))
 }

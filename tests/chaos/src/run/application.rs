@@ -11,7 +11,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use harness::TIMEOUT;
 use harness::image::ImageRecipe;
 
-use super::cluster::{Cluster, items};
+use super::cluster::{Cluster, items, text};
 use crate::history::node_name;
 
 pub(super) const WEB_PORT: u16 = 8080;
@@ -81,6 +81,17 @@ impl Deployment {
 fn deploy_command(cluster: &Cluster) -> String {
     let dir = cluster.dir.display();
     format!("stack deploy shop --resolve-image changed -c {dir}/shop.yaml")
+}
+
+/// Whether a volume has data that must survive the run.
+pub(super) fn is_needed_volume(name: &str) -> bool {
+    name == VOLUME || super::wiki::VOLUMES.contains(&name)
+}
+
+/// Whether a node has such a volume.
+pub(super) fn has_data(cluster: &Cluster, node: usize) -> Result<bool> {
+    let response = cluster.get(node, "volumes")?;
+    Ok(items(&response["Volumes"]).iter().any(|volume| is_needed_volume(text(&volume["Name"]))))
 }
 
 /// The directory of the witness, to which containers report their start and end.
@@ -191,11 +202,11 @@ pub(super) fn expect_good_web(cluster: &Cluster) -> Result<()> {
     web_problem(cluster)?.map_or(Ok(()), |problem| Err(anyhow!(problem)))
 }
 
-/// Removes everything that [`install`] and the simulated operator have created on the nodes.
+/// Removes everything that [`install`], the wiki's author and the simulated operator have created.
 pub(super) fn remove(cluster: &Cluster) -> Result<()> {
     let manager = cluster.retry(TIMEOUT, || cluster.manager())?;
     cluster.ctl_within(TIMEOUT, manager, "service rm tick")?;
-    cluster.ctl_within(TIMEOUT, manager, "stack rm --wait shop")?;
+    cluster.ctl_within(TIMEOUT, manager, "stack rm --wait shop wiki")?;
     for node in cluster.nodes() {
         cluster.retry(WORK_TIMEOUT, || {
             cluster.ctl(node, "volume prune --all --force")?;

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::application::{VOLUME, WEB_PORT, WORK_TIMEOUT};
+use super::application::{WEB_PORT, WORK_TIMEOUT, is_needed_volume};
 use super::cluster::{Cluster, items, text};
 use crate::history::{
     Call, JobRun, LeaderSample, Operation, Outcome, Request, RequestKind, Span, node_name,
@@ -64,8 +64,9 @@ fn prune_volumes(cluster: &Cluster, is_over: &AtomicBool) {
         // A fault can make the call fail.
         let Ok(pruned) = cluster.call_docker(node, CALL, &Value::Null) else { return };
         has_succeeded = true;
-        if items(&pruned["VolumesDeleted"]).iter().any(|name| name == VOLUME) {
-            let problem = format!("a prune on {} has deleted {VOLUME}", node_name(node));
+        let deleted = items(&pruned["VolumesDeleted"]).iter().map(text);
+        for name in deleted.filter(|name| is_needed_volume(name)) {
+            let problem = format!("a prune on {} has deleted {name}", node_name(node));
             cluster.history().broken_promises.push((cluster.clock.now(), problem));
         }
     });
@@ -139,7 +140,10 @@ fn page_version(page: &str) -> Option<usize> {
 
 /// Sends a request to the published port of a node, and returns the response.
 pub(super) fn request(cluster: &Cluster, node: usize, line: &str) -> Result<String> {
-    let address = SocketAddr::new(cluster.addresses[node], WEB_PORT);
+    request_at(SocketAddr::new(cluster.addresses[node], WEB_PORT), line)
+}
+
+pub(super) fn request_at(address: SocketAddr, line: &str) -> Result<String> {
     let mut stream = TcpStream::connect_timeout(&address, REQUEST_TIMEOUT)?;
     stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
     stream.write_all(format!("{line}\n").as_bytes())?;

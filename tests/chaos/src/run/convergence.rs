@@ -8,8 +8,8 @@ use harness::{Probe, TIMEOUT};
 use serde_json::Value;
 
 use super::application::{self, WORK_TIMEOUT};
-use super::clients;
 use super::cluster::{Cluster, ListedNode, Membership, items, text};
+use super::{clients, wiki};
 use crate::history::{Role, node_name};
 
 /// A running task as Docker's API shows it, with the name of its service.
@@ -125,7 +125,8 @@ fn check_containers(cluster: &Cluster, nodes: &[ListedNode], tasks: &[Task<'_>])
     let local_container =
         |node: &ListedNode| (node.index + 1, format!("local-{}", node_name(node.index)));
     let mut expected: Vec<(usize, String)> = nodes.iter().map(local_container).collect();
-    for Task { json: task, .. } in tasks {
+    // The wiki does not report to the witness.
+    for Task { json: task, .. } in tasks.iter().filter(|task| task.service != wiki::SERVICE) {
         let listed = nodes.iter().find(|node| node.id == text(&task["NodeID"]));
         let node = listed.context("a task runs on a node that is not listed")?;
         expected.push((node.index + 1, text(&task["ID"]).to_owned()));

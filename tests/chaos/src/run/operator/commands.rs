@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{Operator, Order};
 use crate::history::node_name;
 use crate::run::application::{self, Defect, Deployment, VOLUME, WAIT_FLAG, WORK_TIMEOUT};
-use crate::run::cluster::{ListedNode, Membership, items};
+use crate::run::cluster::{ListedNode, Membership};
 use crate::run::{clients, installation};
 use crate::schedule::{WEB_REPLICAS_MAX, WEB_REPLICAS_MIN, WorkKind};
 
@@ -208,11 +208,8 @@ impl Operator<'_> {
     fn remove(&self, order: Order) -> Result<()> {
         let cluster = self.cluster;
         let emptied = self.drain(order).and_then(|()| {
-            // An earlier move may have outlasted its command, and brought the volume here.
-            let response = cluster.get(order.node, "volumes")?;
-            let has_data =
-                items(&response["Volumes"]).iter().any(|volume| volume["Name"] == VOLUME);
-            ensure!(!has_data, "the volume is still on the node");
+            // An earlier move may have outlasted its command, and brought a volume here.
+            ensure!(!application::has_data(cluster, order.node)?, "a volume is still on the node");
             Ok(())
         });
         if emptied.is_err() {

@@ -172,11 +172,7 @@ impl Packages {
     /// Downloads the packages of these applications, or takes them from an earlier run.
     pub fn download(debian: &Debian, names: &[&str]) -> Result<Self> {
         let with_packages = |application: Application| {
-            let mut packages = debian.packages(application.packages)?;
-            packages.retain(|path| {
-                let name = path.file_name().unwrap_or_default().to_string_lossy();
-                !JIT_PACKAGE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-            });
+            let packages = needed_packages(debian, application.packages)?;
             Ok((application, packages))
         };
         Ok(Self {
@@ -208,6 +204,16 @@ impl Packages {
         };
         self.applications.iter().map(write).collect()
     }
+}
+
+/// Like [`Debian::packages`], without the large packages that no test uses.
+pub fn needed_packages(debian: &Debian, names: &[&str]) -> Result<Vec<PathBuf>> {
+    let mut packages = debian.packages(names)?;
+    packages.retain(|path| {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        !JIT_PACKAGE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+    });
+    Ok(packages)
 }
 
 /// The lowest layer of all images, from [`Debian::base`].

@@ -29,7 +29,8 @@ pub struct Storage {
     /// The program in the image.
     pub restic: PathBuf,
     server: Option<Server>,
-    registry: LabRegistry,
+    /// A lab can only have one registry, so tests add their own images to this one.
+    pub registry: LabRegistry,
 }
 
 impl Storage {

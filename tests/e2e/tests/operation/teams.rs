@@ -5,12 +5,14 @@ mod firewall;
 mod slow;
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use harness::image::ImageRecipe;
 use harness::site::Site;
 use harness::{Finished, Lab, words};
+
+use super::laptop::Laptop;
 
 /// The image is built, the secret becomes a variable, and the volume's name also fits `shop_x`.
 const COMPOSE: &str = r#"
@@ -43,68 +45,12 @@ fn swarm() -> Option<Lab> {
     Some(lab)
 }
 
-/// A user with the context of a deployer, and a directory for a project.
-struct Deployer<'a> {
-    lab: &'a Lab,
-    dir: PathBuf,
-    context: PathBuf,
-}
-
-impl<'a> Deployer<'a> {
-    fn create(lab: &'a Lab, name: &str, flags: &str) -> Self {
-        let dir = lab.dir().join(name);
-        fs::create_dir(&dir).unwrap();
-        let context = dir.with_extension("context");
-        let output = format!("--output {}", context.display());
-        lab.node(0).run(&format!("client create --role deployer {flags} {output} {name}"));
-        let deployer = Self { lab, dir, context };
-        deployer.run(&format!("context import {name} {}", deployer.context.display()));
-        deployer.run(&format!("context use {name}"));
-        deployer
-    }
-
-    fn write(&self, name: &str, text: &str) {
-        fs::write(self.dir.join(name), text).unwrap();
-    }
-
-    /// A program on a machine outside of the swarm.
-    fn command(&self, program: &Path) -> Command {
-        let mut command = Command::new("nsenter");
-        command.arg(format!("--net={}", self.lab.hub().path())).arg(program).env_clear();
-        let programs = self.lab.programs().swarmctl.parent().unwrap().display();
-        command.env("PATH", format!("{programs}:/usr/bin:/bin"));
-        command.env("HOME", self.dir.with_extension("home")).current_dir(&self.dir);
-        command
-    }
-
-    fn finish(&self, line: &str) -> Finished {
-        Finished::run(self.command(&self.lab.programs().swarmctl).args(words(line)), "")
-    }
-
-    #[track_caller]
-    fn run(&self, line: &str) -> String {
-        let finished = self.finish(line);
-        assert_eq!(finished.code, 0, "{line}: {}", finished.text());
-        finished.output
-    }
-
-    #[track_caller]
-    fn refuses(&self, line: &str, expected: &str) {
-        let finished = self.finish(line);
-        assert!(
-            finished.code != 0 && finished.text().contains(expected),
-            "{line}: {}",
-            finished.text()
-        );
-    }
-}
-
 #[test]
 fn deployer_builds_and_runs_its_stack_and_reaches_no_other() {
     let Some(lab) = swarm() else { return };
     let manager = lab.node(0);
     let flags = "--stack shop --allow route=shop.test --allow exec --allow image=busybox";
-    let shop = Deployer::create(&lab, "shop", flags);
+    let shop = Laptop::of_deployer(&lab, "shop", flags);
     shop.write("compose.yaml", COMPOSE);
     shop.write("Dockerfile", DOCKERFILE);
     shop.write("key", "first-value");
@@ -140,7 +86,7 @@ fn deployer_builds_and_runs_its_stack_and_reaches_no_other() {
         assert!(!shop.run(line).contains("-value"), "{line}");
     }
     check_access_log(&lab);
-    check_refusals(&shop);
+    check_refusals(&lab, &shop);
     shop.run("stack rm --wait shop");
     manager.run("client rm shop");
     assert_ne!(shop.finish("stack ls").code, 0);
@@ -166,7 +112,7 @@ fn check_access_log(lab: &Lab) {
     manager.refuses("route logs shop.test/a", "omit the path");
 }
 
-fn check_refusals(shop: &Deployer<'_>) {
+fn check_refusals(lab: &Lab, shop: &Laptop) {
     for line in ["service rm shop_web", "secret ls", "config ls", "join-token worker", "route logs"]
     {
         shop.refuses(line, "a remote deployer may not call");
@@ -182,7 +128,7 @@ fn check_refusals(shop: &Deployer<'_>) {
     ] {
         shop.refuses(line, expected);
     }
-    shop.lab.node(1).run("tag private:1 127.0.0.1:5000/private:1");
+    lab.node(1).run("tag private:1 127.0.0.1:5000/private:1");
     for (dockerfile, expected) in [
         ("FROM 127.0.0.1:5000/private:1", "internal address"),
         ("FROM scratch\nCOPY --from=127.0.0.1:5000/private:1 /seen /", "internal address"),
@@ -198,5 +144,5 @@ fn check_refusals(shop: &Deployer<'_>) {
     );
     shop.write("compose.yaml", &COMPOSE.replace("${VOLUME:-data}", "x_data"));
     shop.run("stack deploy --no-build");
-    shop.lab.node(0).wait_task_error("shop_web", "is not a plain volume of stack shop");
+    lab.node(0).wait_task_error("shop_web", "is not a plain volume of stack shop");
 }

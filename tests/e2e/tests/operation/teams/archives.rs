@@ -20,9 +20,9 @@ services:
 ";
 
 /// Gives a user a further context, which is named after its role.
-fn add_context(user: &Deployer<'_>, role: &str) {
+fn add_context(lab: &Lab, user: &Laptop, role: &str) {
     let file = user.dir.join(role).display().to_string();
-    user.lab.node(0).run(&format!("client create --role {role} --output {file} {role}"));
+    lab.node(0).run(&format!("client create --role {role} --output {file} {role}"));
     user.run(&format!("context import {role} {file}"));
 }
 
@@ -33,21 +33,21 @@ fn image_that_a_deployer_has_loaded_survives_its_node() {
     }
     let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(1, 2).unwrap();
-    let shop = Deployer::create(&lab, "shop", "--stack shop");
+    let shop = Laptop::of_deployer(&lab, "shop", "--stack shop");
     write_archive(&ImageRecipe::busybox(), &shop.dir.join("oci.tar")).unwrap();
     let copy = "--insecure-policy copy oci-archive:oci.tar docker-archive:web.tar:shop:7";
     run(shop.command("skopeo".as_ref()).args(words(copy))).unwrap();
     shop.refuses("image load web.tar", "a deployer needs --name");
     shop.refuses("image load --name localhost/blog/web web.tar", "one of the stacks shop");
     shop.refuses(&format!("{LOAD} --node n1 web.tar"), "the grant managers");
-    check_load_counts_as_build(&shop);
+    check_load_counts_as_build(&lab, &shop);
 
     let printed = shop.run(&format!("{LOAD} web.tar"));
     let pinned = printed.trim().strip_prefix("Loaded image: ").unwrap();
     let listed = lab.node(0).run("images --all-nodes --format {{.Node}},{{.Repository}}");
     let (holder, name) = listed.trim().split_once(',').unwrap();
     assert_eq!(name, "localhost/shop/web");
-    check_remote_save(&shop, pinned, holder);
+    check_remote_save(&lab, &shop, pinned, holder);
     shop.write("compose.yaml", STACK);
     shop.run("stack deploy --wait -q");
     assert!(shop.run("service inspect shop_web").contains(pinned));
@@ -60,14 +60,14 @@ fn image_that_a_deployer_has_loaded_survives_its_node() {
 }
 
 /// While a load is running, its deployer starts nothing else. A truncated stream ends that.
-fn check_load_counts_as_build(shop: &Deployer<'_>) {
-    let mut command = shop.command(&shop.lab.programs().swarmctl);
+fn check_load_counts_as_build(lab: &Lab, shop: &Laptop) {
+    let mut command = shop.command(&lab.programs().swarmctl);
     command.args(words(LOAD)).stdin(Stdio::piped()).stderr(Stdio::piped());
     let mut load = command.spawn().unwrap();
     let archive = fs::read(shop.dir.join("web.tar")).unwrap();
     load.stdin.as_mut().unwrap().write_all(&archive[..2048]).unwrap();
     let is_receiving = || {
-        let mut dirs = shop.lab.nodes().iter().map(|node| node.state_dir().join("images/tmp"));
+        let mut dirs = lab.nodes().iter().map(|node| node.state_dir().join("images/tmp"));
         dirs.any(|dir| fs::read_dir(dir).unwrap().count() > 0)
     };
     harness::eventually("the start of the load", || Ok(is_receiving())).unwrap();
@@ -80,9 +80,9 @@ fn check_load_counts_as_build(shop: &Deployer<'_>) {
 }
 
 /// Only the worker `holder` has the image.
-fn check_remote_save(shop: &Deployer<'_>, pinned: &str, holder: &str) {
-    add_context(shop, "operator");
-    add_context(shop, "reader");
+fn check_remote_save(lab: &Lab, shop: &Laptop, pinned: &str, holder: &str) {
+    add_context(lab, shop, "operator");
+    add_context(lab, shop, "reader");
     let save = |context: &str, rest: &str| format!("--context {context} save -o saved.tar {rest}");
     shop.refuses(&save("shop", pinned), "a remote deployer may not call");
     shop.refuses(&save("reader", pinned), "a remote reader may not call");

@@ -4,7 +4,7 @@ use std::net::{IpAddr, TcpListener, UdpSocket};
 
 use harness::{Lab, Signal, TIMEOUT, uninterrupted, wait_until};
 
-use super::{Deployer, swarm};
+use super::{Laptop, swarm};
 
 /// An address that the test gives to the hub.
 const LINK_LOCAL: &str = "169.254.77.1";
@@ -84,7 +84,7 @@ fn deployers_reach_routes_ports_and_dns_but_no_server_of_a_node() {
     start_resolver(&lab);
 
     let flags = "--stack shop --allow route=shop.test --allow port=8081 --allow image=busybox";
-    let shop = Deployer::create(&lab, "shop", flags);
+    let shop = Laptop::of_deployer(&lab, "shop", flags);
     shop.write("compose.yaml", COMPOSE);
     shop.write("Dockerfile", DOCKERFILE);
     let targets = format!("{} {} {LINK_LOCAL} {outside}", manager.address(), worker.address());

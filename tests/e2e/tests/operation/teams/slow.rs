@@ -10,7 +10,7 @@ use super::*;
 
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/examples/ci");
 
-fn run_script(deployer: &Deployer<'_>, arguments: &str) -> Finished {
+fn run_script(deployer: &Laptop, arguments: &str) -> Finished {
     let mut script = deployer.command("sh".as_ref());
     script.arg("deploy.sh").args(words(arguments));
     script.env("DEPLOY_CONTEXT", fs::read_to_string(&deployer.context).unwrap());
@@ -23,11 +23,11 @@ fn run_script(deployer: &Deployer<'_>, arguments: &str) -> Finished {
 fn ci_script_migrates_tries_rolls_back_and_previews() {
     let Some(lab) = swarm() else { return };
     let create = |name: &str, flags: &str| {
-        let deployer = Deployer::create(&lab, name, &format!("{flags} --allow image=busybox"));
+        let deployer = Laptop::of_deployer(&lab, name, &format!("{flags} --allow image=busybox"));
         run(Command::new("cp").args(["-rT", EXAMPLE]).arg(&deployer.dir)).unwrap();
         deployer
     };
-    let assert_exit = |deployer: &Deployer<'_>, arguments: &str, code: i32, expected: &str| {
+    let assert_exit = |deployer: &Laptop, arguments: &str, code: i32, expected: &str| {
         let finished = run_script(deployer, arguments);
         assert!(finished.code == code && finished.text().contains(expected), "{}", finished.text());
     };

@@ -48,7 +48,7 @@ fn example_registry_serves_nodes_and_crane_and_is_backed_up() {
         let mut command = manager.command(&crane_program)?;
         run(command.env_clear().env("HOME", &dir).args(words(line)).arg("--insecure"))
     };
-    let shop = Deployer::create(&lab, "shop", "--stack shop");
+    let shop = Laptop::of_deployer(&lab, "shop", "--stack shop");
     let archive = shop.dir.join("web.tar");
     let file = archive.display();
     write_archive(&ImageRecipe::busybox(), &archive).unwrap();
@@ -98,8 +98,8 @@ fn example_scan_names_services_and_never_counts_an_error_as_clean() {
     let key = Authority::new().issue(&["shop.test"]).key;
     let leaky = build_on_worker(&lab, "leaky", with_file, key.as_bytes());
     let clean = build_on_worker(&lab, "clean", with_file, b"nothing");
-    let ci = Deployer::create(&lab, "ci", "--stack ci");
-    add_context(&ci, "operator");
+    let ci = Laptop::of_deployer(&lab, "ci", "--stack ci");
+    add_context(&lab, &ci, "operator");
     ci.run("context use operator");
     let create = |rest: &str| {
         ci.run(&format!("service create -d --constraint node.role==worker --name {rest}"))

@@ -1,0 +1,3 @@
+FROM packages:traefik
+EXPOSE 80
+ENTRYPOINT ["traefik"]

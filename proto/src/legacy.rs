@@ -96,6 +96,16 @@ pub fn unknown_rpc(status: &Status) -> Option<&str> {
     DENIAL_PREFIXES.into_iter().find_map(|prefix| status.message().strip_prefix(prefix))
 }
 
+/// Whether a manager lacks an RPC that every kind of user may call in later releases.
+#[must_use]
+pub fn is_unknown_to_manager(status: &Status) -> bool {
+    match status.code() {
+        tonic::Code::Unimplemented => true,
+        tonic::Code::PermissionDenied => status.message().contains(" may not call /"),
+        _ => false,
+    }
+}
+
 /// Whether a node has denied a request that a manager has forwarded, because it lacks the RPC.
 #[must_use]
 pub fn is_unknown_to_node(status: &Status) -> bool {

@@ -70,6 +70,21 @@ impl Node {
         Some(addr.parse::<std::net::SocketAddr>().ok()?.ip())
     }
 
+    /// The address that it uses in the swarm, and then its public ones.
+    pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let networks = self.description.iter().map(|description| &description.network);
+        let public = networks.flat_map(|network| &network.public_addresses);
+        self.status.addr.into_iter().chain(public.copied())
+    }
+
+    /// The address for its A record. A public one is preferred, because nodes often communicate in
+    /// a private network that outside clients do not reach.
+    #[must_use]
+    pub fn address_for_clients(&self) -> Option<IpAddr> {
+        let public = self.addresses().find(|address| address.is_ipv4() && is_public(*address));
+        public.or(self.status.addr)
+    }
+
     /// The version of its daemon; empty if none was reported yet.
     #[must_use]
     pub fn engine_version(&self) -> &str {

@@ -107,6 +107,17 @@ impl Route {
         format!("{}{}", self.host, self.path)
     }
 
+    /// Its address for a browser, given the ports of the proxies.
+    #[must_use]
+    pub fn url(&self, [http_port, https_port]: [u16; 2]) -> String {
+        let (scheme, port) = match self.tls {
+            Tls::Off => ("http", Some(http_port).filter(|port| *port != 80)),
+            Tls::Auto | Tls::Secret(_) => ("https", Some(https_port).filter(|port| *port != 443)),
+        };
+        let port = port.map(|port| format!(":{port}")).unwrap_or_default();
+        format!("{scheme}://{}{port}{}", self.host, self.path)
+    }
+
     /// Whether both have the same host and path.
     #[must_use]
     pub fn has_name_of(&self, other: &Self) -> bool {

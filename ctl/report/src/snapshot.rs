@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use syntax::{human, natural};
 use types::node::NodeState;
-use types::route::{Route, RouteStatus, Tls};
+use types::route::{Route, RouteStatus};
 use types::stack::STACK_LABEL;
 use types::{Config, Node, NodeId, Secret, Service, Task, TaskId, TaskState, Timestamp};
 
@@ -176,13 +176,7 @@ impl Snapshot {
     /// The address at which a browser reaches a route.
     #[must_use]
     pub fn url(&self, route: &Route) -> String {
-        let [http_port, https_port] = self.route_ports;
-        let (scheme, port) = match route.tls {
-            Tls::Off => ("http", Some(http_port).filter(|port| *port != 80)),
-            Tls::Auto | Tls::Secret(_) => ("https", Some(https_port).filter(|port| *port != 443)),
-        };
-        let port = port.map(|port| format!(":{port}")).unwrap_or_default();
-        format!("{scheme}://{}{port}{}", route.host, route.path)
+        route.url(self.route_ports)
     }
 
     /// The time at which a node was found to be down. The managers do not store it, but they have

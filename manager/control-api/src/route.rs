@@ -11,9 +11,9 @@ use std::time::Duration;
 use acme::schedule;
 use futures::StreamExt as _;
 use store::{Action, State};
-use types::node::{NodeState, is_public};
-use types::route::{ProxyStatus, Route, RouteList, RouteStatus, Tls, host_and_path};
-use types::{Certificate, Node, Timestamp};
+use types::node::NodeState;
+use types::route::{ProxySettings, ProxyStatus, Route, RouteList, RouteStatus, Tls, host_and_path};
+use types::{Certificate, Timestamp};
 
 use crate::{ControlApi, Error, Invalid, ServiceView};
 
@@ -91,7 +91,7 @@ pub fn route_list(state: &State) -> RouteList {
     });
     let proxies = state.proxy_nodes().map(|node| ProxyStatus {
         hostname: node.hostname(),
-        addr: address_for_dns(node),
+        addr: node.address_for_clients(),
         is_down: node.status.state == NodeState::Down,
         problem: node
             .description
@@ -99,7 +99,11 @@ pub fn route_list(state: &State) -> RouteList {
             .map(|description| description.network.proxy_problem.clone())
             .unwrap_or_default(),
     });
-    let mut list = RouteList { routes: routes.collect(), proxies: proxies.collect() };
+    let settings = state.cluster().map_or_else(ProxySettings::default, |cluster| ProxySettings {
+        trusted_proxies: vec![],
+        ..cluster.proxy_settings()
+    });
+    let mut list = RouteList { routes: routes.collect(), proxies: proxies.collect(), settings };
     list.proxies.sort_by_cached_key(|proxy| proxy.hostname.clone());
     list
 }
@@ -161,26 +165,12 @@ fn dns_problem(state: &State, host: &str, found: &BTreeSet<IpAddr>) -> Option<St
         .filter(|certificate| certificate.issued.is_some() && certificate.failures.count == 0);
     let known: BTreeSet<IpAddr> = state
         .proxy_nodes()
-        .flat_map(|node| addresses_of(node))
+        .flat_map(|node| node.addresses())
         .chain(validated.flat_map(|certificate| certificate.addresses.iter().copied()))
         .collect();
     // One wrong record is a problem: browsers choose any record, and ACME authorities prefer AAAA.
     let wrong = found.difference(&known).next()?;
     Some(format!("{host} points to {wrong}, which is not the address of a node with a proxy"))
-}
-
-/// The address that a node uses in the swarm, and then its public ones.
-fn addresses_of(node: &Node) -> impl Iterator<Item = IpAddr> {
-    let networks = node.description.iter().map(|description| &description.network);
-    let public = networks.flat_map(|network| &network.public_addresses);
-    node.status.addr.into_iter().chain(public.copied())
-}
-
-/// The address for the A record of a node. A public one is preferred, because nodes often
-/// communicate in a private network that outside clients do not reach.
-fn address_for_dns(node: &Node) -> Option<IpAddr> {
-    let public = addresses_of(node).find(|address| address.is_ipv4() && is_public(*address));
-    public.or(node.status.addr)
 }
 
 #[cfg(test)]

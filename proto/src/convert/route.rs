@@ -35,7 +35,7 @@ messages! {
     omitted Failures = objects::OrderFailures {
         count, first_at, recent, error, next_at, retry_after,
     }
-    required RouteList = control::ListRoutesResponse { routes, proxies }
+    required RouteList = control::ListRoutesResponse { routes, proxies, settings }
     required LoggedRequest = crate::containers::LoggedRequest {
         time, duration, client, method, host, path, status, service,
     }

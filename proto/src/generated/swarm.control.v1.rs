@@ -1374,6 +1374,9 @@ pub struct ListRoutesResponse {
     pub routes: ::prost::alloc::vec::Vec<RouteStatus>,
     #[prost(message, repeated, tag = "2")]
     pub proxies: ::prost::alloc::vec::Vec<ProxyStatus>,
+    /// Only the ports. Earlier releases do not send them.
+    #[prost(message, optional, tag = "3")]
+    pub settings: ::core::option::Option<super::super::objects::v1::ProxySettings>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RouteStatus {

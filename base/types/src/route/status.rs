@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Route;
+use super::{ProxySettings, Route};
 use crate::{ServiceId, Timestamp};
 
 /// The result of `route ls`. As in its protobuf message, absent values are zero or empty.
@@ -14,6 +14,8 @@ pub struct RouteList {
     /// Ordered by host and path.
     pub routes: Vec<RouteStatus>,
     pub proxies: Vec<ProxyStatus>,
+    /// Only the ports, because deployers also receive this list.
+    pub settings: ProxySettings,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -125,7 +125,7 @@ pub(crate) async fn read(
     host: &str,
     follow: bool,
 ) -> Result<Reading, Error> {
-    let RouteList { routes, proxies } = super::list(connection).await?;
+    let RouteList { routes, proxies, .. } = super::list(connection).await?;
     let asked = LoggedRequest { host: host.to_owned(), ..LoggedRequest::default() };
     if !routes.iter().any(|status| host.is_empty() || asked.is_for(&status.route.host)) {
         let what = if host.is_empty() { "the swarm" } else { host };

@@ -223,7 +223,7 @@ async fn dns_must_name_only_addresses_of_proxies() {
     let mut node = Node::clone(fixture.store.state().managers().next().unwrap());
     node.status.addr = Some(private);
     node.description.as_mut().unwrap().network.public_addresses = vec![public];
-    assert_eq!(super::address_for_dns(&node), Some(public));
+    assert_eq!(node.address_for_clients(), Some(public));
     fixture.commit(Action::Update(node.into())).await;
     fixture.api.create_service(labeled("web", ROUTE, "a.test,tls=off")).await.unwrap();
 

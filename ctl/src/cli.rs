@@ -36,11 +36,11 @@ pub(crate) type Cli = Program<Command>;
     // As in Docker, the last value of a repeated flag counts.
     args_override_self = true,
     after_help = "Examples:
-  swarmctl run -d --name web -p 8080:80 nginx    Run a container on this machine
-  swarmctl init                                  Initialize a swarm
-  swarmctl join --token-file t 10.0.0.1:2377     Join a swarm
-  swarmctl service create --name web --replicas 3 web:1
-  swarmctl service ps web
+  swarmctl init ssh://root@203.0.113.1           Install swarm on a server
+  swarmctl node add ssh://root@203.0.113.2       Add another one
+  swarmctl deploy                                Deploy the compose.yaml of this directory
+  swarmctl overview                              See whether all is well
+  swarmctl dashboard                             See the same in a browser
 
 Exit codes: 0 success, 1 daemon or cluster error, 2 usage error, 130 interrupted"
 )]
@@ -66,6 +66,7 @@ pub(crate) struct Program<C: Subcommand> {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     Init(Box<swarm::init::Init>),
+    Deploy(Box<stack::DeployApplication>),
     Join(swarm::join::Join),
     Leave(swarm::leave::Leave),
     JoinToken(swarm::join_token::JoinToken),
@@ -221,6 +222,7 @@ impl Cli {
         // The large futures are boxed, so that they do not enlarge the future of each command.
         match self.command {
             Command::Init(command) => Box::pin(command.run(host)).await,
+            Command::Deploy(command) => Box::pin(command.run(host)).await,
             Command::Join(command) => command.run(host).await,
             Command::Leave(command) => command.run(host).await,
             Command::JoinToken(command) => command.run(host).await,

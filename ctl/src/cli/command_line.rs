@@ -221,6 +221,8 @@ mod tests {
             ("checkpoint ls", "tip: there is no equivalent of 'docker checkpoint'"),
             ("buildx bake", "tip: use 'swarmctl compose build'"),
             ("compose events", "tip: use 'docker compose'"),
+            ("rollback", "tip: use 'swarmctl stack rollback STACK'"),
+            ("scale web=2", "tip: use 'swarmctl service scale SERVICE=2'"),
             ("node drain n1", "tip: use 'swarmctl node update --availability drain NODE'"),
             ("route add a.example", "tip: use 'swarmctl service update --route-add HOST SERVICE'"),
             ("service update --env A=1 web", "Usage: swarmctl service update [OPTIONS] <SERVICE>"),
@@ -275,7 +277,7 @@ mod tests {
     fn help_starts_with_the_common_commands() {
         for line in ["swarmctl", "swarmctl -h", "swarmctl --help"] {
             let help = parse_from(&split(line)).unwrap_err().to_string();
-            assert!(help.contains("<COMMAND>\n\nCommon Commands:\n  run "), "{line}: {help}");
+            assert!(help.contains("<COMMAND>\n\nCommon Commands:\n  init "), "{line}: {help}");
         }
     }
 

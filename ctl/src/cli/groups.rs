@@ -5,29 +5,26 @@ use clap::Command;
 /// Each heading with its commands, separated by spaces; a test checks these names. The man pages
 /// recognize a heading by its last word, `Commands`.
 const GROUPS: [(&str, &str); 6] = [
-    (
-        "Common Commands",
-        "run exec ps logs build pull push images compose init join node service stack overview info",
-    ),
+    ("Common Commands", "init node deploy overview dashboard logs exec service stack"),
     (
         "Management Commands",
-        "builder config container context image job manifest network plugin registry route secret \
+        "builder compose config container context image job manifest network plugin registry route secret \
          system volume",
     ),
     (
         "Swarm Commands",
-        "backup client join-token leave restore swarm token unlock unlock-key update upgrade",
+        "backup client join join-token leave restore swarm token unlock unlock-key update upgrade",
     ),
     (
         "Container Commands",
-        "attach commit cp create diff export kill pause port port-forward rename restart rm start \
-         stats stop top unpause wait",
+        "attach commit cp create diff export kill pause port port-forward ps rename restart rm run \
+         start stats stop top unpause wait",
     ),
-    ("Image Commands", "history import load login logout rmi save search tag"),
     (
-        "Diagnostic Commands",
-        "completion dashboard debug docker-check doctor events inspect version",
+        "Image Commands",
+        "build history images import load login logout pull push rmi save search tag",
     ),
+    ("Diagnostic Commands", "completion debug docker-check doctor events info inspect version"),
 ];
 
 /// Replaces the help text of the program, because clap lists all commands under one heading.

@@ -13,7 +13,7 @@ const MISSING_COMMANDS: [(&str, &[&str]); 6] = [
 ];
 
 /// Commands that users guess, each with the one that does it.
-const GUESSED_COMMANDS: [(&str, &str); 10] = [
+const GUESSED_COMMANDS: [(&str, &str); 15] = [
     ("node activate", "node update --availability active NODE"),
     ("node cordon", "node update --availability pause NODE"),
     ("node drain", "node update --availability drain NODE"),
@@ -24,6 +24,11 @@ const GUESSED_COMMANDS: [(&str, &str); 10] = [
     ("service restart", "service update --force SERVICE"),
     ("service start", "service scale SERVICE=1"),
     ("service stop", "service scale SERVICE=0"),
+    ("swarmctl down", "stack rm STACK"),
+    ("swarmctl plan", "deploy --plan"),
+    ("swarmctl rollback", "stack rollback STACK"),
+    ("swarmctl scale", "service scale SERVICE=2"),
+    ("swarmctl up", "deploy"),
 ];
 
 /// Pairs of a flag of `run` and its spelling for services. If a command only has the equivalent

@@ -1,7 +1,10 @@
-//! `swarmctl stack`: applications that compose files describe.
+//! `swarmctl deploy` and `swarmctl stack`: applications that compose files describe.
 
+mod addresses;
+mod application;
 mod config;
 mod deploy;
+mod deployment;
 mod failure;
 mod files;
 mod history;
@@ -16,7 +19,10 @@ mod request;
 mod rm;
 mod rollback;
 mod services;
+mod stored;
+mod transfer;
 
+pub(crate) use application::DeployApplication;
 use clap::Subcommand;
 use compose::Object;
 use ctl_client::connection::connect::{Connection, Host};
@@ -50,7 +56,7 @@ impl Command {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         // The large futures are boxed, so that they do not enlarge the future of each command.
         match self {
-            Self::Config(command) => command.run(),
+            Self::Config(command) => Box::pin(command.run(host)).await,
             Self::Deploy(command) => Box::pin(command.run(host)).await,
             Self::History(command) => command.run(host).await,
             Self::Logs(command) => Box::pin(command.run(host)).await,

@@ -154,6 +154,7 @@ async fn create_cluster_and_nodes(proposer: &LocalProposer, suffix: &str) {
             role,
             description: Some(NodeDescription {
                 hostname: format!("n{number}{suffix}"),
+                feature_level: types::FEATURE_LEVEL,
                 ..NodeDescription::default()
             }),
             status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },

@@ -3,6 +3,7 @@
 mod access;
 mod containers;
 mod daemon;
+mod deploy;
 mod docker;
 mod nodes;
 mod output;

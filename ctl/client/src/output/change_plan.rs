@@ -18,7 +18,7 @@ pub struct PlanFlags {
     pub plan: bool,
     /// Format of the plan: json or a template, such as '{{len .Tasks}}'
     #[arg(long, value_name = "FORMAT", requires = "plan")]
-    format: Option<Format>,
+    pub format: Option<Format>,
 }
 
 impl PlanFlags {

@@ -67,7 +67,7 @@ pub(super) async fn check_owners(
     }
     let errors = holders.iter().filter(|(name, _)| is_checked(name)).map(|(name, holder)| {
         Error::Failed(format!(
-            "volume {name} belongs to {holder}: use `swarmctl stack deploy` to update a stack, \
+            "volume {name} belongs to {holder}: use `swarmctl deploy` to update a stack, \
              --project-name for separate data, or `external: true` to mount it on purpose"
         ))
     });

@@ -8,6 +8,7 @@ use ctl_client::error::Error;
 use proto::control::{ServiceProgress, TaskProgress};
 use proto::convert::ServiceView;
 use types::service::ServiceMode;
+use types::stack::Rules;
 use types::trial::TrialState;
 use types::update::{UpdateConfig, UpdateState};
 use types::{Service, TaskState};
@@ -137,7 +138,12 @@ impl Progress {
         if ended > 0 {
             return Convergence::Ended;
         }
+        let continues_after_failures = self.service.spec.task.rules() == Rules::Compose;
         match state {
+            // Such an update also completes if its task has crashed, so its successor is unproven.
+            Some(UpdateState::Completed) if continues_after_failures && !self.failed.is_empty() => {
+                Convergence::Stable
+            }
             // The managers already monitored the tasks.
             Some(UpdateState::Completed) => Convergence::Converged,
             Some(UpdateState::RollbackCompleted) => Convergence::RolledBack,
@@ -204,6 +210,13 @@ impl Progress {
     pub(crate) fn completed_successfully(&self) -> bool {
         let mut ended = self.slots.iter().filter(|slot| slot.stage == SlotStage::Ended);
         ended.all(|slot| slot.state == TaskState::Complete)
+    }
+
+    /// Whether all tasks have done their work, and will not be restarted.
+    pub(crate) fn has_completed(&self) -> bool {
+        self.convergence() == Convergence::Ended
+            && self.running() == 0
+            && self.completed_successfully()
     }
 
     fn is_scaled_to_zero(&self) -> bool {

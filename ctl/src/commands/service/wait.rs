@@ -166,7 +166,7 @@ pub(crate) async fn watch(
         _ => service.spec.update_config.monitor,
     };
     let mut steady: Option<Steady> = None;
-    // A service that has been running all along needs no monitoring.
+    // A service that has been running all along, or has completed earlier, needs no monitoring.
     let mut was_always_stable = operation == Operation::Unchanged;
     loop {
         let message = tokio::select! {
@@ -198,7 +198,8 @@ pub(crate) async fn watch(
             continue;
         }
         let convergence = progress.convergence();
-        was_always_stable &= convergence == Convergence::Stable && progress.failed.is_empty();
+        was_always_stable &= progress.has_completed()
+            || (convergence == Convergence::Stable && progress.failed.is_empty());
         // No desired tasks can mean that those of a new global service do not exist yet.
         if was_always_stable && progress.desired > 0 && progress.stopping_tasks == 0 {
             return finish(convergence, &progress, operation, display);

@@ -1,16 +1,20 @@
-//! The last line of a failed deployment: what runs now, and what the user can do.
+//! The last lines of a failed deployment: what runs now, and what the user can do.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use types::change_plan::ObjectEffect;
+use types::stack::Rules;
 use types::update::UpdateState;
 use types::{ChangePlan, Service};
 
 use super::{all_services, is_service};
 
 const NAMES_MAX: usize = 5;
+/// The wait may have failed because the manager does not respond.
+const STATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The first service that has failed.
 pub(super) struct Failure {
@@ -45,6 +49,38 @@ impl Failure {
         };
         Error::Several(vec![self.error, Error::Failed(text)])
     }
+}
+
+/// Adds which services run to the error of a wait, behind its cause. `unfinished` are those that the
+/// wait has not seen running or completed. A stack with Docker's rules keeps its shorter message.
+pub(super) async fn with_present_state(
+    error: Error,
+    connection: &Connection,
+    stack: &str,
+    unfinished: &[Service],
+) -> Error {
+    if unfinished.iter().all(|service| service.spec.task.rules() == Rules::Docker) {
+        return error;
+    }
+    let listed = tokio::time::timeout(STATE_TIMEOUT, all_services(connection, stack)).await;
+    let Ok(Ok(views)) = listed else { return error };
+    let with_tasks = views.iter().filter(|view| view.running_tasks > 0);
+    let running: BTreeSet<&str> = with_tasks.map(|view| view.service.spec.name.as_str()).collect();
+    let names = unfinished.iter().map(|service| service.spec.name.as_str());
+    let stopped: BTreeSet<&str> = names.filter(|name| !running.contains(name)).collect();
+    let state = if stopped.is_empty() {
+        return error;
+    } else if running.is_empty() {
+        format!("no service of stack {stack} runs")
+    } else {
+        format!("not running: {}; running: {}", list(&stopped), list(&running))
+    };
+    let mut errors = match error {
+        Error::Several(errors) => errors,
+        cause => vec![cause],
+    };
+    errors.insert(errors.len().min(1), Error::Failed(state));
+    Error::Several(errors)
 }
 
 fn rollback_advice(stack: &str) -> String {

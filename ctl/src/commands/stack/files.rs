@@ -1,15 +1,25 @@
 //! The compose files of a command.
+//!
+//! They are read in two steps. The first only finds the name of the stack. The managers then tell
+//! the rules of that stack, with which the second step reads everything.
 
 use clap::Args;
-use compose::{Input, Project};
+use compose::{Input, Project, Target};
+use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_local::compose::files::{Machine, current_directory};
+use types::stack::Rules;
 
-#[derive(Args, Debug)]
+use super::stored::{Choice, Stored};
+
+#[derive(Args, Debug, Default)]
 pub(crate) struct FileFlags {
     /// Path to a Compose file, or "-" to read from stdin [default: compose.yaml in this directory]
     #[arg(short, long, value_name = "FILE", value_delimiter = ',')]
     compose_file: Vec<String>,
+    /// Read variables from this file instead of .env
+    #[arg(long, value_name = "FILE")]
+    env_file: Vec<String>,
     /// Include the services of a profile
     #[arg(long, value_name = "NAME")]
     profile: Vec<String>,
@@ -19,23 +29,66 @@ pub(crate) struct FileFlags {
 }
 
 impl FileFlags {
-    /// Reads the application. Without `name`, it is named by the files or else by the directory.
-    /// With `keeps_variables`, variables such as `${TAG}` are not interpolated.
-    pub(crate) fn load(
-        &self,
-        name: Option<String>,
-        keeps_variables: bool,
-    ) -> Result<Project, Error> {
+    /// Without `name`, the application is named by the files or else by the directory.
+    pub(super) fn files(&self, name: Option<String>, choice: Choice) -> Result<Files, Error> {
         let input = Input {
             files: self.compose_file.clone(),
             directory: current_directory()?,
+            env_files: self.env_file.clone(),
             name,
             profiles: self.profile.clone(),
             ignored: self.ignore.clone(),
-            keeps_variables,
             ..Input::default()
         };
-        Machine::default().load(&input)
+        Ok(Files { input, choice, machine: Machine::default() })
+    }
+}
+
+pub(super) struct Files {
+    pub(super) input: Input,
+    choice: Choice,
+    machine: Machine,
+}
+
+impl Files {
+    /// The name of the stack under these rules; `None` if the files cannot be read.
+    fn name(&self, rules: Rules) -> Option<String> {
+        let input = Input { target: Target::Stack(rules), ..self.input.clone() };
+        input.name.clone().or_else(|| compose::project_name(&input, &self.machine))
+    }
+
+    /// Settles the name of the stack, and returns what the managers know about it.
+    pub(super) async fn find_stack(&mut self, connection: &Connection) -> Result<Stored, Error> {
+        let mut name = self.name(self.choice.rules(None));
+        let mut stored = match &name {
+            Some(name) => Stored::read(connection, name).await?,
+            None => Stored::default(),
+        };
+        // Compose's rules can derive another name, as from an override file. The `stack` commands
+        // still find the stack that `swarmctl deploy` has created in this directory.
+        if self.choice == Choice::StoredOr(Rules::Docker)
+            && stored.rules != Some(Rules::Docker)
+            && let Some(other_name) = self.name(Rules::Compose)
+            && name.as_ref() != Some(&other_name)
+        {
+            match Stored::read(connection, &other_name).await {
+                Ok(other) if other.rules == Some(Rules::Compose) => {
+                    name = Some(other_name);
+                    stored = other;
+                }
+                // A deployer cannot mean a stack to which it has no access.
+                Err(error) if !error.has_code(tonic::Code::PermissionDenied) => return Err(error),
+                Ok(_) | Err(_) => {}
+            }
+        }
+        self.input.name = name;
+        Ok(stored)
+    }
+
+    /// Reads the application, and prints its warnings.
+    pub(super) fn load(self, stored: Stored) -> Result<Project, Error> {
+        let target = Target::Stack(self.choice.rules(stored.rules));
+        self.machine.load(&Input { target, deployed: stored.deployed, ..self.input })
     }
 }
 
@@ -48,15 +101,23 @@ pub(super) struct StackName {
 }
 
 impl StackName {
-    pub(super) fn resolve(self) -> Result<String, Error> {
-        self.name.map_or_else(default_name, Ok)
+    pub(super) async fn resolve(self, host: &Host) -> Result<String, Error> {
+        match self.name {
+            Some(name) => Ok(name),
+            None => default_name(host).await,
+        }
     }
 }
 
-/// The name that `stack deploy` gives to the stack of this directory.
-pub(super) fn default_name() -> Result<String, Error> {
-    let input = Input { directory: current_directory()?, ..Input::default() };
-    compose::project_name(&input, &Machine::default()).ok_or_else(|| {
+/// The name of the stack of this directory.
+pub(super) async fn default_name(host: &Host) -> Result<String, Error> {
+    let mut files = FileFlags::default().files(None, Choice::StoredOr(Rules::Docker))?;
+    let mut name = files.name(Rules::Docker);
+    if name != files.name(Rules::Compose) {
+        Box::pin(files.find_stack(&host.connect().await?)).await?;
+        name = files.input.name;
+    }
+    name.ok_or_else(|| {
         let problem =
             "name a stack of `swarmctl stack ls`: this directory has no valid compose.yaml";
         Error::Usage(problem.to_owned())

@@ -25,7 +25,7 @@ pub(crate) struct History {
 
 impl History {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let name = self.stack.resolve()?;
+        let name = self.stack.resolve(host).await?;
         let connection = host.connect().await?;
         self.flags.run(&connection, Of::Stack(name.clone())).await?;
         if self.flags.is_table() {

@@ -24,7 +24,7 @@ pub(crate) struct Logs {
 impl Logs {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let stacks = match self.logs.keys() {
-            [] => vec![super::files::default_name()?],
+            [] => vec![super::files::default_name(host).await?],
             names => names.to_vec(),
         };
         let connection = host.connect().await?;

@@ -1,29 +1,37 @@
 //! Waits until all services of a stack run, and shows their progress.
+//!
+//! Each service has its own watch, and the first one that fails ends the wait. Under Compose's
+//! rules, a service that runs is followed until the others run too: a migration looks like a server
+//! until it ends, and its failure would leave the services that depend on it waiting forever.
+
+mod board;
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::task::Poll;
-use std::time::Duration;
 
 use clap::Args;
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
+use ctl_client::flags::wait_timeout::WaitTimeout;
 use futures::TryStreamExt as _;
 use futures::stream::FuturesUnordered;
+use proto::control::WatchServiceRequest;
 use types::change_plan::ObjectEffect;
+use types::stack::Rules;
 use types::{ChangePlan, Service};
 
-use super::failure::Failure;
+use self::board::{Board, SERVICES_SHOWN_MAX, ServiceLine};
+use super::failure::{Failure, with_present_state};
 use super::rm::DetachFlags;
 use super::{all_services, is_service};
-use crate::commands::service::progress::{Convergence, Progress};
-use crate::commands::service::wait::{ProgressDisplay, ProgressOutput, watch};
+use crate::commands::service::progress::Progress;
+use crate::commands::service::wait::{ProgressDisplay as _, watch};
 use crate::commands::service::{Operation, image_copies, last_output};
 
-const SERVICES_SHOWN_MAX: usize = 20;
-/// Number of failed tasks in one slot at which the wait fails. A few failures are normal, because
-/// programs often exit until their database responds.
-const FAILURES_MAX: usize = 5;
+/// Maximum number of services that are followed while they run. Each needs one of the 128 streams
+/// that a manager allows on a connection.
+const FOLLOWED_MAX: usize = 100;
 
 #[derive(Args, Clone, Copy, Debug)]
 pub(super) struct WaitFlags {
@@ -35,6 +43,11 @@ pub(super) struct WaitFlags {
 }
 
 impl WaitFlags {
+    /// The flags of a command that waits without `--wait`.
+    pub(super) fn waiting(timeout: WaitTimeout, quiet: bool) -> Self {
+        Self { detach: DetachFlags::waiting(timeout), quiet }
+    }
+
     /// Waits until all tasks run, unless the user wants to return immediately.
     pub(super) async fn wait(
         self,
@@ -46,12 +59,12 @@ impl WaitFlags {
         let unfinished = RefCell::default();
         let convergence = self.watch_services(connection, stack, plan, operation, &unfinished);
         let result = self.unless_detached(convergence, &format!("stack ps {stack}")).await;
-        if matches!(result, Err(Error::Failed(_) | Error::Several(_))) {
-            for service in unfinished.into_inner().iter().take(SERVICES_SHOWN_MAX) {
-                last_output::print(connection, service, &mut None).await;
-            }
+        let Err(error @ (Error::Failed(_) | Error::Several(_))) = result else { return result };
+        let unfinished = unfinished.into_inner();
+        for service in unfinished.iter().take(SERVICES_SHOWN_MAX) {
+            last_output::print(connection, service, &mut None).await;
         }
-        result
+        Err(with_present_state(error, connection, stack, &unfinished).await)
     }
 
     /// Awaits `waiting` within the time limit, unless the user wants to return immediately. After a
@@ -107,36 +120,25 @@ impl WaitFlags {
         }
         let board = RefCell::new(Board::new(self.quiet, &pending));
         let watches = pending.iter().enumerate().map(|(index, (service, operation))| {
-            let mut line = ServiceLine {
-                board: &board,
-                index,
-                failures: BTreeMap::new(),
-                is_rolled_back: false,
-            };
+            let mut line = ServiceLine::new(&board, index);
             async move {
-                let result = watch(connection, service, *operation, &mut line).await;
-                let name = &service.spec.name;
+                let result = follow(connection, service, *operation, &mut line, unfinished).await;
                 result.map_err(|error| Failure {
-                    error: Error::Failed(format!("service {name}: {error}")),
+                    error: Error::Failed(format!("service {}: {error}", service.spec.name)),
                     is_rolled_back: line.is_rolled_back
                         && operation.for_service(service) == Operation::Update,
-                })?;
-                line.board.borrow_mut().finish(index);
-                unfinished.borrow_mut().retain(|other| other.id != service.id);
-                Ok::<(), Failure>(())
+                })
             }
         });
         // The first failure ends the wait, because dependent services would wait forever.
         let mut all_watches =
             std::pin::pin!(watches.collect::<FuturesUnordered<_>>().try_collect::<()>());
-        // After each poll, the wait also ends if the remaining services need a `promote` command.
+        // After each poll, the wait ends if no service remains, or they need a `promote` command.
         let outcome = std::future::poll_fn(|context| {
             let result = all_watches.as_mut().poll(context);
             board.borrow_mut().show_once_all_reported();
             match result {
-                Poll::Pending if board.borrow().only_awaits_promotion(&pending) => {
-                    Poll::Ready(Ok(()))
-                }
+                Poll::Pending if board.borrow().only_awaits_promotion() => Poll::Ready(Ok(())),
                 result => result,
             }
         });
@@ -148,134 +150,41 @@ impl WaitFlags {
     }
 }
 
-struct Board {
-    output: ProgressOutput,
-    /// The lines of the services that do not run yet, by the index of the service.
-    lines: BTreeMap<usize, String>,
-    service_count: usize,
-    /// The lines of the services whose update waits for a `promote` command, by service name.
-    awaiting_promotion: BTreeMap<String, String>,
-    /// The indexes of the services that are in a rolling update.
-    rolling: BTreeSet<usize>,
-    /// The indexes of the services whose first progress has arrived.
-    reported: BTreeSet<usize>,
-    is_shown: bool,
-}
-
-impl Board {
-    fn new(quiet: bool, services: &[(Service, Operation)]) -> Self {
-        let names = services.iter().map(|(service, _)| service.spec.name.clone());
-        Self {
-            output: ProgressOutput::new(quiet),
-            lines: names.enumerate().collect(),
-            service_count: services.len(),
-            awaiting_promotion: BTreeMap::new(),
-            rolling: BTreeSet::new(),
-            reported: BTreeSet::new(),
-            is_shown: false,
+/// Watches a service until it runs. If it is followed after that, this only returns with an error.
+async fn follow(
+    connection: &Connection,
+    service: &Service,
+    operation: Operation,
+    line: &mut ServiceLine<'_, '_>,
+    unfinished: &RefCell<Vec<Service>>,
+) -> Result<(), Error> {
+    loop {
+        Box::pin(watch(connection, service, operation, line)).await?;
+        line.finish();
+        unfinished.borrow_mut().retain(|other| other.id != service.id);
+        if service.spec.task.rules() == Rules::Docker || line.index >= FOLLOWED_MAX {
+            return Ok(());
         }
-    }
-
-    /// Shows the board once all services have reported. Before that, its count of running services
-    /// would be too low.
-    fn show_once_all_reported(&mut self) {
-        if !self.is_shown && self.service_count > 0 && self.reported.len() == self.service_count {
-            self.is_shown = true;
-            self.show();
-        }
-    }
-
-    fn set(&mut self, index: usize, line: String) {
-        self.lines.insert(index, line);
-        self.show();
-    }
-
-    fn finish(&mut self, index: usize) {
-        self.lines.remove(&index);
-        self.show();
-    }
-
-    /// Whether no remaining service, if any, can finish before a `promote` command: the rolling
-    /// update of each waits for an unfinished service, through `depends_on` with `restart`.
-    fn only_awaits_promotion(&self, services: &[(Service, Operation)]) -> bool {
-        let specs: Vec<_> = services.iter().map(|(service, _)| &service.spec).collect();
-        let remaining = || self.lines.keys().map(|index| specs[*index]);
-        let is_unfinished = |name: &String| {
-            self.awaiting_promotion.contains_key(name)
-                || remaining().any(|service| service.name == *name)
-        };
-        self.lines.keys().all(|index| self.rolling.contains(index))
-            && remaining().all(|spec| {
-                spec.depends_on
-                    .iter()
-                    .any(|dependency| dependency.restart && is_unfinished(&dependency.service))
-            })
-    }
-
-    fn show(&mut self) {
-        if !self.is_shown {
-            return;
-        }
-        let running = self.service_count - self.lines.len();
-        let headline = format!("{running} of {} services run", self.service_count);
-        let lines = self
-            .lines
-            .values()
-            .chain(self.awaiting_promotion.values())
-            .take(SERVICES_SHOWN_MAX)
-            .map(|line| format!("  {line}"));
-        self.output.show_lines(std::iter::once(headline).chain(lines).collect());
+        let progress = next_failure(connection, service, line).await?;
+        unfinished.borrow_mut().push(service.clone());
+        line.show(&progress)?;
     }
 }
 
-struct ServiceLine<'b> {
-    board: &'b RefCell<Board>,
-    index: usize,
-    /// The IDs of the failed tasks, by slot.
-    failures: BTreeMap<String, BTreeSet<String>>,
-    /// Whether the latest progress shows a completed rollback.
-    is_rolled_back: bool,
-}
-
-impl ProgressDisplay for ServiceLine<'_> {
-    fn show(&mut self, progress: &Progress) -> Result<(), Error> {
-        self.is_rolled_back = progress.convergence() == Convergence::RolledBack;
-        let reason = progress.main_reason();
-        for (slot, task) in &progress.failed {
-            let failed = self.failures.entry(slot.clone()).or_default();
-            failed.insert(task.clone());
-            if failed.len() >= FAILURES_MAX {
-                let cause = reason.unwrap_or_default();
-                let problem = format!("its tasks fail again and again: {cause}");
-                return Err(Error::Failed(problem));
-            }
+async fn next_failure(
+    connection: &Connection,
+    service: &Service,
+    line: &ServiceLine<'_, '_>,
+) -> Result<Progress, Error> {
+    let request = WatchServiceRequest { key: service.id.to_string() };
+    let mut views = connection.control().watch_service(request).await?;
+    while let Some(view) = views.message().await? {
+        let removed = || Error::Failed("it was removed".to_owned());
+        let progress = Progress::read(view)?.ok_or_else(removed)?;
+        if line.has_new_failure(&progress) {
+            return Ok(progress);
         }
-        let name = &progress.service.spec.name;
-        let mut line = format!("{name}: {} of {} tasks", progress.running(), progress.desired);
-        if let Some(text) = progress.trial_or_rebalancing_line() {
-            line = format!("{name}: {text}");
-        } else if let Some(reason) = reason {
-            let has_restarted = progress.running() == progress.desired;
-            line += &format!(", {}{reason}", if has_restarted { "restarted after: " } else { "" });
-        }
-        let mut board = self.board.borrow_mut();
-        board.reported.insert(self.index);
-        let service = &progress.service;
-        let is_rolling_update =
-            service.is_changing() && service.trial.is_none() && !progress.is_rolling_back();
-        if is_rolling_update {
-            board.rolling.insert(self.index);
-        }
-        if progress.awaits_promotion() {
-            // `watch` returns next, and `finish` removes the entry in `lines`. This one stays.
-            board.awaiting_promotion.insert(name.clone(), line);
-        } else {
-            board.set(self.index, line);
-        }
-        Ok(())
+        line.note_activity(&progress);
     }
-
-    // The board only shows the line of a service, so these two methods drop their messages.
-    fn announce_monitoring(&mut self, _: Duration) {}
-    fn print(&mut self, _: &str) {}
+    Err(Error::Failed("lost the connection to the daemon: the deployment continues".to_owned()))
 }

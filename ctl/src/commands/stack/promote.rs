@@ -29,7 +29,7 @@ pub(crate) struct Promote {
 
 impl Promote {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let name = self.stack.resolve()?;
+        let name = self.stack.resolve(host).await?;
         let connection = host.connect().await?;
         let target = PromoteTarget::Stack(name.clone());
         let promoted = promote(&connection, target, self.all).await?;

@@ -22,7 +22,7 @@ pub(crate) struct Ps {
 
 impl Ps {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let name = self.stack.resolve()?;
+        let name = self.stack.resolve(host).await?;
         let connection = host.connect().await?;
         let services = service_ids(&connection, &name).await?;
         let no_node_filter = vec![];

@@ -41,8 +41,12 @@ pub(super) async fn print_changes(
             (ObjectEffect::Keep, _) => {}
         }
     }
-    if plan.objects.iter().all(|object| object.effect == ObjectEffect::Keep) {
+    if !has_changes(plan) {
         output::line(format!("Stack {stack} is up to date: nothing changed"))?;
     }
     Ok(())
+}
+
+pub(super) fn has_changes(plan: &ChangePlan) -> bool {
+    plan.objects.iter().any(|object| object.effect != ObjectEffect::Keep)
 }

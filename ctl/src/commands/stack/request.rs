@@ -1,11 +1,11 @@
-//! The request of `stack deploy` and `stack plan`, and its errors.
+//! The request of a deployment or its plan, and its errors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use clap::{Args, ValueEnum};
 use compose::{Object, Project};
-use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::connection::connect::Connection;
 use ctl_client::credentials::{
     credentials as credentials_or_warn, json as credentials_json, read_credentials,
 };
@@ -13,13 +13,13 @@ use ctl_client::error::Error;
 use prost::Message as _;
 use proto::control::{DeployStackRequest, DeployStackResponse, ObjectProblem, ResolveImages};
 use seal::CREDENTIALS_CONTEXT;
-use types::access::ClientRole;
 use types::deployer::built_image;
 use types::image::{ImageName, Reference};
 use types::stack::STACK_IMAGE_LABEL;
 use types::{ChangePlan, ServiceSpec, StackSpec};
 
-use super::files::FileFlags;
+use super::files::{FileFlags, Files};
+use super::stored::Choice;
 use crate::commands::secret::{seal_key, seal_with};
 use crate::commands::service::settings::check_settings_supported;
 
@@ -42,6 +42,12 @@ pub(super) struct DeployFlags {
     /// Send registry authentication details to the nodes that run the services
     #[arg(long)]
     with_registry_auth: bool,
+    /// Use existing images instead of building those of services with a section "build"
+    #[arg(long)]
+    pub(super) no_build: bool,
+    /// Replace mounted files that have changed both here and on their node
+    #[arg(long)]
+    pub(super) overwrite_files: bool,
 }
 
 // The variants have `//` comments, because clap would show doc comments in the help.
@@ -54,23 +60,23 @@ enum ResolveImage {
 }
 
 impl DeployFlags {
-    /// Reads the files. With `no_build`, services keep the images that the files name.
-    pub(super) fn load(&self, host: &Host, no_build: bool) -> Result<Project, Error> {
-        let keeps_variables = false;
-        let mut project = self.files.load(self.name.clone(), keeps_variables)?;
-        if host.role()? == Some(ClientRole::Deployer) {
-            let stack = project.name.clone();
-            project.rename_built_images(|service| {
-                let mut name = built_image(&stack, &service.name);
-                // The tag stays, so that lists and histories show which version runs.
-                let requested = service.image().parse::<Reference>().ok();
-                if let Some(tag) = requested.as_ref().and_then(Reference::tag) {
-                    name = format!("{name}:{tag}");
-                }
-                (!no_build || !service.names_image).then_some(name)
-            });
-        }
-        Ok(project)
+    pub(super) fn files(&self, choice: Choice) -> Result<Files, Error> {
+        self.files.files(self.name.clone(), choice)
+    }
+
+    /// Gives built images the names that a deployer may use. With `--no-build`, services keep the
+    /// images that the files name.
+    pub(super) fn rename_for_deployer(&self, project: &mut Project) {
+        let stack = project.name.clone();
+        project.rename_built_images(|service| {
+            let mut name = built_image(&stack, &service.name);
+            // The tag stays, so that lists and histories show which version runs.
+            let requested = service.image().parse::<Reference>().ok();
+            if let Some(tag) = requested.as_ref().and_then(Reference::tag) {
+                name = format!("{name}:{tag}");
+            }
+            (!self.no_build || !service.names_image).then_some(name)
+        });
     }
 
     /// The request for the objects of a stack, with secrets and registry credentials sealed:
@@ -103,10 +109,10 @@ impl DeployFlags {
         let request = DeployStackRequest {
             spec: Some((&spec).into()),
             prune: self.prune,
-            dry_run: false,
             resolve_images: resolve_images.into(),
             credentials: sealed_credentials,
             store_credentials: self.with_registry_auth,
+            ..DeployStackRequest::default()
         };
         check_size(&request)?;
         Ok(request)

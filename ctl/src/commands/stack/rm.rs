@@ -44,6 +44,10 @@ pub(super) struct DetachFlags {
 }
 
 impl DetachFlags {
+    pub(super) fn waiting(timeout: WaitTimeout) -> Self {
+        Self { detach: false, wait: true, timeout }
+    }
+
     pub(super) fn waits(self) -> bool {
         self.wait || !self.detach || self.timeout.is_set()
     }

@@ -29,7 +29,7 @@ pub(crate) struct Rollback {
 
 impl Rollback {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let name = self.stack.resolve()?;
+        let name = self.stack.resolve(host).await?;
         let connection = host.connect().await?;
         if self.to.is_some() {
             // An older daemon has no history and would ignore `--to`, so this request fails first.

@@ -27,7 +27,7 @@ pub(crate) struct Services {
 
 impl Services {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let name = self.stack.resolve()?;
+        let name = self.stack.resolve(host).await?;
         let filters = checked(&self.list.filters, filter::SERVICE)?;
         let connection = host.connect().await?;
         let views = matching_services(&connection, &name, filters).await?;

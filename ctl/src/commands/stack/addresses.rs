@@ -1,0 +1,152 @@
+//! The addresses at which the services of a stack answer: their routes and published ports.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+
+use ctl_client::connection::connect::Connection;
+use ctl_client::error::Error;
+use ctl_client::flags::node;
+use ctl_client::output;
+use proto::control::ListTasksRequest;
+use types::network::{Protocol, PublishMode, PublishedPort};
+use types::node::{NodeState, is_public};
+use types::route::RouteList;
+use types::{Node, Service, Task, TaskState};
+
+use crate::commands::route;
+
+/// Maximum number of addresses of one service. A range can have thousands of ports.
+const SHOWN_MAX: usize = 8;
+
+/// Prints one line for each address. Only makes the requests that these services need.
+pub(super) async fn print(connection: &Connection, services: &[Service]) -> Result<(), Error> {
+    let routes = async {
+        let has_routes = services.iter().any(|service| service.spec.has_routes());
+        if has_routes { route::list(connection).await } else { Ok(RouteList::default()) }
+    };
+    let nodes = async {
+        let has_ports = services.iter().any(|service| !service.spec.endpoint.ports.is_empty());
+        if has_ports { node::nodes(connection).await } else { Ok(vec![]) }
+    };
+    let (routes, nodes, tasks) =
+        tokio::try_join!(routes, nodes, tasks_with_host_ports(connection, services))?;
+    route::warn_of_proxies(&routes);
+    let addresses = by_service(services, routes.settings.ports(), &nodes, &tasks);
+    let width = addresses.keys().map(|name| name.len()).max().unwrap_or(0);
+    for (name, mut texts) in addresses {
+        if texts.len() > SHOWN_MAX {
+            let more = texts.split_off(SHOWN_MAX - 1).len();
+            texts.push(format!("and {more} more"));
+        }
+        for text in texts {
+            output::line(format!("  {name:width$}  {text}"))?;
+        }
+    }
+    Ok(())
+}
+
+async fn tasks_with_host_ports(
+    connection: &Connection,
+    services: &[Service],
+) -> Result<Vec<Task>, Error> {
+    let with_host_ports = services.iter().filter(|service| {
+        service.spec.endpoint.ports.iter().any(|port| port.mode == PublishMode::Host)
+    });
+    let services = Vec::from_iter(with_host_ports.map(|service| service.id.to_string()));
+    if services.is_empty() {
+        return Ok(vec![]);
+    }
+    let request = ListTasksRequest { services, ..ListTasksRequest::default() };
+    Ok(connection.control().list_tasks(request).await?.into_tasks()?)
+}
+
+fn by_service<'s>(
+    services: &'s [Service],
+    route_ports: [u16; 2],
+    nodes: &[Node],
+    tasks: &[Task],
+) -> BTreeMap<&'s str, Vec<String>> {
+    let ready = nodes.iter().filter(|node| node.status.state == NodeState::Ready);
+    let nodes = BTreeMap::from_iter(ready.map(|node| (node.id, node)));
+    // Every node serves the ports of the routing mesh. The user most likely reaches a public one,
+    // or else a manager.
+    let entry = nodes.values().min_by_key(|node| {
+        let has_public_address = node.address_for_clients().is_some_and(is_public);
+        (!has_public_address, node.manager_status.is_none(), node.hostname())
+    });
+    let mut of_tasks = BTreeMap::<_, Vec<String>>::new();
+    for task in tasks.iter().filter(|task| task.status.state == TaskState::Running) {
+        let Some(node) = task.node_id.and_then(|id| nodes.get(&id)) else { continue };
+        let ports = task.status.container_status.iter().flat_map(|status| &status.ports);
+        of_tasks.entry(task.service_id).or_default().extend(ports.map(|port| address(port, node)));
+    }
+    let mut addresses = BTreeMap::new();
+    for service in services.iter().filter(|service| service.spec.mode.replicas() != Some(0)) {
+        let routes = service.spec.routes();
+        let mut texts = Vec::from_iter(routes.iter().map(|route| route.url(route_ports)));
+        let in_mesh = service.endpoint.ports.iter().filter(|port| port.mode != PublishMode::Host);
+        texts.extend(in_mesh.filter_map(|port| Some(address(port, entry?))));
+        texts.extend(of_tasks.remove(&service.id).into_iter().flatten());
+        if !texts.is_empty() {
+            addresses.insert(service.spec.name.as_str(), texts);
+        }
+    }
+    addresses
+}
+
+/// The address of a port on a node. It has no scheme, because not every port serves HTTP.
+fn address(port: &PublishedPort, node: &Node) -> String {
+    let number = port.published_port;
+    let protocol = match port.protocol {
+        Protocol::Tcp => String::new(),
+        Protocol::Udp | Protocol::Sctp => format!("/{}", port.protocol),
+    };
+    let at = |ip: IpAddr| format!("{}{protocol}", SocketAddr::new(ip, number));
+    let hostname = node.hostname();
+    match port.host_ip.filter(|ip| !ip.is_unspecified()) {
+        Some(ip) if ip.is_loopback() => format!("{} on {hostname}, not public", at(ip)),
+        Some(ip) => at(ip),
+        None if !port.interface.is_empty() => {
+            format!("port {number}{protocol} of interface {}", port.interface)
+        }
+        None => node.address_for_clients().map_or(format!("{hostname}:{number}{protocol}"), at),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::task::ContainerStatus;
+    use types::testing;
+
+    use super::*;
+
+    #[test]
+    fn each_port_has_an_address_at_which_it_answers() {
+        let mut nodes = [1, 2, 3].map(|number: u8| {
+            let mut node = testing::node(number.into());
+            node.status.addr = Some(IpAddr::from([10, 0, 0, number]));
+            node
+        });
+        nodes[0].status.state = NodeState::Down;
+        for (text, mode, expected) in [
+            ("8080:80", PublishMode::Ingress, "10.0.0.2:8080"),
+            ("0.0.0.0:53:53/udp", PublishMode::Ingress, "10.0.0.2:53/udp"),
+            ("[fd00::1]:81:80", PublishMode::Ingress, "[fd00::1]:81"),
+            ("8080:80", PublishMode::Host, "10.0.0.3:8080"),
+            ("127.0.0.1:81:80", PublishMode::Host, "127.0.0.1:81 on n3, not public"),
+        ] {
+            let port = PublishedPort { mode, ..syntax::port::ports(text).unwrap().remove(0) };
+            let mut service = testing::service(1);
+            service.spec.set_routes(&types::route::list("shop.example.com,port=80").unwrap());
+            service.endpoint.ports.push(port.clone());
+            let mut task =
+                Task { service_id: service.id, node_id: Some(nodes[2].id), ..testing::task(1) };
+            task.status.state = TaskState::Running;
+            task.status.container_status = (mode == PublishMode::Host)
+                .then(|| ContainerStatus { ports: vec![port], ..ContainerStatus::default() });
+            let services = [service];
+            let found = by_service(&services, [80, 8443], &nodes, &[task]).into_values().flatten();
+            assert_eq!(Vec::from_iter(found), ["https://shop.example.com:8443", expected]);
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! What the managers know about a stack, which decides how its files are read.
+
+use clap::ValueEnum;
+use compose::Deployed;
+use ctl_client::connection::connect::Connection;
+use ctl_client::error::Error;
+use proto::control::GetStackRulesRequest;
+use types::stack::Rules;
+
+use super::all_services;
+
+/// A value of `--rules`.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(super) enum RulesName {
+    Compose,
+    Docker,
+}
+
+impl From<RulesName> for Rules {
+    fn from(name: RulesName) -> Self {
+        match name {
+            RulesName::Compose => Self::Compose,
+            RulesName::Docker => Self::Docker,
+        }
+    }
+}
+
+/// How a command selects the rules of a stack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Choice {
+    /// The stored rules, or these for a new stack.
+    StoredOr(Rules),
+    /// These rules, to which the user converts a stack that has others.
+    Explicit(Rules),
+}
+
+impl Choice {
+    pub(super) fn new(flag: Option<RulesName>, default: Rules) -> Self {
+        flag.map_or(Self::StoredOr(default), |name| Self::Explicit(name.into()))
+    }
+
+    pub(super) fn rules(self, stored: Option<Rules>) -> Rules {
+        match self {
+            Self::StoredOr(default) => stored.unwrap_or(default),
+            Self::Explicit(rules) => rules,
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Stored {
+    /// `None` for a new stack.
+    pub(super) rules: Option<Rules>,
+    pub(super) deployed: Deployed,
+    /// Whether the manager predates Compose's rules, and would drop them from a request.
+    pub(super) has_old_manager: bool,
+}
+
+impl Stored {
+    pub(super) async fn read(connection: &Connection, stack: &str) -> Result<Self, Error> {
+        let control = connection.control();
+        let request = GetStackRulesRequest { name: stack.to_owned() };
+        let (answer, views) =
+            tokio::join!(control.get_stack_rules(request), all_services(connection, stack));
+        let mut stored = Self::default();
+        stored.deployed.services.extend(views?.into_iter().map(|view| view.service.spec));
+        match answer {
+            Ok(response) => {
+                stored.rules = response.rules.map(|number| decode(stack, number)).transpose()?;
+                stored.deployed.volumes.extend(response.directory_volumes);
+            }
+            Err(status) if proto::legacy::is_unknown_to_manager(&status) => {
+                stored.rules = (!stored.deployed.services.is_empty()).then_some(Rules::Docker);
+                stored.has_old_manager = true;
+            }
+            Err(status) => return Err(status.into()),
+        }
+        Ok(stored)
+    }
+}
+
+fn decode(stack: &str, number: i32) -> Result<Rules, Error> {
+    proto::objects::Rules::try_from(number).map(Rules::from).map_err(|_| {
+        Error::Failed(format!("stack {stack} has the rules of a later release: upgrade swarmctl"))
+    })
+}

@@ -1,0 +1,116 @@
+//! `swarmctl deploy`: the rules and the name of its stack, its question, and the end of its wait.
+
+use super::*;
+
+/// The keys of a service whose tasks need no monitoring.
+const QUICK: &str = "image: 'web:1', deploy: {update_config: {monitor: 1ms}}";
+
+/// A daemon, and a directory `shop` for compose files.
+struct Shop {
+    daemon: Daemon,
+    parent: tempfile::TempDir,
+}
+
+impl Shop {
+    fn new(web_keys: &str) -> Self {
+        let shop = Self {
+            daemon: Daemon::start(),
+            parent: tempfile::tempdir().expect("a directory can be made"),
+        };
+        std::fs::create_dir(shop.parent.path().join("shop")).expect("the name is free");
+        let volumes = "volumes: {old: {}, new: {}}";
+        shop.write(
+            "compose.yaml",
+            &format!("services: {{web: {{{QUICK}, {web_keys}}}}}\n{volumes}"),
+        );
+        shop
+    }
+
+    fn write(&self, file: &str, text: &str) {
+        std::fs::write(self.parent.path().join("shop").join(file), text).expect("it is writable");
+    }
+
+    /// Runs a command without a terminal. Returns its error output, and then its standard output.
+    fn exits(&self, code: i32, line: &str) -> String {
+        let mut command = command(&self.daemon, line);
+        command.current_dir(self.parent.path().join("shop")).stdin(Stdio::null());
+        if line.contains("deploy") {
+            command.arg("--resolve-image=never");
+        }
+        let output = command.output().expect("swarmctl runs");
+        assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
+        stderr_of(&output) + &stdout_of(&output)
+    }
+
+    fn prints(&self, line: &str, expected: &str) {
+        let text = self.exits(0, line);
+        assert!(text.contains(expected), "{line}: {text}");
+    }
+}
+
+#[test]
+fn command_that_creates_a_stack_selects_its_rules() {
+    for (first, second, value) in
+        [("deploy", "stack deploy", "override"), ("stack deploy", "deploy", "main")]
+    {
+        let shop = Shop::new("hostname: from-main");
+        shop.write("compose.override.yaml", "services: {web: {hostname: from-override}}");
+        shop.prints(first, "Creating service shop_web");
+        shop.prints(second, "Stack shop is up to date");
+        shop.prints("stack config", &format!("from-{value}"));
+        shop.prints("service inspect shop_web", &format!("from-{value}"));
+        shop.exits(0, "deploy --rules compose");
+        shop.prints(
+            "service inspect --format {{.Spec.TaskTemplate.ContainerSpec.Hostname}} shop_web",
+            "from-override",
+        );
+    }
+}
+
+#[test]
+fn stack_commands_find_the_name_that_compose_derives() {
+    let shop = Shop::new("hostname: web");
+    shop.write("compose.override.yaml", "name: store");
+    shop.prints("deploy", "Stack store is deployed.");
+    shop.prints("stack services", "store_web");
+    shop.prints("stack deploy", "Stack store is up to date");
+    shop.prints("deploy -d -f compose.yaml", "Creating service shop_web");
+    shop.prints("deploy -d -c compose.yaml other", "Creating service other_web");
+}
+
+#[test]
+fn risk_needs_consent_except_in_a_first_deployment() {
+    let shop = Shop::new("volumes: ['${VOLUME:-old}:/data']");
+    ok(&shop.daemon, "service create -d --name writer --mount source=shop_old,target=/d web:1");
+    shop.prints("deploy", "volume shop_old");
+    ok(&shop.daemon, "service rm writer");
+    shop.write("new.env", "VOLUME=new");
+    shop.prints("deploy --env-file new.env --plan", "volume shop_old");
+    let refusal = shop.exits(FAILURE, "deploy --env-file new.env");
+    assert!(refusal.contains("volume shop_old") && refusal.contains("--yes"), "{refusal}");
+    shop.prints("deploy", "Stack shop is up to date");
+    shop.prints("deploy --env-file new.env --yes", "Updating service shop_web");
+    shop.prints("stack deploy", "Updating service shop_web");
+}
+
+#[test]
+fn wait_ends_with_what_runs() {
+    let shop = Shop::new("hostname: web");
+    shop.prints("deploy", "1 of 1 services run");
+    let with_migration = |version: u8| {
+        let text =
+            format!("services: {{migrate: {{{QUICK}, restart: 'no', command: v{version}}}}}");
+        shop.write("compose.override.yaml", &text);
+    };
+    shop.daemon.set_new_task_status(TaskState::Complete, None);
+    with_migration(1);
+    shop.prints("deploy", "1 of 2 services run, 1 completed");
+
+    ok(&shop.daemon, "service rm shop_migrate");
+    shop.daemon.set_new_task_status(TaskState::Failed, Some("task: non-zero exit (3)"));
+    with_migration(2);
+    let text = shop.exits(FAILURE, "deploy");
+    let end = "non-zero exit (3)\nerror: not running: shop_migrate; running: shop_web\n";
+    assert!(text.contains(end) && !text.contains("is deployed"), "{text}");
+    shop.exits(0, "deploy --detach");
+}

@@ -18,7 +18,7 @@ trap 'exit 1' INT TERM
 
 # After a failure, the command ends with the output of the failed task, the cause, and what runs now.
 deploy() {
-    swarmctl --context "$context" stack deploy --prune --wait --wait-timeout 20m "$1"
+    swarmctl --context "$context" deploy --prune --wait-timeout 20m "$1"
 }
 
 case $action in

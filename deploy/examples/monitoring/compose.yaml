@@ -4,7 +4,7 @@
 # docs/howto/monitoring.md.
 #
 #   export SWARM_NODES=192.0.2.1:9323,192.0.2.2:9323
-#   swarmctl stack deploy --wait
+#   swarmctl deploy
 services:
   exporter:
     image: ${EXPORTER_IMAGE:-prom/node-exporter:v1.9.1}

@@ -1,7 +1,7 @@
 # A web server on port 8084 whose files are on an NFS server outside of the swarm. Its task can move
 # to any node and loses no write. The NFS server needs its own backups.
 #
-#   NFS_SERVER=192.0.2.9 swarmctl stack deploy --wait
+#   NFS_SERVER=192.0.2.9 swarmctl deploy
 services:
   web:
     image: ${BUSYBOX_IMAGE:-busybox:1.37}

@@ -4,7 +4,7 @@
 #   swarmctl node update --label-add postgres=primary NODE
 #   swarmctl node update --label-add postgres=standby OTHER-NODE
 #   openssl rand -hex 16 > password
-#   swarmctl stack deploy --wait postgres
+#   swarmctl deploy postgres
 #
 # If the node of the primary is lost, make sure that it is switched off, and promote the standby.
 # Then point the clients to `standby`.

@@ -1,7 +1,7 @@
 # A private registry with a password. Its route provides HTTPS: see docs/howto/routes.md.
 #
 #   htpasswd -cB htpasswd alice
-#   REGISTRY_ROUTE=registry.example.com swarmctl stack deploy --wait
+#   REGISTRY_ROUTE=registry.example.com swarmctl deploy
 #   swarmctl registry login --username alice registry.example.com
 services:
   server:

@@ -1,7 +1,7 @@
 # A proxy on port 8083 of every node with two services behind it: http://blog.localhost:8083 reaches
 # `blog`. A new service needs no change of the proxy.
 #
-#   swarmctl stack deploy --wait
+#   swarmctl deploy
 services:
   proxy:
     image: ${NGINX_IMAGE:-nginx:1.29}

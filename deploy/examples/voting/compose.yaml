@@ -1,7 +1,7 @@
 # A vote with five services: http://localhost:8081/cats votes for cats, http://localhost:8082 has the
 # result. The page for votes cannot reach the database.
 #
-#   swarmctl stack deploy --wait
+#   swarmctl deploy
 x-python: &python
   image: ${PYTHON_IMAGE:-python:3.13-alpine}
   stop_signal: SIGINT

@@ -2,7 +2,7 @@
 # 8080 of any node. With WIKI_ROUTE=wiki.example.com, it has HTTPS: see docs/howto/routes.md.
 #
 #   head -c 24 /dev/urandom | base64 > password
-#   swarmctl stack deploy --wait
+#   swarmctl deploy
 #   curl --data 'Hello!' http://wiki.localhost/home
 services:
   database:

@@ -44,14 +44,14 @@ impl<'l> Examples<'l> {
         Self { lab, dir }
     }
 
-    /// Runs `swarmctl stack` in the directory of an example, as its description says.
+    /// Runs `swarmctl deploy` or a `stack` command in the directory of an example.
     fn stack(&self, name: &str, args: &[&str]) -> String {
         let metrics_addresses: Vec<_> =
             self.lab.nodes().iter().map(|node| format!("{}:9323", node.address())).collect();
         let socket = self.lab.node(0).socket();
         let mut command = Command::new(&self.lab.programs().swarmctl);
         command
-            .arg("stack")
+            .args((args[0] != "deploy").then_some("stack"))
             .args(args)
             .current_dir(self.dir.join(name))
             .env("SWARM_HOST", format!("unix://{}", socket.display()))
@@ -64,7 +64,7 @@ impl<'l> Examples<'l> {
         run(&mut command).unwrap()
     }
 
-    /// Runs `swarmctl stack ARGS NAME` for all examples at the same time.
+    /// Runs such a command for all examples at the same time.
     fn all_stacks(&self, args: &[&str]) {
         std::thread::scope(|scope| {
             for &name in selected_stacks() {

@@ -25,7 +25,7 @@ deploy_shop() {
     swarmctl build -q --build-arg VERSION=2 --tag shop:2 .
     openssl rand -hex 16 > db_password
     swarmctl update --acme https://10.0.0.254:14000/dir --acme-root ~/playground-ca.crt
-    swarmctl stack deploy --wait
+    swarmctl deploy
 }
 
 case "$# ${1:-} ${2:-}" in

@@ -47,6 +47,7 @@ pub struct TaskEndpoint {
     pub attachments: Vec<NetworkAttachment>,
     /// Whether it accepts new connections: it is running, healthy and not about to stop.
     pub serving: bool,
+    pub early_clients: EarlyClients,
     /// Relative share of new connections within its service. Managers send 1; during a trial, nodes
     /// compute the weights from the share of the candidates.
     pub weight: u16,
@@ -54,6 +55,19 @@ pub struct TaskEndpoint {
     pub is_candidate: bool,
     /// The routes whose port or protocol has changed since the task's start, with the old values.
     pub other_routes: Vec<Route>,
+}
+
+/// The clients that reach a task through the virtual IP of its service before the task is healthy.
+/// Routes and published ports never do.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum EarlyClients {
+    /// The task has finished its start, or is about to stop.
+    #[default]
+    None,
+    /// The task itself, whose health check may call the name of the service.
+    Itself,
+    /// Also all other containers, as long as no task of the service is healthy.
+    All,
 }
 
 /// A service that shares a network with the node.

@@ -76,10 +76,23 @@ pub struct LocalSpec {
     /// Size of the terminal until a client sets another one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub console_size: Option<ConsoleSize>,
+    /// Only for `inspect`: the GPUs that it selects are among the devices of `task`.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub runtime: RuntimeName,
     /// The fields as the client has sent them, because clients compare the result of `inspect` with
     /// their request. They have no effect, and are not part of protobuf messages.
     #[serde(skip_serializing_if = "Requested::is_empty")]
     pub requested: Requested,
+}
+
+/// The runtime that a user has named. All containers run in the same one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RuntimeName {
+    #[default]
+    Runc,
+    /// Requests the GPUs in the variable `NVIDIA_VISIBLE_DEVICES`.
+    Nvidia,
 }
 
 /// Size of a terminal in characters.

@@ -71,6 +71,13 @@ pub struct Task {
     /// unlimited. With `None`, for a version that has worked before, any one port is enough.
     #[serde(skip)]
     pub listen_timeout: Option<Duration>,
+    /// The start period of its health check is at least this long. Zero under Docker's rules.
+    #[serde(skip)]
+    pub start_period_min: Duration,
+    /// Whether its `/etc/hosts` has the names of its service: under Compose's rules, for the only
+    /// replica.
+    #[serde(skip)]
+    pub has_service_names: bool,
 }
 
 impl Task {
@@ -99,6 +106,8 @@ impl Task {
             host_ports: vec![],
             routes: vec![],
             listen_timeout: None,
+            start_period_min: Duration::ZERO,
+            has_service_names: false,
         }
     }
 

@@ -280,6 +280,8 @@ fn new_task(node: NodeId, container: &ConnectedContainer) -> Task {
         spec_version: Version::default(),
         routes: vec![],
         listen_timeout: None,
+        start_period_min: std::time::Duration::ZERO,
+        has_service_names: false,
         job_iteration: None,
         status: TaskStatus { state: TaskState::Running, ..TaskStatus::default() },
         desired_state: TaskState::Running,

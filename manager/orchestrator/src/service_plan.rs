@@ -8,9 +8,15 @@ use types::deployment::Working;
 use types::feature_level::SERVICE_LABELS_LEVEL;
 use types::id::RandomSource;
 use types::route::Route;
+use types::service::ServiceMode;
+use types::stack::Rules;
 use types::{
     Labels, NodeId, Service, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
 };
+
+/// Time to become healthy under Compose's rules. Compose never stops an unhealthy container, so the
+/// health checks of published files often leave no time to create a database.
+const COMPOSE_START_PERIOD: Duration = Duration::from_secs(15 * 60);
 
 /// The planned actions, and the times at which to process the service again.
 pub(crate) struct ServicePlan<'a> {
@@ -40,6 +46,7 @@ pub(crate) struct TaskTemplate {
     routes: Vec<Route>,
     /// Time in which the task must listen on the ports of its routes; `None` skips the check.
     listen_timeout: Option<Duration>,
+    start_period_min: Duration,
     /// The node of a task in a numbered slot; `None` lets the scheduler select it.
     node: Option<NodeId>,
 }
@@ -61,6 +68,11 @@ impl TaskTemplate {
         };
         Self {
             listen_timeout: (is_unproven && !routes.is_empty()).then(|| spec.listen_timeout()),
+            // If an earlier version works, a faulty update must fail early, so that it can return.
+            start_period_min: match service.rollout().working {
+                Working::Previous => Duration::ZERO,
+                Working::Neither | Working::Spec => start_period_min(&spec.task),
+            },
             routes,
             spec: spec.task.clone(),
             spec_version: service.spec_version,
@@ -77,6 +89,7 @@ impl TaskTemplate {
             service_labels: task.service_labels.clone(),
             routes: task.routes.clone(),
             listen_timeout: None,
+            start_period_min: start_period_min(&task.spec),
             node: None,
         }
     }
@@ -84,6 +97,13 @@ impl TaskTemplate {
     /// The same template for a task that must run on this node.
     pub(crate) fn on_node(self, node: NodeId) -> Self {
         Self { node: Some(node), ..self }
+    }
+}
+
+fn start_period_min(spec: &TaskSpec) -> Duration {
+    match spec.rules() {
+        Rules::Compose => COMPOSE_START_PERIOD,
+        Rules::Docker => Duration::ZERO,
     }
 }
 
@@ -141,8 +161,11 @@ impl<'a> ServicePlan<'a> {
             SlotKey::Number(number) => (number, template.node),
             SlotKey::Node(node) => (0, Some(node)),
         };
+        let is_single = service.spec.mode == ServiceMode::Replicated { replicas: 1 };
         let task = Task {
             node_id,
+            has_service_names: is_single && template.spec.rules() == Rules::Compose,
+            start_period_min: template.start_period_min,
             spec: template.spec,
             spec_version: template.spec_version,
             service_labels: template.service_labels,

@@ -2,20 +2,25 @@
 
 use types::NetworkId;
 use types::endpoint_table::{
-    NetworkSettings, Peer, ProtectedNode, Routing, ServiceEndpoint, TaskEndpoint,
+    EarlyClients, NetworkSettings, Peer, ProtectedNode, Routing, ServiceEndpoint, TaskEndpoint,
 };
 
 use super::ConvertError;
 use super::field::{Field, decode};
-use super::message::messages;
+use super::message::{enums, messages};
 use crate::dispatcher;
+
+enums! {
+    EarlyClients = dispatcher::EarlyClients { None, Itself, All }
+}
 
 // `Domain = Message { fields }` generates the conversions in both directions; see `message.rs`.
 // Decoding fails for an unset field of a `required` type. An `omitted` one is not sent if it
 // equals the default, and decodes as that. After `;`, fields are `domain_field = message_field`.
 messages! {
     required TaskEndpoint = dispatcher::TaskEndpoint {
-        slot, name, hostname, attachments, serving, weight, is_candidate, other_routes;
+        slot, name, hostname, attachments, serving, weight, is_candidate, other_routes,
+        early_clients;
         task = task_id, service = service_id, node = node_id
     }
     required ServiceEndpoint = dispatcher::ServiceEndpoint {

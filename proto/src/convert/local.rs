@@ -3,7 +3,7 @@
 use types::container_spec::SystemPaths;
 use types::local::{
     ConnectedContainer, ConsoleSize, ContainerAttachments, LocalSpec, NetworkEndpoint, PortRange,
-    Requested, RestartCondition, RestartPolicy,
+    Requested, RestartCondition, RestartPolicy, RuntimeName,
 };
 
 use super::message::{enums, messages};
@@ -11,6 +11,7 @@ use crate::{dispatcher, local};
 
 enums! {
     RestartCondition = local::RestartCondition { No, OnFailure, Always, UnlessStopped }
+    RuntimeName = local::RuntimeName { Runc, Nvidia }
 }
 
 // `Domain = Message { fields }` generates the conversions in both directions; see `message.rs`.
@@ -21,7 +22,7 @@ messages! {
         task, network_mode, networks, ports, publish_all, exposed_ports, restart, auto_remove,
         privileged, pid_mode, ipc_mode, uts_mode, volumes_from, links, port_ranges, userns_mode,
         cgroup_parent, storage_bytes, annotations, cgroupns_mode, stdin_once, system_paths,
-        cpu_period_us, shell, console_size,
+        cpu_period_us, shell, console_size, runtime,
     } + requested: Requested {}
     required SystemPaths = local::SystemPaths { masked, readonly }
     required ConsoleSize = local::ConsoleSize { rows, columns }

@@ -444,6 +444,9 @@ pub struct InspectImageResponse {
     /// The manifests to which a service can be pinned: of its build or archive, and of its pulls and pushes.
     #[prost(string, repeated, tag = "2")]
     pub manifests: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// When the image last received a name on this node, in nanoseconds since 1970; 0 if unknown.
+    #[prost(uint64, tag = "3")]
+    pub tagged_at: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveImageRequest {

@@ -555,6 +555,8 @@ pub struct TaskEndpoint {
     /// Routes of the service for which this task has another port or protocol.
     #[prost(string, repeated, tag = "11")]
     pub other_routes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(enumeration = "EarlyClients", tag = "12")]
+    pub early_clients: i32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ServiceEndpoint {
@@ -801,6 +803,36 @@ pub struct RouteKeys {
     /// The changes continue in the next message of this kind.
     #[prost(bool, tag = "3")]
     pub has_more: bool,
+}
+/// The clients that reach a task through its virtual IP before the task is healthy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum EarlyClients {
+    None = 0,
+    Itself = 1,
+    All = 2,
+}
+impl EarlyClients {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::None => "EARLY_CLIENTS_NONE",
+            Self::Itself => "EARLY_CLIENTS_ITSELF",
+            Self::All => "EARLY_CLIENTS_ALL",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "EARLY_CLIENTS_NONE" => Some(Self::None),
+            "EARLY_CLIENTS_ITSELF" => Some(Self::Itself),
+            "EARLY_CLIENTS_ALL" => Some(Self::All),
+            _ => None,
+        }
+    }
 }
 pub mod dispatcher_client {
     use super::*;

@@ -75,6 +75,9 @@ pub struct ContainerSpec {
     /// Until a client sets another one.
     #[prost(message, optional, tag = "43")]
     pub console_size: ::core::option::Option<ConsoleSize>,
+    /// Only for `inspect`: the GPUs that it selects are among the devices of the task.
+    #[prost(enumeration = "RuntimeName", tag = "44")]
+    pub runtime: i32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SystemPaths {
@@ -464,6 +467,32 @@ pub struct DisconnectNetworkRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DisconnectNetworkResponse {}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum RuntimeName {
+    Runc = 0,
+    Nvidia = 1,
+}
+impl RuntimeName {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Runc => "RUNTIME_NAME_RUNC",
+            Self::Nvidia => "RUNTIME_NAME_NVIDIA",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RUNTIME_NAME_RUNC" => Some(Self::Runc),
+            "RUNTIME_NAME_NVIDIA" => Some(Self::Nvidia),
+            _ => None,
+        }
+    }
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum RestartCondition {

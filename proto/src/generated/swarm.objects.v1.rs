@@ -349,6 +349,12 @@ pub struct Task {
     /// Present if the task must listen on all of their ports, in nanoseconds; 0 has no limit.
     #[prost(uint64, optional, tag = "291")]
     pub listen_timeout: ::core::option::Option<u64>,
+    /// The start period of its health check is at least this long, in nanoseconds.
+    #[prost(uint64, tag = "292")]
+    pub start_period_min: u64,
+    /// Whether its /etc/hosts has the names of its service.
+    #[prost(bool, tag = "293")]
+    pub has_service_names: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TaskStatus {

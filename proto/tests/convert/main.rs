@@ -271,6 +271,8 @@ fn task_roundtrips() {
             slot: 4,
             routes: service_spec().routes(),
             listen_timeout: Some(Duration::from_secs(7)),
+            start_period_min: Duration::from_secs(8),
+            has_service_names: true,
             node_id,
             spec: Arc::new(task_spec()),
             spec_version: Version { index: 6 },

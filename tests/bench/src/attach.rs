@@ -9,7 +9,9 @@ use datapath_client::{Datapath, NetworkRecords, ProgramSource, SandboxView};
 use harness::{Namespace, Programs};
 use network::{NetworkHandle, NetworkInputs, NetworkRequest};
 use tokio_util::sync::CancellationToken;
-use types::endpoint_table::{EndpointTable, NetworkSettings, Peer, ServiceEndpoint, TaskEndpoint};
+use types::endpoint_table::{
+    EarlyClients, EndpointTable, NetworkSettings, Peer, ServiceEndpoint, TaskEndpoint,
+};
 use types::network::{
     Affinity, EndpointMode, NetworkAttachment, NetworkDriver, NetworkSpec, Subnet, VirtualIp,
 };
@@ -197,6 +199,7 @@ fn remote_endpoints() -> Result<RemoteEndpoints> {
                     aliases: Vec::new(),
                 }],
                 serving: true,
+                early_clients: EarlyClients::None,
                 weight: 1,
                 other_routes: vec![],
                 is_candidate: false,

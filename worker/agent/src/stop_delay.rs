@@ -86,6 +86,7 @@ mod tests {
             hostname: String::new(),
             attachments: vec![attachment(other_network)],
             serving: true,
+            early_clients: types::endpoint_table::EarlyClients::None,
             weight: 1,
             other_routes: vec![],
             is_candidate: false,

@@ -283,6 +283,8 @@ impl LocalContainer {
             spec_version: types::Version::default(),
             routes: vec![],
             listen_timeout: None,
+            start_period_min: Duration::ZERO,
+            has_service_names: false,
             job_iteration: None,
             status: TaskStatus {
                 state: match self.state() {

@@ -131,6 +131,7 @@ pub(crate) fn independent_options(container: &LocalContainer) -> LocalOptions {
         restart: _,
         // These settings have no effect, and only `inspect` shows them.
         requested: _,
+        runtime: _,
     } = &container.spec;
     LocalOptions {
         keeps_files: !auto_remove,

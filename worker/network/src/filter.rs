@@ -9,9 +9,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use ipnet::IpNet;
 use nft::mesh::{NodeBridges, Outbound, Subnet};
 use nft::{Backend, Frontend, Port, Service, Services};
-use types::endpoint_table::TaskEndpoint;
+use types::endpoint_table::{EarlyClients, EndpointTable, TaskEndpoint};
 use types::network::{Affinity, NetworkDriver, Protocol, PublishMode, PublishedPort};
-use types::{NetworkId, ServiceId};
+use types::{NetworkId, ServiceId, TaskId};
 
 use self::shares::{Weights, may_serve};
 use crate::desired::bridge_of;
@@ -37,6 +37,8 @@ pub(crate) struct BalancerInputs {
     by_network: BTreeMap<NetworkId, Services>,
     /// Ports published in ingress mode.
     published: Services,
+    /// For each starting task of this node, the virtual IPs that lead to the task itself.
+    own_services: BTreeMap<TaskId, Services>,
 }
 
 /// The addresses and weights of tasks, by service and network.
@@ -47,7 +49,14 @@ impl BalancerInputs {
         let backends = backends(inputs);
         let no_backends = Vec::new();
         let tasks_on = |service, network| backends.get(&(service, network)).unwrap_or(&no_backends);
-        let mut balancer = Self::default();
+        let own_services = inputs
+            .endpoints
+            .tasks
+            .values()
+            .filter(|task| task.node == inputs.node && task.early_clients != EarlyClients::None)
+            .map(|task| (task.task, own_service(&inputs.endpoints, task)))
+            .collect();
+        let mut balancer = Self { own_services, ..Self::default() };
         for service in inputs.endpoints.services.values() {
             for virtual_ip in &service.virtual_ips {
                 let frontend = Frontend::address(virtual_ip.address.addr());
@@ -96,6 +105,9 @@ impl BalancerInputs {
             .flatten()
             .map(|(frontend, target)| (*frontend, target.clone()))
             .collect();
+        for (frontend, itself) in self.own_services.get(&sandbox.task).into_iter().flatten() {
+            services.entry(*frontend).and_modify(|target| target.clone_from(itself));
+        }
         if sandbox.has_dns() {
             let server = Backend::new(DNS_ADDRESS).with_port(NAMES_PORT);
             for protocol in [nft::Protocol::Udp, nft::Protocol::Tcp] {
@@ -130,6 +142,25 @@ impl BalancerInputs {
     }
 }
 
+/// The virtual IPs of a task's service, with that task as their only backend. A health check that
+/// calls the name of the service then tests the starting task, and not one of an earlier version.
+fn own_service(endpoints: &EndpointTable, task: &TaskEndpoint) -> Services {
+    let service = endpoints.services.get(&task.service);
+    let mut services = Services::new();
+    for virtual_ip in service.into_iter().flat_map(|service| &service.virtual_ips) {
+        let frontend = Frontend::address(virtual_ip.address.addr());
+        let backends: Vec<Backend> = task
+            .attachments
+            .iter()
+            .filter(|attachment| attachment.network == virtual_ip.network)
+            .flat_map(|attachment| &attachment.addresses)
+            .map(|address| Backend::new(address.addr()).local())
+            .collect();
+        services.insert(frontend, Service::new(of_family(&backends, frontend.address)));
+    }
+    services
+}
+
 /// The networks on which a container reaches other tasks. That excludes the ingress network, whose
 /// rules would grow with the whole swarm.
 pub(crate) fn networks_with_peers(sandbox: &Sandbox) -> impl Iterator<Item = NetworkId> {
@@ -152,7 +183,17 @@ fn served_pairs(inputs: &NetworkInputs) -> BTreeSet<(ServiceId, NetworkId)> {
 /// Lists the tasks of each service. A node is lost if gossip considers it dead. Its tasks are only
 /// omitted if the service has others: if all seem dead, this node is more likely partitioned.
 fn backends(inputs: &NetworkInputs) -> Backends {
-    let reachable = if inputs.lost.is_empty() { BTreeSet::new() } else { served_pairs(inputs) };
+    let is_early = |task: &TaskEndpoint| {
+        task.early_clients == EarlyClients::All && !task.is_candidate && !inputs.is_lost(task.node)
+    };
+    let needs_pairs =
+        !inputs.lost.is_empty() || inputs.endpoints.tasks.values().any(|task| is_early(task));
+    let reachable = if needs_pairs { served_pairs(inputs) } else { BTreeSet::new() };
+    let ingress = inputs.ingress().map(|network| network.id);
+    // Published ports lead through the ingress network, and wait for a healthy task.
+    let serves_early = |task: &TaskEndpoint, network| {
+        is_early(task) && Some(network) != ingress && !reachable.contains(&(task.service, network))
+    };
     let is_omitted = |task: &TaskEndpoint, network| {
         inputs.is_lost(task.node) && reachable.contains(&(task.service, network))
     };
@@ -173,7 +214,7 @@ fn backends(inputs: &NetworkInputs) -> Backends {
                 backend.weight = if may_serve(&inputs.endpoints, task) {
                     weights.weight(task, attachment.network)
                 } else {
-                    0
+                    u32::from(serves_early(task, attachment.network))
                 };
                 backend.is_local = task.node == inputs.node;
                 // A new task can have the address of an ending one. Only the serving one is listed.

@@ -313,6 +313,7 @@ async fn inspect(state: &State, request: InspectImageRequest) -> Reply<InspectIm
     let manifests = call_api(state.images.pinnable_manifests(details.id)).await?;
     Ok(InspectImageResponse {
         json,
+        tagged_at: state.images.origin(details.id).tagged_at.0,
         manifests: manifests.iter().map(ToString::to_string).collect(),
     })
 }

@@ -9,10 +9,11 @@ use proto::objects;
 use store::State;
 use template::task::TaskNode;
 use types::endpoint_table::{
-    NetworkSettings, Peer, ProtectedNode, Routing, ServiceEndpoint, TaskEndpoint,
+    EarlyClients, NetworkSettings, Peer, ProtectedNode, Routing, ServiceEndpoint, TaskEndpoint,
 };
 use types::network::{DATA_PATH_PORT_DEFAULT, NetworkAttachment, PublishMode};
 use types::node::{NodeDescription, NodeState};
+use types::stack::Rules;
 use types::trial::{Side, TrialState};
 use types::{Meta, Network, NetworkId, Node, NodeId, Service, ServiceId, Task, TaskId, TaskState};
 
@@ -57,9 +58,23 @@ pub(super) fn is_attached(task: &Task) -> bool {
 /// Whether a task receives new connections: it is running, should continue, and its node is not
 /// down. A node in an unknown state, as after a change of leader, keeps serving.
 pub(super) fn is_serving(task: &Task, node: Option<&Node>) -> bool {
-    task.status.state == TaskState::Running
-        && task.is_runnable()
-        && node.is_some_and(|node| node.status.state != NodeState::Down)
+    task.status.state == TaskState::Running && task.is_runnable() && is_up(node)
+}
+
+fn is_up(node: Option<&Node>) -> bool {
+    node.is_some_and(|node| node.status.state != NodeState::Down)
+}
+
+/// The clients that may reach a task before it is healthy, regardless of its node and of a trial.
+/// The task itself may do so from its assignment, so that its program need not wait for a record.
+pub(super) fn early_clients(task: &Task) -> EarlyClients {
+    if task.status.state >= TaskState::Running || !task.is_runnable() {
+        EarlyClients::None
+    } else if task.status.state == TaskState::Starting && task.spec.rules() == Rules::Compose {
+        EarlyClients::All
+    } else {
+        EarlyClients::Itself
+    }
 }
 
 /// The settings that apply to all networks of a node. Its index is 0 until one is allocated.
@@ -128,6 +143,10 @@ pub(super) fn task_endpoint(
         attachments,
         // A withdrawn task was a candidate of a spec that a later deployment has replaced.
         serving: side != Side::Withdrawn && is_serving(task, node),
+        early_clients: match early_clients(task) {
+            EarlyClients::All if side == Side::Withdrawn || !is_up(node) => EarlyClients::Itself,
+            clients => clients,
+        },
         // All tasks are equal, except in a trial: nodes then compute weights from the shares.
         weight: 1,
         // Without a share, as after a trial has passed, nodes treat all tasks alike.

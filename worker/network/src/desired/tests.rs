@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
-use types::endpoint_table::{EndpointTable, NetworkSettings, Peer, TaskEndpoint};
+use types::endpoint_table::{EarlyClients, EndpointTable, NetworkSettings, Peer, TaskEndpoint};
 use types::network::{NetworkAttachment, NetworkSpec, Subnet, endpoint_mac};
 use types::{Meta, NodeId, ServiceId, TaskId};
 
@@ -75,6 +75,7 @@ pub(crate) fn task(number: u128, node: u128, address: &str) -> TaskEndpoint {
             aliases: vec![],
         }],
         serving: true,
+        early_clients: EarlyClients::None,
         weight: 1,
         other_routes: vec![],
         is_candidate: false,

@@ -167,3 +167,46 @@ fn other_side_of_a_trial_takes_over_unless_it_has_no_share() {
         assert_eq!(receiving_nodes(inputs, dead), expected, "{share}% without {dead:?}");
     }
 }
+
+/// The service with a task that starts on node 1, and these other tasks.
+fn starting_beside(others: &[(u128, bool)], early_clients: EarlyClients) -> NetworkInputs {
+    let mut inputs = service_on(others);
+    let starting = TaskEndpoint { serving: false, early_clients, ..task(1, 1, "10.0.1.11/24") };
+    Arc::make_mut(&mut inputs.endpoints).tasks.insert(starting.task, Arc::new(starting));
+    inputs
+}
+
+#[test]
+fn others_reach_a_starting_task_only_while_none_is_healthy() {
+    for (clients, others, expected) in [
+        (EarlyClients::All, &[][..], &[1][..]),
+        (EarlyClients::All, &[(2, DRAINING)], &[1]),
+        (EarlyClients::All, &[(2, SERVING)], &[2]),
+        (EarlyClients::Itself, &[], &[]),
+    ] {
+        let nodes = receiving_nodes(starting_beside(others, clients), &[]);
+        assert_eq!(nodes, expected, "{clients:?} beside {others:?}");
+    }
+}
+
+#[test]
+fn starting_task_reaches_itself_at_its_virtual_ip() {
+    for (clients, client, expected) in [
+        (EarlyClients::Itself, 1, "10.0.1.11"),
+        (EarlyClients::All, 1, "10.0.1.11"),
+        (EarlyClients::None, 1, "10.0.1.12"),
+        (EarlyClients::Itself, 3, "10.0.1.12"),
+    ] {
+        let balancer = BalancerInputs::of(&starting_beside(&[(2, SERVING)], clients));
+        let mut sandbox = container(client, "10.0.1.11/24");
+        sandbox.interfaces[0].is_ingress = false;
+        let services = balancer.for_container(&sandbox);
+        let reached: Vec<String> = services[&Frontend::address(VIP.parse().unwrap())]
+            .backends
+            .iter()
+            .filter(|backend| backend.weight > 0)
+            .map(|backend| backend.address.to_string())
+            .collect();
+        assert_eq!(reached, [expected], "{clients:?}, task {client}");
+    }
+}

@@ -16,7 +16,8 @@ use test_machine::{TIMEOUT, wait_for};
 use tunnel::PrivateKey;
 use types::blocked::Blocked;
 use types::endpoint_table::{
-    EndpointTable, NetworkSettings, Peer, ProtectedNode, ServiceEndpoint, TaskEndpoint,
+    EarlyClients, EndpointTable, NetworkSettings, Peer, ProtectedNode, ServiceEndpoint,
+    TaskEndpoint,
 };
 use types::network::{
     Affinity, DATA_PATH_PORT_DEFAULT, EndpointMode, Network, NetworkAttachment, NetworkDriver,
@@ -410,6 +411,7 @@ impl Lab {
             hostname: String::new(),
             attachments: attachments.clone(),
             serving: true,
+            early_clients: EarlyClients::None,
             weight: 1,
             other_routes: vec![],
             is_candidate: false,

@@ -42,6 +42,7 @@ fn shop_task(network: NetworkId, service: ServiceId) -> TaskEndpoint {
             aliases: vec![],
         }],
         serving: true,
+        early_clients: types::endpoint_table::EarlyClients::None,
         weight: 1,
         other_routes: vec![],
         is_candidate: false,

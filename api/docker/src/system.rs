@@ -79,6 +79,16 @@ pub(crate) async fn version(_: Request) -> Answer {
     }))
 }
 
+/// The names of the runtime: `runc`, which clients expect, and `nvidia` if a device is such a GPU.
+fn runtimes<'a>(mut devices: impl Iterator<Item = &'a String>) -> serde_json::Value {
+    let runtime = json!({"path": "swarm-shim"});
+    if devices.any(|name| name.starts_with(syntax::device::GPU_KIND)) {
+        json!({"nvidia": runtime, "runc": runtime})
+    } else {
+        json!({"runc": runtime})
+    }
+}
+
 /// `GET /info`, which answers in every state of the swarm.
 pub(crate) async fn info(request: Request) -> Answer {
     let memory = sysinfo();
@@ -87,6 +97,7 @@ pub(crate) async fn info(request: Request) -> Answer {
     let swarm = swarm_info(&request).await;
     let is_cgroup_v2 = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
     let device = |name: &String| json!({"Source": "cdi", "ID": name});
+    let devices = cdi::names();
     let info = Info {
         id: engine_id(&text(system_names.nodename()), &request.api.state_dir),
         driver: "overlayfs",
@@ -120,14 +131,14 @@ pub(crate) async fn info(request: Request) -> Answer {
         docker_root_dir: request.api.state_dir.display().to_string(),
         name: text(system_names.nodename()),
         server_version: engine_version(RELEASE),
-        runtimes: json!({"runc": {"path": "swarm-shim"}}), // Clients expect the name `runc`.
+        runtimes: runtimes(devices.iter()),
         default_runtime: "runc",
         swarm,
         live_restore_enabled: true,
         init_binary: "swarm-shim",
         security_options: vec!["name=seccomp,profile=builtin"],
         cdi_spec_dirs: cdi::DIRECTORIES.into(),
-        discovered_devices: cdi::names().iter().map(device).collect(),
+        discovered_devices: devices.iter().map(device).collect(),
         ..counts(&request).await
     };
     ok(&info)

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use crate::container;
-use crate::fields::{Fields, Item, join_pair};
+use crate::fields::{Fields, Item};
+use crate::hooks::{Hook, read_hook};
 
 /// An entry of `develop.watch`: files, and the reaction to their changes.
 #[derive(Clone, Debug)]
@@ -26,16 +26,6 @@ pub enum Reaction {
     Rebuild,
     Restart,
     Exec(Hook),
-}
-
-/// A command for the containers of a service. An empty `user` or `directory` is that of the service.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Hook {
-    pub command: Vec<String>,
-    pub user: String,
-    pub directory: String,
-    pub environment: Vec<String>,
-    pub is_privileged: bool,
 }
 
 pub(crate) fn read(service: &mut Fields) -> Vec<WatchRule> {
@@ -74,18 +64,4 @@ fn read_rule(item: &Item) -> Option<WatchRule> {
     };
     fields.report_unknown_keys();
     path.and(Some(rule))
-}
-
-fn read_hook(mut fields: Fields) -> Hook {
-    fields.report_if_missing("command");
-    let variables = fields.pairs("environment");
-    let hook = Hook {
-        command: container::words(&mut fields, "command").unwrap_or_default(),
-        user: fields.text("user"),
-        directory: fields.text("working_dir"),
-        environment: variables.into_iter().map(|(name, value)| join_pair(name, value)).collect(),
-        is_privileged: fields.flag("privileged").unwrap_or_default(),
-    };
-    fields.report_unknown_keys();
-    hook
 }

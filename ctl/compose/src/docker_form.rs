@@ -104,6 +104,7 @@ const SERVICE: Rule = Object(&[
     ("pull_policy", SKIPPED),
     ("read_only", FLAG),
     ("restart", TEXT),
+    ("runtime", TEXT),
     ("scale", SKIPPED),
     ("secrets", List(&Custom(convert_secret))),
     ("security_opt", TEXTS),

@@ -21,6 +21,7 @@ mod environment;
 mod extends;
 mod fields;
 mod files;
+mod hooks;
 mod interpolate;
 mod limits;
 mod local;
@@ -46,7 +47,8 @@ pub use containers::{
     Container, ContainerFile, FILES_LABEL, NUMBER_LABEL, ONE_OFF_LABEL, PROJECT_LABEL,
     SERVICE_LABEL,
 };
-pub use develop::{Hook, Reaction, WatchRule};
+pub use develop::{Reaction, WatchRule};
+pub use hooks::{Hook, Hooks, InitContainer};
 pub use origin::{Object, Origin};
 pub use problem::{Errors, Position, Problem};
 pub use project::{Project, has_files, load, project_name};

@@ -99,6 +99,8 @@ pub(crate) fn read(fields: &mut Fields, restart: RestartPolicy) -> Local {
         // Only the command line and Docker's API can set these.
         shell: vec![],
         console_size: None,
+        // The caller reads the key, because it applies to stacks too.
+        runtime: types::local::RuntimeName::default(),
         publish_all: false,
         auto_remove: false,
         stdin_once: None,

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use types::container_spec::MountKind;
 use types::dependency::{Dependency, DependencyCondition};
@@ -13,6 +14,7 @@ use crate::build::{self, Build};
 use crate::context::PROJECT_NAME;
 use crate::develop::{self, WatchRule};
 use crate::fields::{Fields, Item};
+use crate::hooks::{self, Hooks};
 use crate::local::{self, Local};
 use crate::{container, deploy, ports, unsupported};
 
@@ -31,6 +33,8 @@ pub struct Service {
     pub is_attached: bool,
     /// The entries of `develop.watch`. Only a project for `compose watch` has them.
     pub watch: Vec<WatchRule>,
+    /// Only local containers have hooks.
+    pub hooks: Hooks,
     /// Its spec as a service of a swarm, still without networks, secrets and configs.
     pub(crate) spec: ServiceSpec,
     /// The settings that only apply to local containers, which run without a swarm.
@@ -50,6 +54,8 @@ pub enum Pull {
     Missing,
     Always,
     Never,
+    /// If the machine lacks it, or has had it for this long.
+    After(Duration),
 }
 
 impl Service {
@@ -119,6 +125,8 @@ pub(crate) fn read(name: &str, item: &Item) -> Option<Service> {
     if is_stack {
         add_container_name_alias(&mut fields, &mut networks);
     }
+    local.spec.runtime = fields.parse("runtime", syntax::device::runtime).unwrap_or_default();
+    syntax::device::add_gpus_of_runtime(local.spec.runtime, &mut task);
     spec.task = Arc::new(task);
     let service = Service {
         name: name.to_owned(),
@@ -127,6 +135,7 @@ pub(crate) fn read(name: &str, item: &Item) -> Option<Service> {
         names_image: fields.get("image").is_some(),
         is_attached: fields.flag("attach").unwrap_or(true),
         watch: read_watch(&mut fields),
+        hooks: if is_stack { Hooks::default() } else { hooks::read(&mut fields) },
         container_name: fields.optional_text("container_name"),
         networks,
         secrets: attachments::read_content_uses(&mut fields, "secrets"),
@@ -190,12 +199,40 @@ fn read_build(name: &str, fields: &mut Fields, task: &mut TaskSpec) -> Option<Bu
 }
 
 fn read_pull(fields: &mut Fields, build: Option<&Build>) -> Pull {
-    match fields.choice("pull_policy", &["always", "missing", "if_not_present", "never", "build"]) {
-        // A download would replace an image that is built, so `always` and `build` do not pull it.
-        Some("always") if build.is_none() => Pull::Always,
-        Some("never" | "build") => Pull::Never,
-        _ => Pull::Missing,
+    match fields.parse("pull_policy", parse_pull).unwrap_or_default() {
+        // A download would replace an image that is built.
+        Pull::Always | Pull::After(_) if build.is_some() => Pull::Missing,
+        pull => pull,
     }
+}
+
+fn parse_pull(text: &str) -> Result<Pull, &'static str> {
+    let lower_case = text.to_ascii_lowercase();
+    let period = match lower_case.as_str() {
+        "always" => return Ok(Pull::Always),
+        "missing" | "if_not_present" => return Ok(Pull::Missing),
+        "never" | "build" => return Ok(Pull::Never),
+        "daily" => Some("1d"),
+        "weekly" => Some("1w"),
+        other => other.strip_prefix("every_"),
+    };
+    period.and_then(parse_period).map(Pull::After).ok_or(
+        "use always, missing, if_not_present, never, build, daily, weekly, or a period such as \
+         every_12h",
+    )
+}
+
+/// Parses whole weeks, days, hours, minutes and seconds, as in `1d12h`.
+fn parse_period(text: &str) -> Option<Duration> {
+    const UNITS: [(char, u64); 5] =
+        [('w', 604_800), ('d', 86_400), ('h', 3600), ('m', 60), ('s', 1)];
+    let mut seconds: u64 = 0;
+    for part in text.split_inclusive(char::is_alphabetic) {
+        let (number, factor) =
+            UNITS.iter().find_map(|(unit, factor)| Some((part.strip_suffix(*unit)?, *factor)))?;
+        seconds = seconds.checked_add(number.parse::<u64>().ok()?.checked_mul(factor)?)?;
+    }
+    (!text.is_empty()).then_some(Duration::from_secs(seconds))
 }
 
 fn read_logging(service: &mut Fields) -> Option<types::LogDriver> {
@@ -236,4 +273,20 @@ fn read_dependencies(fields: &mut Fields) -> Vec<Dependency> {
         Some(dependency)
     });
     dependencies.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pull_policy_can_be_a_period() {
+        for (text, hours) in [("daily", 24), ("weekly", 168), ("every_1d12h", 36)] {
+            assert_eq!(parse_pull(text), Ok(Pull::After(Duration::from_secs(hours * 3600))));
+        }
+        for text in ["hourly", "every_", "every_5", "every_h", "every_1é", "every_99999999999999w"]
+        {
+            assert!(parse_pull(text).is_err(), "{text}");
+        }
+    }
 }

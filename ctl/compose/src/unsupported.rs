@@ -17,15 +17,14 @@ const UNSUPPORTED_EVERYWHERE: &[Key] = &[
     ("models", &[], "run the model as a service, and set its address in \"environment\""),
     ("provider", &[], "run it as a service, or set its variables in \"environment\""),
     ("oom_kill_disable", &[], "use \"mem_limit\" and \"oom_score_adj\""),
-    ("pre_start", &[], "use a service with \"depends_on\" and service_completed_successfully"),
-    ("post_start", &[], "run the program in the entrypoint of the image"),
-    ("pre_stop", &[], "handle the stop signal in the program, and set \"stop_grace_period\""),
-    ("runtime", &["runc", "io.containerd.runc.v2"], "containers have a single runtime: remove it"),
     ("use_api_socket", &[], "mount the socket of the daemon if the container may control the node"),
-    ("pull_refresh_after", &[], "use \"pull_policy: always\""),
+    ("pull_refresh_after", &[], "use \"pull_policy\", such as every_12h"),
 ];
 
 const UNSUPPORTED_IN_STACKS: &[Key] = &[
+    ("pre_start", &[], "use a service with \"depends_on\" and service_completed_successfully"),
+    ("post_start", &[], "run the program in the entrypoint of the image"),
+    ("pre_stop", &[], "handle the stop signal in the program, and set \"stop_grace_period\""),
     ("annotations", &[], "use \"labels\""),
     ("cgroup_parent", &[], "set limits in \"deploy.resources\""),
     ("external_links", &[], "connect both applications to the same external network"),

@@ -87,7 +87,7 @@ impl NewContainer {
         let exposed = parse_each("ExposedPorts", self.exposed_ports.keys(), syntax::port::exposed)?;
         let (network_mode, networks) = self.networks();
         let host = &self.host_config;
-        host.check_runtime_and_isolation()?;
+        host.check_isolation()?;
         let endpoints = self.networking_config.endpoints_config.values();
         // Clients put links into the endpoints, into `HostConfig`, or into both.
         let links: BTreeSet<String> = endpoints
@@ -130,6 +130,7 @@ impl NewContainer {
                 .console_size
                 .filter(|size| *size != UNSET_CONSOLE_SIZE)
                 .map(|[rows, columns]| ConsoleSize { rows, columns }),
+            runtime: host.runtime_name()?,
             requested: Requested::new(),
         };
         host.add_ports_to(&mut spec)?;
@@ -139,6 +140,7 @@ impl NewContainer {
             sysctls.entry(DOMAIN_NAME.to_owned()).or_insert_with(|| self.domainname.clone());
         }
         task.container = self.into_container()?;
+        syntax::device::add_gpus_of_runtime(spec.runtime, &mut task);
         spec.task = Arc::new(task);
         Ok(spec)
     }

@@ -115,7 +115,7 @@ pub struct HostConfig {
     /// The mount options for each target.
     #[serde(skip_serializing)]
     pub tmpfs: BTreeMap<String, String>,
-    #[serde(skip_serializing)]
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub runtime: String,
     #[serde(skip_serializing)]
     pub isolation: String,

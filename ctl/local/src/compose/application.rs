@@ -18,7 +18,7 @@ use proto::local::{
 };
 use syntax::duration::grace_period;
 
-use super::{network, volumes};
+use super::{hooks, network, volumes};
 use crate::build::project::{BuiltServices, build, needs_build};
 use crate::container::new::{Image, PullPolicy};
 
@@ -65,12 +65,22 @@ impl Application {
     }
 
     pub(super) fn image(&self, service: &Service, is_quiet: bool) -> Result<Image, Error> {
-        let policy = match service.pull {
-            Pull::Missing => PullPolicy::Missing,
-            Pull::Always => PullPolicy::Always,
-            Pull::Never => PullPolicy::Never,
+        self.named_image(service.image(), service.pull, is_quiet)
+    }
+
+    pub(super) fn named_image(
+        &self,
+        name: &str,
+        pull: Pull,
+        is_quiet: bool,
+    ) -> Result<Image, Error> {
+        let (policy, age_max) = match pull {
+            Pull::Missing => (PullPolicy::Missing, None),
+            Pull::After(age) => (PullPolicy::Missing, Some(age)),
+            Pull::Always => (PullPolicy::Always, None),
+            Pull::Never => (PullPolicy::Never, None),
         };
-        Image::new(&self.connection, service.image(), policy, is_quiet)
+        Ok(Image::new(&self.connection, name, policy, is_quiet)?.with_age_max(age_max))
     }
 
     pub(super) async fn create(
@@ -117,6 +127,7 @@ impl Application {
         container: &local::Container,
         timeout: Timeout,
     ) -> Result<(), Error> {
+        self.pre_stop(container).await;
         let request = RestartRequest {
             key: container.id.clone(),
             grace_period: timeout.nanos(),
@@ -124,7 +135,9 @@ impl Application {
         };
         self.connection.local_containers()?.restart(request).await?;
         output::note(format_args!("Container {} restarted", container.name));
-        Ok(())
+        let commands =
+            hooks::of(&self.project, container).map_or(&[][..], |hooks| &hooks.post_start);
+        hooks::post_start(&self.connection, commands, &container.id, &container.name).await
     }
 
     pub(super) async fn rename(&self, id: &str, name: &str) -> Result<(), Error> {

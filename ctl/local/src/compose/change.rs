@@ -18,11 +18,12 @@ use compose::Service;
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::output;
-use proto::local::Container;
+use proto::local::{Container, State};
 
 use super::application::{
     AnonymousVolumes, Application, OLD_SUFFIX, Timeout, remove, remove_silently, stop,
 };
+use super::hooks;
 use super::interrupts::Interrupts;
 use super::plan::{Action, NewContainer, Plan, Step, UpOptions};
 use super::undo::{Progress, steps_to_undo};
@@ -66,8 +67,8 @@ impl Application {
         Error::join(errors)
     }
 
-    /// Applies all steps. A signal only takes effect between two steps, because half a step leaves
-    /// a service without a container.
+    /// Applies all steps. A signal only takes effect between two steps and in hooks, because half a
+    /// step leaves a service without a container until it is undone.
     async fn apply_steps(
         &self,
         steps: &[Step<'_>],
@@ -82,8 +83,15 @@ impl Application {
             interrupts
                 .cancellable(self.wait_for_dependencies(step, &steps[..index], options))
                 .await?;
-            self.apply_step(step, options.timeout, progress).await?;
+            if let (Action::Create(_), Some(old)) = (&step.action, &step.old) {
+                output::note(format_args!("Replacing container {}", old.name));
+                self.set_aside(old, options.timeout, progress).await?;
+            }
+            Box::pin(self.run_init_containers(step, &steps[..index], interrupts)).await?;
+            self.apply_step(step, options.timeout).await?;
             progress.done_count += 1;
+            // The step stays if this fails, because the new container may have changed its data.
+            self.finish_start(step, interrupts).await?;
             // The old container is removed now, unless its service shares namespaces with another
             // one of this `up`. Such containers are only restored together, so they all stay.
             let is_coupled = |other: &Step| {
@@ -130,24 +138,51 @@ impl Application {
         timeout: Timeout,
         progress: &mut Progress,
     ) -> Result<(), Error> {
+        self.pre_stop(container).await;
         self.rename(&container.id, &format!("{}{OLD_SUFFIX}", container.name)).await?;
         progress.set_aside.insert(container.id.clone());
         stop(&self.connection, &container.id, timeout).await
     }
 
-    async fn apply_step(
+    /// Runs `pre_start` if the container of a step has never run.
+    async fn run_init_containers(
         &self,
         step: &Step<'_>,
-        timeout: Timeout,
-        progress: &mut Progress,
+        earlier_steps: &[Step<'_>],
+        interrupts: &mut Interrupts,
     ) -> Result<(), Error> {
+        let id = match (&step.action, &step.old) {
+            (Action::Create(new), _) => &new.id,
+            (Action::Keep, Some(old)) if old.state() == State::Created => &old.id,
+            _ => return Ok(()),
+        };
+        let service = step.service;
+        let is_first = earlier_steps.last().is_none_or(|last| last.service.name != service.name);
+        for init in service.hooks.pre_start.iter().filter(|init| is_first || init.is_per_replica) {
+            self.pre_start(service, init, id, interrupts).await?;
+        }
+        Ok(())
+    }
+
+    /// Runs `post_start` if a step has started a container. A restart includes its hooks.
+    async fn finish_start(
+        &self,
+        step: &Step<'_>,
+        interrupts: &mut Interrupts,
+    ) -> Result<(), Error> {
+        let commands = &step.service.hooks.post_start;
+        let (id, name) = match (&step.action, &step.old) {
+            _ if commands.is_empty() => return Ok(()),
+            (Action::Create(new), _) => (&new.id, &new.name),
+            (Action::Keep, Some(old)) if !step.was_running() => (&old.id, &old.name),
+            _ => return Ok(()),
+        };
+        interrupts.cancellable(hooks::post_start(&self.connection, commands, id, name)).await
+    }
+
+    async fn apply_step(&self, step: &Step<'_>, timeout: Timeout) -> Result<(), Error> {
         match (&step.action, &step.old) {
-            (Action::Create(new), Some(old)) => {
-                output::note(format_args!("Replacing container {}", old.name));
-                self.set_aside(old, timeout, progress).await?;
-                self.start_new(new).await
-            }
-            (Action::Create(new), None) => self.start_new(new).await,
+            (Action::Create(new), _) => self.start_new(new).await,
             (Action::Keep, Some(old)) if step.was_running() => {
                 output::note(format_args!("Container {} is up to date", old.name));
                 Ok(())
@@ -155,6 +190,7 @@ impl Application {
             (Action::Keep, Some(old)) => start(&self.connection, &old.id, &old.name).await,
             (Action::Restart, Some(old)) => self.restart(old, timeout).await,
             (Action::Remove, Some(old)) => {
+                self.pre_stop(old).await;
                 stop(&self.connection, &old.id, timeout).await?;
                 remove(&self.connection, old, AnonymousVolumes::Keep).await
             }

@@ -16,7 +16,7 @@ use super::application::{
 };
 use super::existing::take_in_start_order;
 use super::project::{ProjectFlags, is_selected};
-use super::{contents, images, network, volumes};
+use super::{contents, hooks, images, network, volumes};
 
 /// Stop and remove the containers and networks of an application
 #[derive(Args, Debug)]
@@ -119,6 +119,10 @@ impl Down {
         let mounted: BTreeSet<_> = all.flat_map(|container| container.mounts.clone()).collect();
         let anonymous = AnonymousVolumes::of_flag(self.volumes);
         for group in groups {
+            for container in &group {
+                let of_service = project.and_then(|project| hooks::of(project, container));
+                hooks::pre_stop(connection, of_service, container).await;
+            }
             remove_all(connection, group, anonymous, self.timeout).await?;
         }
         network::remove(connection, name, project, &remaining).await?;

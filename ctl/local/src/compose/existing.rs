@@ -1,6 +1,8 @@
 //! The containers that an application has, for commands that create none.
 
-use compose::Project;
+use std::collections::BTreeMap;
+
+use compose::{Hooks, Project};
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::output;
@@ -8,6 +10,7 @@ use futures::future::join_all;
 use proto::local::{Container, KillRequest};
 
 use super::application::{Application, Timeout, number_of, service_containers, service_of, stop};
+use super::hooks;
 use super::project::{ProjectFlags, is_selected};
 use crate::container::ls::is_running;
 
@@ -15,6 +18,8 @@ pub(super) struct Existing {
     pub(super) connection: Connection,
     /// The containers in start order. Those of one level only depend on earlier levels.
     levels: Vec<Vec<Container>>,
+    /// The hooks of each service; empty without the files.
+    hooks: BTreeMap<String, Hooks>,
 }
 
 impl Existing {
@@ -64,7 +69,8 @@ impl Existing {
         // those whose namespaces it shares.
         remaining.sort_by_key(|container| container.created);
         levels.push(remaining);
-        Ok((Self { connection, levels }, project))
+        let hooks = project.as_ref().map(hooks_by_service).unwrap_or_default();
+        Ok((Self { connection, levels, hooks }, project))
     }
 
     /// The containers of all enabled services: those without a profile, or with an active one.
@@ -73,7 +79,7 @@ impl Existing {
         let project = &application.project;
         let mut all = service_containers(&connection, &project.name).await?;
         let levels = take_in_start_order(project, &mut all);
-        Ok(Self { connection, levels })
+        Ok(Self { connection, levels, hooks: hooks_by_service(project) })
     }
 
     /// Keeps the containers of the named services, or all of them if `services` is empty.
@@ -115,7 +121,12 @@ impl Existing {
         Error::join(errors)
     }
 
+    pub(super) fn hooks_of(&self, container: &Container) -> Option<&Hooks> {
+        self.hooks.get(service_of(container)?)
+    }
+
     async fn stop_one(&self, container: &Container, timeout: Timeout) -> Result<(), Error> {
+        hooks::pre_stop(&self.connection, self.hooks_of(container), container).await;
         stop(&self.connection, &container.id, timeout).await?;
         output::note(format_args!("Container {} stopped", container.name));
         Ok(())
@@ -137,6 +148,10 @@ impl Existing {
         }
         Error::join(errors)
     }
+}
+
+fn hooks_by_service(project: &Project) -> BTreeMap<String, Hooks> {
+    project.services.iter().map(|service| (service.name.clone(), service.hooks.clone())).collect()
 }
 
 /// Moves the containers of the enabled services out of `all`, grouped into levels in start order.

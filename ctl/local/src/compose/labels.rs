@@ -9,13 +9,14 @@ use types::container_spec::{Mount, plain_path};
 use types::local::LocalSpec;
 
 use super::application::Application;
-use super::contents;
+use super::{contents, hooks};
 
 /// The hash of the service as Docker Compose calculates it, or the value of [`OWN_HASH_LABEL`] if
 /// `swarmctl` cannot reproduce that hash.
 const DOCKER_HASH_LABEL: &str = "com.docker.compose.config-hash";
 /// The hash that `swarmctl` calculates of the spec, which also covers the contents of secrets.
 const OWN_HASH_LABEL: &str = "swarm.compose.hash";
+const HOOKS_LABEL: &str = "swarm.compose.hooks";
 const IMAGE_LABEL: &str = "com.docker.compose.image";
 
 /// Writes and mounts the secrets and configs of a container, and exposes its published ports. Adds
@@ -26,6 +27,8 @@ pub(super) fn add_contents_and_labels(
     container: &mut Container,
 ) -> Result<(), Error> {
     contents::write(&project.name, container)?;
+    let labels = &mut std::sync::Arc::make_mut(&mut container.spec.task).container.labels;
+    labels.extend(hooks::digest(&service.hooks).map(|digest| (HOOKS_LABEL.to_owned(), digest)));
     // The origin and the exposed ports are no settings, so the hash is taken without them.
     let hash = own_hash(&container.spec);
     project.add_origin(service, container);

@@ -10,6 +10,7 @@ use proto::local::Container;
 use super::application::{AnonymousVolumes, Application, Timeout, remove, service_of};
 use super::change::start;
 use super::existing::Existing;
+use super::hooks::post_start;
 use super::project::{ProjectFlags, find_service};
 use crate::container::ls::is_running;
 
@@ -100,6 +101,10 @@ impl Start {
                 }
             }
             start(&existing.connection, &container.id, &container.name).await?;
+            if let Some(hooks) = existing.hooks_of(container) {
+                post_start(&existing.connection, &hooks.post_start, &container.id, &container.name)
+                    .await?;
+            }
         }
         Ok(())
     }

@@ -141,6 +141,7 @@ impl Run {
         self.set_process(&mut container, has_terminal)?;
         let with_dependencies = !self.no_deps;
         let needed_services = selected_services(project, &services, with_dependencies);
+        application.warn_of_unsent_files(host, &needed_services)?;
         application.check_volume_owners(&needed_services).await?;
         if !self.no_build {
             let is_quiet = self.quiet || self.quiet_build;
@@ -158,7 +159,7 @@ impl Run {
         }
         add_contents_and_labels(project, service, &mut container)?;
         let image = application.image(service, self.quiet || self.quiet_pull)?;
-        interrupts.cancellable(image.pull_if_always()).await?;
+        interrupts.cancellable(image.refresh()).await?;
         let id = interrupts.cancellable(application.create(&image, container)).await?.id;
         if self.detach {
             foreground::start(connection, &id).await?;

@@ -108,6 +108,7 @@ impl Up {
             let problem = format!("--exit-code-from: this command starts no service {name:?}");
             return Err(Error::Usage(problem));
         }
+        application.warn_of_unsent_files(host, &services)?;
         application.check_volume_owners(&services).await?;
         let watcher = self.watch.then(|| Watcher::new(&application, &services, self.quiet_build));
         let watcher = watcher.transpose()?;

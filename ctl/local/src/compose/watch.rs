@@ -6,19 +6,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use compose::{Hook, Reaction, Service};
+use compose::{Reaction, Service};
 use ctl_client::connection::connect::Host;
-use ctl_client::connection::session::{SessionEnd, message};
 use ctl_client::error::Error;
-use ctl_client::output::{self, Stream, human};
-use proto::containers::exec_request::Request;
-use proto::containers::exec_response::Response;
+use ctl_client::output::{self, human};
 use proto::containers::{InspectRequest, StartExec};
 use proto::local::Container;
 use tokio::time::{Instant, sleep};
 
 use self::files::{Changes, WatchedFiles};
 use super::application::{Application, Timeout};
+use super::hooks::{exec, start_of};
 use super::interrupts::Interrupts;
 use super::plan::UpOptions;
 use super::project::{ProjectFlags, selected_services};
@@ -58,6 +56,7 @@ impl Watch {
         let application = flags.open_for_watch(host, &self.services).await?;
         let with_dependencies = true;
         let services = selected_services(&application.project, &self.services, with_dependencies);
+        application.warn_of_unsent_files(host, &services)?;
         let mut watcher = Watcher::new(&application, &services, self.quiet)?;
         let mut interrupts = Interrupts::new()?;
         if !self.no_up {
@@ -199,7 +198,13 @@ impl<'a> Watcher<'a> {
                 }
                 for reaction in reactions() {
                     if let Reaction::Exec(hook) = reaction {
-                        self.exec(&container, start_of(hook)).await?;
+                        exec(
+                            &self.application.connection,
+                            &container.id,
+                            &container.name,
+                            start_of(hook),
+                        )
+                        .await?;
                     }
                 }
             }
@@ -235,8 +240,8 @@ impl<'a> Watcher<'a> {
     ) -> Result<(), Error> {
         if !removed.is_empty() && is_running(container) {
             let args = ["rm", "-rf", "--"].map(str::to_owned).into_iter().chain(removed.to_vec());
-            self.exec(container, StartExec { args: args.collect(), ..StartExec::default() })
-                .await?;
+            let start = StartExec { args: args.collect(), ..StartExec::default() };
+            exec(&self.application.connection, &container.id, &container.name, start).await?;
         }
         if copied.is_empty() {
             return Ok(());
@@ -246,41 +251,5 @@ impl<'a> Watcher<'a> {
         let json: serde_json::Value = serde_json::from_str(&description).unwrap_or_default();
         let owner = json["Config"]["User"].as_str().unwrap_or_default().to_owned();
         cp::send_files(&client, copied.to_vec(), owner).await
-    }
-
-    async fn exec(&self, container: &Container, start: StartExec) -> Result<(), Error> {
-        let command = start.args.first().cloned().unwrap_or_default();
-        let client = self.application.connection.container(&container.id)?;
-        let mut responses =
-            client.exec(futures::stream::iter([message(Request::Start(start))])).await?;
-        let prefix = format!("{} | ", container.name);
-        while let Some(response) = responses.message().await? {
-            match response.response {
-                Some(Response::Output(bytes) | Response::Errors(bytes)) => {
-                    for line in bytes.trim_ascii_end().split(|byte| *byte == b'\n') {
-                        output::container_line(Stream::Stdout, &prefix, line)?;
-                    }
-                }
-                Some(Response::Result(result)) => {
-                    let problem =
-                        format!("{command} exited with code {} {}", result.exit_code, result.error);
-                    let exit = SessionEnd::Exited(result).into_exit();
-                    return exit.map_err(|_| Error::Failed(problem.trim_end().to_owned()));
-                }
-                Some(Response::InputWritten(_)) | None => {}
-            }
-        }
-        Err(Error::Connect("the daemon has closed the connection to the command".to_owned()))
-    }
-}
-
-fn start_of(hook: &Hook) -> StartExec {
-    StartExec {
-        args: hook.command.clone(),
-        env: hook.environment.clone(),
-        cwd: hook.directory.clone(),
-        user: hook.user.clone(),
-        privileged: hook.is_privileged,
-        ..StartExec::default()
     }
 }

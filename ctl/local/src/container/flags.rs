@@ -18,7 +18,9 @@ use ctl_client::flags::parse::{env, key_value};
 use ctl_client::output;
 use syntax::duration::grace_period;
 use types::container_spec::{DOMAIN_NAME, Mount};
-use types::local::{HostMode, IpcMode, LocalSpec, PidMode, RestartCondition, RestartPolicy};
+use types::local::{
+    HostMode, IpcMode, LocalSpec, PidMode, RestartCondition, RestartPolicy, RuntimeName,
+};
 use types::{LogDriver, TaskSpec};
 
 use super::limits::LimitFlags;
@@ -112,9 +114,9 @@ pub(super) struct SpecFlags {
     /// No effect; accepted for compatibility with Docker
     #[arg(long, hide = true, value_parser = ["default"])]
     isolation: Option<String>,
-    /// No effect; accepted for compatibility with Docker
-    #[arg(long, hide = true, value_parser = ["runc", "io.containerd.runc.v2"])]
-    runtime: Option<String>,
+    /// With nvidia, add the GPUs in NVIDIA_VISIBLE_DEVICES; accepted for compatibility with Docker
+    #[arg(long, hide = true, value_parser = runtime_name())]
+    runtime: Option<RuntimeName>,
     /// Print help
     #[arg(long, action = ArgAction::Help)]
     help: Option<bool>,
@@ -141,6 +143,11 @@ fn host_mode() -> impl TypedValueParser<Value = HostMode> {
 
 fn cgroup_mode() -> impl TypedValueParser<Value = HostMode> {
     PossibleValuesParser::new(["private", "host"]).try_map(|text| HostMode::of_cgroups(&text))
+}
+
+fn runtime_name() -> impl TypedValueParser<Value = RuntimeName> {
+    PossibleValuesParser::new(syntax::device::RUNTIMES)
+        .try_map(|text| syntax::device::runtime(&text))
 }
 
 impl SpecFlags {
@@ -196,6 +203,7 @@ impl SpecFlags {
             cpu_period_us: self.limits.cpu_period,
             shell: vec![],
             console_size: None,
+            runtime: self.runtime.unwrap_or_default(),
             cgroup_parent: std::mem::take(&mut self.cgroup_parent),
             storage_bytes: self.storage_opt.unwrap_or_default(),
             annotations: std::mem::take(&mut self.annotation).into_iter().collect(),
@@ -248,6 +256,7 @@ impl SpecFlags {
         }
         self.dns.apply(container);
         self.health.apply(container)?;
+        syntax::device::add_gpus_of_runtime(self.runtime.unwrap_or_default(), &mut task);
         Ok(task)
     }
 }

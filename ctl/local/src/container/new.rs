@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{ErrorKind, Write as _};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use ctl_client::connection::connect::Connection;
@@ -15,6 +16,7 @@ use proto::daemon::images_client::ImagesClient;
 use proto::local::{CreateRequest, CreateResponse};
 use serde_json::Value;
 use tonic::Code;
+use types::Timestamp;
 
 use super::flags::SpecFlags;
 use crate::image;
@@ -68,7 +70,7 @@ impl CreationFlags {
         let request =
             CreateRequest { name: self.name.unwrap_or_default(), spec: Some((&spec).into()) };
         let id_file = self.cidfile.map(IdFile::create).transpose()?;
-        image.pull_if_always().await?;
+        image.refresh().await?;
         // The platform of an image can only be checked once it is on this node.
         if self.platform.wanted().is_some() {
             image.pull_if_missing().await?;
@@ -92,6 +94,8 @@ impl CreationFlags {
 pub(crate) struct Image {
     name: String,
     policy: PullPolicy,
+    /// The image is downloaded again if the node has had it for this long.
+    age_max: Option<Duration>,
     is_quiet: bool,
     images: ImagesClient,
 }
@@ -103,7 +107,17 @@ impl Image {
         policy: PullPolicy,
         is_quiet: bool,
     ) -> Result<Self, Error> {
-        Ok(Self { name: name.to_owned(), policy, is_quiet, images: connection.images()? })
+        Ok(Self {
+            name: name.to_owned(),
+            policy,
+            age_max: None,
+            is_quiet,
+            images: connection.images()?,
+        })
+    }
+
+    pub(crate) fn with_age_max(self, age_max: Option<Duration>) -> Self {
+        Self { age_max, ..self }
     }
 
     /// Creates a container. If the image is missing, downloads it and tries again.
@@ -147,16 +161,26 @@ impl Image {
         ))
     }
 
-    pub(crate) async fn pull_if_always(&self) -> Result<(), Error> {
-        match self.policy {
-            PullPolicy::Always => self.pull().await,
-            PullPolicy::Missing | PullPolicy::Never => Ok(()),
+    /// Downloads the image if the policy requires that even though the node may have it.
+    pub(crate) async fn refresh(&self) -> Result<(), Error> {
+        if self.policy == PullPolicy::Always || self.is_too_old().await? {
+            self.pull().await?;
+        }
+        Ok(())
+    }
+
+    async fn is_too_old(&self) -> Result<bool, Error> {
+        let Some(age_max) = self.age_max else { return Ok(false) };
+        match self.images.inspect(InspectImageRequest { key: self.name.clone() }).await {
+            Ok(image) => Ok(Timestamp::now().since(Timestamp(image.tagged_at)) >= age_max),
+            Err(status) if status.code() == Code::NotFound => Ok(false),
+            Err(status) => Err(status.into()),
         }
     }
 
     /// Downloads the image as the policy requires, before a container needs it.
     pub(crate) async fn pull_by_policy(&self) -> Result<(), Error> {
-        self.pull_if_always().await?;
+        self.refresh().await?;
         self.pull_if_missing().await.map(drop)
     }
 

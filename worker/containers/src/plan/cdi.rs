@@ -53,9 +53,7 @@ pub(super) fn inject(
     let sorted_unique_names: BTreeSet<&str> = names.iter().copied().collect();
     for name in sorted_unique_names {
         let Some((index, device)) = find_device(&descriptions, name) else {
-            let reason =
-                format!("no file in {} describes this CDI device", DIRECTORIES.join(" and "));
-            return Err(device_error(name, reason));
+            return Err(unknown_device(&descriptions, name));
         };
         // The edits that a file has for all of its devices are applied only once.
         if applied_files.insert(index) {
@@ -64,6 +62,26 @@ pub(super) fn inject(
         apply(spec, &device.container_edits)?;
     }
     Ok(())
+}
+
+/// The error for a device without a description, with the known devices of its kind.
+fn unknown_device(descriptions: &[Description], name: &str) -> Error {
+    let kind = name.split_once('=').map_or(name, |(kind, _)| kind);
+    let known: BTreeSet<&str> = descriptions
+        .iter()
+        .filter(|description| description.kind == kind)
+        .flat_map(|description| &description.devices)
+        .map(|device| device.name.as_str())
+        .collect();
+    let advice = if !known.is_empty() {
+        format!(": use {}", Vec::from_iter(known).join(", "))
+    } else if kind.starts_with("nvidia.com/") {
+        ": run `nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml` on the node".to_owned()
+    } else {
+        String::new()
+    };
+    let directories = DIRECTORIES.join(" and ");
+    device_error(name, format!("no file in {directories} describes this CDI device{advice}"))
 }
 
 /// Finds a device in the last description that has it, and returns it with the index of that one.
@@ -218,5 +236,14 @@ devices:
         std::fs::write(dir.path().join("z.yaml"), "kind: [").unwrap();
         let error = inject(&mut spec, &["example.com/gpu=1"], &directories).unwrap_err();
         assert!(error.to_string().contains("z.yaml"), "{error}");
+    }
+
+    #[test]
+    fn unknown_gpu_is_refused_with_advice() {
+        let text = r#"{"cdiVersion": "0.5.0", "kind": "nvidia.com/gpu", "devices": [
+            {"name": "0", "containerEdits": {}}, {"name": "all", "containerEdits": {}}]}"#;
+        let error = |known: &[Description]| unknown_device(known, "nvidia.com/gpu=7").to_string();
+        assert!(error(&[]).contains("nvidia-ctk cdi generate"));
+        assert!(error(&[Description::parse(text).unwrap()]).ends_with(": use 0, all"));
     }
 }

@@ -5,7 +5,9 @@ use types::container_spec::{
     AppArmorMode, BindRecursive, DOMAIN_NAME, Mount, MountKind, Privileges, Propagation, Relabel,
     SeccompMode,
 };
-use types::local::{IpcMode, LocalSpec, PortRange, RestartCondition, cpu_quota_us};
+use types::local::{
+    IpcMode, LocalSpec, PidMode, PortRange, RestartCondition, RuntimeName, cpu_quota_us,
+};
 use types::network::PublishedPort;
 use types::volume::{ANONYMOUS_LABEL, VolumeOptions};
 use types::{ContainerSpec, LogDriver, TaskSpec};
@@ -24,6 +26,12 @@ impl HostConfig {
             ..Self::of_container(&task.container)
         };
         config.set_resources(&task.resources);
+        if let Some(options) = &task.compose {
+            config.privileged = options.privileged;
+            if options.host_pid {
+                config.pid_mode = PidMode::Host.to_string();
+            }
+        }
         for port in ports {
             // An empty text is Docker's form of the port 0, which means any free one.
             let host_port = non_default(port.published_port).map(|number| number.to_string());
@@ -104,6 +112,14 @@ impl HostConfig {
         }
     }
 
+    /// Shows a limit that was requested as a quota in that form, instead of `NanoCpus`.
+    fn show_as_quota(&mut self, period_us: u64) {
+        let quota = cpu_quota_us(self.nano_cpus, period_us);
+        self.nano_cpus = 0;
+        self.cpu_period = period_us;
+        self.cpu_quota = i64::try_from(quota).unwrap_or(i64::MAX);
+    }
+
     /// Adds the settings that only local containers have, and replaces the defaults of `of_task`.
     pub(crate) fn add_local(&mut self, spec: &LocalSpec) {
         let LocalSpec {
@@ -123,6 +139,7 @@ impl HostConfig {
             cgroupns_mode,
             system_paths,
             cpu_period_us,
+            runtime,
             // `of_task` has added these fields.
             task: _,
             ports: _,
@@ -154,11 +171,10 @@ impl HostConfig {
             self.readonly_paths = Some(paths.readonly);
         }
         if let Some(period) = *cpu_period_us {
-            // The limit was requested as a quota, which is shown instead of `NanoCpus`.
-            let quota = cpu_quota_us(self.nano_cpus, period);
-            self.nano_cpus = 0;
-            self.cpu_period = period;
-            self.cpu_quota = i64::try_from(quota).unwrap_or(i64::MAX);
+            self.show_as_quota(period);
+        }
+        if *runtime == RuntimeName::Nvidia {
+            self.runtime = "nvidia".to_owned();
         }
         self.pid_mode = pid_mode.to_string();
         if *ipc_mode != IpcMode::Unset {

@@ -7,7 +7,7 @@ use types::LogDriver;
 use types::container_spec::{
     self, Device, MASKED_PATHS, Mount, MountKind, Privileges, READONLY_PATHS, SystemPaths,
 };
-use types::local::{LocalSpec, ModeError};
+use types::local::{LocalSpec, ModeError, RuntimeName};
 
 use super::{DeviceRequest, HostConfig, LogConfig, PortBinding, Ulimit};
 use crate::Error;
@@ -38,18 +38,22 @@ pub(crate) fn parse_namespace_mode<T: FromStr<Err = ModeError>>(
 }
 
 impl HostConfig {
-    /// Accepts only the defaults of `Runtime` and `Isolation`, which is why a spec stores neither.
-    pub(crate) fn check_runtime_and_isolation(&self) -> Result<(), Error> {
-        for (field, value, allowed) in [
-            ("Runtime", &self.runtime, &["runc", "io.containerd.runc.v2"][..]),
-            ("Isolation", &self.isolation, &["default"]),
-        ] {
-            if !(value.is_empty() || allowed.contains(&value.as_str())) {
-                let problem = format!("{value:?} is not supported: use {}", allowed.join(" or "));
-                return Err(Error::field(&format!("HostConfig.{field}"), problem));
+    pub(crate) fn runtime_name(&self) -> Result<RuntimeName, Error> {
+        let name = &self.runtime;
+        syntax::device::runtime(name).map_err(|advice| {
+            Error::field("HostConfig.Runtime", format!("{name:?} is not supported: {advice}"))
+        })
+    }
+
+    /// Accepts only the default of `Isolation`, which is why a spec does not store it.
+    pub(crate) fn check_isolation(&self) -> Result<(), Error> {
+        match self.isolation.as_str() {
+            "" | "default" => Ok(()),
+            other => {
+                let problem = format!("{other:?} is not supported: use default");
+                Err(Error::field("HostConfig.Isolation", problem))
             }
         }
-        Ok(())
     }
 
     /// The masked and read-only paths, or `None` if they equal the defaults. Clients send the

@@ -93,7 +93,7 @@ fn fingerprint(project: &Project, dialect: Dialect) -> String {
         if dialect == Dialect::Compose {
             let container = without_cluster_settings(project.container(service, FIRST_REPLICA));
             let start_settings = (service.pull, service.is_attached, service.dependencies());
-            text += &format!("{:?}", (container, service.scale(), start_settings));
+            text += &format!("{:?}", (container, service.scale(), start_settings, &service.hooks));
         }
     }
     text

@@ -119,6 +119,8 @@ pub(super) const OPTIONS: &[(&str, &str, &str)] = &[
             {"PathOnHost": "/dev/a", "PathInContainer": "/dev/b", "CgroupPermissions": "r"}
         ]}}"#),
     ("--gpus all", "gpus: all", r#"{"HostConfig": {"DeviceRequests": [{"Count": -1}]}}"#),
+    ("--runtime nvidia -e NVIDIA_VISIBLE_DEVICES=1", "runtime: nvidia, environment: [NVIDIA_VISIBLE_DEVICES=1]",
+        r#"{"Env": ["NVIDIA_VISIBLE_DEVICES=1"], "HostConfig": {"Runtime": "nvidia"}}"#),
     ("--device-cgroup-rule 'c 42:* r'", "device_cgroup_rules: ['c 42:* r']",
         r#"{"HostConfig": {"DeviceCgroupRules": ["c 42:* r"]}}"#),
     // Resources

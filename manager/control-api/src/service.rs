@@ -41,7 +41,8 @@ pub struct ServiceView {
     pub running_tasks: u64,
     /// Desired number of tasks; for a job, of those that run at the same time.
     pub desired_tasks: u64,
-    /// Tasks of a job's last run that have completed.
+    /// Tasks of a job's last run that have completed. For other services, the slots that have
+    /// [done their work](State::finished_slots), which are no longer among the desired tasks.
     pub completed_tasks: u64,
     /// The runs of a job. `None` for other services, and in the reports of a [`ServiceWatch`].
     pub job: Option<JobView>,
@@ -230,7 +231,9 @@ impl ServiceView {
         let is_job = service.job_status.is_some();
         let mut running_tasks = 0;
         let mut desired_running = 0;
-        let mut completed_tasks = 0;
+        // A service with ports or routes is a server, whose tasks are missing after any exit.
+        let is_server = !service.spec.endpoint.ports.is_empty() || service.spec.needs_ingress();
+        let mut completed_tasks = if is_server { 0 } else { state.finished_slots(service) };
         for task in state.tasks_of_service(service.id) {
             let is_stable = service.side(task) == Side::Stable;
             let is_of_last_run = is_job && task.job_iteration == service.job_iteration();
@@ -240,7 +243,7 @@ impl ServiceView {
                 u64::from(is_of_last_run && task.status.state == TaskState::Complete);
         }
         let desired_tasks = match service.spec.mode {
-            ServiceMode::Replicated { replicas } => replicas,
+            ServiceMode::Replicated { replicas } => replicas.saturating_sub(completed_tasks),
             ServiceMode::Global {} | ServiceMode::GlobalJob {} => desired_running,
             ServiceMode::ReplicatedJob { max_concurrent, .. } => max_concurrent,
         };

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use types::dependency::DependencyCondition;
 use types::node::NodeState;
 use types::service::{JobIteration, ServiceMode};
+use types::stack::Rules;
+use types::task::RestartCondition;
 use types::update::UpdateState;
 use types::{NodeId, Service, Task, TaskState};
 
@@ -77,7 +79,7 @@ impl State {
         None
     }
 
-    /// Whether a task of the service is up, or the service has no replicas to wait for.
+    /// Whether a task of the service is up or has done its work, or there are no replicas to wait for.
     fn is_up(&self, service: &Service, is_task_up: fn(&Task) -> bool) -> bool {
         let has_no_replicas = service.spec.mode == ServiceMode::Replicated { replicas: 0 };
         // The state of tasks on nodes that are down is unknown.
@@ -88,10 +90,24 @@ impl State {
         let mut tasks = self.tasks_of_service(service.id);
         has_no_replicas
             || tasks.any(|task| task.is_runnable() && is_task_up(task) && is_known(task))
+            || self.finished_slots(service) > 0
     }
 
-    /// Whether the last task of each slot has completed.
-    fn has_completed(&self, service: &Service) -> bool {
+    /// The number of slots that have done their work, although the service is no job. Under
+    /// Compose's rules, a migration is an ordinary service that is not restarted after a success.
+    pub fn finished_slots(&self, service: &Service) -> u64 {
+        let task = &service.spec.task;
+        if task.rules() != Rules::Compose
+            || task.restart_policy.condition == RestartCondition::Any
+            || service.spec.mode.is_job()
+        {
+            return 0;
+        }
+        count_completed(service, &self.last_tasks(service))
+    }
+
+    /// The last task of each slot; for a job, in its current run.
+    fn last_tasks(&self, service: &Service) -> Vec<&Arc<Task>> {
         let mut slots: BTreeMap<_, &Arc<Task>> = BTreeMap::new();
         let run = service.job_iteration();
         let is_of_run =
@@ -102,14 +118,19 @@ impl State {
                 *last = task;
             }
         }
+        slots.into_values().collect()
+    }
+
+    /// Whether the last task of each slot has completed.
+    fn has_completed(&self, service: &Service) -> bool {
+        let slots = self.last_tasks(service);
         let required_count = match service.spec.mode {
             ServiceMode::Replicated { replicas } => replicas,
             ServiceMode::ReplicatedJob { total_completions, .. } => total_completions,
             // A global service without any task has not completed.
             ServiceMode::Global {} | ServiceMode::GlobalJob {} => slots.len().max(1) as u64,
         };
-        let completed = slots.values().filter(|task| task.status.state == TaskState::Complete);
-        completed.filter(|task| is_current(service, task)).count() as u64 >= required_count
+        count_completed(service, &slots) >= required_count
     }
 
     /// Whether tasks with an earlier spec remain, and the update continues.
@@ -136,6 +157,11 @@ pub fn is_first_start<'t>(
         _ => task.is_runnable() || task.status.container_status.is_some(),
     };
     !tasks.into_iter().any(|task| task.job_iteration == run && was_started(task))
+}
+
+fn count_completed(service: &Service, tasks: &[&Arc<Task>]) -> u64 {
+    let completed = tasks.iter().filter(|task| task.status.state == TaskState::Complete);
+    completed.filter(|task| is_current(service, task)).count() as u64
 }
 
 /// The slot of a task, and its node if it belongs to a global service.

@@ -31,7 +31,8 @@ use tokio_util::sync::CancellationToken;
 use trace::Span;
 use types::logs::LogOptions;
 use types::network::PublishedPort;
-use types::task::{ContainerStatus, TaskCause};
+use types::stack::Rules;
+use types::task::{ContainerStatus, RestartCondition, TaskCause};
 use types::{Event, Task, TaskId, Timestamp};
 
 use crate::health::{CheckTarget, Probe};
@@ -94,6 +95,8 @@ enum Readiness {
 struct Observed {
     container: Option<Container>,
     exit: Option<ExitStatus>,
+    /// Whether the container had already exited when this daemon found it.
+    has_missed_exit: bool,
     /// Whether the event `oom` was reported while the container ran.
     is_oom_reported: bool,
     /// Host-mode ports, if this daemon created the container.
@@ -233,7 +236,13 @@ impl Controller for ContainerController {
             why = unhealthy => return Err(self.end_unhealthy(&why).await),
         };
         self.inner.note_exit(&exit).await;
-        task_result(&exit)
+        let result = task_result(&exit)?;
+        let has_missed_exit = self.inner.observed.lock().has_missed_exit;
+        if result.code == 0 && has_missed_exit && may_be_server(&self.inner.task()) {
+            let detail = "it has exited while the daemon was stopped, as in a reboot".to_owned();
+            return Err(Error::Ended { cause: TaskCause::Lost, detail });
+        }
+        Ok(result)
     }
 
     async fn shutdown(&self) -> Result<(), Error> {
@@ -334,7 +343,9 @@ impl Inner {
             let task = inner.task();
             let check = task.spec.container.healthcheck.as_ref();
             match Probe::new(check, &config) {
-                Some(probe) => Readiness::Healthy(probe),
+                Some(probe) => {
+                    Readiness::Healthy(probe.with_start_period_min(task.start_period_min))
+                }
                 None => Readiness::Listening(Ports::new(
                     &task,
                     &inner.shared.networks.endpoints(),
@@ -417,7 +428,11 @@ impl Inner {
         }
         let found = self.shared.runtime.attach(&self.id.to_string()).await;
         let container = found.map_err(temporary)?;
-        self.observed.lock().container.clone_from(&container);
+        let exit = container.as_ref().map(Container::exit_status);
+        let mut observed = self.observed.lock();
+        // An exit that cannot be read must not prevent a removal. Callers that need it report that.
+        observed.has_missed_exit = matches!(exit, Some(Ok(Some(_))));
+        observed.container.clone_from(&container);
         Ok(container)
     }
 
@@ -533,6 +548,16 @@ fn task_result(exit: &ExitStatus) -> Result<Exit, Error> {
             },
         }),
     }
+}
+
+/// Whether the exit code 0 would end the task for good, although it may be a server. Under Compose's
+/// rules, servers and migrations have the same restart policy. A machine that shuts down stops the
+/// daemon and then signals the containers, to which servers respond with this code. A migration
+/// that ends at such a time runs again, as it does with each `docker compose up`.
+fn may_be_server(task: &Task) -> bool {
+    task.spec.rules() == Rules::Compose
+        && task.spec.restart_policy.condition == RestartCondition::OnFailure
+        && task.job_iteration.is_none()
 }
 
 fn start_error(fault: &RuntimeError) -> Error {

@@ -90,6 +90,18 @@ impl Probe {
         })
     }
 
+    /// Extends a shorter start period to `period`, without making the checks rarer.
+    pub(crate) fn with_start_period_min(self, period: Duration) -> Self {
+        if period <= self.start_period {
+            return self;
+        }
+        Self {
+            start_period: period,
+            start_interval: self.start_interval.min(self.interval),
+            ..self
+        }
+    }
+
     /// Waits until the container is healthy. Returns the reason if it becomes unhealthy.
     pub(crate) async fn until_healthy(&self, target: CheckTarget<'_>) -> Result<(), String> {
         let mut history = CheckHistory::start_now();
@@ -325,5 +337,16 @@ mod tests {
         let text = |output| timeout_output(Duration::from_millis(1500), output);
         assert_eq!(text(""), "Health check exceeded timeout (1.5s)");
         assert_eq!(text("a\n"), "Health check exceeded timeout (1.5s): a\n");
+    }
+
+    #[test]
+    fn start_period_is_only_extended() {
+        let seconds = Duration::from_secs;
+        let spec =
+            Healthcheck { interval: seconds(2), start_period: seconds(60), ..check(&["CMD", "x"]) };
+        let probe = Probe::new(Some(&spec), &ImageConfig::default()).unwrap();
+        assert_eq!(probe.clone().with_start_period_min(Duration::ZERO), probe);
+        let patient = probe.with_start_period_min(seconds(900));
+        assert_eq!((patient.start_period, patient.start_interval), (seconds(900), seconds(2)));
     }
 }

@@ -5,10 +5,9 @@ use std::path::{Path, PathBuf};
 use image::ImageId;
 use runtime::RuntimeSpec;
 use runtime::spec::{
-    CapabilityChanges, HostEntry, MountSource, Namespace, Propagation, Relabel, RuntimeMount,
-    Seccomp, TerminalSize,
+    HostEntry, MountSource, Namespace, Propagation, Relabel, RuntimeMount, TerminalSize,
 };
-use types::container_spec::{AppArmorMode, SeccompMode, SystemPaths, plain_path};
+use types::container_spec::{SystemPaths, plain_path};
 use types::{Labels, Task, Text};
 
 use crate::plan;
@@ -153,12 +152,12 @@ impl LocalOptions {
         spec.stdin_once = self.stdin_once;
         spec.without_shm = self.without_shm;
         spec.terminal_size = self.terminal_size;
+        if self.is_privileged {
+            plan::make_privileged(spec, task)?;
+        }
         if let Some(paths) = &self.system_paths {
             spec.masked_paths.clone_from(&paths.masked);
             spec.readonly_paths.clone_from(&paths.readonly);
-        } else if self.is_privileged {
-            spec.masked_paths.clear();
-            spec.readonly_paths.clear();
         }
         if self.shares_cgroups {
             self.share_cgroups(spec, task);
@@ -176,26 +175,8 @@ impl LocalOptions {
                 readonly,
             }));
         }
-        if self.is_privileged {
-            make_privileged(spec, task)?;
-        }
         Ok(())
     }
-}
-
-/// Lifts the restrictions of a container, except for the profiles that the user has chosen.
-fn make_privileged(spec: &mut RuntimeSpec, task: &Task) -> Result<(), plan::Error> {
-    let privileges = &task.spec.container.privileges;
-    spec.capabilities = CapabilityChanges { add: vec!["ALL".to_owned()], drop: vec![] };
-    if privileges.seccomp.mode == SeccompMode::Default {
-        spec.seccomp = Seccomp::Unconfined;
-    }
-    if privileges.apparmor.mode == AppArmorMode::Default {
-        spec.without_apparmor = true;
-    }
-    spec.selinux.disable = true;
-    spec.writable_sys = true;
-    plan::add_all_devices(spec)
 }
 
 fn private_bind(path: PathBuf) -> MountSource {

@@ -13,8 +13,9 @@ use types::id::short_id;
 use types::network::NetworkTarget;
 use types::{Task, Text};
 
-/// Lines of `/etc/hosts`: those of the spec, then the container's hostname with `own_addresses`.
-/// `sandbox` has the container's interfaces; it is `None` on the networks `host` and `none`.
+/// Lines of `/etc/hosts`: those of the spec, then the container's hostname with `own_addresses`,
+/// then the names of its service. `sandbox` has the container's interfaces; it is `None` on the
+/// networks `host` and `none`.
 pub(crate) fn hosts(
     task: &Task,
     hostname: &str,
@@ -30,7 +31,36 @@ pub(crate) fn hosts(
         let names = vec![alias.name.clone()];
         Some(HostEntry { address, names })
     });
-    extra_hosts.chain(hostname_entries(task, hostname, own_addresses)).collect()
+    extra_hosts
+        .chain(hostname_entries(task, hostname, own_addresses))
+        .chain(service_entries(task))
+        .collect()
+}
+
+/// The names of the service with the task's own addresses, so that its program can listen on them.
+/// A name to which the user has given another address is left out.
+fn service_entries(task: &Task) -> Vec<HostEntry> {
+    if !task.has_service_names {
+        return vec![];
+    }
+    let is_free = |name: &&String| task.spec.container.hosts.iter().all(|host| host.name != **name);
+    let mut entries = vec![];
+    for network in &task.spec.networks {
+        let names: Vec<String> =
+            network.aliases.iter().chain([&task.service_name]).filter(is_free).cloned().collect();
+        let addresses = task
+            .attachments
+            .iter()
+            .filter(|attachment| network.target.id() == Some(attachment.network))
+            .flat_map(|attachment| &attachment.addresses);
+        if !names.is_empty() {
+            entries.extend(
+                addresses
+                    .map(|address| HostEntry { address: address.addr(), names: names.clone() }),
+            );
+        }
+    }
+    entries
 }
 
 /// The lines for the container's hostname.

@@ -32,7 +32,7 @@ mod mounts;
 mod volumes;
 
 pub use host::share_device;
-pub(crate) use host::{add_all_devices, io_limits, prepare_bind_sources, resolve};
+pub(crate) use host::{io_limits, make_privileged, prepare_bind_sources, resolve};
 pub(crate) use log::plan_log;
 pub(crate) use mounts::propagate_node_mounts;
 pub(crate) use volumes::{ImageMount, images};
@@ -73,6 +73,8 @@ pub(crate) enum Error {
     UnknownNetwork(String),
     #[error("network \"host\" cannot be combined with other networks")]
     HostWithOtherNetworks,
+    #[error("a privileged service cannot run on a node with --userns-remap")]
+    PrivilegedInUserNamespace,
 }
 
 /// Adds the name of a field to the error of parsing it.
@@ -87,7 +89,9 @@ pub(crate) fn plan(
     image: &ImageConfig,
     layers: Vec<PathBuf>,
 ) -> Result<Plan, Error> {
-    let spec = RuntimeSpec { layers, ..runtime_spec(task, node, image)? };
+    let has_host_pid = task.spec.compose.as_ref().is_some_and(|options| options.host_pid);
+    let pid = if has_host_pid { Namespace::Host } else { Namespace::Own };
+    let spec = RuntimeSpec { layers, pid, ..runtime_spec(task, node, image)? };
     Ok(Plan {
         spec,
         stop_signal: stop_signal(&task.spec.container.stop_signal, &image.stop_signal)?,

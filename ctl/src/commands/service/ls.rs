@@ -115,7 +115,7 @@ fn ports(service: &Service) -> String {
         .join(", ")
 }
 
-/// The numbers of running and desired tasks, and of those that a job has completed.
+/// The numbers of running and desired tasks, and of those that have done their work.
 fn task_counts(view: &ServiceView) -> String {
     let spec = &view.service.spec;
     let running = view.running_tasks;
@@ -124,7 +124,9 @@ fn task_counts(view: &ServiceView) -> String {
     let total = match spec.mode {
         ServiceMode::ReplicatedJob { total_completions, .. } => Some(total_completions),
         ServiceMode::GlobalJob {} => Some(desired + completed),
-        ServiceMode::Replicated { .. } | ServiceMode::Global {} => None,
+        ServiceMode::Replicated { .. } | ServiceMode::Global {} => {
+            (completed > 0).then_some(desired + completed)
+        }
     };
     let max_per_node = spec.task.placement.max_replicas;
     match total {
@@ -149,7 +151,8 @@ mod tests {
         task.container.image = "registry:5000/web:1@sha256:00".into();
         task.placement.max_replicas = max_replicas;
         let service = Service::new(ServiceId::from_number(number), spec);
-        ServiceView { service, running_tasks: 1, desired_tasks: 3, completed_tasks: 2, job: None }
+        let completed_tasks = if mode.is_job() { 2 } else { 0 };
+        ServiceView { service, running_tasks: 1, desired_tasks: 3, completed_tasks, job: None }
     }
 
     #[test]

@@ -9,6 +9,7 @@ use proto::control::{ServiceProgress, TaskProgress};
 use proto::convert::ServiceView;
 use types::service::ServiceMode;
 use types::stack::Rules;
+use types::stack::Rules;
 use types::trial::TrialState;
 use types::update::{UpdateConfig, UpdateState};
 use types::{Service, TaskState};
@@ -70,7 +71,8 @@ impl Progress {
     /// Parses a message of `WatchService`. Returns `None` if the service was removed.
     pub(crate) fn read(view: ServiceProgress) -> Result<Option<Self>, Error> {
         let Some(service) = view.service else { return Ok(None) };
-        let ServiceView { service, desired_tasks, running_tasks, .. } = service.try_into()?;
+        let ServiceView { service, desired_tasks, running_tasks, completed_tasks, .. } =
+            service.try_into()?;
         let running_stable_tasks = usize::try_from(running_tasks).unwrap_or(usize::MAX);
         let has_failed = |task: &&TaskProgress| {
             let failed = [TaskState::Failed, TaskState::Rejected];
@@ -99,7 +101,7 @@ impl Progress {
             }
             ServiceMode::GlobalJob {} => slots.len(),
             ServiceMode::Replicated { .. } | ServiceMode::Global {} => {
-                usize::try_from(desired_tasks).unwrap_or(usize::MAX)
+                usize::try_from(desired_tasks.saturating_add(completed_tasks)).unwrap_or(usize::MAX)
             }
         };
         Ok(Some(Self {
@@ -136,7 +138,14 @@ impl Progress {
             return Convergence::Progressing;
         }
         if ended > 0 {
-            return Convergence::Ended;
+            // A migration can also complete because its failed update was rolled back.
+            let is_migration =
+                self.service.spec.task.rules() == Rules::Compose && self.completed_successfully();
+            return match state {
+                Some(UpdateState::RollbackStarted) if is_migration => Convergence::Progressing,
+                Some(UpdateState::RollbackCompleted) if is_migration => Convergence::RolledBack,
+                Some(_) | None => Convergence::Ended,
+            };
         }
         let continues_after_failures = self.service.spec.task.rules() == Rules::Compose;
         match state {

@@ -138,3 +138,22 @@ fn restarts_wait_for_the_end_of_an_update() {
     // A paused update does not end by itself, so it is not awaited.
     assert_eq!(why_waiting(Started, OnUpdate::Restart, paused, vec![outdated_task()]), None);
 }
+
+#[test]
+fn finished_migration_has_started_under_the_rules_of_compose() {
+    for (rules, condition, state, is_met) in [
+        (Rules::Compose, RestartCondition::OnFailure, Complete, true),
+        (Rules::Compose, RestartCondition::None, Complete, true),
+        (Rules::Compose, RestartCondition::OnFailure, Failed, false),
+        (Rules::Compose, RestartCondition::Any, Complete, false),
+        (Rules::Docker, RestartCondition::OnFailure, Complete, false),
+    ] {
+        let migration = |db: &mut Service| {
+            let spec = Arc::make_mut(&mut db.spec.task);
+            spec.compose = (rules == Rules::Compose).then(Default::default);
+            spec.restart_policy.condition = condition;
+        };
+        let reason = why_waiting(Started, OnUpdate::Keep, migration, vec![task(1, state)]);
+        assert_eq!(reason.is_none(), is_met, "{rules:?} {condition:?} {state}");
+    }
+}

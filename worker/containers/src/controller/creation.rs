@@ -130,6 +130,7 @@ impl Inner {
         *self.observed.lock() = Observed {
             container: Some(container),
             exit: None,
+            has_missed_exit: false,
             is_oom_reported: false,
             ports: Some(sandbox.map_or_else(Vec::new, |sandbox| sandbox.host_ports)),
         };

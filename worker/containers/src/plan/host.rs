@@ -8,11 +8,13 @@ use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _,
 use std::path::Path;
 
 use runtime::RuntimeSpec;
-use runtime::spec::{DeviceKind, DeviceNode, DeviceRule, IoKind, IoLimit, MountSource};
+use runtime::spec::{
+    CapabilityChanges, DeviceKind, DeviceNode, DeviceRule, IoKind, IoLimit, MountSource, Seccomp,
+};
 use runtime::user_namespace::IdRange;
 use rustix::fs::{major, minor};
 use types::Task;
-use types::container_spec::{BindOptions, Device, Mount, MountKind};
+use types::container_spec::{AppArmorMode, BindOptions, Device, Mount, MountKind, SeccompMode};
 use types::resources::BlockIoKind;
 
 use super::mounts::check_sources;
@@ -34,6 +36,12 @@ pub(crate) fn resolve(
 ) -> Result<Plan, Error> {
     let spec = &mut plan.spec;
     let container = &task.spec.container;
+    if task.spec.compose.as_ref().is_some_and(|options| options.privileged) {
+        if user_ids.is_some() {
+            return Err(Error::PrivilegedInUserNamespace);
+        }
+        make_privileged(spec, task)?;
+    }
     prepare_bind_sources(spec, task, user_ids)?;
     // Devices of the Container Device Interface (CDI) are described in files of their vendors.
     let mut cdi_names: Vec<&str> = Vec::new();
@@ -193,8 +201,25 @@ fn add_devices(
     Ok(())
 }
 
+/// Lifts the restrictions of a container, except for the profiles that the user has chosen.
+pub(crate) fn make_privileged(spec: &mut RuntimeSpec, task: &Task) -> Result<(), Error> {
+    let privileges = &task.spec.container.privileges;
+    spec.capabilities = CapabilityChanges { add: vec!["ALL".to_owned()], drop: vec![] };
+    if privileges.seccomp.mode == SeccompMode::Default {
+        spec.seccomp = Seccomp::Unconfined;
+    }
+    if privileges.apparmor.mode == AppArmorMode::Default {
+        spec.without_apparmor = true;
+    }
+    spec.selinux.disable = true;
+    spec.writable_sys = true;
+    spec.masked_paths.clear();
+    spec.readonly_paths.clear();
+    add_all_devices(spec)
+}
+
 /// Adds all devices of the host, and the permission to use any other.
-pub(crate) fn add_all_devices(spec: &mut RuntimeSpec) -> Result<(), Error> {
+fn add_all_devices(spec: &mut RuntimeSpec) -> Result<(), Error> {
     /// Entries of `/dev` that are skipped, because each container has its own.
     const PER_CONTAINER: [&str; 6] = ["console", "fd", "mqueue", "ptmx", "pts", "shm"];
     let failed = |error: std::io::Error| device_error("/dev", error);

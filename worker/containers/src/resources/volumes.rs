@@ -1,17 +1,21 @@
 //! The volumes of a container.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use background::blocking;
 use executor::Error;
-use runtime::Container;
+use runtime::{Container, LayerMount, RuntimeSpec, Step};
 use types::volume::allows_many_writers;
 use types::volume_owner::VolumeOwner;
 use types::{Task, TaskId};
-use volume::{VolumeRequest, VolumeStore};
+use volume::{Owner, VolumeRequest, VolumeStore};
 
 use super::{Preparation, Resource};
 use crate::shared::Shared;
+
+/// The directory of the worker in which images are mounted to look up their users.
+const LOOKUP_DIR: &str = "user-lookup";
 
 pub(super) struct Volumes;
 
@@ -35,10 +39,11 @@ impl Resource for Volumes {
         let attaching = shared.volumes.attach(task, &task_name, requests);
         let attached =
             preparation.unless_stopped(attaching).await?.map_err(|error| volume_error(&error))?;
+        preparation.plan.spec.volumes.extend(attached);
         if !preparation.task.is_local() {
             add_owner(&shared.volumes, &preparation.task, requests).await;
+            apply_files(preparation).await?;
         }
-        preparation.plan.spec.volumes.extend(attached);
         for request in &preparation.plan.volumes {
             let event = shared
                 .volume_event(task, &request.volume_name(task), "mount")
@@ -73,6 +78,45 @@ impl Resource for Volumes {
         let store = shared.volumes.clone();
         let released = blocking(move || store.release(task)).await;
         released.map_err(|error| Error::temporary(&error))
+    }
+}
+
+/// Writes the files of the project that the task mounts, and creates its missing directories.
+async fn apply_files(preparation: &Preparation) -> Result<(), Error> {
+    let task = Arc::clone(&preparation.task);
+    if !task.spec.container.mounts.iter().any(|mount| task.spec.is_project_path(mount)) {
+        return Ok(());
+    }
+    let shared = Arc::clone(&preparation.shared);
+    let plan = preparation.plan.clone();
+    blocking(move || {
+        let owner = owner_of_files(&plan.spec, &shared.state_dir.join(LOOKUP_DIR))?;
+        shared
+            .volumes
+            .apply_files(&task, &plan.volumes, owner)
+            .map_err(|error| volume_error(&error))
+    })
+    .await
+}
+
+/// The user of a container. Volumes store the IDs that containers see, even if the node remaps
+/// them. Blocks.
+fn owner_of_files(spec: &RuntimeSpec, lookup_dir: &Path) -> Result<Owner, Error> {
+    let root = Owner { uid: 0, gid: 0 };
+    if spec.user.is_empty() {
+        return Ok(root);
+    }
+    let mut targets = spec
+        .mounts
+        .iter()
+        .map(|mount| &mount.target)
+        .chain(spec.volumes.iter().map(|volume| &volume.target));
+    let mounts_users = targets.any(|target| target == "/etc/passwd" || target == "/etc/group");
+    match LayerMount::user_of_image(&spec.layers, lookup_dir, &spec.user) {
+        Ok((uid, gid)) => Ok(Owner { uid, gid }),
+        // The name may be in a mounted file, which only the container can read.
+        Err(error) if error.step == Step::User && mounts_users => Ok(root),
+        Err(error) => Err(Error::fatal(&error)),
     }
 }
 

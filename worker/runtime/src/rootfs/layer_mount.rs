@@ -63,6 +63,17 @@ impl LayerMount {
         if let Ok(number) = text.parse() {
             return Ok((number, number));
         }
+        self.user(text)
+    }
+
+    /// The user and group ID with which a container of these layers runs as `user[:group]`. `dir`
+    /// is created for the mount point, and concurrent calls can share it.
+    pub fn user_of_image(layers: &[PathBuf], dir: &Path, text: &str) -> Result<(u32, u32)> {
+        std::fs::create_dir_all(dir.join(ROOTFS_DIR)).during(Step::Overlay, dir.display())?;
+        Self::read_only(layers, dir)?.user(text)
+    }
+
+    fn user(&self, text: &str) -> Result<(u32, u32)> {
         let spec = RuntimeSpec { user: text.to_owned(), ..RuntimeSpec::default() };
         let user = user::find(&self.0, &spec, &Descriptors::open().during(Step::User, text)?)?;
         Ok((user.uid, user.gid))

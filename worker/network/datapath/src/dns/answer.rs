@@ -56,6 +56,7 @@ pub enum Outcome {
 pub fn answer(
     packet: &[u8],
     transport: Transport,
+    sandbox_id: &str,
     view: &SandboxView,
     zone: &Zone,
     random: &mut impl RngExt,
@@ -71,7 +72,7 @@ pub fn answer(
     if query.edns.as_ref().is_some_and(|edns| edns.version() != 0) {
         return error_response(&query, ResponseCode::BADVERS);
     }
-    match records(question, view, zone, random) {
+    match records(question, sandbox_id, view, zone, random) {
         Some(answers) => {
             let mut response = new_response(&query, ResponseCode::NoError);
             response.metadata.authoritative = true;
@@ -96,6 +97,7 @@ pub fn server_failure(packet: &[u8]) -> Outcome {
 /// name exists but has no records of the requested type.
 fn records(
     question: &Query,
+    sandbox_id: &str,
     view: &SandboxView,
     zone: &Zone,
     random: &mut impl RngExt,
@@ -117,7 +119,12 @@ fn records(
         };
         return Some(names.into_iter().filter_map(record).collect());
     }
-    let found = zone.find(&view.networks, &normalized)?;
+    let mut found = zone.find(&view.networks, &normalized)?;
+    if found.addresses.is_empty() {
+        // The service has neither a virtual IP nor a healthy task. The health check of its first
+        // task may call this name.
+        found.addresses = zone.own_addresses(&view.networks, &normalized, sandbox_id);
+    }
     Some(address_records(queried, question.query_type(), found, random))
 }
 

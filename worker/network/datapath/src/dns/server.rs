@@ -55,6 +55,7 @@ pub struct Counts {
 
 /// A sandbox in which the server listens.
 pub(super) struct Sandbox {
+    id: SandboxId,
     /// Its networks and DNS settings.
     view: RefCell<SandboxView>,
     forwarder: RefCell<Rc<Forwarder>>,
@@ -137,6 +138,7 @@ impl Server {
         let forwarder =
             Forwarder::new(&view.forwarding, &namespace, &self.shared.forwarding_limits);
         let sandbox = Rc::new(Sandbox {
+            id: id.clone(),
             namespace_id: NamespaceId::of(&namespace)?,
             forwarder: RefCell::new(Rc::new(forwarder)),
             view: RefCell::new(view),
@@ -230,6 +232,7 @@ impl Shared {
         let outcome = answer::answer(
             packet,
             transport,
+            sandbox.id.as_str(),
             &sandbox.view.borrow(),
             &self.zone.borrow(),
             &mut *self.random.borrow_mut(),

@@ -116,6 +116,21 @@ impl Zone {
         })
     }
 
+    /// The addresses of the task with the ID `task`, if `name` is a name of its service.
+    pub fn own_addresses(&self, networks: &[NetworkId], name: &str, task: &str) -> Vec<IpAddr> {
+        // The first name of a task is `SERVICE.SLOT.ID`.
+        let is_own = |record: &&TaskRecord| {
+            record.names.first().is_some_and(|first| first.rsplit('.').next() == Some(task))
+        };
+        let mut known = networks.iter().filter_map(|id| self.networks.get(id));
+        let own = known.find_map(|network| {
+            let unqualified = || name.strip_suffix(&*network.name)?.strip_suffix('.');
+            let refs = network.by_name.get(name).or_else(|| network.by_name.get(unqualified()?))?;
+            refs.iter().flat_map(|record_ref| &network.sets[&record_ref.owner].tasks).find(is_own)
+        });
+        own.map_or_else(Vec::new, |record| record.addresses.clone())
+    }
+
     /// The names of an address in the first of `networks` that knows it; `None` if none does.
     pub fn names_of(&self, networks: &[NetworkId], address: IpAddr) -> Option<Vec<String>> {
         let mut known = networks.iter().filter_map(|id| self.networks.get(id));

@@ -57,7 +57,7 @@ fn new_query(name: &str, record_type: RecordType) -> Message {
 }
 
 fn answer_packet(view: &SandboxView, packet: &[u8]) -> Outcome {
-    answer(packet, Transport::Udp, view, &zone(), &mut StdRng::seed_from_u64(1))
+    answer(packet, Transport::Udp, "client", view, &zone(), &mut StdRng::seed_from_u64(1))
 }
 
 fn outcome_for(view: &SandboxView, query: &Message) -> Outcome {
@@ -142,7 +142,7 @@ fn long_responses_are_truncated_to_client_limit() {
     let length_and_reply = |query: &Message, transport| {
         let packet = query.to_vec().unwrap();
         let mut random = StdRng::seed_from_u64(1);
-        match answer(&packet, transport, &view(), &zone, &mut random) {
+        match answer(&packet, transport, "client", &view(), &zone, &mut random) {
             Outcome::Reply(bytes) => (bytes.len(), Message::from_vec(&bytes).unwrap()),
             other => panic!("{other:?}"),
         }
@@ -169,7 +169,7 @@ fn addresses_are_shuffled() {
     let packet = new_query("tasks.web", RecordType::A).to_vec().unwrap();
     let mut first_counts = std::collections::HashMap::new();
     for _ in 0..1000 {
-        let outcome = answer(&packet, Transport::Udp, &view(), &zone(), &mut random);
+        let outcome = answer(&packet, Transport::Udp, "client", &view(), &zone(), &mut random);
         *first_counts.entry(record_texts(&parse_reply(outcome))[0].clone()).or_insert(0) += 1;
     }
     // Each of the two addresses comes first about half of the time.

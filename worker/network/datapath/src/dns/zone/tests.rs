@@ -185,3 +185,12 @@ fn tasks_on_dead_nodes_are_omitted_unless_all_are_dead() {
     zone.set_down(HashSet::new());
     assert_eq!(resolve(&zone, &[front()], "tasks.web"), Some(vec![11, 12]));
 }
+
+#[test]
+fn task_has_only_the_names_of_its_own_service() {
+    let own = |name, task| zone().own_addresses(&[front()], name, task);
+    assert_eq!(own("db", "jkl"), [ip(22)]);
+    assert_eq!(own("db.front.net", "ghi"), [ip(21)]);
+    assert!(own("db", "abc").is_empty());
+    assert!(own("tasks.db", "jkl").is_empty());
+}

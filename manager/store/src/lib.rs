@@ -33,6 +33,7 @@ pub mod subnets;
 pub mod testing;
 mod transaction;
 mod user_attachments;
+mod volume_index;
 
 pub use address_range::AddressRange;
 pub use allocations::{AddressOwner, Allocations, allocated_port};
@@ -53,3 +54,4 @@ pub use transaction::{
     Action, Change, Refusal, RefusalReason, TRANSACTION_ACTIONS_MAX, TRANSACTION_BYTES_MAX,
     Transaction,
 };
+pub use volume_index::VolumeKey;

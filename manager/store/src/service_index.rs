@@ -1,7 +1,7 @@
 //! An index of the services by their stack and by what they mount.
 
 use imbl::OrdSet;
-use types::container_spec::{Mount, MountKind};
+use types::container_spec::{Mount, MountKind, clean_path};
 use types::stack::STACK_LABEL;
 use types::{Service, ServiceId, TaskSpec};
 
@@ -42,6 +42,12 @@ fn keys(service: &Service) -> Vec<Key> {
     let specs = service.previous_spec.iter().chain([&service.spec]);
     for mount in specs.flat_map(|spec| volume_mounts(&spec.task)) {
         keys.push(volume_key(service, &mount.source));
+    }
+    // The name of a volume has no slash, so the two kinds of sources never have the same key.
+    for mount in &service.spec.task.container.mounts {
+        if mount.kind == MountKind::Bind && !mount.read_only {
+            keys.push(volume_key(service, &clean_path(&mount.source)));
+        }
     }
     if let Some(stack) = service.spec.labels.get(STACK_LABEL) {
         keys.push(Key::Stack(stack.clone()));

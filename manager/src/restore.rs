@@ -109,6 +109,12 @@ impl RestoredState {
         Ok(restored)
     }
 
+    /// The volumes of services whose valid copies can have changed since the backup.
+    #[must_use]
+    pub fn local_volumes(&self) -> Vec<String> {
+        Vec::from_iter(volumes::Volumes::new(&self.state).uncertain_after_restore())
+    }
+
     /// Lets the scheduled backups continue at `source`, so that a swarm that is restored from a copy
     /// of its repositories never writes to the original ones.
     pub fn continue_backups_at(&mut self, source: Repository) -> Result<(), RestoreError> {

@@ -178,6 +178,7 @@ impl Membership {
         let response = wire::RestoreResponse {
             node_id: restored.identity.node_id().to_string(),
             cluster_id: restored.cluster_id.to_string(),
+            local_volumes: restored.local_volumes(),
             advertise_addr: settings.advertise_addr.clone(),
         };
         let start = Start {

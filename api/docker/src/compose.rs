@@ -1,17 +1,13 @@
 //! Keeps Docker Compose away from the volumes of services.
 //!
-//! In the directory of the stack `shop`, Compose derives the same name `shop_data` as the stack. Its
-//! requests do not say which volumes the file declares as external, so a volume counts as the
-//! project's own if its name starts with that of the project.
+//! In the directory of the stack `shop`, Compose derives the same name `shop_data` as the stack.
 
 use http::header::USER_AGENT;
 use types::container_spec::MountKind;
-use types::local::LocalSpec;
+use types::local::{LocalSpec, PROJECT_LABEL};
 
 use crate::Error;
 use crate::request::Request;
-
-const PROJECT_LABEL: &str = "com.docker.compose.project";
 
 /// Compose calls itself `compose/VERSION`, and its first version `docker-compose/VERSION`.
 fn is_from_compose(request: &Request) -> bool {
@@ -23,11 +19,10 @@ fn is_from_compose(request: &Request) -> bool {
 pub(crate) fn check_container(request: &Request, spec: &LocalSpec) -> Result<(), Error> {
     let container = &spec.task.container;
     let Some(project) = container.labels.get(PROJECT_LABEL) else { return Ok(()) };
-    let prefix = format!("{project}_");
     for mount in container.mounts.iter().filter(|mount| mount.kind == MountKind::Volume) {
         let name = &mount.source;
         if !mount.read_only
-            && name.starts_with(&prefix)
+            && request.api.machine.volumes.is_of_project(name, project)
             && let Some(holder) = request.api.machine.volumes.holder(name)
         {
             return Err(Error::conflict(format!(

@@ -47,9 +47,12 @@ pub(crate) async fn remove(
     api: &ControlApi,
     request: wire::RemoveNodeRequest,
 ) -> Result<wire::RemoveNodeResponse, Error> {
+    let abandoned_volumes =
+        if request.force { api.volumes_abandoned_with(&request.key) } else { vec![] };
     let id = api.remove_node(&request.key, request.force).await?;
     Ok(wire::RemoveNodeResponse {
         id: id.to_string(),
+        abandoned_volumes,
         lost_volumes: api.lost_volumes(id).iter().map(Into::into).collect(),
     })
 }

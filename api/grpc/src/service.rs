@@ -122,8 +122,9 @@ pub(crate) async fn remove(
     api: &ControlApi,
     request: wire::RemoveServiceRequest,
 ) -> Result<wire::RemoveServiceResponse, Error> {
+    let released_volumes = api.volumes_released_by_service(&request.key)?;
     let id = api.remove_service(&request.key).await?.to_string();
-    Ok(wire::RemoveServiceResponse { id })
+    Ok(wire::RemoveServiceResponse { id, released_volumes })
 }
 
 pub(crate) async fn list_tasks(

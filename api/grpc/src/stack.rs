@@ -46,8 +46,9 @@ pub(crate) async fn remove(
     api: &ControlApi,
     request: wire::RemoveStackRequest,
 ) -> Result<wire::RemoveStackResponse, Error> {
+    let released_volumes = api.volumes_released_by_stack(&request.name);
     let plan = api.remove_stack(&request.name, request.wait).await?;
-    Ok(wire::RemoveStackResponse { plan: Some((&plan).into()) })
+    Ok(wire::RemoveStackResponse { plan: Some((&plan).into()), released_volumes })
 }
 
 pub(crate) async fn list_deployments(

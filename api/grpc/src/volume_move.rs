@@ -14,7 +14,7 @@ pub(crate) async fn start_or_cancel(
     } else {
         api.move_volume(volume, unless_empty(from), unless_empty(to)).await?
     };
-    Ok(wire::MoveVolumeResponse { id })
+    Ok(wire::MoveVolumeResponse { id, warnings: Vec::from_iter(api.volume_move_warning(id)) })
 }
 
 pub(crate) async fn get(

@@ -26,8 +26,10 @@ pub(crate) fn findings(
             let Some(node) = swarm.node_of(volume) else { continue };
             let finding = match volume.state {
                 VolumeState::Missing => swarm.missing(volume, node),
-                VolumeState::Present if is_running(node) => swarm.unused_copy(volume, node, copies),
-                VolumeState::Present => swarm.unreachable(volume, node),
+                VolumeState::Present if is_running(node) => {
+                    swarm.rejoined(volume).or_else(|| swarm.unused_copy(volume, node, copies))
+                }
+                VolumeState::Present => swarm.unreachable(volume, node, copies),
                 // The tasks that wait for these explain why.
                 VolumeState::New
                 | VolumeState::Moving
@@ -81,8 +83,34 @@ impl Swarm<'_> {
         Some(Finding::error(Check::Volumes, problem, remedy))
     }
 
+    /// Reports the copy of a machine that has joined again, while a slot waits for its former node.
+    fn rejoined(&self, volume: &VolumeView) -> Option<Finding> {
+        let former = volume.former_node?;
+        let name = &volume.name;
+        let problem = format!(
+            "this node has a volume {name}, but tasks wait for that of node {former}, which had the \
+             same hostname"
+        );
+        let mut commands = format!("`{}`", types::cluster::abandon_command(former, &[name]));
+        if self.nodes.contains_key(&former) {
+            commands = format!("`swarmctl node rm {former}` and {commands}");
+        }
+        let remedy = format!(
+            "if the machine has joined again with its data, run {commands} to use this copy"
+        );
+        Some(Finding::error(Check::Volumes, problem, remedy))
+    }
+
     /// Reports a volume of a node that does not run, if a slot needs this copy.
-    fn unreachable(&self, volume: &VolumeView, node: &Node) -> Option<Finding> {
+    fn unreachable(
+        &self,
+        volume: &VolumeView,
+        node: &Node,
+        copies: &[VolumeView],
+    ) -> Option<Finding> {
+        if copies.iter().any(|copy| copy.former_node == Some(node.id)) {
+            return None; // A backup would replace the newer data that the machine has kept.
+        }
         let name = &volume.name;
         let owner = volume
             .owners
@@ -95,7 +123,15 @@ impl Swarm<'_> {
         let command = self
             .restore_command(volume)
             .unwrap_or_else(|| format!("swarmctl volume import --node NODE --replace {name} FILE"));
-        let remedy = format!("start the node, or restore a backup with `{command}`");
+        let mut remedy = format!("start the node, or restore a backup with `{command}`");
+        // The machine can also have joined again under another hostname.
+        let unused = copies.iter().find(|copy| {
+            copy.state.has_data() && copy.owners.iter().all(|user| user.slots.is_empty())
+        });
+        if let Some(other) = unused.and_then(|copy| self.node_of(copy)) {
+            let hostname = other.hostname();
+            remedy += &format!("; first export the copy on node {hostname}, which may be newer");
+        }
         Some(Finding::error(Check::Volumes, problem, remedy))
     }
 
@@ -164,6 +200,8 @@ mod tests {
             },
             is_shared: words.contains("shared"),
             imported_at: words.contains("imported").then_some(Timestamp(5)),
+            is_tmpfs: false,
+            former_node: words.contains("rejoined").then(|| NodeId::from_number(1)),
             saved_at: None,
             owners: if words.contains("ownerless") { vec![] } else { vec![owner] },
         }
@@ -182,6 +220,7 @@ mod tests {
             ("used", "", ""),
             ("down used", "", "volume db of service web is on this node, which is down"),
             ("down used", "used imported", "which is down"),
+            ("down used", "rejoined", "which had the same hostname"),
             ("down", "used imported", ""),
             ("down used shared", "", ""),
             ("missing", "", "has returned without volume db"),

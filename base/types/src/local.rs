@@ -14,6 +14,13 @@ mod mode;
 
 pub use mode::{HostMode, IpcMode, ModeError, NetworkMode, PidMode};
 
+/// Label with the name of the Compose project that a container, a network or a volume belongs to.
+pub const PROJECT_LABEL: &str = "com.docker.compose.project";
+
+/// Label with the hash that `swarmctl compose` calculates of a container's spec and secrets. The
+/// containers of Docker Compose lack it.
+pub const OWN_HASH_LABEL: &str = "swarm.compose.hash";
+
 /// Default period of a CPU quota, in microseconds.
 pub const CPU_PERIOD_DEFAULT: u64 = 100_000;
 

@@ -260,6 +260,10 @@ pub struct NodeVolume {
     pub name: String,
     /// Whether other nodes reach the same data.
     pub is_shared: bool,
+    /// Whether its files end with each container. Such a volume ties no task to its node, so it also
+    /// counts as shared. Older daemons do not report or store this.
+    #[serde(skip)]
+    pub is_tmpfs: bool,
     /// Time at which a user restored it from an archive; zero if it was not restored.
     #[serde(skip)]
     pub imported_at: Timestamp,

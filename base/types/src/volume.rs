@@ -129,11 +129,16 @@ impl DriverConfig {
         self.is_local() && self.options.is_empty()
     }
 
+    /// Whether each container gets its own files in memory.
+    pub fn is_tmpfs(&self) -> bool {
+        self.is_local() && self.options.get("type").is_some_and(|fs_type| fs_type == "tmpfs")
+    }
+
     /// Whether the volume ties its tasks to a node, because only that node reaches its data. A
     /// tmpfs does not: it has no lasting data. `None` for plugins, which report this themselves.
     pub fn binds_to_node(&self) -> Option<bool> {
         let fs_type = self.options.get("type").map_or("", String::as_str);
-        let is_independent_of_node = fs_type == "tmpfs" || NETWORK_FILE_SYSTEMS.contains(&fs_type);
+        let is_independent_of_node = self.is_tmpfs() || NETWORK_FILE_SYSTEMS.contains(&fs_type);
         self.is_local().then_some(!is_independent_of_node)
     }
 

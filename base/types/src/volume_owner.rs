@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::local::PROJECT_LABEL;
 use crate::stack::STACK_LABEL;
 use crate::volume::{ANONYMOUS_LABEL, allows_many_writers};
 use crate::{Labels, Timestamp};
@@ -80,6 +81,19 @@ impl Ownership {
         }
     }
 
+    /// Whether a project of Docker Compose probably mounts this volume as its own. Its requests do
+    /// not say which volumes are external. So a volume counts if the project would derive its name,
+    /// and it belongs to that project or to a stack with the same name.
+    pub fn is_of_project(&self, name: &str, labels: &Labels, project: &str) -> bool {
+        let prefix = format!("{project}_");
+        let is_creator = |label: &str| labels.get(label).is_some_and(|value| value == project);
+        // An imported volume has no labels, so only the names of its owners show their stack.
+        let is_of_stack = is_creator(STACK_LABEL)
+            || (!labels.contains_key(STACK_LABEL)
+                && self.owners().iter().any(|owner| owner.service.starts_with(&prefix)));
+        name.starts_with(&prefix) && (is_creator(PROJECT_LABEL) || is_of_stack)
+    }
+
     /// Whether the labels of the volume, or all of its owners, expect other writers.
     pub fn allows_many_writers(&self, labels: &Labels) -> bool {
         let owners = self.owners();
@@ -95,6 +109,22 @@ mod tests {
     fn owned_by(services: &[&str]) -> Ownership {
         let owner = |name: &&str| VolumeOwner { service: (*name).into(), ..VolumeOwner::default() };
         Ownership::Known(services.iter().map(owner).collect())
+    }
+
+    #[test]
+    fn volume_of_another_application_counts_as_external() {
+        for (name, label, value, owner, expected) in [
+            ("shop_data", STACK_LABEL, "shop", "shop_db", true),
+            ("shop_data", PROJECT_LABEL, "shop", "db", true),
+            ("shop_data", "team", "shop", "shop_db", true),
+            ("shop_data", "team", "shop", "db", false),
+            ("shop_base_data", STACK_LABEL, "shop_base", "shop_base_db", false),
+            ("data", STACK_LABEL, "shop", "shop_db", false),
+        ] {
+            let labels = [(label.to_owned(), value.to_owned())].into();
+            let is_own = owned_by(&[owner]).is_of_project(name, &labels, "shop");
+            assert_eq!(is_own, expected, "{name} {labels:?} {owner}");
+        }
     }
 
     #[test]

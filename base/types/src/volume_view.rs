@@ -64,6 +64,11 @@ pub struct VolumeView {
     pub state: VolumeState,
     /// Whether other nodes reach the same data.
     pub is_shared: bool,
+    /// Whether its files end with each container. Such a volume also counts as shared.
+    pub is_tmpfs: bool,
+    /// A down or removed node with the same hostname, for whose copy a slot waits. The machine has
+    /// probably left the swarm and joined again, so that this is the awaited data.
+    pub former_node: Option<NodeId>,
     pub imported_at: Option<Timestamp>,
     /// The moment that the last backup of this copy shows.
     pub saved_at: Option<Timestamp>,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use types::container_spec::{Mount, MountKind};
 use types::dependency::DependencyCondition;
-use types::local::{IpcMode, LocalSpec, NetworkEndpoint, NetworkMode, PidMode};
+use types::local::{IpcMode, LocalSpec, NetworkEndpoint, NetworkMode, PROJECT_LABEL, PidMode};
 use types::network::NetworkDriver;
 use types::secret::{FileTarget, SECRETS_DIR};
 use types::{Labels, NetworkSpec, SecretBytes};
@@ -14,7 +14,6 @@ use crate::project::Project;
 use crate::service::Service;
 
 /// Labels of Docker Compose, by which other programs recognize the containers of a project.
-pub const PROJECT_LABEL: &str = "com.docker.compose.project";
 pub const SERVICE_LABEL: &str = "com.docker.compose.service";
 /// The number of a container among those of its service, from 1.
 pub const NUMBER_LABEL: &str = "com.docker.compose.container-number";

@@ -44,8 +44,7 @@ mod yaml;
 
 pub use build::Build;
 pub use containers::{
-    Container, ContainerFile, FILES_LABEL, NUMBER_LABEL, ONE_OFF_LABEL, PROJECT_LABEL,
-    SERVICE_LABEL,
+    Container, ContainerFile, FILES_LABEL, NUMBER_LABEL, ONE_OFF_LABEL, SERVICE_LABEL,
 };
 pub use develop::{Reaction, WatchRule};
 pub use hooks::{Hook, Hooks, InitContainer};
@@ -54,6 +53,7 @@ pub use problem::{Errors, Position, Problem};
 pub use project::{Project, has_files, load, project_name};
 pub use service::{Pull, Service};
 pub use source::{Dialect, Input, Source};
+pub use types::local::PROJECT_LABEL;
 
 #[cfg(test)]
 mod tests;

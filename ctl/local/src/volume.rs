@@ -20,6 +20,13 @@ use ctl_client::output;
 use proto::daemon::{ListVolumesRequest, Volume};
 use selection::volume::Candidate;
 
+/// Names the volumes that have lost their last owner with a service or a stack.
+pub fn note_released(names: &[String]) {
+    for name in names {
+        output::note(format!("Volume {name} stays, but is no longer protected from prunes."));
+    }
+}
+
 /// The subcommands of `swarmctl volume`.
 #[derive(Debug, Subcommand)]
 pub enum Command {

@@ -17,6 +17,8 @@ pub fn is_unreachable(volume: &VolumeView, node: Option<&Node>) -> bool {
 pub fn state(volume: &VolumeView, node: Option<&Node>) -> &'static str {
     match volume.state {
         _ if is_unreachable(volume, node) => "unreachable",
+        VolumeState::Present if volume.is_tmpfs => "tmpfs",
+        VolumeState::Present if volume.former_node.is_some() => "rejoined",
         VolumeState::Present if volume.is_shared => "shared",
         VolumeState::Present if is_old_copy_name(&volume.name) => "old copy",
         VolumeState::Present if is_spare(volume) => "spare",

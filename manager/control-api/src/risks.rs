@@ -51,6 +51,25 @@ impl ControlApi {
         SwarmVolumes { volumes: survey.volumes.views(), risks: lasting(&survey) }
     }
 
+    /// The local volumes that a prune can remove once this service is removed.
+    pub fn volumes_released_by_service(&self, key: &str) -> Result<Vec<String>, Error> {
+        let id = crate::key::service(&self.state(), key)?.id;
+        Ok(self.volumes_released_by(&[id].into()))
+    }
+
+    /// The local volumes that a prune can remove once this stack is removed.
+    #[must_use]
+    pub fn volumes_released_by_stack(&self, name: &str) -> Vec<String> {
+        let ids = self.state().services_of_stack(name).map(|service| service.id).collect();
+        self.volumes_released_by(&ids)
+    }
+
+    fn volumes_released_by(&self, services: &BTreeSet<ServiceId>) -> Vec<String> {
+        // Services that a deployer cannot see also keep a volume.
+        let state = self.store.state();
+        Vec::from_iter(volumes::Volumes::new(&state).owned_only_by(services))
+    }
+
     pub(crate) fn risks_of_write(&self, write: Write<'_>) -> Vec<Risk> {
         let declared = self.declared_volumes.lock().clone();
         introduced(write, &declared, self.deployer.as_deref())
@@ -59,6 +78,7 @@ impl ControlApi {
     /// The risks of a transaction that is not written yet. Fails if the store would refuse it.
     pub(crate) fn risks_of_actions(&self, actions: &[Action]) -> Result<Vec<Risk>, Error> {
         let before = self.store.state();
+        // The copy shares all objects and indexes, so only the changed ones cost time.
         let mut after = State::clone(&before);
         let transaction = Transaction { now: self.system.now(), actions: actions.to_vec() };
         after
@@ -92,6 +112,7 @@ fn introduced(
             }
             (Some(old), Some(new)) => {
                 risks.extend(hazards_of_update(&before, &after, old, new));
+                risks.extend(hazards::of_working_spec(&after, old, new));
                 risks.extend(losses::of_update(&before, old, new));
             }
             (Some(old), None) => risks.extend(losses::of_removal(&before, &after, old)),

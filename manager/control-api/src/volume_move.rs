@@ -77,6 +77,12 @@ impl ControlApi {
         .await
     }
 
+    /// The warning for a move after which some tasks will wait for resources.
+    #[must_use]
+    pub fn volume_move_warning(&self, id: u64) -> Option<String> {
+        scheduler::move_warning(&self.state(), id)
+    }
+
     /// Cancels the move of a volume unless it has switched to the target, and returns its ID.
     /// `from` names the source, and can be empty if only one volume with this name is moving.
     ///

@@ -32,7 +32,8 @@ pub use backup_watch::BackupWatch;
 pub use filter::is_eligible;
 pub use groups::{Unfit, UnfitGroup, unfit_groups};
 pub use moves::{
-    MoveRequest, RestoreRequest, VolumeMover, cancel_move, movable_volumes, plan_move, plan_restore,
+    MoveRequest, RestoreRequest, VolumeMover, cancel_move, movable_volumes, move_warning,
+    plan_move, plan_restore,
 };
 pub use rebalance::{Rebalancer, expected_moves, rebalancing_obstacle};
 pub use rollback::rollback_obstacle;

@@ -24,7 +24,7 @@ mod start;
 
 pub use phases::{VolumeMover, cancel_move};
 pub use restores::{RestoreRequest, plan_restore};
-pub use start::{MoveRequest, movable_volumes, plan_move};
+pub use start::{MoveRequest, movable_volumes, move_warning, plan_move};
 
 #[cfg(test)]
 mod tests;

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use store::State;
+use store::{State, VolumeKey};
 use types::cluster::LostVolume;
 use types::node::{NODE_VOLUMES_MAX, NodeVolume, SlotName};
 use types::volume_move::{MovePhase, VolumeMove};
@@ -97,8 +97,10 @@ impl<'s> Volumes<'s> {
     /// The copies with this name, ordered by their nodes. None of them is `New`.
     #[must_use]
     pub fn copies(&self, name: &str) -> Vec<VolumeCopy<'s>> {
-        let nodes = self.nodes_by_name().get(name).into_iter().flatten();
-        let copies = nodes.map(|node| self.copy(name, *node));
+        let reporting = self.state.nodes_with_volume(VolumeKey::Name(name.to_owned()));
+        let mut nodes: BTreeSet<_> = reporting.map(|node| node.id).collect();
+        nodes.extend(self.unreported().get(name).into_iter().flatten());
+        let copies = nodes.into_iter().map(|node| self.copy(name, node));
         copies.filter(|copy| copy.state != VolumeState::New).collect()
     }
 
@@ -138,12 +140,18 @@ impl<'s> Volumes<'s> {
         listed.chain(node.missing_volumes()).chain(moving).map(String::as_str)
     }
 
-    pub(crate) fn nodes_by_name(&self) -> &HashMap<&'s str, BTreeSet<NodeId>> {
-        self.nodes_by_name.get_or_init(|| {
+    /// The names under which any node may have a copy.
+    pub(crate) fn names(&self) -> BTreeSet<&'s str> {
+        let on_nodes = self.state.nodes().flat_map(|node| self.names_on(node));
+        on_nodes.chain(self.unreported().keys().copied()).collect()
+    }
+
+    fn unreported(&self) -> &HashMap<&'s str, BTreeSet<NodeId>> {
+        self.unreported.get_or_init(|| {
             let mut by_name: HashMap<&str, BTreeSet<NodeId>> = HashMap::new();
-            for node in self.state.nodes() {
-                for name in self.names_on(node) {
-                    by_name.entry(name).or_default().insert(node.id);
+            for &moving in self.open_moves() {
+                for name in &moving.volumes {
+                    by_name.entry(name).or_default().extend(&moving.pending);
                 }
             }
             for lost in self.lost() {

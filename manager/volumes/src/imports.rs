@@ -2,6 +2,7 @@
 //! managers that were restored from a backup. If nothing shows which copy is valid, the task waits
 //! until a user decides.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use types::container_spec::Mount;
@@ -13,6 +14,7 @@ use types::volume_view::VolumeState;
 use types::{Node, NodeId, Task, Timestamp};
 
 use crate::copies::{may_be_truncated, reports};
+use crate::mounts::lasting_volumes;
 use crate::slots::{Claim, is_waiting};
 use crate::{Effect, Event, Obstacle, VolumeCopy, Volumes, fixed_name, hostname};
 
@@ -113,14 +115,35 @@ impl<'s> Volumes<'s> {
     /// Fails while recovered managers still expect a node to connect. Its list is that of their
     /// backup, so it does not show that the node lacks a volume.
     pub(crate) fn check_reports_since_recovery(&self, name: &str) -> Result<(), Obstacle> {
-        let Some(recovered_at) = self.recovered_at() else { return Ok(()) };
-        let awaited = self.state.nodes().find(|node| {
-            node.status.state == NodeState::Unknown
-                && node.meta.updated_at.since(recovered_at) < RECOVERY_EFFECT_MAX
-        });
+        let awaited =
+            self.silent_since_recovery().find(|node| node.status.state == NodeState::Unknown);
         awaited.map_or(Ok(()), |node| {
             Err(Obstacle::Unreported { volume: name.to_owned(), node: node.hostname() })
         })
+    }
+
+    /// The nodes from which recovered managers may not have heard, so that their lists can be old.
+    pub fn silent_since_recovery(&self) -> impl Iterator<Item = &'s Node> + use<'s> {
+        let state = self.state;
+        self.recovered_at().into_iter().flat_map(move |time| {
+            state.nodes().map(|node| &**node).filter(move |node| {
+                matches!(node.status.state, NodeState::Unknown | NodeState::Down)
+                    && node.meta.updated_at.since(time) < RECOVERY_EFFECT_MAX
+            })
+        })
+    }
+
+    /// The sources of the mounts whose tasks can get an empty or outdated copy if managers are
+    /// restored from this state. Tasks of global services always stay with their copies.
+    #[must_use]
+    pub fn uncertain_after_restore(&self) -> BTreeSet<String> {
+        let services = self.state.services().filter(|service| !service.spec.mode.is_global());
+        let specs =
+            services.flat_map(|service| service.fallback().into_iter().chain([&service.spec]));
+        let mounts = specs.flat_map(|spec| lasting_volumes(&spec.task));
+        let mut sources: BTreeSet<_> = mounts.map(|mount| mount.source.clone()).collect();
+        sources.retain(|source| !self.copies(source).iter().any(|copy| copy.is_shared()));
+        sources
     }
 
     /// The result of a move that the managers have missed: the only copy, if it was not imported.

@@ -38,8 +38,8 @@ pub use copies::{VolumeCopy, hostname, is_evicted};
 pub use groups::{Bond, Group, is_single};
 pub use losses::{abandon_lost, abandon_missing, note_switch};
 pub use mounts::{
-    fixed_name, has_node_in_name, has_task_in_name, has_volumes, name_on, named_volumes,
-    saved_mounts,
+    fixed_name, has_node_in_name, has_slot_in_name, has_task_in_name, has_volumes, name_on,
+    named_volumes, saved_mounts,
 };
 pub use obstacle::Obstacle;
 pub use placement::Placement;
@@ -53,8 +53,8 @@ pub struct Volumes<'s> {
     state: &'s State,
     /// The moves that a node has yet to finish, oldest first.
     open_moves: OnceCell<Vec<&'s VolumeMove>>,
-    /// The nodes that may have a copy, by the name of the volume.
-    nodes_by_name: OnceCell<HashMap<&'s str, BTreeSet<NodeId>>>,
+    /// The nodes of open moves and of lost volumes, by the name of the volume.
+    unreported: OnceCell<HashMap<&'s str, BTreeSet<NodeId>>>,
     /// The slots of each service that have used a node, or that [`Self::assign`] has given to it.
     slots_by_node: RefCell<HashMap<ServiceId, slots::SlotsByNode>>,
 }
@@ -65,7 +65,7 @@ impl<'s> Volumes<'s> {
         Self {
             state,
             open_moves: OnceCell::new(),
-            nodes_by_name: OnceCell::new(),
+            unreported: OnceCell::new(),
             slots_by_node: RefCell::default(),
         }
     }

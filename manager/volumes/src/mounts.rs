@@ -44,7 +44,8 @@ pub fn has_node_in_name(mount: &Mount) -> bool {
     mount.source.contains(".Node.")
 }
 
-pub(crate) fn has_slot_in_name(mount: &Mount) -> bool {
+#[must_use]
+pub fn has_slot_in_name(mount: &Mount) -> bool {
     mount.source.contains(".Task.Slot")
 }
 

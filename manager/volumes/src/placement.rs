@@ -8,7 +8,6 @@ use types::node::NodeState;
 use types::update::UpdateOrder;
 use types::volume::can_name;
 use types::volume_move::{MovePhase, VolumeMove};
-use types::volume_view::VolumeState;
 use types::{Node, NodeId, Service, Task, TaskState};
 
 use crate::mounts::is_directory;
@@ -133,11 +132,9 @@ impl Volumes<'_> {
         }
         named_volumes(&task.spec).find_map(|mount| {
             let volume = fixed_name(mount, task)?;
-            let candidates = self.nodes_by_name().get(volume.as_str())?.iter();
-            let mut nodes = candidates.filter_map(|id| state.node(*id)).filter(|node| {
-                node.status.state != NodeState::Down
-                    && task.node_id.is_none_or(|id| id == node.id)
-                    && self.state(&volume, node.id) != VolumeState::New
+            let candidates = self.copies(&volume).into_iter();
+            let mut nodes = candidates.filter_map(|copy| state.node(copy.node)).filter(|node| {
+                node.status.state != NodeState::Down && task.node_id.is_none_or(|id| id == node.id)
             });
             let is_leaving_volume = |node: &Node, other: &Task| {
                 named_volumes(&other.spec).any(|used| {

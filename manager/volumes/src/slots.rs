@@ -42,12 +42,13 @@ impl<'t> Claim<'t> {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum LastUser {
     ThisSlot,
+    /// The copy is missing, lost or fenced, and its users have vanished with its report. It may be
+    /// the copy of this slot, whereas the following ones are known not to be.
+    Unlisted,
     /// The present slot of a single service.
     GroupMember,
     /// A slot with the same number in another service, as before the service was renamed.
     SameNumber,
-    /// The copy is missing, lost or fenced, and its users have vanished with its report.
-    Unlisted,
     Unknown,
     OtherSlot,
 }

@@ -118,6 +118,23 @@ fn volume_passes_through_its_states_and_keeps_its_owner() {
 }
 
 #[test]
+fn machine_that_has_joined_again_gets_its_slot_back() {
+    let mut world = World::new(mounting("db"));
+    world.add_task(1, Some(2));
+    world.describe(2, &["db"], Occasion::Change);
+    let mut former = Node::clone(world.state.node(id(2)).unwrap());
+    former.status.state = types::node::NodeState::Down;
+    former.description.as_mut().unwrap().hostname = "n3".to_owned();
+    world.apply(Action::Update(former.into()));
+    world.describe(3, &["db"], Occasion::Registration);
+    let views = world.volumes().views();
+    assert_eq!(Vec::from_iter(views.iter().map(|view| view.former_node)), [None, Some(id(2))]);
+    world.remove(ObjectId::Node(id(2)));
+    let next = world.add_task(1, None);
+    assert_eq!(world.volumes().placement(&next).unwrap().nodes, [id(3)].into());
+}
+
+#[test]
 fn move_has_one_valid_copy_whatever_its_nodes_report() {
     for (phase, expected) in [
         (MovePhase::Copying, [Moving, New]),

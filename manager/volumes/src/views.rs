@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use store::volume_mounts;
 use types::backup::Subject;
+use types::node::NodeState;
 use types::volume::can_name;
 use types::volume_view::{VolumeState, VolumeView};
 use types::{NodeId, Service, Task};
@@ -21,7 +22,7 @@ impl Volumes<'_> {
     #[must_use]
     pub fn views(&self) -> Vec<VolumeView> {
         let mut views = Views::new();
-        for name in self.nodes_by_name().keys() {
+        for name in self.names() {
             for copy in self.copies(name) {
                 let owners = self.owners_without_slots(name, copy.node).into_values().collect();
                 let view = VolumeView { owners, ..self.view(name, copy) };
@@ -31,7 +32,35 @@ impl Volumes<'_> {
         for service in self.state.services() {
             self.add_slots(service, &mut views);
         }
-        views.into_values().collect()
+        let mut list: Vec<_> = views.into_values().collect();
+        for copies in list.chunk_by_mut(|left, right| left.name == right.name) {
+            self.note_former_nodes(copies);
+        }
+        list
+    }
+
+    /// Relates the unused copies of one name to awaited ones with the same hostname. A machine gets
+    /// a new node ID when it joins again, but a hostname proves nothing, so a user has to decide.
+    fn note_former_nodes(&self, copies: &mut [VolumeView]) {
+        let is_gone = |view: &VolumeView| {
+            let node = view.node.and_then(|id| self.state.node(id));
+            node.is_none_or(|node| node.status.state == NodeState::Down)
+        };
+        // The slot 0 is that of a global service, which never waits for another node.
+        let has_slot = |view: &VolumeView| {
+            view.owners.iter().flat_map(|owner| &owner.slots).any(|slot| *slot > 0)
+        };
+        let awaited: BTreeMap<String, NodeId> = copies
+            .iter()
+            .filter(|view| is_gone(view) && has_slot(view) && !view.is_shared)
+            .filter_map(|view| view.hostname.clone().zip(view.node))
+            .collect();
+        for view in copies {
+            if view.state == VolumeState::Present && !is_gone(view) && !has_slot(view) {
+                view.former_node =
+                    view.hostname.as_ref().and_then(|name| awaited.get(name)).copied();
+            }
+        }
     }
 
     /// The volumes that the slots of a service use or wait for, with this service as their only
@@ -94,6 +123,7 @@ impl Volumes<'_> {
                 task.status.container_status.as_ref()?;
                 view.state = VolumeState::Present;
                 view.is_shared = mount.volume.driver_config.binds_to_node() == Some(false);
+                view.is_tmpfs = mount.volume.driver_config.is_tmpfs();
             }
             Some(view)
         });
@@ -137,6 +167,7 @@ impl Volumes<'_> {
                 .map(|node| node.hostname())
                 .or_else(of_removed_node),
             is_shared: copy.is_shared(),
+            is_tmpfs: copy.report.is_some_and(|report| report.is_tmpfs),
             imported_at: copy.imported_at(),
             ..nowhere(name, copy.state)
         }
@@ -150,6 +181,8 @@ fn nowhere(name: &str, state: VolumeState) -> VolumeView {
         hostname: None,
         state,
         is_shared: false,
+        is_tmpfs: false,
+        former_node: None,
         imported_at: None,
         saved_at: None,
         owners: vec![],

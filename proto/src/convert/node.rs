@@ -41,7 +41,9 @@ messages! {
     }
     default NodeTag = objects::NodeTag { position, origin, tagged_at }
     default ImageTag = objects::ImageTag { digest, origin, platforms, tagged_at }
-    default NodeVolume = objects::NodeVolume { name, is_shared, imported_at, slots, has_local_writer }
+    default NodeVolume = objects::NodeVolume {
+        name, is_shared, is_tmpfs, imported_at, slots, has_local_writer
+    }
     default SlotName = objects::SlotName { service, slot }
     default TlsInfo = objects::TlsInfo {
         trust_root_digest, cert_issuer_subject, cert_issuer_public_key,

@@ -12,7 +12,8 @@ enums! {
 messages! {
     default SwarmVolumes = control::ListSwarmVolumesResponse { volumes, risks }
     required VolumeView = control::VolumeView {
-        name, hostname, state, is_shared, imported_at, saved_at, owners; node = node_id
+        name, hostname, state, is_shared, is_tmpfs, imported_at, saved_at, owners;
+        node = node_id, former_node = former_node_id
     }
     required Owner = control::volume_view::Owner { service_name, stack, slots; service = service_id }
 }

@@ -329,6 +329,9 @@ pub struct RemoveNodeResponse {
     /// Volumes of the node for which tasks keep waiting.
     #[prost(message, repeated, tag = "2")]
     pub lost_volumes: ::prost::alloc::vec::Vec<super::super::objects::v1::LostVolume>,
+    /// Volumes of services that `force` has given up.
+    #[prost(string, repeated, tag = "3")]
+    pub abandoned_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AbandonVolumesRequest {
@@ -354,10 +357,12 @@ pub struct MoveVolumeRequest {
     #[prost(bool, tag = "4")]
     pub cancel: bool,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MoveVolumeResponse {
     #[prost(uint64, tag = "1")]
     pub id: u64,
+    #[prost(string, repeated, tag = "2")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetVolumeMoveRequest {
@@ -491,6 +496,12 @@ pub struct VolumeView {
     pub saved_at: ::core::option::Option<u64>,
     #[prost(message, repeated, tag = "8")]
     pub owners: ::prost::alloc::vec::Vec<volume_view::Owner>,
+    /// Whether its files end with each container. It then also counts as shared.
+    #[prost(bool, tag = "9")]
+    pub is_tmpfs: bool,
+    /// A down or removed node with the same hostname, for whose copy a slot waits; otherwise empty.
+    #[prost(string, tag = "10")]
+    pub former_node_id: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `VolumeView`.
 pub mod volume_view {
@@ -766,6 +777,9 @@ pub struct RemoveServiceRequest {
 pub struct RemoveServiceResponse {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
+    /// The local volumes that lose their last owner, so that a prune can remove them.
+    #[prost(string, repeated, tag = "2")]
+    pub released_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchServiceRequest {
@@ -901,6 +915,9 @@ pub struct RemoveStackRequest {
 pub struct RemoveStackResponse {
     #[prost(message, optional, tag = "1")]
     pub plan: ::core::option::Option<ChangePlan>,
+    /// The local volumes that lose their last owner, so that a prune can remove them.
+    #[prost(string, repeated, tag = "2")]
+    pub released_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListDeploymentsRequest {

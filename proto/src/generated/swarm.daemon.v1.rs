@@ -314,6 +314,9 @@ pub struct RestoreResponse {
     pub cluster_id: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub advertise_addr: ::prost::alloc::string::String,
+    /// The local volumes of services, whose valid copies can have changed since the backup.
+    #[prost(string, repeated, tag = "4")]
+    pub local_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetDebugInfoRequest {}

@@ -867,6 +867,9 @@ pub struct NodeVolume {
     /// The slots that have last used it. Only the leader sets them.
     #[prost(message, repeated, tag = "4")]
     pub slots: ::prost::alloc::vec::Vec<SlotName>,
+    /// Whether its files end with each container. It then also counts as shared.
+    #[prost(bool, tag = "6")]
+    pub is_tmpfs: bool,
 }
 /// A slot of the service with this name.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -56,6 +56,7 @@ fn node_roundtrips() {
             volumes: vec![NodeVolume {
                 name: "db".into(),
                 is_shared: true,
+                is_tmpfs: true,
                 imported_at: Timestamp(4),
                 has_local_writer: true,
                 slots: vec![types::node::SlotName { service: "db".into(), slot: 2 }],

@@ -44,13 +44,13 @@ fn rare_sequences_of_longer_runs_keep_the_data() {
         Deploy, Drain, Edit, Fail, Move, RemoveNode, RemoveStack, Restore, RestoreManagers,
         SaveManagers, Scale, Wait,
     };
-    use command::Edit::{Backup, RenameVolume, Share, VolumePerSlot};
+    use command::Edit::{Backup, RenameDatabase, RenameVolume, Share, VolumePerSlot};
     use command::FAILOVER;
     use command::Fault::{LoseDisk, PowerOff};
     use command::NodeChoice::{Data, Node};
 
     #[rustfmt::skip]
-    let sequences: [&[Command]; 10] = [
+    let sequences: [&[Command]; 13] = [
         // The node with a volume that the backup lacks connects last.
         &[Deploy, SaveManagers, Wait(4), RestoreManagers(Data)],
         // A service is created again while a task that the backup lacks is stopping.
@@ -74,6 +74,13 @@ fn rare_sequences_of_longer_runs_keep_the_data() {
             Restore(Some(Node(3))), Wait(8), Restore(None)],
         // A service is created again during its failover.
         &[Edit(Backup(FAILOVER)), Deploy, Wait(2), Fail(LoseDisk, Data), Wait(0), RemoveStack, Deploy],
+        // A replica that is added during a paused update gets the previous volume.
+        &[Deploy, RemoveNode(Node(1)), Wait(1), Move(Node(4)), Wait(8), Edit(RenameVolume), Deploy, Wait(0),
+            Fail(LoseDisk, Node(2)), Scale(2)],
+        // The database is renamed while another service has its own copy of their volume.
+        &[Edit(Share), Deploy, Scale(2), Wait(8), Scale(1), Wait(1), Edit(RenameDatabase)],
+        // The copy of a slot without tasks is missing, and another service has its own.
+        &[Edit(Share), Deploy, Scale(3), Wait(1), Deploy, Wait(4), Scale(0), Fail(LoseDisk, Data), Wait(3)],
     ];
     for commands in sequences {
         assert_eq!(run(commands), Ok(()), "{commands:?}");

@@ -34,7 +34,7 @@ impl Volumes {
     }
 
     pub async fn create(&self, new: NewVolume) -> Result<VolumeSummary, Error> {
-        let created = self.store.create(new).await?;
+        let (created, _logged_warning) = self.store.create_for_user(new).await?;
         self.get(created.name).await
     }
 
@@ -94,6 +94,11 @@ impl Volumes {
     /// Names the owners of a volume, such as `service shop_db`. `None` also for a missing volume.
     pub fn holder(&self, name: &str) -> Option<String> {
         self.store.get(name).ok()?.volume.holder()
+    }
+
+    /// Whether a volume exists, and a project of Docker Compose probably mounts it as its own.
+    pub fn is_of_project(&self, name: &str, project: &str) -> bool {
+        self.store.get(name).is_ok_and(|found| found.volume.is_of_project(project))
     }
 
     /// Removes a volume that the user has named. Returns a warning if a service has owned it.

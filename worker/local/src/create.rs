@@ -82,7 +82,7 @@ impl LocalContainers {
         warnings.extend(discarded.iter().map(|limit| format!("{limit}: the limit is discarded")));
         let name = self.reserve_name(name, id)?;
         container.name.clone_from(&name);
-        if let Err(error) = self.store(container).await {
+        if let Err(error) = self.store(container, &mut warnings).await {
             self.index().names.remove(&name);
             return Err(error);
         }
@@ -116,7 +116,11 @@ impl LocalContainers {
     }
 
     /// Creates the container's file, directories and volumes, and rolls back after an error.
-    async fn store(&self, container: LocalContainer) -> Result<(), Error> {
+    async fn store(
+        &self,
+        container: LocalContainer,
+        warnings: &mut Vec<String>,
+    ) -> Result<(), Error> {
         let id = container.id;
         let path = self.path(id);
         let task = Arc::new(container.task());
@@ -135,7 +139,9 @@ impl LocalContainers {
             crash_point();
             for mount in &task.spec.container.mounts {
                 if mount.kind == MountKind::Volume {
-                    executor.volumes().create(new_volume(mount)).await?;
+                    let (_, warning) =
+                        executor.volumes().create_for_user(new_volume(mount)).await?;
+                    warnings.extend(warning);
                 }
             }
             retry_temporary(|| executor.fill_local_volumes(&task, image)).await?;

@@ -1,15 +1,11 @@
 //! Local containers that write to the volume of a service.
 
 use types::container_spec::{Mount, MountKind};
-use types::local::LocalSpec;
+use types::local::{LocalSpec, OWN_HASH_LABEL, PROJECT_LABEL};
 use types::volume::{ANONYMOUS_LABEL, allows_many_writers};
 use volume::Volume;
 
 use crate::{Error, LocalContainers};
-
-const PROJECT_LABEL: &str = "com.docker.compose.project";
-/// Only the containers of `swarmctl compose` have this label.
-const OWN_HASH_LABEL: &str = "swarm.compose.hash";
 
 impl LocalContainers {
     /// The warning for a container that would be another writer on the volume of a service.
@@ -25,8 +21,9 @@ impl LocalContainers {
     /// Fails if a service has taken over a volume of the container's Compose project. A warning
     /// would reach no one if Docker's client or a restart policy starts the container.
     pub(crate) fn check_project_volumes(&self, spec: &LocalSpec) -> Result<(), Error> {
-        for mount in written_volumes(spec).filter(|mount| is_of_project(spec, mount)) {
+        for mount in written_volumes(spec) {
             if let Some(volume) = self.exclusive_volume(mount).filter(Volume::may_have_slots)
+                && is_of_project(spec, mount, &volume)
                 && let Some(holder) = volume.holder()
             {
                 return Err(Error::OwnedVolume { volume: volume.name, holder });
@@ -45,15 +42,12 @@ impl LocalContainers {
 }
 
 /// Whether a container of Compose mounts a volume as its project's own, and not as an external one.
-fn is_of_project(spec: &LocalSpec, mount: &Mount) -> bool {
+fn is_of_project(spec: &LocalSpec, mount: &Mount, volume: &Volume) -> bool {
     let labels = &spec.task.container.labels;
     if labels.contains_key(OWN_HASH_LABEL) {
         return mount.volume.labels.contains_key(PROJECT_LABEL);
     }
-    // Docker Compose does not mark its mounts, so only the name is left.
-    labels
-        .get(PROJECT_LABEL)
-        .is_some_and(|project| mount.source.starts_with(&format!("{project}_")))
+    labels.get(PROJECT_LABEL).is_some_and(|project| volume.is_of_project(project))
 }
 
 /// The mounts of named volumes to which a container can write.

@@ -284,6 +284,7 @@ impl VolumeStore {
             name: volume.name.clone(),
             slots: vec![],
             is_shared: volume.is_shared,
+            is_tmpfs: volume.driver_config().is_tmpfs(),
             imported_at: Timestamp(volume.imported_at.unwrap_or_default()),
             has_local_writer: written.contains(&volume.name),
         };
@@ -317,13 +318,14 @@ impl VolumeStore {
         found.values().map(|volume| self.shared.summary(&state, volume)).collect()
     }
 
-    /// Registers a volume on this node if it is unknown here, but a plugin has it.
+    /// Registers a volume on this node if it is unknown here, but a plugin has it. As in lists, a
+    /// plugin that does not answer is left out.
     pub async fn adopt(&self, name: &str) -> Result<(), Error> {
         let is_known = self.shared.lock().volumes.contains_key(name);
         let mut settings = NewVolume { name: name.to_owned(), ..NewVolume::default() };
         if !is_known
             && settings.check().is_ok()
-            && let Some(driver) = self.shared.plugins.driver_of(name).await?
+            && let Ok(Some(driver)) = self.shared.plugins.driver_of(name).await
         {
             settings.driver.name = driver;
             self.create(settings).await?;
@@ -344,6 +346,25 @@ impl VolumeStore {
     pub fn size(&self, volume: &Volume) -> Option<u64> {
         let data = self.shared.directory.data(volume);
         volume.has_directory().then(|| directory::size(&data))
+    }
+
+    /// Like [`Self::create`], for a command. A task can wait for a plugin that does not answer, but
+    /// the socket that a removed plugin has left must not make commands fail. So this creates a local
+    /// volume, and logs and returns a warning.
+    pub async fn create_for_user(
+        &self,
+        mut settings: NewVolume,
+    ) -> Result<(Volume, Option<String>), Error> {
+        let warning = match self.create(settings.clone()).await {
+            Err(Error::Undetermined { volume, driver, .. }) => format!(
+                "volume {volume} starts empty, but plugin {driver} does not answer and may have its \
+                 data: in that case, remove the new volume and start the plugin"
+            ),
+            result => return Ok((result?, None)),
+        };
+        tracing::warn!("{warning}");
+        settings.driver.name = types::volume::LOCAL_DRIVER.to_owned();
+        Ok((self.create(settings).await?, Some(warning)))
     }
 
     /// Creates a volume, or returns the existing one with the same driver and options. An empty

@@ -115,6 +115,15 @@ impl Volume {
         self.ownership().holder(&self.labels)
     }
 
+    /// Whether a project of Docker Compose probably mounts it as its own, and not as an external one.
+    pub fn is_of_project(&self, project: &str) -> bool {
+        self.ownership().is_of_project(&self.name, &self.labels, project)
+    }
+
+    pub(crate) fn driver_config(&self) -> DriverConfig {
+        DriverConfig { name: self.driver.clone(), options: self.options.clone() }
+    }
+
     /// Whether this volume satisfies a request for `driver`. The default driver matches any volume,
     /// and a driver without options matches whatever options the volume has.
     pub(crate) fn has_driver(&self, driver: &DriverConfig) -> bool {

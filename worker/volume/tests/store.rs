@@ -376,8 +376,12 @@ async fn silent_plugin_does_not_cause_an_empty_volume() {
     let task = TaskId::from_number(1);
     let waiting = store.attach(task, "db.1", &[request("old")]).await.unwrap_err();
     assert!(waiting.is_temporary() && waiting.to_string().contains("plugin san"), "{waiting}");
-    assert!(store.adopt("old").await.is_err());
+    store.adopt("old").await.unwrap();
     assert!(names(&store).is_empty());
+
+    let (created, warning) = store.create_for_user(named("new")).await.unwrap();
+    assert_eq!(created.driver, "local");
+    assert!(warning.unwrap().contains("volume new starts empty, but plugin san"));
 
     // No plugin can have these volumes.
     let driver = DriverConfig { name: "local".to_owned(), ..DriverConfig::default() };

@@ -6,7 +6,7 @@ use ctl_client::output::object;
 use prost::Message as _;
 use proto::local;
 use types::container_spec::{Mount, plain_path};
-use types::local::LocalSpec;
+use types::local::{LocalSpec, OWN_HASH_LABEL};
 
 use super::application::Application;
 use super::{contents, hooks};
@@ -14,8 +14,6 @@ use super::{contents, hooks};
 /// The hash of the service as Docker Compose calculates it, or the value of [`OWN_HASH_LABEL`] if
 /// `swarmctl` cannot reproduce that hash.
 const DOCKER_HASH_LABEL: &str = "com.docker.compose.config-hash";
-/// The hash that `swarmctl` calculates of the spec, which also covers the contents of secrets.
-const OWN_HASH_LABEL: &str = "swarm.compose.hash";
 const HOOKS_LABEL: &str = "swarm.compose.hooks";
 const IMAGE_LABEL: &str = "com.docker.compose.image";
 

@@ -9,7 +9,8 @@ use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::output;
 use ctl_client::output::object;
-use proto::daemon::{ListVolumesRequest, RemoveVolumeRequest, Volume};
+use proto::daemon::get_status_response::State;
+use proto::daemon::{GetStatusRequest, ListVolumesRequest, RemoveVolumeRequest, Volume};
 use proto::local::Container;
 use types::container_spec::{Mount, MountKind, clean_path, plain_path};
 use types::local::LocalSpec;
@@ -58,8 +59,19 @@ pub(super) async fn check_owners(
     let existing = list(connection).await?;
     let mut holders = BTreeMap::new();
     let is_new = |name: &String| existing.iter().all(|volume| volume.name != *name);
-    if declared.iter().any(|(name, _)| is_checked(name) && is_new(name)) {
-        holders = holders_in_swarm(connection).await;
+    let names = declared.iter().map(|(name, _)| name);
+    let new: Vec<_> = names.filter(|name| is_checked(name) && is_new(name)).collect();
+    if !new.is_empty() {
+        if let Some(known) = holders_in_swarm(connection).await {
+            holders = known;
+        } else if is_in_swarm(connection).await? {
+            for name in new {
+                output::note(format_args!(
+                    "warning: volume {name} starts empty, and this node cannot tell whether a service \
+                     has its data on another one: check `swarmctl volume ls --all-nodes` on a manager"
+                ));
+            }
+        }
     }
     for volume in existing {
         let holder = volume.ownership().holder(&volume.labels);
@@ -74,15 +86,20 @@ pub(super) async fn check_owners(
     Error::join(errors.collect::<Vec<_>>())
 }
 
-/// An owner of each volume in the swarm. A project also runs on a worker, without a swarm and
-/// without a leader. The result is then empty, which at worst causes an empty copy on this node.
-async fn holders_in_swarm(connection: &Connection) -> BTreeMap<String, String> {
+async fn is_in_swarm(connection: &Connection) -> Result<bool, Error> {
+    Ok(connection.is_remote()
+        || connection.daemon()?.get_status(GetStatusRequest {}).await?.state() != State::Inactive)
+}
+
+/// An owner of each volume in the swarm. `None` if no manager tells them: a project also runs on a
+/// worker, without a swarm and without a leader.
+async fn holders_in_swarm(connection: &Connection) -> Option<BTreeMap<String, String>> {
     let answer = tokio::time::timeout(MANAGERS_TIMEOUT, of_managers(connection)).await;
-    let Ok(Ok(Some(known))) = answer else { return BTreeMap::new() };
+    let Ok(Ok(Some(known))) = answer else { return None };
     let owned = known.volumes.into_iter().filter_map(|view| {
         Some((view.name, format!("service {}", view.owners.first()?.service_name)))
     });
-    owned.collect()
+    Some(owned.collect())
 }
 
 /// Gives a new container the anonymous volumes of the container that it replaces, at each path

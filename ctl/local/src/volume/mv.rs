@@ -105,7 +105,11 @@ async fn move_volume(
     request: MoveVolumeRequest,
     tried: &mut BTreeSet<String>,
 ) -> Result<BTreeSet<String>, Error> {
-    let id = connection.control().move_volume(request).await?.id;
+    let started = connection.control().move_volume(request).await?;
+    for warning in &started.warnings {
+        output::note(format!("warning: {warning}"));
+    }
+    let id = started.id;
     let view = tokio::select! {
         view = wait(connection, id) => view?,
         _ = tokio::signal::ctrl_c() => return Err(Error::Interrupted(

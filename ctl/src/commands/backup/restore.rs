@@ -127,6 +127,14 @@ impl Restore {
                  need them, and run 'swarmctl service restore --lost'."
             ))?;
         }
+        if !restored.local_volumes.is_empty() {
+            output::note(format!(
+                "warning: a task can start on an empty or outdated copy of a volume that was created, \
+                 moved or restored after the backup. Before clients write, compare `swarmctl volume \
+                 ls --all-nodes` with what you expect for: {}",
+                restored.local_volumes.join(", ")
+            ));
+        }
         Ok(())
     }
 

@@ -4,10 +4,8 @@ use clap::Args;
 use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
 use ctl_client::output;
-use ctl_local::volume::all_nodes::of_managers;
 use proto::control::RemoveNodeRequest;
 use types::cluster::{LostVolume, abandon_command};
-use types::volume_view::VolumeView;
 
 use super::uninstall::{self, Confirmation};
 
@@ -46,17 +44,18 @@ impl Rm {
             let confirmation = if self.yes { Confirmation::Given } else { Confirmation::Needed };
             return Box::pin(uninstall::run(host, machines, confirmation)).await;
         }
-        let connection = host.connect().await?;
-        let control = connection.control();
-        let known = if self.force { of_managers(&connection).await? } else { None };
+        let control = host.connect().await?.control();
         // `each` prints the key of every removed node, and collects the errors of the others.
         output::each(self.nodes, async |key| {
             let request = RemoveNodeRequest { key, force: self.force };
             let response = control.remove_node(request).await?;
-            let volumes = known.iter().flat_map(|known| &known.volumes);
-            let of_node =
-                volumes.filter(|volume| volume.node.is_some_and(|id| id.as_str() == response.id));
-            of_node.filter_map(abandonment_warning).for_each(output::note);
+            for name in &response.abandoned_volumes {
+                output::note(format!(
+                    "warning: volume {name} of this node is given up, so tasks can start on another \
+                     copy or an empty one: if you need its data, scale their service to 0, and \
+                     restore a backup or import an export from that machine"
+                ));
+            }
             for volume in response.lost_volumes.into_iter().flat_map(LostVolume::try_from) {
                 let LostVolume { name, hostname, node } = &volume;
                 let command = abandon_command(*node, &[name]);
@@ -69,17 +68,4 @@ impl Rm {
         })
         .await
     }
-}
-
-/// Names a volume that `--force` has given up, if a replica has used it.
-fn abandonment_warning(volume: &VolumeView) -> Option<String> {
-    // The slot 0 is that of a global service, whose task ends with its node.
-    let owner = volume.owners.iter().find(|owner| owner.slots.iter().any(|slot| *slot > 0))?;
-    (!volume.is_shared).then(|| {
-        format!(
-            "warning: service {} no longer has the data of volume {} on this node: if you need it, \
-             scale the service to 0, and restore a backup or import an export from that machine",
-            owner.service_name, volume.name
-        )
-    })
 }

@@ -4,6 +4,7 @@ use clap::Args;
 use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
 use ctl_client::output;
+use ctl_local::volume::note_released;
 use proto::control::RemoveServiceRequest;
 
 /// Remove one or more services
@@ -21,7 +22,8 @@ impl Rm {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let control = host.connect().await?.control();
         output::each(self.services, async |key| {
-            control.remove_service(RemoveServiceRequest { key }).await
+            let removal = control.remove_service(RemoveServiceRequest { key }).await;
+            removal.inspect(|response| note_released(&response.released_volumes))
         })
         .await
     }

@@ -1,16 +1,12 @@
 //! `swarmctl stack rm`, and the flags with which all stack commands choose whether to wait.
 
-use std::collections::BTreeSet;
-use std::io::IsTerminal;
-
 use clap::{ArgAction, Args};
 use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
 use ctl_client::flags::wait_timeout::WaitTimeout;
 use ctl_client::output;
-use ctl_local::volume::all_nodes::of_managers;
+use ctl_local::volume::note_released;
 use proto::control::RemoveStackRequest;
-use types::volume_view::VolumeView;
 
 use super::report;
 
@@ -58,10 +54,6 @@ impl Rm {
         let connection = host.connect().await?;
         let control = connection.control();
         let mut errors = vec![];
-        let mut volumes = vec![];
-        if std::io::stderr().is_terminal() {
-            volumes = of_managers(&connection).await?.unwrap_or_default().volumes;
-        }
         for name in self.names {
             let request = RemoveStackRequest { name: name.clone(), wait: self.detach.waits() };
             let removal = async { Ok(control.remove_stack(request).await?) };
@@ -73,77 +65,22 @@ impl Rm {
                     return Err(Error::Interrupted(text));
                 }
             };
-            let plan = match result {
-                Ok(response) => response.into_plan()?,
+            let mut response = match result {
+                Ok(response) => response,
                 Err(error) => {
                     errors.push(error);
                     continue;
                 }
             };
+            let released = std::mem::take(&mut response.released_volumes);
+            let plan = response.into_plan()?;
             if plan.objects.is_empty() {
                 output::note(format!("Nothing found in stack: {name}"));
             } else {
                 report::print_changes(&connection, &name, &plan).await?;
             }
-            for volume in release(&mut volumes, &name) {
-                output::note(format!(
-                    "Volume {volume} stays, but is no longer protected from prunes."
-                ));
-            }
+            note_released(&released);
         }
         Error::join(errors)
-    }
-}
-
-/// Removes a stack from the owners, and returns the local volumes that thereby lose their last one.
-fn release(volumes: &mut [VolumeView], stack: &str) -> BTreeSet<String> {
-    let mut names = BTreeSet::new();
-    for volume in volumes.iter_mut().filter(|volume| !volume.owners.is_empty()) {
-        volume.owners.retain(|owner| owner.stack.as_deref() != Some(stack));
-        if volume.owners.is_empty() && volume.state.has_data() && !volume.is_shared {
-            names.insert(volume.name.clone());
-        }
-    }
-    names
-}
-
-#[cfg(test)]
-mod tests {
-    use types::volume_view::Owner;
-    use types::volume_view::VolumeState::{New, Present};
-
-    use super::*;
-
-    #[test]
-    fn only_local_data_that_loses_its_last_owner_is_named() {
-        for (stacks, state, is_shared, expected) in [
-            ("s s", Present, false, true),
-            ("s t", Present, false, false),
-            ("", Present, false, false),
-            ("s", New, false, false),
-            ("s", Present, true, false),
-        ] {
-            let owners = stacks.split_whitespace().map(|stack| Owner {
-                service: types::ServiceId::MIN,
-                service_name: "db".into(),
-                stack: Some(stack.into()),
-                slots: BTreeSet::new(),
-            });
-            let volume = VolumeView {
-                name: "data".into(),
-                node: None,
-                hostname: None,
-                state,
-                is_shared,
-                imported_at: None,
-                saved_at: None,
-                owners: owners.collect(),
-            };
-            assert_eq!(
-                release(&mut [volume], "s").contains("data"),
-                expected,
-                "{stacks} {state:?}"
-            );
-        }
     }
 }

@@ -20,6 +20,18 @@ impl ControlApi {
         Volumes::new(&state).lost_on(node_id).cloned().collect()
     }
 
+    /// The volumes of services that the forced removal of a present or removed node gives up.
+    #[must_use]
+    pub fn volumes_abandoned_with(&self, key: &str) -> Vec<String> {
+        let state = self.state();
+        if let Ok(node) = key::node(&state, key, self.membership.self_id()) {
+            return Vec::from_iter(Volumes::new(&state).needed_on(node));
+        }
+        // The removal itself refuses a key that selects no node, or several.
+        let removed = state.cluster().and_then(|cluster| removed_node(cluster, key).ok()?);
+        removed.map_or_else(Vec::new, |id| self.abandonable_on(id))
+    }
+
     /// Abandons volumes of a removed node, or volumes that an existing node reports as missing, so
     /// that the tasks which wait for them start. `key` is the ID or hostname of the node.
     ///

@@ -58,6 +58,17 @@ pub(super) fn of(survey: &Survey<'_>, service: &Service) -> Vec<Hazard> {
     found
 }
 
+/// The risks of more replicas during an unfinished update. If it pauses or is rolled back, they get
+/// the working spec, which can have other volumes.
+pub(super) fn of_working_spec(after: &Survey<'_>, old: &Service, new: &Service) -> Vec<Risk> {
+    let is_scaled_up = task_count(new) > task_count(old) && !old.spec.needs_other_tasks(&new.spec);
+    let Some(spec) = new.fallback().filter(|_| is_scaled_up) else { return vec![] };
+    let mut working = new.clone();
+    working.spec.task = spec.task.clone();
+    let local = mounts(&working).iter().filter(|mount| after.is_local_volume(&working, mount));
+    local.filter_map(|mount| replicas(after, &working, mount)).map(|hazard| hazard.risk).collect()
+}
+
 /// The services of a stack may share a volume. But a new one that runs the same program on the same
 /// mount as an existing one is probably a copied block of a Compose file.
 pub(super) fn of_twins<'s>(before: &Survey<'s>, after: &Survey<'s>, new: &'s Service) -> Vec<Risk> {
@@ -137,14 +148,14 @@ fn replicas(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Option<Haz
     if task_count(service) < 2 {
         return None;
     }
-    if mount.source.contains(".Task.Slot") {
+    if volumes::has_slot_in_name(mount) {
         return shared_slot_volume(survey, service, mount);
     }
     let name = &service.spec.name;
     let volume = &mount.source;
     let tasks = survey.placed_tasks(service);
     let nodes: BTreeSet<_> = tasks.iter().map(|task| task.node_id).collect();
-    let is_shared = survey.mounts_of_others(service, mount).next().is_some();
+    let is_shared = survey.is_mounted_by_others(service, mount, |_mount| true);
     let is_split = is_shared && nodes.len() > 1;
     if has_one_writer(mount) && service.spec.task.placement.max_replicas != 1 {
         let writers = format!("replicas of service {name} on one node");
@@ -168,7 +179,7 @@ fn replicas(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Option<Haz
 
 /// Replicas belong to no group, so nothing keeps one beside another service that mounts its volume.
 fn shared_slot_volume(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Option<Hazard> {
-    let is_shared = survey.mounts_of_others(service, mount).next().is_some();
+    let is_shared = survey.is_mounted_by_others(service, mount, |_mount| true);
     (is_shared && survey.can_spread(service)).then(|| {
         let volume = &mount.source;
         let problem = format!(
@@ -198,7 +209,7 @@ fn other_service(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Optio
 }
 
 fn local_container(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Option<Hazard> {
-    let mut reports = survey.reports_of(service, mount).iter();
+    let mut reports = survey.reports_of(service, mount).into_iter();
     let (node, _) =
         reports.find(|(node, volume)| volume.has_local_writer && admits(service, node))?;
     let hostname = node.hostname();
@@ -209,11 +220,18 @@ fn local_container(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Opt
 
 /// An existing volume keeps its driver options, whatever a mount declares.
 fn other_options(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Option<Hazard> {
-    // An external volume lacks the label, and is meant to have options that its mount omits.
     let is_plain = holds_data(mount)
-        && mount.volume.labels.contains_key(STACK_LABEL)
+        && mount.kind == MountKind::Volume
         && mount.volume.driver_config.is_directory();
-    let (declared, actual, remedy) = if is_plain {
+    // An external volume lacks the label, and is meant to have options that its mount omits.
+    let is_external = is_plain && !mount.volume.labels.contains_key(STACK_LABEL);
+    let (declared, actual, remedy) = if is_external {
+        (
+            "lasting",
+            "the options of a tmpfs",
+            "a tmpfs loses its files with each task, so use a new volume name if you need them",
+        )
+    } else if is_plain {
         (
             "a plain directory",
             "the options of a tmpfs or of shared storage",
@@ -229,10 +247,11 @@ fn other_options(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Optio
     } else {
         return None;
     };
-    // Nodes report a tmpfs as shared.
-    let mut reports = survey.reports_of(service, mount).iter();
-    let (node, _) =
-        reports.find(|(node, volume)| volume.is_shared == is_plain && admits(service, node))?;
+    let (node, _) = survey.reports_of(service, mount).into_iter().find(|(node, volume)| {
+        // A tmpfs also counts as shared.
+        let differs = if is_external { volume.is_tmpfs } else { volume.is_shared == is_plain };
+        differs && admits(service, node)
+    })?;
     let problem = format!(
         "service {} declares {} as {declared}, but on node {} it has {actual}",
         service.spec.name,
@@ -240,7 +259,7 @@ fn other_options(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Optio
         node.hostname()
     );
     let risk = risk(UnkeptData, service, &mount.source, problem, remedy);
-    Some(Hazard { cause: Cause::Unkept, risk, lasts: true })
+    Some(Hazard { cause: Cause::Unkept, risk, lasts: !is_external })
 }
 
 fn unkept_volume(service: &Service, path: &str) -> Hazard {

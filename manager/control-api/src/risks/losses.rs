@@ -8,7 +8,7 @@ use types::volume::can_name;
 use types::volume_view::VolumeState;
 
 use super::survey::{
-    Survey, admits, describe, holds_data, is_tmpfs_volume, mounts, per_task_mount, source_of,
+    Survey, admits, describe, holds_data, is_tmpfs_volume, mounts, per_task_mount, source_in,
     target_of,
 };
 use super::{abbreviated, risk, task_count};
@@ -20,6 +20,8 @@ pub(super) fn of_creation(after: &Survey<'_>, new: &Service) -> Vec<Risk> {
         mounts(new).iter().filter(|mount| holds_data(mount) && after.is_local_volume(new, mount))
     {
         found.extend(changed_copies(after, new, mount));
+        found.extend(passed_over_copy(after, new, mount));
+        found.extend(unreported_volume(after, new, mount));
         found.extend(excluded_volume(after, new, new, mount));
     }
     found
@@ -28,13 +30,12 @@ pub(super) fn of_creation(after: &Survey<'_>, new: &Service) -> Vec<Risk> {
 /// The service has had fewer copies of a volume than it gets now, or more.
 fn changed_copies(after: &Survey<'_>, new: &Service, mount: &Mount) -> Option<Risk> {
     let name = &new.spec.name;
-    let mut earlier = after.last_used_by(new).to_vec();
+    let mut earlier = after.last_used_by(new);
     earlier.retain(|(_, volume)| can_name(&mount.source, &volume.name));
-    let mut copies: Vec<_> = earlier
+    let copies: Vec<_> = earlier
         .iter()
         .map(|(node, volume)| format!("volume {} on node {}", volume.name, node.hostname()))
         .collect();
-    copies.dedup();
     let data = abbreviated(&copies);
     if new.spec.mode.is_global() {
         // The tasks of a global service have the slot 0.
@@ -52,6 +53,56 @@ fn changed_copies(after: &Survey<'_>, new: &Service, mount: &Mount) -> Option<Ri
         "find the spare ones with `swarmctl volume ls --all-nodes`, and export or remove them";
     (copies.len() as u64 > new.spec.mode.replicas()?.max(1))
         .then(|| risk(LeftData, new, &mount.source, problem, remedy))
+}
+
+/// A removed service has left one of several copies, and the new one may get another. Nothing shows
+/// whether it is that service under a new name, or should join the users of the other copy.
+fn passed_over_copy(after: &Survey<'_>, new: &Service, mount: &Mount) -> Vec<Risk> {
+    let mut reports = after.reports_of(new, mount);
+    if reports.len() < 2 || !volumes::is_single(&new.spec) {
+        return vec![];
+    }
+    let views = after.volumes.views_of(new);
+    reports.retain(|(node, volume)| {
+        let mut first_slots = volume.slots.iter().filter(|slot| slot.slot == 1);
+        first_slots.any(|slot| after.state.service_by_name(&slot.service).is_none())
+            && views.iter().any(|view| view.name == volume.name && view.node != Some(node.id))
+    });
+    let risks = reports.into_iter().map(|(node, volume)| {
+        let problem = format!(
+            "a removed service has left its data in volume {} on node {}, but service {} can start \
+             on another copy",
+            volume.name,
+            node.hostname(),
+            new.spec.name
+        );
+        let remedy = "if it needs that data, export and remove the other copies first (see \
+                      `swarmctl volume ls --all-nodes`)";
+        risk(SplitVolume, new, &volume.name, problem, remedy)
+    });
+    risks.collect()
+}
+
+/// Recovered managers take a volume for new, although a node that they have not heard from may have it.
+fn unreported_volume(survey: &Survey<'_>, new: &Service, mount: &Mount) -> Option<Risk> {
+    let silent = survey.volumes.silent_since_recovery().filter(|node| admits(new, node));
+    let hostnames: Vec<_> = silent.map(|node| node.hostname()).collect();
+    let is_at_risk = !hostnames.is_empty()
+        && !new.spec.mode.is_global()
+        && holds_data(mount)
+        && survey.is_local_volume(new, mount)
+        && survey.reports_of(new, mount).is_empty();
+    is_at_risk.then(|| {
+        let problem = format!(
+            "service {} can start with an empty {}, because the recovered managers may not know \
+             all volumes of {}",
+            new.spec.name,
+            describe(mount),
+            abbreviated(&hostnames)
+        );
+        let remedy = "first start the nodes that are down, or remove those that are gone";
+        risk(LeftData, new, &mount.source, problem, remedy)
+    })
 }
 
 /// The constraints of `new` exclude the node with the volume of `user`, so that its task waits.
@@ -76,8 +127,11 @@ fn excluded_volume(
             node.hostname(),
             view.name
         );
-        let remedy =
+        let mut remedy =
             format!("allow that node, or run `swarmctl volume move {} --to NODE`", view.name);
+        if survey.volumes.copies(&view.name).len() > 1 {
+            remedy += "; if that node has another copy, first remove the one that you do not need";
+        }
         Some(risk(LeftData, new, &mount.source, problem, &remedy))
     })
 }
@@ -94,7 +148,7 @@ fn left_volumes(after: &Survey<'_>, new: &Service) -> Vec<Risk> {
         .filter(is_empty)
         .filter(|mount| holds_data(mount))
         .filter_map(|mount| after.namesakes(new, mount));
-    let earlier = after.last_used_by(new).iter().chain(renamed.flatten());
+    let earlier = after.last_used_by(new).into_iter().chain(renamed.flatten());
     let left = earlier
         .filter(|(_, volume)| !mounts(new).iter().any(|mount| mount.source == volume.name))
         .filter(|(node, volume)| after.volumes.services_of(&volume.name, node.id).is_empty());
@@ -114,15 +168,22 @@ fn left_volumes(after: &Survey<'_>, new: &Service) -> Vec<Risk> {
 
 pub(super) fn of_update(before: &Survey<'_>, old: &Service, new: &Service) -> Vec<Risk> {
     let mut found = vec![];
+    let added = mounts(new)
+        .iter()
+        .filter(|mount| mounts(old).iter().all(|other| other.source != mount.source));
+    found.extend(added.filter_map(|mount| unreported_volume(before, new, mount)));
     for mount in mounts(old).iter().filter(|mount| holds_data(mount)) {
-        found.extend(
-            if mounts(new).iter().any(|other| identity(new, other) == identity(old, mount)) {
-                left_node(before, old, new, mount)
-                    .or_else(|| left_replicas(before, old, new, mount))
-            } else {
-                left_mount(before, old, new, mount)
-            },
-        );
+        // A name with the slot in it can equal a fixed name in one slot, but not in two.
+        let slots = before.volumes.slots(old);
+        let outer = [slots.first(), slots.last()].map(|slot| slot.copied().unwrap_or(1));
+        let is_same = |other: &Mount| {
+            outer.iter().all(|slot| identity(new, other, *slot) == identity(old, mount, *slot))
+        };
+        found.extend(if mounts(new).iter().any(is_same) {
+            left_node(before, old, new, mount).or_else(|| left_replicas(before, old, new, mount))
+        } else {
+            left_mount(before, old, new, mount)
+        });
     }
     if before.replaces_tasks(old, new) || task_count(new) < task_count(old) {
         found.extend(deleted_files(before, old));
@@ -134,7 +195,7 @@ pub(super) fn of_update(before: &Survey<'_>, old: &Service, new: &Service) -> Ve
 pub(super) fn of_removal(before: &Survey<'_>, after: &Survey<'_>, old: &Service) -> Vec<Risk> {
     let left = mounts(old)
         .iter()
-        .filter(|mount| holds_data(mount) && !after.mounts_of_others(old, mount).any(holds_data));
+        .filter(|mount| holds_data(mount) && !after.is_mounted_by_others(old, mount, holds_data));
     let risks = left.filter_map(|mount| {
         let data = describe_data(before, old, mount)?;
         let problem = format!("service {} is removed, and leaves {data}", old.spec.name);
@@ -145,10 +206,14 @@ pub(super) fn of_removal(before: &Survey<'_>, after: &Survey<'_>, old: &Service)
 }
 
 /// Mounts with the same identity show a program the same files at the same path.
-fn identity(service: &Service, mount: &Mount) -> (String, String, String, Option<String>) {
+fn identity(
+    service: &Service,
+    mount: &Mount,
+    slot: u64,
+) -> (String, String, String, Option<String>) {
     let device = mount.volume.driver_config.options.get("device").cloned();
     let subpath = types::container_spec::plain_path(&mount.volume.subpath);
-    (source_of(service, mount), target_of(mount), subpath, device)
+    (source_in(service, mount, slot), target_of(mount), subpath, device)
 }
 
 fn left_mount(before: &Survey<'_>, old: &Service, new: &Service, mount: &Mount) -> Option<Risk> {

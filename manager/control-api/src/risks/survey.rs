@@ -1,11 +1,12 @@
-//! The facts about one state from which risks follow. Each index is built on its first use.
+//! The facts about one state from which risks follow. They are looked up in the indexes of the store,
+//! so that a write does not pay for unrelated services.
 
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::hash::Hash;
 use std::path::Path;
+use std::rc::Rc;
 
-use store::State;
+use store::{State, VolumeKey};
 use types::container_spec::{Mount, MountKind, clean_path};
 use types::deployer::Confinement;
 use types::image::ImageName;
@@ -33,24 +34,24 @@ const MACHINE_PATHS: [&str; 12] = [
     "/var/run",
 ];
 
+/// The number of slots without tasks whose volumes are compared with those of other services.
+const FUTURE_SLOTS_MAX: u64 = 1_000;
+
 pub(super) struct Survey<'s> {
     pub(super) state: &'s State,
     pub(super) volumes: Volumes<'s>,
     declared: &'s DeclaredVolumes,
     deployer: Option<&'s Confinement>,
     leftovers: BTreeSet<ServiceId>,
-    /// The mounts of all services by [`source_of`], and then by application.
-    users: OnceCell<HashMap<String, BTreeMap<Application<'s>, Vec<User<'s>>>>>,
-    /// The reports of the nodes about the volumes with each name.
-    reports: OnceCell<HashMap<&'s str, Vec<Report<'s>>>>,
-    /// The volumes that each service has used last, by its name.
-    last_used: OnceCell<HashMap<&'s str, Vec<Report<'s>>>>,
-    /// The volumes of stacks, by their last service and their name, both without the stack's name.
-    by_suffixes: OnceCell<HashMap<[String; 2], Vec<Report<'s>>>>,
+    /// The results of [`Self::users_of`], which many services can ask for.
+    users: RefCell<HashMap<String, Rc<Users<'s>>>>,
+    /// The results of [`Self::sources`] for those users, by service and unexpanded source.
+    expanded: RefCell<HashMap<(ServiceId, &'s str), BTreeSet<String>>>,
     /// The paths that the images on the nodes declare, by digest, ID and name.
     image_volumes: OnceCell<HashMap<&'s str, &'s [String]>>,
 }
 
+type Users<'s> = BTreeMap<Application<'s>, Vec<User<'s>>>;
 type Report<'s> = (&'s Node, &'s NodeVolume);
 
 /// Services that were written to work together.
@@ -78,10 +79,8 @@ impl<'s> Survey<'s> {
             declared,
             deployer,
             leftovers: BTreeSet::new(),
-            users: OnceCell::new(),
-            reports: OnceCell::new(),
-            last_used: OnceCell::new(),
-            by_suffixes: OnceCell::new(),
+            users: RefCell::default(),
+            expanded: RefCell::default(),
             image_volumes: OnceCell::new(),
         }
     }
@@ -131,60 +130,73 @@ impl<'s> Survey<'s> {
             && !reports.iter().any(|(_, volume)| volume.is_shared)
     }
 
-    pub(super) fn reports_of(&self, service: &Service, mount: &Mount) -> &[Report<'s>] {
-        let reports =
-            self.reports.get_or_init(|| self.index_reports(|volume| [volume.name.as_str()]));
-        reports.get(source_of(service, mount).as_str()).map_or(&[], Vec::as_slice)
+    /// The volumes or paths of a mount in all slots that its service has, or is about to get.
+    fn sources(&self, service: &Service, mount: &Mount) -> BTreeSet<String> {
+        let mut slots = BTreeSet::from([1]);
+        if volumes::has_slot_in_name(mount) {
+            slots.extend(self.volumes.slots(service));
+            slots.extend(1..=task_count(service).min(FUTURE_SLOTS_MAX));
+        }
+        slots.into_iter().map(|slot| source_in(service, mount, slot)).collect()
+    }
+
+    pub(super) fn reports_of(&self, service: &Service, mount: &Mount) -> Vec<Report<'s>> {
+        let reports = self.sources(service, mount).into_iter().flat_map(|name| {
+            self.reports(VolumeKey::Name(name.clone()), |volume| volume.name == name)
+        });
+        reports.collect()
     }
 
     /// The volumes that a service with the same name has used last, even if it was removed since.
-    pub(super) fn last_used_by(&self, service: &Service) -> &[Report<'s>] {
-        let last_used = self.last_used.get_or_init(|| {
-            self.index_reports(|volume| volume.slots.iter().map(|slot| slot.service.as_str()))
-        });
-        last_used.get(service.spec.name.as_str()).map_or(&[], Vec::as_slice)
+    pub(super) fn last_used_by(&self, service: &Service) -> Vec<Report<'s>> {
+        let name = &service.spec.name;
+        self.reports(VolumeKey::LastUser(name.clone()), |volume| {
+            volume.slots.iter().any(|slot| slot.service == *name)
+        })
     }
 
-    /// The volumes that a mount has had under any name of its stack, such as `old_data` of service
-    /// `old_db` for `new_data` of `new_db`. A deployer learns of none.
-    pub(super) fn namesakes(&self, service: &Service, mount: &Mount) -> Option<&[Report<'s>]> {
+    /// The volumes that a mount has had in a removed stack with another name, such as `old_data` of
+    /// service `old_db` for `new_data` of `new_db`. A deployer learns of none.
+    pub(super) fn namesakes(&self, service: &Service, mount: &Mount) -> Option<Vec<Report<'s>>> {
         let stack = service.spec.labels.get(STACK_LABEL).filter(|_| self.deployer.is_none())?;
-        let key = suffixes(stack, &service.spec.name, &source_of(service, mount))?;
-        let index = self.by_suffixes.get_or_init(|| self.index_reports(possible_suffixes));
-        index.get(&key).map(Vec::as_slice)
+        let source = source_in(service, mount, 1);
+        let service_end = service.spec.name.strip_prefix(stack.as_str())?;
+        let volume_end = source.strip_prefix(stack.as_str())?;
+        Some(self.reports(VolumeKey::endings(&service.spec.name, &source), |volume| {
+            volume.name.strip_suffix(volume_end).is_some_and(|other| {
+                volume
+                    .slots
+                    .iter()
+                    .any(|slot| slot.service.strip_prefix(other) == Some(service_end))
+            })
+        }))
     }
 
-    /// The volumes that the nodes report, under each of their keys.
-    fn index_reports<Key: Eq + Hash, Keys: IntoIterator<Item = Key>>(
-        &self,
-        keys_of: impl Fn(&'s NodeVolume) -> Keys,
-    ) -> HashMap<Key, Vec<Report<'s>>> {
-        let mut index: HashMap<_, Vec<_>> = HashMap::new();
-        for node in self.state.nodes() {
-            for volume in node.description.iter().flat_map(|description| &description.volumes) {
-                for key in keys_of(volume) {
-                    index.entry(key).or_default().push((&**node, volume));
-                }
-            }
-        }
-        index
+    /// The matching volumes of the nodes that have this key.
+    fn reports(&self, key: VolumeKey, is_match: impl Fn(&NodeVolume) -> bool) -> Vec<Report<'s>> {
+        let all = self.state.nodes_with_volume(key).flat_map(|node| {
+            let listed = node.description.iter().flat_map(|description| &description.volumes);
+            listed.map(move |volume| (node, volume))
+        });
+        all.filter(|(_, volume)| is_match(volume)).collect()
     }
 
-    /// The mounts with which other services use the same volume or path.
-    pub(super) fn mounts_of_others(
+    /// Whether another service uses the same volume or path, with a mount that counts.
+    pub(super) fn is_mounted_by_others(
         &self,
         service: &Service,
         mount: &Mount,
-    ) -> impl Iterator<Item = &'s Mount> {
-        let applications = self.users().get(&source_of(service, mount));
-        let users = applications.into_iter().flat_map(BTreeMap::values).flatten();
-        users.filter(move |user| user.service.id != service.id).map(|user| user.mount)
+        counts: impl Fn(&Mount) -> bool,
+    ) -> bool {
+        let all = self.users_of_mount(service, mount);
+        let mut users = all.iter().flat_map(|applications| applications.values()).flatten();
+        users.any(|user| user.service.id != service.id && counts(user.mount))
     }
 
     /// The services of the same application that have exactly this mount.
     pub(super) fn siblings_with(&self, service: &'s Service, mount: &Mount) -> Vec<&'s Service> {
-        let applications = self.users().get(&source_of(service, mount));
-        let users = applications.and_then(|all| all.get(&self.application(service)));
+        let applications = self.users_of(&source_in(service, mount, 1));
+        let users = applications.get(&self.application(service));
         let equal = users.into_iter().flatten().filter(|user| user.mount == mount);
         equal.map(|user| user.service).collect()
     }
@@ -196,8 +208,9 @@ impl<'s> Survey<'s> {
         };
         let own_nodes = OnceCell::new();
         let own = self.application(service);
-        let applications = self.users().get(&source_of(service, mount))?;
-        let others = applications.iter().filter(|(application, _)| **application != own);
+        let all = self.users_of_mount(service, mount);
+        let applications = all.iter().flat_map(|users| users.iter());
+        let others = applications.filter(|(application, _)| **application != own);
         let writer = others.flat_map(|(_, users)| users).find(|user| {
             let [ours, theirs] = [mount, user.mount].map(|mount| Path::new(&mount.volume.subpath));
             has_one_writer(user.mount)
@@ -217,18 +230,34 @@ impl<'s> Survey<'s> {
         }
     }
 
-    fn users(&self) -> &HashMap<String, BTreeMap<Application<'s>, Vec<User<'s>>>> {
-        self.users.get_or_init(|| {
-            let mut users: HashMap<_, BTreeMap<_, Vec<_>>> = HashMap::new();
-            for service in self.state.services() {
-                for mount in mounts(service).iter().filter(|mount| outlives_task(mount)) {
+    fn users_of_mount(&self, service: &Service, mount: &Mount) -> Vec<Rc<Users<'s>>> {
+        self.sources(service, mount).iter().map(|source| self.users_of(source)).collect()
+    }
+
+    /// The mounts of a volume or path, by application.
+    fn users_of(&self, source: &str) -> Rc<Users<'s>> {
+        let mut known = self.users.borrow_mut();
+        Rc::clone(
+            known.entry(source.to_owned()).or_insert_with(|| Rc::new(self.find_users(source))),
+        )
+    }
+
+    fn find_users(&self, source: &str) -> Users<'s> {
+        let mut users = Users::new();
+        let mut expanded = self.expanded.borrow_mut();
+        for service in self.volumes.possible_owners(source) {
+            // Tasks keep the working spec for as long as an update is paused.
+            let working = service.fallback().filter(|_| service.is_paused());
+            let held = working.into_iter().flat_map(|spec| &spec.task.container.mounts);
+            for mount in mounts(service).iter().chain(held).filter(|mount| outlives_task(mount)) {
+                let entry = expanded.entry((service.id, mount.source.as_str()));
+                if entry.or_insert_with(|| self.sources(service, mount)).contains(source) {
                     let user = User { service, mount, allowed_nodes: OnceCell::new() };
-                    let applications = users.entry(source_of(service, mount)).or_default();
-                    applications.entry(self.application(service)).or_default().push(user);
+                    users.entry(self.application(service)).or_default().push(user);
                 }
             }
-            users
-        })
+        }
+        users
     }
 
     /// The paths at which each task gets a new volume, although it probably stores data there.
@@ -277,21 +306,6 @@ impl<'s> Survey<'s> {
     }
 }
 
-/// The names of a service and a volume without that of their stack.
-fn suffixes(stack: &str, service: &str, volume: &str) -> Option<[String; 2]> {
-    Some([service.strip_prefix(stack)?.to_owned(), volume.strip_prefix(stack)?.to_owned()])
-}
-
-/// The [`suffixes`] of a volume and its last services. Any underscore can end the stack's name.
-fn possible_suffixes(volume: &NodeVolume) -> BTreeSet<[String; 2]> {
-    let name = &volume.name;
-    let stacks = name.match_indices('_').filter_map(|(end, _)| name.get(..end));
-    let found = stacks.flat_map(|stack| {
-        volume.slots.iter().filter_map(move |slot| suffixes(stack, &slot.service, name))
-    });
-    found.collect()
-}
-
 pub(super) fn mounts(service: &Service) -> &[Mount] {
     &service.spec.task.container.mounts
 }
@@ -300,10 +314,12 @@ pub(super) fn admits(service: &Service, node: &Node) -> bool {
     service.spec.task.placement.constraints.iter().all(|constraint| constraint.matches(node))
 }
 
-/// The source of a mount in the first slot. Unlike their templates, these texts can be compared.
-pub(super) fn source_of(service: &Service, mount: &Mount) -> String {
-    let task =
-        Task { service_labels: service.spec.labels.clone(), ..Task::new(TaskId::MIN, service, 1) };
+/// The source of a mount in a slot. Unlike their templates, these texts can be compared.
+pub(super) fn source_in(service: &Service, mount: &Mount, slot: u64) -> String {
+    let task = Task {
+        service_labels: service.spec.labels.clone(),
+        ..Task::new(TaskId::MIN, service, slot)
+    };
     let source = volumes::fixed_name(mount, &task)
         .unwrap_or_else(|| mount.source.replace(".Service.", &format!(".{}.", service.spec.name)));
     if mount.kind == MountKind::Bind { clean_path(&source) } else { source }
@@ -324,8 +340,7 @@ fn is_named_volume(mount: &Mount) -> bool {
 }
 
 pub(super) fn is_tmpfs_volume(mount: &Mount) -> bool {
-    let file_system = mount.volume.driver_config.options.get("type");
-    is_named_volume(mount) && file_system.is_some_and(|name| name == "tmpfs")
+    is_named_volume(mount) && mount.volume.driver_config.is_tmpfs()
 }
 
 fn outlives_task(mount: &Mount) -> bool {

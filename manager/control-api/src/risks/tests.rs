@@ -57,7 +57,7 @@ fn spec(name: &str, words: &str) -> ServiceSpec {
     spec
 }
 
-/// Two nodes. The first has an image with `VOLUME /pg/data`, and four volumes.
+/// Two nodes. The first has an image with `VOLUME /pg/data`, and five volumes.
 async fn swarm() -> Fixture {
     let fixture = Fixture::manager_with_workers(1).await;
     let mut node = Node::clone(fixture.store.state().node(node_id("n1")).unwrap());
@@ -70,6 +70,7 @@ async fn swarm() -> Fixture {
     }];
     description.volumes = vec![
         NodeVolume { name: "busy".into(), has_local_writer: true, ..NodeVolume::default() },
+        NodeVolume { name: "ram".into(), is_shared: true, is_tmpfs: true, ..NodeVolume::default() },
         NodeVolume { name: "nfs".into(), is_shared: true, ..NodeVolume::default() },
         NodeVolume {
             name: "old".into(),
@@ -120,6 +121,8 @@ async fn new_service_has_the_risks_of_its_plan_and_some_last() {
         ("nfs:/d start-first 2", "", false),
         ("d:/d own old:/e own", "", false),
         ("d:/d own memory nfs:/e own memory", "", false),
+        ("ram:/d", "UnkeptData ram", false),
+        ("ram:/d memory", "", false),
         ("nfs:/d own", "UnkeptData nfs", true),
         ("d:/d 2", "SecondWriter d", true),
         ("d:/d many 2", "SplitVolume d", false),
@@ -202,6 +205,9 @@ async fn service_outside_of_a_stack_is_a_second_writer() {
     for (first, second, expected) in [
         ("d:/d", "d:/d", "SecondWriter d"),
         ("d{{.Task.Slot}}:/d", "d1:/d", "SecondWriter d1"),
+        ("d{{.Task.Slot}}:/d 2", "d2:/d", "SecondWriter d2"),
+        ("d{{.Task.Slot}}:/d 2", "d3:/d", ""),
+        ("d2:/d", "d{{.Task.Slot}}:/d 2 n1", "SecondWriter d{{.Task.Slot}}"),
         ("d:/d", "d:/d ro", ""),
         ("d:/d many", "d:/d", ""),
         ("d:/d 0", "d:/d", ""),
@@ -229,6 +235,40 @@ async fn service_that_returns_with_other_settings_names_its_earlier_data() {
         let created = swarm().await.api.create_service(spec("removed", words)).await.unwrap();
         assert_eq!(summary(&created.risks), expected, "{words}");
     }
+}
+
+#[tokio::test]
+async fn fixed_name_leaves_the_volumes_of_other_slots() {
+    let fixture = swarm().await;
+    let stored =
+        fixture.api.create_service(spec("db", "d{{.Task.Slot}}:/d 2")).await.unwrap().service;
+    start(&fixture, "db").await;
+    let update = UpdateService::to(stored.id, stored.meta.version, spec("db", "d1:/d 2"));
+    let risks = fixture.api.update_service(update).await.unwrap().risks;
+    let left = risks.iter().find(|risk| risk.kind == RiskKind::LeftData).unwrap();
+    assert!(left.problem.contains("volume d2 on node n2"), "{left}");
+}
+
+#[tokio::test]
+async fn recovered_managers_warn_of_a_new_volume_while_a_node_is_silent() {
+    let fixture = swarm().await;
+    fixture.set_node_state("n2", types::node::NodeState::Down).await;
+    let mut cluster = types::Cluster::clone(fixture.store.state().cluster().unwrap());
+    cluster.access.recovered_at = types::Timestamp::now();
+    fixture.commit(Action::Update(cluster.into())).await;
+    for (words, expected) in [("d:/d", "LeftData d"), ("d:/d n1", ""), ("old:/d", "")] {
+        let plan = fixture.api.plan_creation(spec("db", words), ImageOptions::default()).await;
+        assert_eq!(summary(&plan.unwrap().risks), expected, "{words}");
+    }
+}
+
+#[tokio::test]
+async fn removal_names_the_local_data_that_loses_its_last_owner() {
+    let api = swarm().await.api;
+    let services = [("s_db", "old:/a busy:/b nfs:/c new:/d"), ("s_dump", "old:/a")];
+    api.deploy_stack(stack(&services)).await.unwrap();
+    assert_eq!(api.volumes_released_by_service("s_db").unwrap(), ["busy"]);
+    assert_eq!(api.volumes_released_by_stack("s"), ["busy", "old"]);
 }
 
 fn stack(services: &[(&str, &str)]) -> DeployStack {

@@ -103,6 +103,24 @@ pub(super) fn check_room(state: &State) -> Result<(), String> {
     ))
 }
 
+/// The warning for a move whose target has room for each of its services, but not for all at once.
+#[must_use]
+pub fn move_warning(state: &State, id: u64) -> Option<String> {
+    let mut moves = state.volume_moves().iter();
+    let moving = moves.find(|moving| moving.id == id && !moving.phase.is_decided())?;
+    let target = state.node(moving.to)?;
+    // Volumes that no longer form a bundle cancel their move, which then reports the reason.
+    let bundle = Bundle::of(state, state.node(moving.from)?, moving.volumes.clone()).ok()?;
+    bundle.exceeds_room(state, target).then(|| {
+        format!(
+            "node {} has insufficient resources for all services of {}, so some of their tasks will \
+             wait: lower their reservations, or move the data to another node",
+            target.hostname(),
+            Vec::from_iter(moving.volumes.iter().map(|name| format!("volume {name}"))).join(", ")
+        )
+    })
+}
+
 /// The volumes that must leave a node so that their services can run without it.
 #[must_use]
 pub fn movable_volumes(state: &State, node: &Node) -> BTreeSet<String> {
@@ -150,7 +168,8 @@ fn find_source<'s>(
     }
 }
 
-/// The suitable node with the fewest active tasks, and of equal ones that with the lowest ID.
+/// The suitable node with the fewest active tasks, and of equal ones that with the lowest ID. Nodes
+/// with room for all services at once come first.
 pub(super) fn best_target(
     state: &State,
     bundle: &Bundle<'_>,
@@ -170,13 +189,15 @@ pub(super) fn best_target(
             None => bundle.check_target(state, node),
         };
         match checked {
-            Ok(active_tasks) => suitable.push((active_tasks, node.id)),
+            Ok(active_tasks) => {
+                suitable.push((bundle.exceeds_room(state, node), active_tasks, node.id))
+            }
             Err(reason) => reasons.push(reason),
         }
     }
     reasons.truncate(NAMED_NODES_MAX);
     match suitable.into_iter().min() {
-        Some((_, node)) => Ok(node),
+        Some((.., node)) => Ok(node),
         None if reasons.is_empty() => Err("the swarm has no other node".to_owned()),
         None => Err(reasons.join("; ")),
     }
@@ -294,12 +315,12 @@ impl<'s> Bundle<'s> {
                 ));
             }
         }
-        if !planned.has_room(&self.reservations()) {
-            return Err(format!(
-                "node {name} has insufficient resources for all services of the volumes"
-            ));
-        }
         Ok(loads.active_tasks(node.id))
+    }
+
+    fn exceeds_room(&self, state: &State, node: &Node) -> bool {
+        let loads = Loads::of(state.tasks_on_node(node.id));
+        !PlannedNode::new(node, &loads).has_room(&self.reservations())
     }
 
     /// The sum of the reservations of the single services, which will run at the same time.

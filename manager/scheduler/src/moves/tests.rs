@@ -472,14 +472,15 @@ fn task_waits_for_a_volume_that_a_removed_service_still_uses() {
 }
 
 #[test]
-fn target_needs_room_for_all_services_of_a_volume() {
+fn target_without_room_for_all_services_causes_a_warning() {
     let mut world = World::new();
     let reserve = |spec: &mut TaskSpec| spec.resources.reservations.nano_cpus = 3_000_000_000;
     world.remove_task(1);
     world.edit_service(|service| reserve(Arc::make_mut(&mut service.spec.task)));
     world.add_sharer(reserve);
-    let error = world.start_move_to(2).unwrap_err();
-    assert!(error.contains("insufficient resources for all services"), "{error}");
+    world.start_move_to(2).unwrap();
+    let warning = crate::move_warning(&world.state, 2).unwrap();
+    assert!(warning.contains("insufficient resources for all services"), "{warning}");
 }
 
 #[test]

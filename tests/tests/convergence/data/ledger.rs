@@ -35,7 +35,7 @@ pub(super) struct Ledger {
     pub(super) risks: Vec<Risk>,
     /// The volumes of which several replicas were meant to have their own copies at some time.
     pub(super) replicated: BTreeSet<String>,
-    /// The volumes whose valid copy restored managers cannot recognize. They get no new claim.
+    /// The volumes whose valid copy the managers cannot recognize. They get no new claim.
     doubtful: BTreeSet<String>,
     last_row: Row,
 }
@@ -155,13 +155,27 @@ impl Ledger {
                 )?;
             }
         }
+        // The user was told that the database may not get the very copy with the confirmed rows.
+        for (volume, claim) in self.claims.clone() {
+            let node = volumes::hostname(after, claim.node);
+            if risks.iter().any(|risk| {
+                risk.kind == RiskKind::SplitVolume
+                    && Role::of(&risk.service) == Role::Database
+                    && risk.problem.contains(&format!("volume {volume} on node {node}"))
+            }) {
+                self.mark_doubtful(&volume);
+            }
+        }
         self.risks.extend(risks);
         self.note_repository(before, after);
-        if let Some(volume) = source(after)
-            && has_replicas(after)
-            && self.was_named(RiskKind::SecondWriter, volume)
-        {
-            self.replicated.insert(volume.to_owned());
+        if let Some(service) = database(after).filter(|_| has_replicas(after)) {
+            // Until an update has succeeded, replicas can get either spec.
+            for spec in service.fallback().into_iter().chain([&service.spec]) {
+                let volume = source_of(&spec.task);
+                if self.was_named(RiskKind::SecondWriter, volume) {
+                    self.replicated.insert(volume.to_owned());
+                }
+            }
         }
         Ok(())
     }

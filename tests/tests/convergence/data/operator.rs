@@ -363,6 +363,7 @@ impl Operator {
 
     fn restore_managers(&mut self, last: NodeId) -> Verdict {
         let Some((backup, risks)) = self.saved.clone() else { return Ok(()) };
+        let named = volumes::Volumes::new(&backup).uncertain_after_restore();
         // The managers cannot recognize a copy that their backup lacks, unless it is the only one.
         for (volume, claim) in self.site.ledger.claims.clone() {
             let description = backup.node(claim.node).and_then(|node| node.description.as_ref());
@@ -372,6 +373,12 @@ impl Operator {
                 && self.site.ledger.replicated.contains(&volume);
             let is_known = listed.any(|listed| listed.name == volume) && !may_be_confused;
             if !is_known && !self.site.reports_sole_copy(&volume) {
+                let is_named = named.iter().any(|source| stack::names(source, &volume));
+                ensure(
+                    is_named || !is_mounted(&backup, &volume),
+                    "a restore names the volumes at risk",
+                    || format!("{volume} is not among {named:?}"),
+                )?;
                 self.site.ledger.mark_doubtful(&volume);
             }
         }

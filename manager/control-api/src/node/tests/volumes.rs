@@ -143,6 +143,7 @@ async fn forced_removal_abandons_volumes_also_after_an_earlier_removal() {
         if was_removed {
             fixture.api.remove_node("n2", NO_FORCE).await.unwrap();
         }
+        assert_eq!(fixture.api.volumes_abandoned_with("n2"), ["db", "off"]);
         fixture.api.remove_node("n2", FORCE).await.unwrap();
         assert!(lost_on_n2(&fixture).is_empty());
         let error = fixture.api.remove_node("n2", FORCE).await.unwrap_err();

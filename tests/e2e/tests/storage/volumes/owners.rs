@@ -99,7 +99,12 @@ fn volume_of_a_service_is_only_taken_by_name() {
     let log = || std::fs::read_to_string(worker.state_dir().join("volumes/s_data/data/log"));
 
     // The application begins as a project, which so has a container and has created the volume.
-    worker.run(&format!("compose -f {file} up -d"));
+    let started = worker.finish(&format!("compose -f {file} up -d"), "");
+    assert!(
+        started.code == 0 && started.errors.contains("warning: volume s_data starts empty"),
+        "{}",
+        started.text()
+    );
     wait_until("the project", || Ok(log()? == "start\n"));
     worker.run(&format!("compose -f {file} stop"));
     manager.run(&format!("stack deploy -c {file} s"));
@@ -125,7 +130,8 @@ fn volume_of_a_service_is_only_taken_by_name() {
     worker.run("volume create renamed");
     let dangling = || worker.try_run("volume ls -q --filter dangling=true");
     wait_until("the owners", || Ok(dangling()?.is_empty()));
-    manager.run("service rm s_db");
+    let released = manager.finish("service rm s_db", "").text();
+    assert!(released.contains("Volume renamed stays, but is no longer protected"), "{released}");
     wait_until("the end of the ownership", || Ok(dangling()?.lines().count() == 2));
 
     manager.run("service create -d --name late --replicas 0 -v renamed:/d busybox:1");

@@ -84,10 +84,18 @@ pub(crate) struct ContentUse {
     /// Whether the compose files set `uid`, `gid` or `mode`, which a bind mount cannot apply.
     pub(crate) has_owner_or_mode: bool,
     /// The name in `x-env`, if the content becomes this variable instead of a file.
-    variable: Option<String>,
+    pub(crate) variable: Option<String>,
 }
 
 impl ContentUse {
+    /// The absolute path of the file in the container. A relative target is below `directory`.
+    pub(crate) fn path(&self, directory: &str) -> String {
+        match self.file.name.as_str() {
+            name if name.starts_with('/') => name.to_owned(),
+            name => format!("{directory}/{name}"),
+        }
+    }
+
     pub(crate) fn target(&self) -> ReferenceTarget {
         match &self.variable {
             Some(name) => ReferenceTarget::Env(name.clone()),

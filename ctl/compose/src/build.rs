@@ -133,6 +133,6 @@ fn absolute(item: &Item, text: &str) -> String {
     if is_url(text) {
         text.to_owned()
     } else {
-        item.context.resolve(&item.node.position.file, text).display().to_string()
+        item.resolve_path(text).display().to_string()
     }
 }

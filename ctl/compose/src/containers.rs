@@ -179,7 +179,7 @@ impl Project {
         labels
     }
 
-    fn generated_name(&self, service: &str, number: u64) -> String {
+    pub(crate) fn generated_name(&self, service: &str, number: u64) -> String {
         format!("{}-{service}-{number}", self.name)
     }
 
@@ -204,10 +204,16 @@ impl Project {
             let mut aliases = vec![service.name.clone()];
             aliases.extend(attachment.aliases.iter().cloned());
             aliases.dedup();
+            let network = self.networks.iter().find(|network| network.key == attachment.network);
+            let defined = network.and_then(|network| network.spec.as_ref());
+            let mut ips = attachment.ips.clone();
+            if defined.is_some_and(|defined| defined.has_unused_ipv6_subnet) {
+                ips.retain(std::net::IpAddr::is_ipv4);
+            }
             NetworkEndpoint {
                 network: self.object_name(&self.networks, &attachment.network),
                 aliases,
-                ips: attachment.ips.clone(),
+                ips,
                 mac_address: attachment.mac_address.clone(),
                 link_local_ips: attachment.link_local_ips.clone(),
                 driver_options: attachment.driver_options.clone(),
@@ -227,10 +233,7 @@ impl Project {
             [(&service.secrets, &self.secrets, SECRETS_DIR), (&service.configs, &self.configs, "")];
         for (usages, objects, directory) in sections {
             for usage in usages {
-                let path = match usage.file.name.as_str() {
-                    name if name.starts_with('/') => name.to_owned(),
-                    name => format!("{directory}/{name}"),
-                };
+                let path = usage.path(directory);
                 // Loading the project has already rejected undefined and external objects.
                 let object = objects.iter().find(|object| object.key == usage.source);
                 let Some(Object { spec: Some(content), .. }) = object else { continue };

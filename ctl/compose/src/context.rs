@@ -5,12 +5,14 @@ use std::fmt::Display;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
+use types::stack::Rules;
 use types::text_file::decode;
 
 use crate::dotenv;
 use crate::node::Map;
-use crate::problem::{NO_KEY_PATH, Position, Problems, SourceFile};
-use crate::source::{Dialect, Input, Source};
+use crate::origin::Origin;
+use crate::problem::{NO_KEY_PATH, Position, Problems};
+use crate::source::{Input, Source, Target};
 use crate::yaml::Budget;
 
 /// Maximum size of a file with text in bytes. Real projects have some kilobytes.
@@ -32,7 +34,9 @@ pub(crate) struct Context<'a> {
     pub(crate) variables: Variables,
     /// An empty map, which stands in for a key that has no value where a map is expected.
     pub(crate) empty_map: Map,
-    source: &'a dyn Source,
+    /// The directory of the project, once its files are found.
+    pub(crate) directory: PathBuf,
+    pub(crate) source: &'a dyn Source,
     text_files_read: std::cell::Cell<usize>,
 }
 
@@ -44,6 +48,7 @@ impl<'a> Context<'a> {
         Self {
             input,
             source,
+            directory: input.directory.clone(),
             problems: Problems::new(&input.ignored),
             budget: Budget::new(),
             variables: Variables::new(),
@@ -54,7 +59,20 @@ impl<'a> Context<'a> {
 
     /// Whether the files are read for local containers (`compose up`), and not for a stack.
     pub(crate) fn is_local(&self) -> bool {
-        self.input.dialect == Dialect::Compose
+        self.input.target == Target::Containers
+    }
+
+    /// Whether the files are read as by Docker Compose, for local containers or for a stack.
+    pub(crate) fn follows_compose(&self) -> bool {
+        self.input.target.rules() == Rules::Compose
+    }
+
+    pub(crate) fn is_compose_stack(&self) -> bool {
+        self.input.target == Target::Stack(Rules::Compose)
+    }
+
+    pub(crate) fn home(&self) -> Option<String> {
+        self.source.variable("HOME")
     }
 
     pub(crate) fn set_project_name(&mut self, name: &str) {
@@ -79,13 +97,13 @@ impl<'a> Context<'a> {
         self.source.variable(PROJECT_NAME).or_else(from_dotenv).filter(|name| !name.is_empty())
     }
 
-    /// Makes `path` absolute: it starts at the directory of `file`, or with `~` at the user's home.
-    pub(crate) fn resolve(&self, file: &SourceFile, path: &str) -> PathBuf {
+    /// Makes `path` absolute: it starts at `directory`, or with `~` at the user's home.
+    pub(crate) fn resolve(&self, directory: &Path, path: &str) -> PathBuf {
         let home = path
             .strip_prefix('~')
             .filter(|rest| rest.is_empty() || rest.starts_with('/'))
-            .and_then(|rest| Some(self.source.variable("HOME")? + rest));
-        normalize(&file.directory.join(home.as_deref().unwrap_or(path)))
+            .and_then(|rest| Some(self.home()? + rest));
+        normalize(&directory.join(home.as_deref().unwrap_or(path)))
     }
 
     /// Probes a file by reading one byte. A file that cannot be read counts as missing.
@@ -97,7 +115,8 @@ impl<'a> Context<'a> {
     pub(crate) fn read(&self, path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
         let bytes = self.source.read(path, bytes_max + 1)?;
         if bytes.len() > bytes_max {
-            return Err(io::Error::other(format!("it has more than {bytes_max} bytes")));
+            let problem = format!("it has more than {bytes_max} bytes");
+return Err(io::Error::new(io::ErrorKind::FileTooLarge, problem));
         }
         Ok(bytes)
     }
@@ -116,28 +135,13 @@ impl<'a> Context<'a> {
         self.read(path, TEXT_BYTES_MAX)
     }
 
-    /// Reads a file with variables. It can have a byte order mark, the line ends of any system, and
-    /// comments in any encoding.
+    /// Reads a file with variables, as [`dotenv::decode_with`] does.
     pub(crate) fn read_variables(
         &self,
         path: &Path,
-        parse: impl Fn(&str) -> Result<dotenv::Values, String>,
+        parse: impl FnOnce(&str) -> Result<dotenv::Values, String>,
     ) -> io::Result<dotenv::Values> {
-        let bytes = self.read_counted(path)?;
-        // A file that is not valid Unicode is parsed anyway, with its invalid bytes replaced.
-        let decoded = decode(&bytes);
-        let lossy = String::from_utf8_lossy(&bytes);
-        let text = types::text_file::without_mark(decoded.as_deref().unwrap_or(&lossy));
-        // Windows ends lines with CR LF, and old macOS with CR alone. Both become LF.
-        let line_end = if text.contains('\n') { "\r\n" } else { "\r" };
-        let values = parse(&text.replace(line_end, "\n")).map_err(io::Error::other)?;
-        // Invalid bytes are only an error in a name or value, not in a comment.
-        let mut texts = values.keys().chain(values.values().flatten());
-        let is_damaged = texts.any(|text| text.contains(char::REPLACEMENT_CHARACTER));
-        match decoded {
-            Err(problem) if is_damaged => Err(io::Error::other(problem)),
-            Ok(_) | Err(_) => Ok(values),
-        }
+        dotenv::decode_with(&self.read_counted(path)?, parse).map_err(io::Error::other)
     }
 
     /// Adds the variables of environment files, unless `variables` has their names. Among the
@@ -181,14 +185,26 @@ impl<'a> Context<'a> {
         self.variables = variables;
     }
 
-    /// Splits a variable such as `COMPOSE_FILE`. Empty for a stack, which ignores these variables.
+    /// Splits a variable such as `COMPOSE_FILE`. Docker's rules ignore these variables.
     pub(crate) fn list_variable(&self, name: &str, separator: &str) -> Vec<String> {
-        if !self.is_local() {
+        if !self.follows_compose() {
             return vec![];
         }
         let list = self.variable(name).unwrap_or_default();
         let items = list.split(separator).map(str::trim).filter(|item| !item.is_empty());
         items.map(str::to_owned).collect()
+    }
+
+    pub(crate) fn error_at(&self, origin: &Origin, message: impl Display) {
+        self.problems.error(&origin.position, &origin.path, message);
+    }
+
+    pub(crate) fn warning_at(&self, origin: &Origin, message: impl Display) {
+        self.problems.warning(&origin.position, &origin.path, message);
+    }
+
+    pub(crate) fn file_warning(&self, name: &str, message: impl Display) {
+        self.problems.warning(&Position::whole_file(name), NO_KEY_PATH, message);
     }
 
     /// Reports an error about a whole file.

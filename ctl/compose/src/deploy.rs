@@ -1,17 +1,16 @@
 //! The section `deploy`: number of tasks, updates, restarts and placement. It applies to a service
-//! in a swarm ([`Dialect::Stack`]), and in part to a local container ([`Dialect::Compose`]).
+//! in a swarm, and in part to a local container.
 
 use types::network::EndpointMode;
 use types::platform::same_architecture;
 use types::preference::Preference;
-use types::service::ServiceMode;
+use types::service::{ServiceMode, labels};
 use types::task::{Placement, RestartCondition, RestartPolicy, TaskSpec};
 use types::update::{FailureAction, UpdateConfig, UpdateOrder};
 use types::{Platform, ServiceSpec, local};
 
 use crate::fields::{Fields, Item};
 use crate::limits;
-use crate::source::Dialect;
 
 /// Reads `deploy`, and the keys with the same meaning outside of it, into `spec` and `task`.
 /// Returns the restart policy for a local container.
@@ -22,6 +21,9 @@ pub(crate) fn read_into(
 ) -> local::RestartPolicy {
     let scale = fields.number::<u64>("scale");
     let restart = fields.parse("restart", syntax::restart::restart_policy);
+    let is_compose_stack = fields.item.context.is_compose_stack();
+    let mut has_condition = false;
+    let mut has_update_settings = false;
     let mut service_restart = None;
     let mut local_restart = None;
     if let Some(mut deploy) = fields.section("deploy") {
@@ -32,6 +34,7 @@ pub(crate) fn read_into(
             spec.endpoint.mode = EndpointMode::Dnsrr;
         }
         let update = deploy.get("update_config");
+        has_update_settings = update.is_some() || spec.labels.contains_key(labels::UPDATE_STEPS);
         if let Some(update) = &update
             && spec.mode.is_job()
         {
@@ -46,7 +49,7 @@ pub(crate) fn read_into(
         let policy = deploy.get("restart_policy");
         (service_restart, local_restart) = policy.as_ref().and_then(restart_policy).unzip();
         // A policy without a condition only sets delays, so local containers prefer `restart`.
-        let has_condition = policy.is_some_and(|item| item.node.get("condition").is_some());
+        has_condition = policy.is_some_and(|item| item.node.get("condition").is_some());
         if !has_condition && restart.is_some() {
             local_restart = None;
         }
@@ -64,7 +67,21 @@ pub(crate) fn read_into(
     // `deploy.restart_policy` takes precedence over `restart`.
     task.restart_policy =
         service_restart.or_else(|| restart.as_ref().map(service_policy)).unwrap_or_default();
+    if is_compose_stack && !has_condition {
+        // Without `restart`, a migration must be able to end, and a crashed server must return.
+        let written = restart.as_ref().map(|policy| service_policy(policy).condition);
+        task.restart_policy.condition = written.unwrap_or(RestartCondition::OnFailure);
+    }
+    if is_compose_stack && is_single(spec) && !has_update_settings {
+        // A program often fails once while its database restarts, and a pause would protect no
+        // other task.
+        spec.update_config.failure_action = FailureAction::Continue;
+    }
     local_restart.or(restart).unwrap_or_default()
+}
+
+pub(crate) fn is_single(spec: &ServiceSpec) -> bool {
+    matches!(spec.mode, ServiceMode::Replicated { replicas: 1 })
 }
 
 fn mode(deploy: &mut Fields, scale: Option<u64>) -> ServiceMode {
@@ -130,9 +147,10 @@ fn restart_policy(item: &Item) -> Option<(RestartPolicy, local::RestartPolicy)> 
     let mut fields = item.fields()?;
     let default = RestartPolicy::default();
     // Docker Compose also takes the values of `restart`.
-    let conditions: &[&str] = match item.context.input.dialect {
-        Dialect::Stack => &["any", "on-failure", "none"],
-        Dialect::Compose => &["any", "on-failure", "none", "always", "unless-stopped", "no"],
+    let conditions: &[&str] = if item.context.follows_compose() {
+        &["any", "on-failure", "none", "always", "unless-stopped", "no"]
+    } else {
+        &["any", "on-failure", "none"]
     };
     let condition = fields.choice("condition", conditions);
     let policy = RestartPolicy {
@@ -212,7 +230,7 @@ fn spread_preference(item: &Item) -> Option<Preference> {
 fn select_platform(item: &Item, placement: &mut Placement) {
     let Some(Platform { os, architecture, .. }) = item.parse(parse_platform) else { return };
     let host = Platform::current();
-    if item.context.input.dialect == Dialect::Stack {
+    if !item.context.is_local() {
         placement.constraints.extend([
             format!("node.platform.os=={os}").into(),
             format!("node.platform.arch=={architecture}").into(),

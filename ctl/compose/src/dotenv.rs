@@ -2,10 +2,55 @@
 
 use std::collections::BTreeMap;
 
+use types::text_file::{decode, without_mark};
+
 use crate::interpolate::interpolate;
 
 /// Variables by name. A line without `=` declares a variable without a value.
 pub(crate) type Values = BTreeMap<String, Option<String>>;
+
+/// Decodes a file for `parse`. The file can have a byte order mark, the line ends of any system,
+/// and comments in any encoding.
+pub(crate) fn decode_with(
+    bytes: &[u8],
+    parse: impl FnOnce(&str) -> Result<Values, String>,
+) -> Result<Values, String> {
+    // A file that is not valid Unicode is parsed anyway, with its invalid bytes replaced.
+    let decoded = decode(bytes);
+    let lossy = String::from_utf8_lossy(bytes);
+    let text = without_mark(decoded.as_deref().unwrap_or(&lossy));
+    // Windows ends lines with CR LF, and old macOS with CR alone. Both become LF.
+    let line_end = if text.contains('\n') { "\r\n" } else { "\r" };
+    let values = parse(&text.replace(line_end, "\n"))?;
+    // Invalid bytes are only an error in a name or value, not in a comment.
+    let mut texts = values.keys().chain(values.values().flatten());
+    let is_damaged = texts.any(|text| text.contains(char::REPLACEMENT_CHARACTER));
+    match decoded {
+        Err(problem) if is_damaged => Err(problem),
+        Ok(_) | Err(_) => Ok(values),
+    }
+}
+
+/// Reads an environment file with credentials. It has the format of Docker Compose, but each value
+/// has one line, in which `$` and `\` are plain characters. `lookup` supplies the value of a name
+/// without `=`. Errors name the line.
+pub fn literal_variables(
+    bytes: &[u8],
+    lookup: &dyn Fn(&str) -> Option<String>,
+) -> Result<BTreeMap<String, String>, String> {
+    let values = decode_with(bytes, |text| {
+        parse_lines(&text.replace('\r', "\n"), lookup, Meaning::Literal)
+    })?;
+    Ok(values.into_iter().filter_map(|(name, value)| Some((name, value?))).collect())
+}
+
+/// How the text after `=` becomes a value.
+#[derive(Clone, Copy)]
+enum Meaning<'a> {
+    Literal,
+    /// Escapes and variables are replaced.
+    Expanded { earlier_files: &'a Values },
+}
 
 /// Parses a file; the last definition of a name wins. `$NAME` in a value is looked up with
 /// `lookup`, then in earlier lines, then in `earlier_files`. Errors name the line.
@@ -13,6 +58,14 @@ pub(crate) fn parse(
     text: &str,
     lookup: &dyn Fn(&str) -> Option<String>,
     earlier_files: &Values,
+) -> Result<Values, String> {
+    parse_lines(text, lookup, Meaning::Expanded { earlier_files })
+}
+
+fn parse_lines(
+    text: &str,
+    lookup: &dyn Fn(&str) -> Option<String>,
+    meaning: Meaning,
 ) -> Result<Values, String> {
     let mut variables = Values::new();
     let mut rest = text;
@@ -34,12 +87,18 @@ pub(crate) fn parse(
             None => (without_export(current_line), None),
         };
         if name.is_empty() || name.contains(char::is_whitespace) {
-            return Err(with_line_number(format!("{content:?} must be NAME=value")));
+            // The value stays out of the message, because it can be a password.
+            return Err(with_line_number(format!("{name:?} is not a name: write NAME=value")));
         }
         let Some(raw) = raw else {
             // A name alone takes the value from `lookup`, or else keeps that of an earlier line.
             let entry = variables.entry(name.to_owned()).or_default();
             *entry = lookup(name).or(entry.take());
+            rest = next_lines;
+            continue;
+        };
+        let Meaning::Expanded { earlier_files } = meaning else {
+            variables.insert(name.to_owned(), Some(literal(raw).to_owned()));
             rest = next_lines;
             continue;
         };
@@ -54,8 +113,7 @@ pub(crate) fn parse(
             inside
         } else {
             rest = next_lines;
-            let (without_comment, _) = raw.split_once(" #").unwrap_or((raw, ""));
-            without_comment.trim_end().to_owned()
+            without_comment(raw).to_owned()
         };
         // As in a shell, single quotes prevent interpolation, and an unset variable is just empty.
         let value = if quote == Some('\'') {
@@ -71,6 +129,24 @@ pub(crate) fn parse(
         variables.insert(name.to_owned(), Some(value));
     }
     Ok(variables)
+}
+
+fn without_comment(raw: &str) -> &str {
+    raw.split_once(" #").map_or(raw, |(value, _)| value).trim_end()
+}
+
+/// Removes a comment and the enclosing quotes. All other quotes belong to the value.
+fn literal(raw: &str) -> &str {
+    let is_end = |after: &str| {
+        let rest = after.trim_start();
+        rest.is_empty() || (rest.starts_with('#') && rest.len() < after.len())
+    };
+    let enclosed = ['"', '\''].into_iter().find_map(|quote| {
+        let inside = raw.strip_prefix(quote)?;
+        let (end, _) = inside.match_indices(quote).find(|(at, _)| is_end(&inside[at + 1..]))?;
+        Some(&inside[..end])
+    });
+    enclosed.unwrap_or_else(|| without_comment(raw))
 }
 
 /// Trims a name, and removes the `export` that shell scripts put before it.
@@ -162,9 +238,27 @@ mod tests {
     }
 
     #[test]
+    fn credentials_keep_all_their_characters() {
+        for (text, expected) in [
+            ("\u{feff}export P=a # key\r\n", "a"),
+            ("# a\rP=b\n", "b"),
+            ("P=a$b${c}$$\\n#d \t", "a$b${c}$$\\n#d"),
+            (r#"P="a$b\n #c\""#, r"a$b\n #c\"),
+            (r##"P="a"#b" # "c""##, "a\"#b"),
+            ("P='it's'", "it's"),
+            ("P=\"a\nQ=b\"", "\"a"),
+            ("P='a'b", "'a'b"),
+            ("P", "user"),
+        ] {
+            let values = literal_variables(text.as_bytes(), &|_| Some("user".to_owned()));
+            assert_eq!(values.unwrap()["P"], expected, "{text}");
+        }
+    }
+
+    #[test]
     fn errors_name_the_line() {
         for (text, words) in [
-            ("A=1\nB C=1", "line 2: \"B C=1\" must be"),
+            ("A=1\nB C=1", "line 2: \"B C\" is not a name"),
             ("A=\"x", "line 1: a \" is not closed"),
             ("A='x' y", "line 1: unexpected text \"y\""),
             ("A=${}", "line 1: ${ must be followed"),

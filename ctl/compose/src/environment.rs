@@ -1,22 +1,34 @@
 //! Variables and labels of a container, from files and from the keys of its service.
 
+use crate::differences::DEPLOY;
 use crate::dotenv;
 use crate::fields::{Fields, Item, join_pair, split_pair};
 
 /// The variables of a container as sorted `NAME=value`. `environment` overrides `env_file`.
 pub(crate) fn environment(fields: &mut Fields) -> Vec<String> {
-    let mut variables = dotenv::Values::new();
+    let mut readings = Readings::default();
     for item in fields.items_or_text("env_file") {
-        variables.extend(read_env_file(&item, &variables).unwrap_or_default());
+        readings.add_file(&item);
     }
+    let Readings { mut variables, mut as_in_compose } = readings;
     if let Some(item) = fields.get("environment") {
         for (name, value) in item.pairs() {
             if name.is_empty() {
                 item.error("a variable has no name: write NAME=value");
             }
             let resolved = value.or_else(|| item.context.variable(&name));
+            as_in_compose.remove(&name);
             variables.insert(name, resolved);
         }
+    }
+    as_in_compose.retain(|name, value| variables.get(name) != Some(&*value));
+    if let Some(item) = fields.get("env_file").filter(|_| !as_in_compose.is_empty()) {
+        let names: Vec<_> = as_in_compose.keys().map(|name| format!("{name:?}")).collect();
+        item.warning(format_args!(
+            "quotes, comments and \"$\" stay in the value of {}, unlike in Docker Compose: remove \
+             them, or use {DEPLOY}",
+            names.join(", ")
+        ));
     }
     // In a spec, a name without a value unsets the image's variable of that name.
     variables.into_iter().map(|(name, value)| join_pair(name, value)).collect()
@@ -42,29 +54,44 @@ fn env_file_entry<'a>(item: &Item<'a>) -> Option<EnvFile<'a>> {
     Some(EnvFile { path: path?, is_required, is_raw })
 }
 
-/// The variables of an entry of `env_file`. Its values can refer to those of `earlier` files.
-fn read_env_file(item: &Item, earlier: &dotenv::Values) -> Option<dotenv::Values> {
-    let context = item.context;
-    // Commands that create no containers read neither environment files nor label files.
-    let entry = env_file_entry(item).filter(|_| !context.input.skips_contents)?;
-    let file = item.resolve_path(entry.path);
-    let lookup = |name: &str| context.variable(name);
-    // `docker stack deploy` only knows the raw format.
-    let is_raw = entry.is_raw || !context.is_local();
-    let parsed = context.read_variables(&file, |text| {
-        if is_raw { parse_raw(text, &lookup) } else { dotenv::parse(text, &lookup, earlier) }
-    });
-    if let Err(error) = &parsed
-        && (entry.is_required || error.kind() != std::io::ErrorKind::NotFound)
-    {
-        item.error(format_args!("{}: {error}", file.display()));
+/// The variables of the entries of `env_file` so far.
+#[derive(Default)]
+struct Readings {
+    variables: dotenv::Values,
+    /// The values that Docker Compose reads, which only differ under Docker's rules.
+    as_in_compose: dotenv::Values,
+}
+
+impl Readings {
+    /// Adds the variables of an entry. Its values can refer to those of earlier entries.
+    fn add_file(&mut self, item: &Item) {
+        let context = item.context;
+        // Commands that create no containers read neither environment files nor label files.
+        let Some(entry) = env_file_entry(item).filter(|_| !context.input.skips_contents) else {
+            return;
+        };
+        let file = item.resolve_path(entry.path);
+        let lookup = |name: &str| context.variable(name);
+        // A name without a value is dropped, unless the parser has found it with `lookup`.
+        let has_value = |(_, value): &(String, Option<String>)| value.is_some();
+        let parsed = context.read_variables(&file, |text| {
+            let as_in_compose = if entry.is_raw {
+                parse_raw(text, &lookup)
+            } else {
+                dotenv::parse(text, &lookup, &self.as_in_compose)
+            };
+            if let Ok(values) = &as_in_compose {
+                self.as_in_compose.extend(values.clone().into_iter().filter(has_value));
+            }
+            // `docker stack deploy` only knows the raw format.
+            if context.follows_compose() { as_in_compose } else { parse_raw(text, &lookup) }
+        });
+        match parsed {
+            Ok(values) => self.variables.extend(values.into_iter().filter(has_value)),
+            Err(error) if !entry.is_required && error.kind() == std::io::ErrorKind::NotFound => {}
+            Err(error) => item.error(format_args!("{}: {error}", file.display())),
+        }
     }
-    let values = parsed.ok()?.into_iter().filter_map(|(name, value)| {
-        // A name without a value takes its value from the user's variables, or is dropped.
-        let resolved = value.or_else(|| lookup(&name))?;
-        Some((name, Some(resolved)))
-    });
-    Some(values.collect())
 }
 
 /// Parses the format of `docker run --env-file`, in which quotes are part of the value. A name

@@ -5,12 +5,13 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::rc::Rc;
 
+use types::stack::Rules;
+
 use crate::context::{Context, Variables};
 use crate::fields::Item;
 use crate::files;
 use crate::merge::merge;
 use crate::node::{Map, Node, Value};
-use crate::source::Dialect;
 
 /// Services can extend each other in a chain of this length.
 const CHAIN_MAX: usize = 32;
@@ -106,7 +107,7 @@ impl<'a> Extends<'a> {
         }
         let mut key_path = vec!["services".to_owned(), name.to_owned()];
         // `extends` follows the merge rules of `docker compose`, also in a stack.
-        let merged = merge(base_service, own, &mut key_path, Dialect::Compose);
+        let merged = merge(base_service, own, &mut key_path, Rules::Compose);
         // Later errors about the service must point to it, and not to its base.
         Some(Node { position: service.position.clone(), ..merged })
     }

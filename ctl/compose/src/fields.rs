@@ -13,6 +13,7 @@ use types::text::Value as TextValue;
 
 use crate::context::Context;
 use crate::node::{Map, Node, Value};
+use crate::origin::Origin;
 
 /// Longer values are truncated in messages.
 const QUOTED_BYTES_MAX: usize = 100;
@@ -49,13 +50,17 @@ impl<'a> Item<'a> {
         self.context.problems.warning(&self.node.position, &self.path, message);
     }
 
+    pub(crate) fn origin(&self) -> Origin {
+        Origin { position: self.node.position.clone(), path: self.path.clone() }
+    }
+
     pub(crate) fn is_map(&self) -> bool {
         self.node.map().is_some()
     }
 
     /// Makes a path absolute, from the directory of the file that contains this item.
     pub(crate) fn resolve_path(&self, path: &str) -> PathBuf {
-        self.context.resolve(&self.node.position.file, path)
+        self.context.resolve(&self.node.position.file.directory, path)
     }
 
     pub(crate) fn child(&self, name: impl Display, node: &'a Node) -> Item<'a> {
@@ -207,6 +212,11 @@ impl<'a> Fields<'a> {
             Value::List(items) => !items.is_empty(),
             Value::Map(map) => !map.is_empty(),
         })
+    }
+
+    /// Like [`Self::get_if_enabled`], but also `None` if the flag `--ignore` names the key.
+    pub(crate) fn get_unless_ignored(&mut self, key: &'static str) -> Option<Item<'a>> {
+        self.get_if_enabled(key).filter(|item| !item.context.problems.is_ignored(&item.path))
     }
 
     /// Like [`Self::get_if_enabled`], but also `None` for `defaults`, which equal no value.

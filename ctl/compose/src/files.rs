@@ -12,7 +12,7 @@ use crate::merge::merge;
 use crate::node::{Map, Node, Tag, Value};
 use crate::problem::{NO_KEY_PATH, SourceFile};
 use crate::source::Input;
-use crate::yaml;
+use crate::{paths, yaml};
 
 /// Names of the file that describes the project of a directory, the preferred one first.
 const MAIN_NAMES: [&str; 4] =
@@ -101,7 +101,7 @@ fn given_env_files(context: &Context) -> Vec<PathBuf> {
 /// Whether the `.env` in `directory` sets `COMPOSE_FILE`. If not, it must not be loaded yet: the
 /// project may be in a parent directory, and this `.env` may belong to another program.
 fn dotenv_sets_compose_file(context: &Context, directory: &Path) -> bool {
-    if !context.is_local() {
+    if !context.follows_compose() {
         return false;
     }
     // Syntax errors only count if the file belongs to the project, so this parser just looks for
@@ -116,22 +116,26 @@ fn dotenv_sets_compose_file(context: &Context, directory: &Path) -> bool {
 
 /// Finds the main file and its override file by their usual names, in `start` or above it.
 fn search(context: &Context, start: &Path) -> Option<Vec<PathBuf>> {
-    let is_local = context.is_local();
     // A stack only searches `start`, so that it never deploys a parent's files by accident.
-    let levels = if is_local { usize::MAX } else { 1 };
+    let levels = if context.is_local() { usize::MAX } else { 1 };
     for directory in start.ancestors().take(levels) {
         let mut paths = MAIN_NAMES.iter().map(|name| directory.join(name));
         let Some(main_file) = paths.find(|path| context.has_file(path)) else { continue };
-        let mut overrides = OVERRIDE_NAMES.iter().map(|name| directory.join(name));
-        // Stacks skip the override file, whose settings are for the machine of a developer.
-        let override_file = overrides.find(|path| is_local && context.has_file(path));
+        // Docker's rules skip the override file, whose settings are for a developer's machine.
+        let name = override_name(context, directory).filter(|_| context.follows_compose());
+        let override_file = name.map(|name| directory.join(name));
         return Some([main_file].into_iter().chain(override_file).collect());
     }
     let directory = start.display().to_string();
-    let flag = if is_local { "-f" } else { "-c" };
+    let flag = if context.follows_compose() { "-f" } else { "-c" };
     let message = format!("it has no {}: use {flag} FILE", MAIN_NAMES[0]);
     context.file_error(&directory, message);
     None
+}
+
+/// The name of the override file in a directory, if it has one.
+pub(crate) fn override_name(context: &Context, directory: &Path) -> Option<&'static str> {
+    OVERRIDE_NAMES.into_iter().find(|name| context.has_file(&directory.join(name)))
 }
 
 /// Parses files. Their relative paths start at `directory`, by default that of the first file.
@@ -218,7 +222,7 @@ impl Documents {
             let empty = Node::new(&document.position, Value::Map(Map::new()));
             let base = merged.unwrap_or(empty);
             let mut key_path = vec![];
-            merged = Some(merge(base, document, &mut key_path, context.input.dialect));
+            merged = Some(merge(base, document, &mut key_path, context.input.target.rules()));
         }
         merged
     }
@@ -257,6 +261,11 @@ fn replace_in_node(
                 context.budget.spend(cost).map(|()| replaced)
             });
             match replaced {
+                Ok(replaced) if context.is_compose_stack() && is_mount_source(path) => {
+                    let directory = &position.file.directory;
+                    let relative = paths::without_user_directory(context, directory, text, &replaced);
+                    *text = relative.unwrap_or(replaced);
+                }
                 Ok(replaced) => *text = replaced,
                 Err(error) => context.problems.report_unresolved(position, &path.join("."), error),
             }
@@ -277,6 +286,17 @@ fn replace_in_node(
             }
         }
     }
+}
+
+/// Whether the value at these keys can start with the source of a mount.
+fn is_mount_source(path: &[String]) -> bool {
+    let keys: Vec<&str> = path.iter().map(String::as_str).collect();
+    matches!(
+        keys[..],
+        ["services", _, "volumes", _]
+            | ["services", _, "volumes", _, "source"]
+            | ["volumes", _, "driver_opts", "device"]
+    )
 }
 
 /// Adds the objects of the files in `include`. For objects with the same name, the document takes
@@ -309,7 +329,7 @@ fn include(
                     Some(existing) if existing.tag != Tag::Merge => continue,
                     Some(existing) => {
                         let mut path = vec![section.clone(), name.clone()];
-                        merge(object, existing.clone(), &mut path, context.input.dialect)
+                        merge(object, existing.clone(), &mut path, context.input.target.rules())
                     }
                     None => object,
                 };

@@ -6,15 +6,19 @@
 //! 2. `files` replaces variables, adds included and extended files, and merges all of them.
 //! 3. `project` reads the typed values: `container` those of any container, `local` those that only
 //!    apply without a swarm. `fields` reports values of the wrong type, and unknown keys.
-//! 4. `stack` converts the project to objects of a cluster, `containers` to those of one machine.
+//! 4. In a stack, `compose_rules` applies Compose's rules, or `differences` warns of Docker's.
+//! 5. `stack` converts the project to objects of a cluster, `containers` to those of one machine.
 
+mod aliases;
 mod attachments;
 mod build;
+mod compose_rules;
 mod container;
 mod containers;
 mod context;
 mod deploy;
 mod develop;
+mod differences;
 mod docker_form;
 mod dotenv;
 mod environment;
@@ -27,11 +31,13 @@ mod limits;
 mod local;
 mod merge;
 mod mounts;
+mod names;
 mod node;
 mod objects;
 mod order;
 mod origin;
 mod own_labels;
+mod paths;
 mod ports;
 mod print;
 mod problem;
@@ -47,12 +53,14 @@ pub use containers::{
     Container, ContainerFile, FILES_LABEL, NUMBER_LABEL, ONE_OFF_LABEL, SERVICE_LABEL,
 };
 pub use develop::{Reaction, WatchRule};
+pub use dotenv::literal_variables;
 pub use hooks::{Hook, Hooks, InitContainer};
 pub use origin::{Object, Origin};
+pub use paths::MountedPath;
 pub use problem::{Errors, Position, Problem};
 pub use project::{Project, has_files, load, project_name};
 pub use service::{Pull, Service};
-pub use source::{Dialect, Input, Source};
+pub use source::{Deployed, Input, Source, Target};
 pub use types::local::PROJECT_LABEL;
 
 #[cfg(test)]

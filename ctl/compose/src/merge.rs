@@ -12,16 +12,16 @@
 //! The tag `!override` replaces an earlier value completely, and `!reset` removes it.
 
 use indexmap::map::Entry;
+use types::stack::Rules;
 
 use crate::fields::split_pair;
 use crate::node::{Map, Node, Tag, Value};
-use crate::source::Dialect;
 use crate::{mounts, ports};
 
 /// Merges the `later` value into the `earlier` one. `path` has the keys that lead to both.
-pub(crate) fn merge(earlier: Node, later: Node, path: &mut Vec<String>, dialect: Dialect) -> Node {
+pub(crate) fn merge(earlier: Node, later: Node, path: &mut Vec<String>, rules: Rules) -> Node {
     let keys: Vec<&str> = path.iter().map(String::as_str).collect();
-    let rule = rule(&keys, dialect);
+    let rule = rule(&keys, rules);
     if later.tag == Tag::Override || rule == Rule::Replace {
         return without_tags(later);
     }
@@ -45,10 +45,10 @@ pub(crate) fn merge(earlier: Node, later: Node, path: &mut Vec<String>, dialect:
         // A key without a value changes nothing.
         (earlier, Value::Null) => earlier,
         (Value::Map(earlier), Value::Map(later)) if !is_other_driver(&keys, &earlier, &later) => {
-            Value::Map(merge_maps(earlier, later, path, dialect))
+            Value::Map(merge_maps(earlier, later, path, rules))
         }
         (Value::List(earlier), Value::List(later)) => {
-            Value::List(merge_lists(earlier, later, rule, dialect))
+            Value::List(merge_lists(earlier, later, rule, rules))
         }
         (_, later) => later,
     };
@@ -92,8 +92,8 @@ enum Rule {
     Contents,
 }
 
-fn rule(path: &[&str], dialect: Dialect) -> Rule {
-    let is_stack = dialect == Dialect::Stack;
+fn rule(path: &[&str], rules: Rules) -> Rule {
+    let is_docker = rules == Rules::Docker;
     match path {
         ["services", _, rest @ ..] => match rest {
             ["command" | "entrypoint"] | ["healthcheck", "test"] | ["ulimits", _] => Rule::Replace,
@@ -108,7 +108,7 @@ fn rule(path: &[&str], dialect: Dialect) -> Rule {
             ["extra_hosts"] | ["build", "extra_hosts"] => Rule::Hosts,
             ["extra_hosts", _] => Rule::Texts,
             ["networks" | "depends_on"] => Rule::Names,
-            ["networks", _, "aliases"] if is_stack => Rule::Replace,
+            ["networks", _, "aliases"] if is_docker => Rule::Replace,
             ["dns" | "dns_search" | "dns_opt" | "env_file" | "label_file" | "tmpfs"] => Rule::Texts,
             ["ports"] => Rule::Ports,
             ["volumes"] => Rule::Volumes,
@@ -116,8 +116,8 @@ fn rule(path: &[&str], dialect: Dialect) -> Rule {
             ["secrets" | "configs"] => Rule::Contents,
             _ => Rule::Append,
         },
-        // In a stack, a later network, volume, secret or config replaces the earlier one whole.
-        [_, _] if is_stack => Rule::Replace,
+        // For Docker, a later network, volume, secret or config replaces the earlier one whole.
+        [_, _] if is_docker => Rule::Replace,
         ["networks", _, "ipam", "config"] => Rule::Replace,
         [_, _, "labels" | "driver_opts"] => Rule::Pairs,
         _ => Rule::Append,
@@ -132,7 +132,7 @@ fn is_other_driver(path: &[&str], earlier: &Map, later: &Map) -> bool {
         && matches!(drivers, (Some(earlier), Some(later)) if earlier != later)
 }
 
-fn merge_maps(mut earlier: Map, later: Map, path: &mut Vec<String>, dialect: Dialect) -> Map {
+fn merge_maps(mut earlier: Map, later: Map, path: &mut Vec<String>, rules: Rules) -> Map {
     for (key, node) in later {
         if node.tag == Tag::Reset {
             earlier.shift_remove(&key);
@@ -146,7 +146,7 @@ fn merge_maps(mut earlier: Map, later: Map, path: &mut Vec<String>, dialect: Dia
             Entry::Occupied(mut entry) => {
                 let placeholder = Node::new(&node.position, Value::Null);
                 let base = std::mem::replace(entry.get_mut(), placeholder);
-                entry.insert(merge(base, node, path, dialect));
+                entry.insert(merge(base, node, path, rules));
             }
         }
         path.pop();
@@ -154,20 +154,20 @@ fn merge_maps(mut earlier: Map, later: Map, path: &mut Vec<String>, dialect: Dia
     earlier
 }
 
-fn merge_lists(earlier: Vec<Node>, later: Vec<Node>, rule: Rule, dialect: Dialect) -> Vec<Node> {
+fn merge_lists(earlier: Vec<Node>, later: Vec<Node>, rule: Rule, rules: Rules) -> Vec<Node> {
     // A range of ports is split into single ports, so that a later file can replace one of them.
     let split = |item: Node| match rule {
-        Rule::Ports => ports::split_range(item, dialect),
+        Rule::Ports => ports::split_range(item, rules),
         _ => vec![item],
     };
     // Items are indexed by their identity, so that long lists are merged in linear time.
     let mut merged = indexmap::IndexMap::new();
     for (index, item) in earlier.into_iter().chain(later).flat_map(split).enumerate() {
         let key = match rule {
-            Rule::Ports => ports::merge_key(&item, dialect),
+            Rule::Ports => ports::merge_key(&item, rules),
             Rule::Volumes => mounts::target(&item),
             Rule::Devices => device_path(&item),
-            Rule::Contents => content_key(&item, dialect),
+            Rule::Contents => content_key(&item, rules),
             _ => item.text().map(str::to_owned),
         };
         // An item without a key gets its unique index instead, so it never replaces another.
@@ -189,9 +189,9 @@ fn device_path(item: &Node) -> Option<String> {
 }
 
 /// Identifies a secret or config: by its target in `docker compose`, if set; else by its source.
-fn content_key(item: &Node, dialect: Dialect) -> Option<String> {
+fn content_key(item: &Node, rules: Rules) -> Option<String> {
     let text = |key| item.get(key).and_then(Node::text);
-    let target = if dialect == Dialect::Compose { text("target") } else { None };
+    let target = if rules == Rules::Compose { text("target") } else { None };
     let name = item.text().or(target).or_else(|| text("source"));
     name.map(str::to_owned)
 }

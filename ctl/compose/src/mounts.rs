@@ -4,6 +4,7 @@ use types::container_spec::{BindRecursive, Mount, MountKind, Propagation, Relabe
 
 use crate::fields::{Fields, Item};
 use crate::node::Node;
+use crate::paths;
 
 /// All mounts of a service. The source of a volume is its key in the top-level `volumes`.
 pub(crate) fn mounts(fields: &mut Fields) -> Vec<Mount> {
@@ -15,7 +16,7 @@ pub(crate) fn mounts(fields: &mut Fields) -> Vec<Mount> {
 
 fn tmpfs_mount(item: &Item) -> Option<Mount> {
     let mount = item.parse(syntax::tmpfs::tmpfs)?;
-    if item.context.is_local() {
+    if item.context.follows_compose() {
         return Some(mount);
     }
     // `docker stack deploy` ignores the key `tmpfs`, so a stack warns whether it applies it or not.
@@ -35,8 +36,12 @@ fn read_mount(item: &Item) -> Option<Mount> {
         item.error(error);
     }
     if mount.kind == MountKind::Bind && is_short_syntax {
-        // The short syntax creates a missing source locally, but not on the nodes of a swarm.
-        mount.bind.create_mountpoint = item.context.is_local();
+        // The short syntax creates a missing source, except under Docker's rules.
+        mount.bind.create_mountpoint = item.context.follows_compose();
+    }
+    let propagates = !matches!(mount.bind.propagation, Propagation::Rprivate | Propagation::Private);
+    if propagates && mount.kind == MountKind::Bind && !mount.source.starts_with('/') {
+        item.warning("the propagation has no effect: use an absolute path of the node");
     }
     Some(mount)
 }
@@ -86,8 +91,24 @@ fn is_path(source: &str) -> bool {
     source.starts_with(['/', '.', '~'])
 }
 
-fn host_path(item: &Item, path: &str) -> String {
-    item.resolve_path(path).to_string_lossy().into_owned()
+/// Whether an entry of `volumes` is written with an absolute source.
+pub(crate) fn has_absolute_source(node: &Node) -> bool {
+    node.get("source").unwrap_or(node).text().is_some_and(|text| text.starts_with('/'))
+}
+
+/// The source of a bind mount. It is absolute, unless the path becomes a volume.
+pub(crate) fn host_path(item: &Item, path: &str) -> String {
+    let context = item.context;
+    let absolute = item.resolve_path(path);
+    if context.is_compose_stack() {
+        if !path.starts_with('/') {
+            return paths::source(item, path);
+        }
+        if absolute.starts_with(&context.directory) && context.directory.parent().is_some() {
+            item.warning("an absolute path is on the node: start it with \"./\" to send your files");
+        }
+    }
+    absolute.to_string_lossy().into_owned()
 }
 
 fn long_syntax(item: &Item) -> Option<Mount> {
@@ -174,8 +195,8 @@ fn read_bind_options(options: &mut Fields, mount: &mut Mount) {
         Some(_) => Relabel::Private,
         None => Relabel::None,
     };
-    let is_local = options.item.context.is_local();
-    mount.bind.create_mountpoint = options.flag("create_host_path").unwrap_or(is_local);
+    let default = options.item.context.follows_compose();
+    mount.bind.create_mountpoint = options.flag("create_host_path").unwrap_or(default);
 }
 
 /// Reads a file mode. As in Docker, it is octal with a leading zero, and otherwise decimal.

@@ -1,14 +1,22 @@
 //! Networks, volumes, secrets and configs of a project.
 
 use std::io::ErrorKind;
+use std::net::IpAddr;
 use std::path::Path;
 
+use types::docker_names::{BRIDGE_OPTIONS, COMMON_OPTIONS, HOST_ADDRESS_OPTION, VXLAN_IDS_OPTION};
 use types::network::{AddressPool, NetworkDriver};
 use types::secret::{CONFIG_BYTES_MAX, ContentSpec, Driver, SECRET_BYTES_MAX};
+use types::stack::volumes::Derived;
 use types::volume::DriverConfig;
 use types::{Labels, NetworkSpec, SecretBytes};
 
+use crate::context::PROJECT_NAME;
 use crate::fields::{Fields, Item, parse_flag, parse_ip};
+use crate::{mounts, paths};
+
+/// The driver option with which older files set `enable_ipv6`.
+const IPV6_OPTION: &str = "com.docker.network.enable_ipv6";
 
 /// A network, volume, secret or config.
 #[derive(Clone, Debug)]
@@ -31,6 +39,8 @@ impl<T> Object<T> {
 pub(crate) struct Volume {
     pub(crate) driver: DriverConfig,
     pub(crate) labels: Labels,
+    /// The path of the user that its options bind, in a stack with Compose's rules.
+    pub(crate) bound_path: Option<String>,
 }
 
 /// A secret or config.
@@ -41,6 +51,8 @@ pub(crate) struct Content {
     pub(crate) data: Option<SecretBytes>,
     /// The file that contains it.
     pub(crate) path: Option<String>,
+    /// The source of the mount that replaces it, if managers cannot store its file.
+    pub(crate) mount_source: Option<String>,
 }
 
 /// A network. If the files set no `driver`, it is an overlay in a swarm, and a bridge locally.
@@ -48,6 +60,10 @@ pub(crate) struct Content {
 pub(crate) struct Network {
     pub(crate) spec: NetworkSpec,
     pub(crate) driver: Option<NetworkDriver>,
+    /// The default address of published ports, from a bridge that has become an overlay.
+    pub(crate) port_address: Option<IpAddr>,
+    /// Whether the files have an IPv6 subnet for it, but leave IPv6 off.
+    pub(crate) has_unused_ipv6_subnet: bool,
 }
 
 /// Reads the objects of a top-level section whose keys pass `is_needed`.
@@ -126,7 +142,51 @@ pub(crate) fn read_network(fields: &mut Fields) -> Network {
         pools: fields.section("ipam").map_or_else(Vec::new, read_pools),
         ..NetworkSpec::default()
     };
-    Network { spec, driver }
+    let mut network = Network { spec, driver, ..Network::default() };
+    if fields.item.context.follows_compose() {
+        select_ipv6(fields, &mut network);
+        if matches!(driver, None | Some(NetworkDriver::Bridge)) {
+            adapt_bridge(&fields.item, &mut network);
+        }
+    }
+    network
+}
+
+/// Files often define an IPv6 subnet, and let a variable decide whether it is used.
+fn select_ipv6(fields: &mut Fields, network: &mut Network) {
+    let spec = &mut network.spec;
+    let option = spec.options.remove(IPV6_OPTION);
+    let from_option = option.and_then(|text| fields.item.ok_or_report(&text, parse_flag(&text)));
+    spec.ipv6 = fields.flag("enable_ipv6").or(from_option).unwrap_or_default();
+    let is_ipv4 = |pool: &AddressPool| pool.subnet.addr().is_ipv4();
+    if !spec.ipv6 && !spec.pools.iter().all(is_ipv4) {
+        fields.item.warning("IPv6 subnets and addresses have no effect without \"enable_ipv6\"");
+        spec.pools.retain(is_ipv4);
+        network.has_unused_ipv6_subnet = true;
+    }
+}
+
+/// Removes the options that the network cannot have. In a stack, a bridge becomes an overlay.
+fn adapt_bridge(item: &Item, network: &mut Network) {
+    let is_local = item.context.is_local();
+    if !is_local {
+        network.driver = Some(NetworkDriver::Overlay);
+        let address = network.spec.options.remove(HOST_ADDRESS_OPTION);
+        network.port_address = address.and_then(|text| item.ok_or_report(&text, parse_ip(&text)));
+    }
+    network.spec.options.retain(|key, _| {
+        let key = key.as_str();
+        let (is_known, reason) = if is_local {
+            (BRIDGE_OPTIONS.contains(&key) || COMMON_OPTIONS.contains(&key), "bridges lack it")
+        } else {
+            // The MTU of a bridge is dropped too, because it leaves no room for a tunnel.
+            (key == VXLAN_IDS_OPTION, "the bridge becomes an overlay")
+        };
+        if !is_known {
+            item.warning(format_args!("driver option {key:?} has no effect: {reason}"));
+        }
+        is_known
+    });
 }
 
 /// Parses the name of a driver. `default` is valid, and means the same as no driver.
@@ -166,10 +226,36 @@ fn read_pool(item: &Item) -> Option<AddressPool> {
 }
 
 pub(crate) fn read_volume(fields: &mut Fields) -> Volume {
-    Volume {
+    let context = fields.item.context;
+    let mut volume = Volume {
         driver: DriverConfig { name: fields.text("driver"), options: fields.labels("driver_opts") },
         labels: fields.labels("labels"),
+        bound_path: None,
+    };
+    if context.is_compose_stack()
+        && let Some(item) = fields.get("name")
+        && let Some((stack, _)) = item.node.text().and_then(Derived::of)
+        && context.variable(PROJECT_NAME).as_deref() == Some(stack)
+    {
+        item.error("the stack needs this name for a volume of its own: use a name without a dot");
     }
+    let flags = volume.driver.options.get("o").map_or("", String::as_str);
+    let is_bind = flags.split(',').any(|flag| matches!(flag, "bind" | "rbind"));
+    if context.follows_compose()
+        && is_bind
+        && volume.driver.is_local()
+        && let Some(device) = volume.driver.options.get_mut("device")
+        && !device.is_empty()
+        && !device.starts_with('/')
+    {
+        *device = mounts::host_path(&fields.item, device);
+        if context.is_compose_stack() {
+            let message = format!("services mount {device:?} instead, without their images' files");
+            fields.item.warning(message);
+            volume.bound_path = Some(device.clone());
+        }
+    }
+    volume
 }
 
 pub(crate) fn read_secret(fields: &mut Fields) -> Content {
@@ -218,8 +304,15 @@ fn read_content(fields: &mut Fields, bytes_max: usize, driver: Option<Driver>) -
     } else {
         from_file().or_else(from_variable).or_else(from_inline)
     };
-    // Managers reject empty secrets and configs.
-    if !context.is_local() && data.as_ref().is_some_and(Vec::is_empty) {
+    // Managers reject empty secrets and configs. Large files and directories have no data here.
+    let needs_mount = context.is_compose_stack()
+        && !context.input.skips_contents
+        && data.as_ref().is_none_or(Vec::is_empty);
+    let mount_source = file.as_ref().filter(|_| needs_mount).and_then(|item| {
+        item.warning("it is empty, large or a directory, so it is sent and mounted like a path");
+        Some(paths::source(item, item.text()?))
+    });
+    if !context.is_local() && mount_source.is_none() && data.as_ref().is_some_and(Vec::is_empty) {
         fields.item.error("the content is empty");
     }
     let template = fields.choice("template_driver", &["golang"]);
@@ -232,15 +325,18 @@ fn read_content(fields: &mut Fields, bytes_max: usize, driver: Option<Driver>) -
         },
         data: data.map(SecretBytes::new),
         path: path.map(|path| path.to_string_lossy().into_owned()),
+        mount_source,
     }
 }
 
 /// Reads the file of a secret or config, and reports a failure at `item`.
 fn read_data(item: &Item, path: &Path, bytes_max: usize) -> Option<Vec<u8>> {
-    match item.context.read(path, bytes_max) {
+    let context = item.context;
+    match context.read(path, bytes_max) {
         Ok(data) => Some(data),
-        // A local container can bind-mount a directory, so it needs no data.
-        Err(error) if item.context.is_local() && error.kind() == ErrorKind::IsADirectory => None,
+        // A path that is mounted needs no data.
+        Err(error) if context.follows_compose() && error.kind() == ErrorKind::IsADirectory => None,
+        Err(error) if context.is_compose_stack() && error.kind() == ErrorKind::FileTooLarge => None,
         Err(error) => {
             item.error(format_args!("{}: {error}", path.display()));
             None

@@ -154,9 +154,9 @@ impl Service {
 }
 
 /// Reports dependencies that can never be fulfilled, and removes those on missing or blocked
-/// services. In a stack, these two only warn, because `docker stack deploy` ignores `depends_on`.
+/// services. Docker's rules only warn of these, as `docker stack deploy` ignores `depends_on`.
 pub(crate) fn check_and_prune_dependencies(context: &Context, project: &mut Project) {
-    let is_stack = !context.is_local();
+    let only_warns = !context.follows_compose();
     let locate = |service: &Service, name: &str| {
         origin::locate(&project.tree, &["services", &service.name, "depends_on", name], Some(name))
     };
@@ -164,8 +164,8 @@ pub(crate) fn check_and_prune_dependencies(context: &Context, project: &mut Proj
         let origin = locate(service, name);
         context.problems.error(&origin.position, &origin.path, message);
     };
-    let reject_unless_stack = |service: &Service, name: &str, message: String| {
-        if is_stack {
+    let reject_or_warn = |service: &Service, name: &str, message: String| {
+        if only_warns {
             let origin = locate(service, name);
             let message = format!("it has no effect: {message}");
             context.problems.warning(&origin.position, &origin.path, message);
@@ -195,7 +195,7 @@ pub(crate) fn check_and_prune_dependencies(context: &Context, project: &mut Proj
                 }
                 None => {
                     let message = format!("service {name:?} does not exist");
-                    reject_unless_stack(service, name, message);
+                    reject_or_warn(service, name, message);
                     absent.insert(name.clone());
                 }
             }
@@ -204,13 +204,13 @@ pub(crate) fn check_and_prune_dependencies(context: &Context, project: &mut Proj
     let blocked = sort_for_start(services).blocked;
     if let Some((service, trail)) = find_cycle(&blocked) {
         let mut message = format!("services wait for each other: {}", trail.join(" -> "));
-        if is_stack {
+        if only_warns {
             let names: Vec<&str> = blocked.keys().copied().collect();
             message += &format!(", so none waits for {}", names.join(", "));
         }
         // The trail starts and ends with `service`, so it has at least two names.
         let first_dependency = trail[1];
-        reject_unless_stack(service, first_dependency, message);
+        reject_or_warn(service, first_dependency, message);
     }
     let blocked_names: BTreeSet<String> = blocked.into_keys().map(str::to_owned).collect();
     for service in &mut project.services {

@@ -71,6 +71,8 @@ const FIELDS: &[(&str, &str)] = &[
     ("ContainerSpec.Devices", "devices"),
     ("ContainerSpec.DeviceCgroupRules", "device_cgroup_rules"),
     ("ContainerSpec.OomScoreAdj", "oom_score_adj"),
+    ("Compose.Privileged", "privileged"),
+    ("Compose.HostPid", "pid"),
     ("Resources", "deploy.resources"),
     ("RestartPolicy", "deploy.restart_policy"),
     ("Placement", "deploy.placement"),
@@ -91,12 +93,12 @@ impl Project {
     /// invalid field in Docker's JSON, and `value` a text in it, such as a port. Both can be empty.
     pub fn origin(&self, kind: Object, name: &str, field: &str, value: &str) -> Option<Origin> {
         let (section, key) = match kind {
-            Object::Network => ("networks", self.key_of(&self.networks, name)),
-            Object::Secret => ("secrets", self.key_of(&self.secrets, name)),
-            Object::Config => ("configs", self.key_of(&self.configs, name)),
+            Object::Network => ("networks", key_of(&self.networks, |key| self.network_name(key) == name)),
+            Object::Secret => ("secrets", key_of(&self.secrets, |key| self.secret_name(key) == name)),
+            Object::Config => ("configs", key_of(&self.configs, |key| self.config_name(key) == name)),
             Object::Service => {
                 let mut keys = self.services.iter().map(|service| service.name.as_str());
-                ("services", keys.find(|key| self.full_name(key) == name))
+                ("services", keys.find(|key| self.service_name(key) == name))
             }
         };
         let mut path = vec![section, key?];
@@ -109,12 +111,10 @@ impl Project {
         }
         Some(locate(&self.tree, &path, Some(value).filter(|value| !value.is_empty())))
     }
+}
 
-    /// The key in the compose files of the object that has this name in the cluster.
-    fn key_of<'o, T>(&self, objects: &'o [objects::Object<T>], name: &str) -> Option<&'o str> {
-        let mut keys = objects.iter().map(|object| object.key.as_str());
-        keys.find(|key| self.object_name(objects, key) == name)
-    }
+fn key_of<T>(objects: &[objects::Object<T>], is_wanted: impl Fn(&str) -> bool) -> Option<&str> {
+    objects.iter().map(|object| object.key.as_str()).find(|key| is_wanted(key))
 }
 
 /// Follows `path` as far as its keys exist. If a child of that node has `value` as its key or

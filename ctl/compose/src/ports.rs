@@ -2,10 +2,10 @@
 
 use types::local::PortRange;
 use types::network::{PublishMode, PublishedPort};
+use types::stack::Rules;
 
 use crate::fields::{Fields, Item};
 use crate::node::{Node, Value};
-use crate::source::Dialect;
 
 pub(crate) fn of_stack(fields: &mut Fields) -> Vec<PublishedPort> {
     entries(fields, PublishMode::Ingress).concat()
@@ -71,13 +71,13 @@ fn to_short_syntax(node: &Node) -> Option<String> {
 }
 
 /// Replaces a range by its ports before files are merged, so that a later one can change one port.
-pub(crate) fn split_range(node: Node, dialect: Dialect) -> Vec<Node> {
+pub(crate) fn split_range(node: Node, rules: Rules) -> Vec<Node> {
     let ports = match node.text().map(syntax::port::ports) {
         Some(Ok(ports)) if ports.len() > 1 => ports,
         _ => return vec![node],
     };
     // For `8000-8010:80`, a local container takes one free host port, so the range stays whole.
-    if dialect == Dialect::Compose && PortRange::of(&ports).is_some() {
+    if rules == Rules::Compose && PortRange::of(&ports).is_some() {
         return vec![node];
     }
     let format_port = |port: PublishedPort| {
@@ -95,17 +95,17 @@ pub(crate) fn split_range(node: Node, dialect: Dialect) -> Vec<Node> {
 }
 
 /// The identity of a port when files are merged: a later entry with the same key replaces the
-/// earlier one. Each dialect has the rule of its Docker command. `None` if the entry is invalid.
-pub(crate) fn merge_key(node: &Node, dialect: Dialect) -> Option<String> {
+/// earlier one. Both rules follow their Docker command. `None` if the entry is invalid.
+pub(crate) fn merge_key(node: &Node, rules: Rules) -> Option<String> {
     let text = node.text().map(str::to_owned).or_else(|| to_short_syntax(node))?;
     let port = syntax::port::ports(&text).ok()?.into_iter().next()?;
     let published = port.published_port;
     let protocol = port.protocol;
-    match dialect {
+    match rules {
         // Without a published port, which is 0 then, the target identifies the entry.
-        Dialect::Stack if published == 0 => Some(format!(":{}/{protocol}", port.target_port)),
-        Dialect::Stack => Some(format!("{published}/{protocol}")),
-        Dialect::Compose => {
+        Rules::Docker if published == 0 => Some(format!(":{}/{protocol}", port.target_port)),
+        Rules::Docker => Some(format!("{published}/{protocol}")),
+        Rules::Compose => {
             // As in Docker Compose, a port on 0.0.0.0 replaces one without an address.
             let long_syntax_ip = node.get("host_ip").and_then(Node::text).unwrap_or("0.0.0.0");
             let host_ip = port.host_ip.map_or(long_syntax_ip.to_owned(), |ip| ip.to_string());

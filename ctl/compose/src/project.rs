@@ -4,18 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use types::SecretBytes;
+use types::stack::Rules;
 
 use crate::attachments::{ContentUse, DEFAULT_NETWORK};
 use crate::build::Build;
-use crate::context::Context;
+use crate::context::{Context, normalize};
 use crate::fields::{Fields, Item};
 use crate::files;
 use crate::node::Node;
 use crate::objects::{self, Content, Network, Object, Volume, read_section};
+use crate::paths::MountedPath;
 use crate::problem::{Errors, Problem};
 use crate::service::{self, Service};
-use crate::source::{Input, Source};
-use crate::{order, origin};
+use crate::source::{Input, Source, Target};
+use crate::{aliases, compose_rules, differences, order, origin};
 
 #[derive(Clone, Debug)]
 pub struct Project {
@@ -33,6 +35,8 @@ pub struct Project {
     pub(crate) volumes: Vec<Object<Volume>>,
     pub(crate) secrets: Vec<Object<Content>>,
     pub(crate) configs: Vec<Object<Content>>,
+    pub(crate) paths: Vec<MountedPath>,
+    pub(crate) target: Target,
     /// The merged files.
     pub(crate) tree: Node,
     /// Whether `tree` still has its `$VARIABLE` references, because the caller has requested that.
@@ -40,6 +44,15 @@ pub struct Project {
 }
 
 impl Project {
+    pub(crate) fn is_compose_stack(&self) -> bool {
+        self.target == Target::Stack(Rules::Compose)
+    }
+
+    /// The index of each service in `services`, by its key.
+    pub(crate) fn service_indexes(&self) -> BTreeMap<String, usize> {
+        self.services.iter().map(|service| service.name.clone()).zip(0..).collect()
+    }
+
     /// The secrets of a build, by the ID that its Dockerfile uses, which is the name of the target
     /// file. Omits secrets without data, such as external ones.
     pub fn build_secrets(&self, build: &Build) -> BTreeMap<String, SecretBytes> {
@@ -125,6 +138,7 @@ fn read(context: &mut Context) -> Option<Project> {
         context.file_error(&format!("project name {name:?}"), message);
     }
     context.set_project_name(&name);
+    context.directory = normalize(&directory);
     // A file that includes one of these would form a cycle.
     let mut include_trail = paths.clone();
     let tree = documents.merge(context, &context.variables, &mut include_trail)?;
@@ -135,20 +149,28 @@ fn read(context: &mut Context) -> Option<Project> {
     let services = read_enabled_services(&mut root);
     let used_secrets = source_keys(services.iter().flat_map(all_secrets));
     let used_configs = source_keys(services.iter().flat_map(|service| &service.configs));
-    // A stack contains all secrets and configs; local containers only need those that they use.
-    let is_stack = !context.is_local();
-    let needs_secret = |key: &str| is_stack || used_secrets.contains(key);
-    let needs_config = |key: &str| is_stack || used_configs.contains(key);
+    // Docker's rules create all secrets and configs, and Docker Compose only reads the used ones.
+    let reads_all = !context.follows_compose();
+    let is_for_route = |key: &str| {
+        let explicit = tree.get("secrets").and_then(|all| all.get(key)?.get("name")?.text());
+        let secret = explicit.map_or_else(|| format!("{name}_{key}"), str::to_owned);
+        let mut labels = services.iter().flat_map(|service| service.spec.labels.values());
+        !context.is_local() && labels.any(|value| value.contains(&secret))
+    };
+    let needs_secret = |key: &str| reads_all || used_secrets.contains(key) || is_for_route(key);
+    let needs_config = |key: &str| reads_all || used_configs.contains(key);
     let needs_all = |_: &str| true;
     let mut project = Project {
-        name,
         directory,
         files: paths,
         networks: read_section(&mut root, "networks", needs_all, objects::read_network),
         volumes: read_section(&mut root, "volumes", needs_all, objects::read_volume),
         secrets: read_section(&mut root, "secrets", needs_secret, objects::read_secret),
         configs: read_section(&mut root, "configs", needs_config, objects::read_config),
+        name,
         services,
+        paths: vec![],
+        target: context.input.target,
         warnings: vec![],
         tree: tree.clone(),
         keeps_variables: context.input.keeps_variables,
@@ -157,6 +179,13 @@ fn read(context: &mut Context) -> Option<Project> {
     root.report_unknown_keys();
     check_references(context, &project);
     order::check_and_prune_dependencies(context, &mut project);
+    if let Target::Stack(rules) = project.target {
+        aliases::apply_links(context, &mut project);
+        match rules {
+            Rules::Docker => differences::warn_of_project(context, &project),
+            Rules::Compose => compose_rules::adapt_project(context, &mut project),
+        }
+    }
     Some(project)
 }
 
@@ -191,10 +220,13 @@ fn read_enabled_services(root: &mut Fields) -> Vec<Service> {
 
 /// Rejects versions whose keys have another meaning. Otherwise, the version has no effect.
 fn check_version(root: &mut Fields) {
+    // Docker Compose does not look at the version.
+    let accepts_any = root.item.context.follows_compose();
     root.parse("version", |text| {
         let (major, minor) = text.split_once('.').unwrap_or((text, "0"));
         match (major, minor.parse::<u32>()) {
             ("2", Ok(0..=4)) | ("3", Ok(0..=13)) => Ok(()),
+            _ if accepts_any => Ok(()),
             _ => Err("use 2.0 to 2.4 or 3.0 to 3.13, or remove it"),
         }
     });

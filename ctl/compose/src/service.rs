@@ -9,16 +9,16 @@ use types::dependency::{Dependency, DependencyCondition};
 use types::service::ServiceMode;
 use types::{ServiceSpec, TaskSpec};
 
+use crate::aliases::{self, Link};
 use crate::attachments::{self, Attachment, ContentUse};
 use crate::build::{self, Build};
+use crate::compose_rules::{self, MountsOf};
 use crate::context::PROJECT_NAME;
 use crate::develop::{self, WatchRule};
 use crate::fields::{Fields, Item};
 use crate::hooks::{self, Hooks};
 use crate::local::{self, Local};
-use crate::{container, deploy, ports, unsupported};
-
-const DNS_LABEL_BYTES_MAX: usize = 63;
+use crate::{container, deploy, differences, names, ports, unsupported};
 
 #[derive(Clone, Debug)]
 pub struct Service {
@@ -44,6 +44,10 @@ pub struct Service {
     pub(crate) networks: Vec<Attachment>,
     pub(crate) secrets: Vec<ContentUse>,
     pub(crate) configs: Vec<ContentUse>,
+    /// The `links` of a service in a stack, until they have become aliases.
+    pub(crate) links: Vec<Link>,
+    /// The `volumes_from` of a service in a stack, until they have become mounts.
+    pub(crate) mounts_of: Vec<MountsOf>,
 }
 
 /// When the image of a service is downloaded.
@@ -128,7 +132,7 @@ pub(crate) fn read(name: &str, item: &Item) -> Option<Service> {
     local.spec.runtime = fields.parse("runtime", syntax::device::runtime).unwrap_or_default();
     syntax::device::add_gpus_of_runtime(local.spec.runtime, &mut task);
     spec.task = Arc::new(task);
-    let service = Service {
+    let mut service = Service {
         name: name.to_owned(),
         pull: read_pull(&mut fields, build.as_ref()),
         build,
@@ -140,9 +144,16 @@ pub(crate) fn read(name: &str, item: &Item) -> Option<Service> {
         networks,
         secrets: attachments::read_content_uses(&mut fields, "secrets"),
         configs: attachments::read_content_uses(&mut fields, "configs"),
+        links: if is_stack { aliases::read_links(&mut fields) } else { vec![] },
+        mounts_of: vec![],
         spec,
         local,
     };
+    if item.context.is_compose_stack() {
+        compose_rules::adapt_service(&mut fields, &mut service);
+    } else if is_stack {
+        differences::warn_of_mounts(&mut fields, &service.spec);
+    }
     if !is_stack && let Err(problem) = service.check_scale(service.scale()) {
         fields.item.error(problem);
     }
@@ -161,26 +172,19 @@ fn read_watch(fields: &mut Fields) -> Vec<WatchRule> {
 /// Keeps a service of a stack reachable under its `container_name`, unless the user has passed the
 /// flag `--ignore container_name`.
 fn add_container_name_alias(fields: &mut Fields, networks: &mut [Attachment]) {
-    let is_honored = |item: &Item| !item.context.problems.is_ignored(&item.path);
-    let Some(item) = fields.get_if_enabled("container_name").filter(is_honored) else { return };
+    let Some(item) = fields.get_unless_ignored("container_name") else { return };
     let Some(name) = item.text() else { return };
     // Managers only accept aliases that consist of DNS labels.
-    if networks.is_empty() || !name.split('.').all(is_dns_label) {
+    if networks.is_empty() || !names::is_alias(name) {
         item.warning("it has no effect: tasks are named after their service");
         return;
     }
+    if !item.context.follows_compose() {
     item.warning("tasks are named after their service: the name is an alias on its networks");
+}
     for network in networks {
         network.container_name_alias = Some(name.to_owned());
     }
-}
-
-fn is_dns_label(label: &str) -> bool {
-    let is_alphanumeric = |symbol: char| symbol.is_ascii_alphanumeric();
-    label.len() <= DNS_LABEL_BYTES_MAX
-        && label.chars().all(|symbol| is_alphanumeric(symbol) || matches!(symbol, '-' | '_'))
-        && label.starts_with(is_alphanumeric)
-        && label.ends_with(is_alphanumeric)
 }
 
 /// Reads `build`, without which `image` is required. An image that is built is named

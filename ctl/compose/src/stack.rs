@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use types::container_spec::{Mount, MountKind};
+use types::container_spec::{BindOptions, Mount, MountKind};
 use types::network::{NetworkAttachmentSpec, NetworkTarget};
 use types::secret::{ConfigReference, SecretReference};
 use types::stack::{STACK_IMAGE_LABEL, STACK_LABEL, StackContent, StackSpec};
 use types::{ConfigId, Labels, NetworkSpec, SecretId, ServiceSpec};
 
 use crate::attachments::{Attachment, ContentUse, DEFAULT_NETWORK};
+use crate::names;
 use crate::objects::{Content, Network, Object};
 use crate::project::Project;
 use crate::service::Service;
@@ -20,17 +21,60 @@ impl Project {
         let networks = self.used_networks();
         let mut secrets = self.secrets.clone();
         secrets.retain(|secret| !self.is_build_secret(&secret.key));
+        let mut configs = self.configs.clone();
+        self.omit_mounted(&mut secrets, |service| &service.secrets);
+        self.omit_mounted(&mut configs, |service| &service.configs);
         StackSpec {
             name: self.name.clone(),
             networks: networks.iter().filter_map(|network| self.cluster_network(network)).collect(),
             secrets: self.cluster_contents(&secrets),
-            configs: self.cluster_contents(&self.configs),
+            configs: self.cluster_contents(&configs),
             services: self.services.iter().map(|service| self.service_spec(service)).collect(),
         }
     }
 
+    /// Removes the secrets or configs that have become mounts in all services.
+    fn omit_mounted(
+        &self,
+        contents: &mut Vec<Object<Content>>,
+        usages: fn(&Service) -> &Vec<ContentUse>,
+    ) {
+        contents.retain(|object| {
+            object.spec.as_ref().is_none_or(|content| content.mount_source.is_none())
+                || self.services.iter().flat_map(usages).any(|usage| usage.source == object.key)
+        });
+    }
+
+    /// The name in the swarm of the service with this key.
+    pub fn service_name(&self, key: &str) -> String {
+        self.valid_name(self.full_name(key), names::dns_label)
+    }
+
+    pub(crate) fn network_name(&self, key: &str) -> String {
+        self.valid_name(self.object_name(&self.networks, key), names::dns_label)
+    }
+
+    pub(crate) fn secret_name(&self, key: &str) -> String {
+        self.valid_name(self.object_name(&self.secrets, key), names::content_name)
+    }
+
+    pub(crate) fn config_name(&self, key: &str) -> String {
+        self.valid_name(self.object_name(&self.configs, key), names::content_name)
+    }
+
+    /// Under Docker's rules, an invalid name stays, so that the managers refuse it.
+    fn valid_name(&self, name: String, derive: fn(String) -> String) -> String {
+        if self.is_compose_stack() { derive(name) } else { name }
+    }
+
+    /// Whether the network with this key resolves names. Predefined networks do not.
+    pub(crate) fn has_names(&self, key: &str) -> bool {
+        let target = NetworkTarget::from(self.network_name(key));
+        !matches!(target, NetworkTarget::Host | NetworkTarget::None | NetworkTarget::Bridge)
+    }
+
     /// The name of an object that has none in the files.
-    pub fn full_name(&self, key: &str) -> String {
+    fn full_name(&self, key: &str) -> String {
         format!("{}_{key}", self.name)
     }
 
@@ -65,7 +109,7 @@ impl Project {
     fn cluster_network(&self, network: &Object<Network>) -> Option<NetworkSpec> {
         let definition = network.spec.as_ref()?;
         Some(NetworkSpec {
-            name: self.object_name(&self.networks, &network.key),
+            name: self.network_name(&network.key),
             labels: self.with_stack_label(&definition.spec.labels),
             driver: definition.driver.unwrap_or_default(),
             ..definition.spec.clone()
@@ -76,7 +120,7 @@ impl Project {
         let non_external = contents.iter().filter_map(|object| {
             let defined = object.spec.as_ref()?;
             let mut spec = defined.spec.clone();
-            spec.name = self.object_name(contents, &object.key);
+            spec.name = self.valid_name(self.object_name(contents, &object.key), names::content_name);
             spec.labels = self.with_stack_label(&spec.labels);
             Some(StackContent { spec, data: defined.data.clone() })
         });
@@ -86,11 +130,11 @@ impl Project {
     /// The lists of the spec are sorted, so that another order in the files is not a change.
     fn service_spec(&self, service: &Service) -> ServiceSpec {
         let mut spec = service.spec.clone();
-        spec.name = self.full_name(&service.name);
+        spec.name = self.service_name(&service.name);
         spec.labels = self.with_stack_label(&spec.labels);
         spec.endpoint.ports.sort_by_key(|port| port.published_port);
         for dependency in &mut spec.depends_on {
-            dependency.service = self.full_name(&dependency.service);
+            dependency.service = self.service_name(&dependency.service);
         }
         let task = Arc::make_mut(&mut spec.task);
         task.networks = self.cluster_attachments(service);
@@ -99,11 +143,20 @@ impl Project {
         container.labels = self.with_stack_label(&container.labels);
         for mount in &mut container.mounts {
             self.resolve_volume(mount, |labels| self.with_stack_label(labels));
+            if let Some(path) = self.mounted_path(mount) {
+                mount.kind = MountKind::Volume;
+                mount.source.clone_from(&path.volume);
+                // A volume needs no SELinux label, because all containers can access it.
+                mount.bind = BindOptions::default();
+                mount.volume.subpath.clone_from(&path.subpath);
+                mount.volume.no_copy = true;
+                mount.volume.labels = self.with_stack_label(&mount.volume.labels);
+            }
         }
         // IDs and versions are placeholders here, because only the managers know them.
         let to_secret = |usage: &ContentUse| SecretReference {
             secret_id: SecretId::MIN,
-            secret_name: self.object_name(&self.secrets, &usage.source),
+            secret_name: self.secret_name(&usage.source),
             version: 0,
             target: usage.target(),
         };
@@ -111,7 +164,7 @@ impl Project {
         container.secrets.sort_by_key(|secret| secret.secret_name.clone());
         let to_config = |usage: &ContentUse| ConfigReference {
             config_id: ConfigId::MIN,
-            config_name: self.object_name(&self.configs, &usage.source),
+            config_name: self.config_name(&usage.source),
             version: 0,
             target: usage.target(),
         };
@@ -143,15 +196,16 @@ impl Project {
             return vec![NetworkAttachmentSpec { target, ..NetworkAttachmentSpec::default() }];
         }
         let to_spec = |attachment: &Attachment| {
-            let target = NetworkTarget::from(self.object_name(&self.networks, &attachment.network));
-            let is_predefined =
-                matches!(target, NetworkTarget::Host | NetworkTarget::None | NetworkTarget::Bridge);
+            let target = NetworkTarget::from(self.network_name(&attachment.network));
+            let has_names = self.has_names(&attachment.network);
             let mut aliases = attachment.aliases.clone();
-            // Predefined networks have no DNS, so they do not get the names of the service.
             for name in std::iter::once(&service.name).chain(&attachment.container_name_alias) {
-                if !is_predefined && !name.is_empty() && !aliases.contains(name) {
+                if has_names && !name.is_empty() && !aliases.contains(name) {
                     aliases.push(name.clone());
                 }
+            }
+            if self.is_compose_stack() {
+                aliases.retain(|alias| names::is_alias(alias));
             }
             let driver_options = attachment.driver_options.clone();
             NetworkAttachmentSpec { target, aliases, driver_options }

@@ -15,7 +15,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::{Dialect, Errors, Input, Project, Source, load};
+use types::stack::Rules;
+
+use crate::{Target, Errors, Input, Project, Source, load};
+
+const DOCKER_STACK: Target = Target::Stack(Rules::Docker);
+const COMPOSE_STACK: Target = Target::Stack(Rules::Compose);
 
 const WORKING_DIRECTORY: &str = "/app";
 
@@ -23,8 +28,8 @@ const WORKING_DIRECTORY: &str = "/app";
 const FIRST_REPLICA: u64 = 1;
 
 /// Selects the default files in [`WORKING_DIRECTORY`].
-fn default_input(dialect: Dialect) -> Input {
-    Input { directory: WORKING_DIRECTORY.into(), dialect, ..Input::default() }
+fn default_input(target: Target) -> Input {
+    Input { directory: WORKING_DIRECTORY.into(), target, ..Input::default() }
 }
 
 /// Files and variables in memory.
@@ -51,18 +56,18 @@ impl FakeSource {
         self
     }
 
-    fn load(&self, dialect: Dialect) -> Result<Project, Errors> {
-        crate::load(&default_input(dialect), self)
+    fn load(&self, target: Target) -> Result<Project, Errors> {
+        crate::load(&default_input(target), self)
     }
 
-    fn load_files(&self, dialect: Dialect, files: &[&str]) -> Result<Project, Errors> {
+    fn load_files(&self, target: Target, files: &[&str]) -> Result<Project, Errors> {
         let files = files.iter().map(|name| (*name).to_owned()).collect();
-        crate::load(&Input { files, ..default_input(dialect) }, self)
+        crate::load(&Input { files, ..default_input(target) }, self)
     }
 
     /// Loads the files, which must fail, and returns the errors, one in each line.
-    fn errors(&self, dialect: Dialect) -> String {
-        self.load(dialect).expect_err("the file is invalid").to_string()
+    fn errors(&self, target: Target) -> String {
+        self.load(target).expect_err("the file is invalid").to_string()
     }
 }
 
@@ -79,6 +84,6 @@ impl Source for FakeSource {
 
 /// Loads a file as a stack, and returns the spec of its first service.
 fn first_service(text: &str) -> types::ServiceSpec {
-    let loaded = FakeSource::new(text).load(Dialect::Stack);
+    let loaded = FakeSource::new(text).load(DOCKER_STACK);
     loaded.unwrap_or_else(|errors| panic!("{text}\n{errors}")).stack().services.remove(0)
 }

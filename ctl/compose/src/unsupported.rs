@@ -31,29 +31,30 @@ const UNSUPPORTED_IN_STACKS: &[Key] = &[
     ("storage_opt", &[], "use a volume with a size limit"),
     ("userns_mode", &["host"], "user namespaces are a setting of the node: remove it"),
     ("volume_driver", &["local"], "set \"driver\" in the top-level \"volumes\""),
-    ("privileged", &[], "use \"cap_add\" and \"devices\""),
-    ("pid", &["private"], "tasks have their own processes: remove it"),
     ("ipc", &["private", "shareable"], "tasks have their own shared memory: use \"shm_size\""),
     ("cgroup", &["private"], "tasks have their own cgroup namespace: remove it"),
     ("uts", &[], "use \"hostname\""),
-    (
-        "links",
-        &[],
-        "services on the same network reach each other by name: use \"aliases\" for another one",
-    ),
-    ("volumes_from", &[], "mount the same volume in both services"),
     ("mac_address", &[], "tasks get their addresses from the network: remove it"),
 ];
 
+/// The keys that a stack only applies under Compose's rules.
+const UNSUPPORTED_BY_DOCKER_RULES: &[Key] = &[
+    ("privileged", &[], "use \"cap_add\" and \"devices\", or \"swarmctl deploy --rules compose\""),
+    ("pid", &["private"], "tasks have their own processes: remove it"),
+    ("volumes_from", &[], "mount the same volume in both services"),
+];
+
+/// The advice for an application that a swarm cannot run.
+pub(crate) const ON_ONE_NODE: &str = "run \"swarmctl compose up\" on a node";
+
 /// The unsupported keys that `docker stack deploy` ignores. In a stack, they only cause warnings.
-const IGNORED_BY_STACK_DEPLOY: [&str; 11] = [
+const IGNORED_BY_STACK_DEPLOY: [&str; 10] = [
     "cgroup_parent",
     "cgroupns_mode",
     "credential_spec",
     "external_links",
     "ipc",
     "isolation",
-    "links",
     "mac_address",
     "pid",
     "privileged",
@@ -96,10 +97,12 @@ fn warn_of_applied(fields: &mut Fields) {
 pub(crate) fn report(fields: &mut Fields) {
     let is_stack = !fields.item.context.is_local();
     let stack_keys: &[Key] = if is_stack { UNSUPPORTED_IN_STACKS } else { &[] };
+    let follows_compose = fields.item.context.follows_compose();
+    let docker_keys: &[Key] = if follows_compose { &[] } else { UNSUPPORTED_BY_DOCKER_RULES };
     // Commands that create nothing, such as `ps` and `down`, set `skips_contents`. They only warn,
     // so that they work on any Docker Compose project.
     let creates_nothing = fields.item.context.input.skips_contents;
-    for (key, defaults, advice) in UNSUPPORTED_EVERYWHERE.iter().chain(stack_keys) {
+    for (key, defaults, advice) in UNSUPPORTED_EVERYWHERE.iter().chain(stack_keys).chain(docker_keys) {
         let stack_deploy_ignores = is_stack && IGNORED_BY_STACK_DEPLOY.contains(key);
         if creates_nothing || stack_deploy_ignores || DISCARDED_BY_ENGINE.contains(key) {
             fields.warn_unless(key, defaults, advice);
@@ -107,7 +110,12 @@ pub(crate) fn report(fields: &mut Fields) {
             fields.reject_unless(key, defaults, advice);
         }
     }
-    if is_stack {
+    if fields.item.context.is_compose_stack() {
+        let advice = format!("tasks cannot share a namespace: remove it, or {ON_ONE_NODE}");
+        fields.reject_unless("network_mode", &STACK_NETWORK_MODES, &advice);
+        fields.reject_unless("pid", &["host", "private"], &advice);
+        fields.reject_unless("ipc", &["host", "none", "private", "shareable"], &advice);
+    } else if is_stack {
         let advice = "tasks use host, bridge or none, or their own network namespace: to reach \
                       another service, connect both services to a network";
         fields.warn_unless("network_mode", &STACK_NETWORK_MODES, advice);
@@ -123,11 +131,19 @@ pub(crate) fn report(fields: &mut Fields) {
         let Some(mut network_fields) = network.fields().filter(|_| is_stack) else { continue };
         for key in ["ipv4_address", "ipv6_address", "mac_address"] {
             let advice = "tasks get their addresses from the network: use the name of the service";
-            network_fields.warn_if_set(key, advice);
+            if follows_compose && key != "mac_address" {
+                network_fields.reject_if_set(key, &format!("{advice}, or {ON_ONE_NODE}"));
+            } else {
+                network_fields.warn_if_set(key, advice);
+            }
         }
         for key in ["priority", "gw_priority"] {
             let advice = "the default route of a task leads to its node: remove it";
-            network_fields.reject_unless(key, &["0"], advice);
+            if follows_compose {
+                network_fields.warn_unless(key, &["0"], advice);
+            } else {
+                network_fields.reject_unless(key, &["0"], advice);
+            }
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use compose::{Dialect, Input, Source};
+use compose::{Target, Input, Source};
 
 /// A machine whose files all have the same content, so that a file can include and extend itself.
 struct Machine<'a>(&'a [u8]);
@@ -19,14 +19,14 @@ impl Source for Machine<'_> {
     }
 }
 
-/// A valid file produces specs in both dialects; an invalid one has at least one error.
+/// A valid file produces specs for each target; an invalid one has at least one error.
 pub(crate) fn compose_file(data: &[u8]) {
-    for dialect in [Dialect::Stack, Dialect::Compose] {
+    for target in [Target::default(), Target::Stack(types::stack::Rules::Compose), Target::Containers] {
         let input = Input {
             files: vec!["compose.yaml".to_owned()],
             directory: "/app".into(),
             profiles: vec!["*".to_owned()], // Enables all profiles.
-            dialect,
+            target,
             ..Input::default()
         };
         match compose::load(&input, &Machine(data)) {

@@ -1,7 +1,7 @@
 //! Builds that need the images of other services.
 
 use super::FakeSource;
-use crate::Dialect;
+use super::DOCKER_STACK;
 
 /// Concatenates the names of the services that are built before `a`. Each of `needs` is a service
 /// with its `additional_contexts`. The service `plain` has an image and no build.
@@ -10,7 +10,7 @@ fn bases(needs: &[(&str, &str)]) -> Result<String, String> {
     for (name, contexts) in needs {
         text += &format!("  {name}: {{build: {{additional_contexts: [{contexts}]}}}}\n");
     }
-    let project = FakeSource::new(&text).load(Dialect::Stack).unwrap();
+    let project = FakeSource::new(&text).load(DOCKER_STACK).unwrap();
     let service_a = project.services.iter().find(|service| service.name == "a");
     let bases = project.build_bases(service_a.unwrap())?;
     Ok(bases.iter().map(|base| base.name.as_str()).collect())

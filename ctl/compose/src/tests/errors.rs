@@ -53,7 +53,7 @@ fn files_that_docker_also_refuses_get_an_error_with_the_cause() {
         ("", "compose.yaml: the file is empty"),
         ("- a", "it must be a map with keys such as \"services\""),
     ] {
-        let errors = FakeSource::new(text).errors(Dialect::Stack);
+        let errors = FakeSource::new(text).errors(DOCKER_STACK);
         assert!(errors.contains(expected), "{text}\n{errors}");
     }
 }
@@ -84,54 +84,53 @@ fn unsupported_keys_get_advice_unless_they_are_harmless_or_ignored() {
     ] {
         let source = FakeSource::new(&file_with(keys));
         match expected {
-            None => assert!(source.load(Dialect::Stack).is_ok(), "{keys}"),
-            Some(advice) => assert!(source.errors(Dialect::Stack).contains(advice), "{keys}"),
+            None => assert!(source.load(DOCKER_STACK).is_ok(), "{keys}"),
+            Some(advice) => assert!(source.errors(DOCKER_STACK).contains(advice), "{keys}"),
         }
         let key = keys.split(':').next().unwrap();
-        let input = Input { ignored: vec![key.to_owned()], ..default_input(Dialect::Stack) };
+        let input = Input { ignored: vec![key.to_owned()], ..default_input(DOCKER_STACK) };
         assert!(load(&input, &source).is_ok(), "--ignore {key}");
     }
 }
 
 #[test]
 fn no_value_is_dropped_silently() {
-    use Dialect::{Compose, Stack};
     // An expected text that ends with ": " only checks the path of the error.
-    for (dialect, keys, expected) in [
-        (Stack, "ulimits: {nofile: {soft: 5}}", "\"hard\" is required"),
-        (Stack, "gpus: [{options: {a: b}}]", "gpus.0.options: "),
-        (Stack, "cpus: 1\n    cpu_quota: 50000", "different limits"),
-        (Stack, "pull_policy: never", "a.pull_policy: "),
-        (Stack, "volumes: [./data:data]", "must be absolute"),
-        (Stack, "networks: {default: {priority: 5}}", "priority: "),
+    for (target, keys, expected) in [
+        (DOCKER_STACK, "ulimits: {nofile: {soft: 5}}", "\"hard\" is required"),
+        (DOCKER_STACK, "gpus: [{options: {a: b}}]", "gpus.0.options: "),
+        (DOCKER_STACK, "cpus: 1\n    cpu_quota: 50000", "different limits"),
+        (DOCKER_STACK, "pull_policy: never", "a.pull_policy: "),
+        (DOCKER_STACK, "volumes: [./data:data]", "must be absolute"),
+        (DOCKER_STACK, "networks: {default: {priority: 5}}", "priority: "),
         (
-            Stack,
+            DOCKER_STACK,
             "networks: [n]\nnetworks: {n: {ipam: {options: {a: b}}}}",
             "networks.n.ipam.options: ",
         ),
         (
-            Compose,
+            Target::Containers,
             "secrets: [{source: s, x-env: A}]\nsecrets: {s: {file: s}}",
             "x-env: only services",
         ),
         (
-            Stack,
+            DOCKER_STACK,
             "secrets: [{source: s, x-env: A, mode: 0}]\nsecrets: {s: {file: s}}",
             "has no target",
         ),
-        (Compose, "platform: linux/s390x", "this machine runs images"),
+        (Target::Containers, "platform: linux/s390x", "this machine runs images"),
         (
-            Compose,
+            Target::Containers,
             "secrets: [s]\nsecrets: {s: {external: true}}",
             "secrets.s: only services of a swarm",
         ),
         (
-            Compose,
+            Target::Containers,
             "secrets: [s]\nsecrets: {s: {driver: vault}}",
             "secrets.s.driver: only services of a swarm",
         ),
     ] {
-        let errors = FakeSource::new(&file_with(keys)).errors(dialect);
+        let errors = FakeSource::new(&file_with(keys)).errors(target);
         assert!(errors.contains(expected), "{keys}: {errors}");
     }
     // A platform is not dropped either: a stack turns it into constraints.
@@ -145,10 +144,10 @@ fn no_value_is_dropped_silently() {
 
 #[test]
 fn only_local_containers_use_the_file_of_a_parent_directory() {
-    let input = |dialect| Input { directory: "/app/src".into(), dialect, ..Input::default() };
+    let input = |target| Input { directory: "/app/src".into(), target, ..Input::default() };
     let source = FakeSource::new(&file_with(""));
-    assert!(load(&input(Dialect::Compose), &source).is_ok());
-    let errors = load(&input(Dialect::Stack), &source).unwrap_err();
+    assert!(load(&input(Target::Containers), &source).is_ok());
+    let errors = load(&input(DOCKER_STACK), &source).unwrap_err();
     assert_eq!(errors.to_string(), "/app/src: it has no compose.yaml: use -c FILE");
 }
 
@@ -156,12 +155,12 @@ fn only_local_containers_use_the_file_of_a_parent_directory() {
 fn build_keys_become_flags_and_misspelled_ones_an_error() {
     let text =
         "services: {A: {build: {context: web, dockerfile: D, args: [V=1, UNSET], pull: true}}}";
-    let project = FakeSource::new(text).load(Dialect::Stack).unwrap();
+    let project = FakeSource::new(text).load(DOCKER_STACK).unwrap();
     let build = project.services[0].build.as_ref().unwrap();
     assert_eq!(project.services[0].image(), format!("{}-a", project.name));
     assert_eq!(build.context, "/app/web");
     assert_eq!(build.flags, ["--build-arg=V=1", "--pull", "--file=/app/web/D"]);
-    let errors = FakeSource::new(&file_with("build: {taget: a}")).errors(Dialect::Compose);
+    let errors = FakeSource::new(&file_with("build: {taget: a}")).errors(Target::Containers);
     assert!(errors.contains("did you mean \"target\"?"), "{errors}");
 }
 
@@ -178,7 +177,7 @@ fn all_errors_are_reported_at_once() {
     stop_grace_period: 10
     shm_size: ${SIZE:?}
 ";
-    let Errors(errors) = FakeSource::new(text).load(Dialect::Compose).unwrap_err();
+    let Errors(errors) = FakeSource::new(text).load(Target::Containers).unwrap_err();
     let positions: Vec<(u32, &str)> =
         errors.iter().map(|problem| (problem.position.line(), problem.path.as_str())).collect();
     let expected = [
@@ -204,13 +203,13 @@ fn dependencies_that_cannot_be_fulfilled_are_rejected() {
             "service \"b\" has no health check",
         ),
     ] {
-        let errors = FakeSource::new(&format!("services: {{{services}}}")).errors(Dialect::Compose);
+        let errors = FakeSource::new(&format!("services: {{{services}}}")).errors(Target::Containers);
         assert!(errors.contains(expected), "{errors}");
     }
     // A missing service is accepted if the dependency is optional.
     let text =
         "services: {a: {image: x, depends_on: {b: {condition: service_started, required: false}}}}";
-    assert!(FakeSource::new(text).load(Dialect::Stack).is_ok());
+    assert!(FakeSource::new(text).load(DOCKER_STACK).is_ok());
 }
 
 #[test]
@@ -227,7 +226,7 @@ services:
 secrets:
   key: {external: true}
 ";
-    let project = FakeSource::new(text).load(Dialect::Stack).unwrap();
+    let project = FakeSource::new(text).load(DOCKER_STACK).unwrap();
     // `field` and `value` come from an error of the managers, and are empty if it names none.
     let secret_field = "TaskTemplate.ContainerSpec.Secrets[0]";
     for (field, value, expected) in [

@@ -64,15 +64,15 @@ proptest! {
         is_stack: bool,
     ) {
         let source = FakeSource::new(&compose_text(&services));
-        let dialect = if is_stack { Dialect::Stack } else { Dialect::Compose };
-        match source.load(dialect) {
+        let target = if is_stack { DOCKER_STACK } else { Target::Containers };
+        match source.load(target) {
             Ok(project) => {
                 let stack = project.stack();
                 // The result is deterministic, and the start order omits no service.
-                prop_assert_eq!(&stack, &source.load(dialect).unwrap().stack());
+                prop_assert_eq!(&stack, &source.load(target).unwrap().stack());
                 prop_assert_eq!(project.start_order().len(), services.len());
                 // A file merged with itself changes nothing.
-                let twice = source.load_files(dialect, &["compose.yaml", "compose.yaml"]).unwrap();
+                let twice = source.load_files(target, &["compose.yaml", "compose.yaml"]).unwrap();
                 prop_assert_eq!(stack, twice.stack());
             }
             Err(Errors(errors)) => {

@@ -42,7 +42,7 @@ fn files_beyond_the_limits_are_refused() {
     ] {
         // Only the case "variables" uses `LONG`.
         let source = FakeSource::new(&text).with_variable("LONG", &"x".repeat(100_000));
-        let errors = source.errors(Dialect::Stack);
+        let errors = source.errors(DOCKER_STACK);
         assert!(errors.contains(expected), "{name}: {errors:.500}");
     }
 }

@@ -19,7 +19,7 @@ fn later_files_change_earlier_ones() {
     labels: !reset
 ";
     let source = FakeSource::new(base).with_file("later.yaml", later);
-    let project = source.load_files(Dialect::Stack, &["compose.yaml", "later.yaml"]).unwrap();
+    let project = source.load_files(DOCKER_STACK, &["compose.yaml", "later.yaml"]).unwrap();
     let spec = project.stack().services.remove(0);
     let container = &spec.task.container;
     assert_eq!(container.args, ["three"]);
@@ -34,7 +34,7 @@ fn later_files_change_earlier_ones() {
     let ports = spec.endpoint.ports.iter().map(|port| (port.published_port, port.target_port));
     assert_eq!(ports.collect::<Vec<_>>(), [(80, 8080), (81, 81), (82, 9)]);
     // `docker compose` only merges equal ports, so the 3 of `base` and the 2 of `later` remain.
-    let project = source.load_files(Dialect::Compose, &["compose.yaml", "later.yaml"]).unwrap();
+    let project = source.load_files(Target::Containers, &["compose.yaml", "later.yaml"]).unwrap();
     let container = project.container(&project.services[0], FIRST_REPLICA);
     assert_eq!(container.spec.ports.len(), 5);
 }
@@ -43,8 +43,8 @@ fn later_files_change_earlier_ones() {
 fn override_file_applies_to_compose_but_not_to_stacks() {
     let source = FakeSource::new("services: {a: {image: x}}")
         .with_file("compose.override.yml", "services: {a: {image: y}}");
-    for (dialect, image) in [(Dialect::Compose, "y"), (Dialect::Stack, "x")] {
-        let project = source.load(dialect).unwrap();
+    for (target, image) in [(Target::Containers, "y"), (DOCKER_STACK, "x")] {
+        let project = source.load(target).unwrap();
         assert_eq!(project.stack().services[0].task.container.image, image);
     }
 }
@@ -56,14 +56,14 @@ fn services_extend_others_of_any_file_but_not_in_a_cycle() {
     let other = "services: {c: {extends: d, volumes: [./data:/data]}, \
         d: {image: x, environment: {A: 0, B: 0}}}";
     let project =
-        FakeSource::new(text).with_file("lib/base.yaml", other).load(Dialect::Stack).unwrap();
+        FakeSource::new(text).with_file("lib/base.yaml", other).load(DOCKER_STACK).unwrap();
     let container = &project.stack().services[0].task.container;
     assert_eq!(container.image, "x");
     assert_eq!(container.args, ["run"]);
     assert_eq!(container.env, ["A=1", "B=0"]);
     assert_eq!(container.mounts[0].source, "/app/lib/data");
     let errors =
-        FakeSource::new("services: {a: {extends: b}, b: {extends: a}}").errors(Dialect::Stack);
+        FakeSource::new("services: {a: {extends: b}, b: {extends: a}}").errors(DOCKER_STACK);
     assert!(errors.contains("services extend each other"), "{errors}");
 }
 
@@ -75,7 +75,7 @@ fn included_projects_keep_their_paths_and_variables_and_form_no_cycle() {
     let db = "name: other\nservices: {db: {image: \"db:$TAG\", volumes: [./data:/data]}}";
     let source =
         FakeSource::new(text).with_file("db/compose.yaml", db).with_file("db/.env", "TAG=17");
-    let project = source.load(Dialect::Stack).unwrap();
+    let project = source.load(DOCKER_STACK).unwrap();
     // The name comes from the directory `/app`, not from the included file.
     assert_eq!(project.name, "app");
     let spec = project.stack().services.into_iter().find(|spec| spec.name == "app_db").unwrap();
@@ -83,7 +83,7 @@ fn included_projects_keep_their_paths_and_variables_and_form_no_cycle() {
     assert_eq!(container.image, "db:17");
     assert_eq!(container.mounts[0].source, "/app/db/data");
     let errors =
-        source.with_file("db/compose.yaml", "include: [../compose.yaml]").errors(Dialect::Stack);
+        source.with_file("db/compose.yaml", "include: [../compose.yaml]").errors(DOCKER_STACK);
     assert!(errors.contains("includes itself"), "{errors}");
 }
 
@@ -92,11 +92,11 @@ fn anchors_supply_defaults_also_for_services_that_need_a_profile() {
     let text = "x-base: &base {image: x, environment: &env {A: 1, B: 1}}
 services: {a: {<<: *base, environment: {<<: *env, B: 2}}, b: {<<: *base, profiles: [debug]}}";
     let source = FakeSource::new(text);
-    let project = source.load(Dialect::Stack).unwrap();
+    let project = source.load(DOCKER_STACK).unwrap();
     let services = project.stack().services;
     assert_eq!(services.len(), 1, "the profile of b is not enabled");
     assert_eq!(services[0].task.container.env, ["A=1", "B=2"]);
-    let input = Input { profiles: vec!["debug".to_owned()], ..default_input(Dialect::Stack) };
+    let input = Input { profiles: vec!["debug".to_owned()], ..default_input(DOCKER_STACK) };
     assert_eq!(load(&input, &source).unwrap().services.len(), 2);
 }
 
@@ -111,7 +111,7 @@ fn extra_hosts_are_combined_as_lists_and_as_maps() {
         ("[x=1.1.1.1]", "!override {y: 2.2.2.2}", "2.2.2.2 y"),
     ] {
         let source = FakeSource::new(&file(base)).with_file("later.yaml", file(later));
-        let project = source.load_files(Dialect::Compose, &["compose.yaml", "later.yaml"]);
+        let project = source.load_files(Target::Containers, &["compose.yaml", "later.yaml"]);
         let spec = project.unwrap().stack().services.remove(0);
         let hosts = spec.task.container.hosts.iter().map(ToString::to_string);
         assert_eq!(hosts.collect::<Vec<_>>().join(", "), expected, "{base} {later}");
@@ -125,7 +125,7 @@ services: {a: {image: x, healthcheck: {test: 'true'}, devices: ['/dev/null:/dev/
     let later = "networks: {default: {ipam: {config: [{subnet: 10.2.0.0/24}]}}}
 services: {a: {healthcheck: {disable: true}, devices: [{source: /dev/full, target: /dev/a}]}}";
     let source = FakeSource::new(base).with_file("compose.override.yaml", later);
-    let project = source.load(Dialect::Compose).unwrap();
+    let project = source.load(Target::Containers).unwrap();
     let spec = project.container(&project.services[0], FIRST_REPLICA).spec;
     let container = &spec.task.container;
     assert_eq!(container.healthcheck.as_ref().unwrap().test, ["NONE"], "the check is disabled");
@@ -146,7 +146,7 @@ fn including_file_changes_included_services() {
         .with_file("db.yaml", db)
         .with_file("1.env", "TAG=1")
         .with_file("2.env", "TAG=${TAG}2");
-    let project = source.load(Dialect::Compose).unwrap();
+    let project = source.load(Target::Containers).unwrap();
     let container = &project.stack().services[0].task.container;
     // `2.env` appends "2" to the value from `1.env`.
     assert_eq!(container.image, "db:12");

@@ -9,7 +9,8 @@ use std::iter::Peekable;
 
 use serde_json::{Value, json};
 
-use crate::Dialect;
+use super::{COMPOSE_STACK, DOCKER_STACK};
+use crate::Target;
 use outcome::Outcome;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/compose.md");
@@ -93,8 +94,8 @@ struct Row {
     /// The path as in errors, such as `services.NAME.ports.0.target`.
     path: String,
     value: Value,
-    /// For `compose up`, and for a stack.
-    outcomes: [Outcome; 2],
+    /// For `compose up`, and for stacks with Compose's and with Docker's rules.
+    outcomes: [Outcome; 3],
     note: Option<&'static str>,
 }
 
@@ -128,8 +129,8 @@ fn consume_rows(
         file_with_key.pointer_mut(pointer).unwrap()[sample.key] = sample.value.clone();
         let key_pointer = format!("{pointer}/{}", sample.key);
         let path = key_pointer.trim_start_matches('/').replace('/', ".");
-        let mut outcomes = [Dialect::Compose, Dialect::Stack]
-            .map(|dialect| Outcome::of(&path, &file_with_key, &file_without_key, dialect));
+        let mut outcomes = [Target::Containers, COMPOSE_STACK, DOCKER_STACK]
+            .map(|target| Outcome::of(&path, &file_with_key, &file_without_key, target));
         let child_pointer = format!("{key_pointer}{}", first_entry(&sample.value));
         let mut children = consume_rows(samples, indent + 2, &file_with_key, &child_pointer);
         for child in &mut children {
@@ -178,8 +179,9 @@ fn render_page(rows: &[Row]) -> String {
             "" => "Top level".to_owned(),
             section => format!("Keys of `{section}.NAME`"),
         };
-        page += &format!("\n## {heading}\n\n| key | `compose up` | stacks | reason |\n");
-        page += "|---|---|---|---|\n";
+        page += &format!("\n## {heading}\n\n");
+page += "| key | `compose up` | Compose's rules | Docker's rules | reason |\n";
+        page += "|---|---|---|---|---|\n";
         for row in rows {
             let (row_section, key) = row.path.split_once(".NAME.").unwrap_or(("", &row.path));
             if row_section == section {
@@ -212,8 +214,9 @@ fn table_line(row: &Row, path: &str, is_repeated: bool) -> String {
             | Outcome::Refused(reason) => Some(reason),
         })
         .collect();
-    reasons.dedup();
+    let mut seen = BTreeSet::new();
+    reasons.retain(|reason| seen.insert(*reason));
     let reasons = reasons.join("; ").replace('"', "`");
-    let [local, stack] = row.outcomes.each_ref().map(Outcome::cell_text);
-    format!("| `{key}` | {local} | {stack} | {reasons} |\n")
+    let [local, compose, docker] = row.outcomes.each_ref().map(Outcome::cell_text);
+    format!("| `{key}` | {local} | {compose} | {docker} | {reasons} |\n")
 }

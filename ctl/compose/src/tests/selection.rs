@@ -3,8 +3,8 @@
 use super::*;
 
 /// The images of all services, which show the files that were read. `files` are the values of `-f`.
-fn images(source: &FakeSource, dialect: Dialect, files: &[&str]) -> String {
-    let project = source.load_files(dialect, files).unwrap();
+fn images(source: &FakeSource, target: Target, files: &[&str]) -> String {
+    let project = source.load_files(target, files).unwrap();
     let images: Vec<&str> = project.services.iter().map(crate::Service::image).collect();
     images.join(" ")
 }
@@ -31,16 +31,16 @@ fn dotenv_selects_files_and_profiles_unless_they_are_overridden() {
         ("COMPOSE_FILE=sub/x.yaml\nV=top", "top-sub"),
         ("COMPOSE_FILE=\n", "base"),
     ] {
-        assert_eq!(images(&application(dotenv), Dialect::Compose, &[]), expected, "{dotenv}");
+        assert_eq!(images(&application(dotenv), Target::Containers, &[]), expected, "{dotenv}");
     }
     // A stack ignores `COMPOSE_FILE` and `COMPOSE_PROFILES`. `-f` and the environment win.
     let source = application(both_set);
-    assert_eq!(images(&source, Dialect::Stack, &[]), "base");
-    assert_eq!(images(&source, Dialect::Compose, &["compose.yaml"]), "base backup");
+    assert_eq!(images(&source, DOCKER_STACK, &[]), "base");
+    assert_eq!(images(&source, Target::Containers, &["compose.yaml"]), "base backup");
     let source =
         source.with_variable("COMPOSE_FILE", "compose.yaml").with_variable("COMPOSE_PROFILES", "");
-    assert_eq!(images(&source, Dialect::Compose, &[]), "base");
-    let errors = application("COMPOSE_FILE=gone.yaml").errors(Dialect::Compose);
+    assert_eq!(images(&source, Target::Containers, &[]), "base");
+    let errors = application("COMPOSE_FILE=gone.yaml").errors(Target::Containers);
     assert!(errors.contains("gone.yaml"), "{errors}");
 }
 
@@ -55,7 +55,7 @@ fn override_file_has_any_of_four_names() {
         "compose.override.yml",
     ] {
         source = source.with_file(name, format!("services: {{a: {{image: {name}}}}}"));
-        assert_eq!(images(&source, Dialect::Compose, &[]), name);
+        assert_eq!(images(&source, Target::Containers, &[]), name);
     }
 }
 
@@ -73,7 +73,7 @@ fn user_selects_env_files_and_the_project_directory() {
             files: vec!["sub/x.yaml".to_owned()],
             project_directory: directory.map(PathBuf::from),
             env_files: env_files.into_iter().map(str::to_owned).collect(),
-            ..default_input(Dialect::Compose)
+            ..default_input(Target::Containers)
         };
         let project = load(&input, &source).unwrap();
         assert_eq!((project.services[0].image(), &*project.name), (image, project_name));
@@ -86,8 +86,8 @@ fn skips_contents_tolerates_missing_env_files_and_secrets() {
         "services: {a: {image: x, env_file: gone, secrets: [s]}}\nsecrets: {s: {file: gone}}";
     let source = FakeSource::new(text);
     // Commands that create no containers, such as `compose down`, set this option.
-    let input = Input { skips_contents: true, ..default_input(Dialect::Compose) };
+    let input = Input { skips_contents: true, ..default_input(Target::Containers) };
     assert!(load(&input, &source).is_ok());
-    let Errors(errors) = source.load(Dialect::Compose).unwrap_err();
+    let Errors(errors) = source.load(Target::Containers).unwrap_err();
     assert_eq!(errors.len(), 2, "without the option, both missing files are errors");
 }

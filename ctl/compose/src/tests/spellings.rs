@@ -47,7 +47,7 @@ fn files_as_people_save_them_have_the_same_result() {
         ("empty document", format!("---\n{CLEAN}---\n").into()),
     ];
     for (name, text) in variants {
-        let loaded = FakeSource::default().with_file("compose.yaml", text).load(Dialect::Stack);
+        let loaded = FakeSource::default().with_file("compose.yaml", text).load(DOCKER_STACK);
         let project = loaded.unwrap_or_else(|errors| panic!("{name}: {errors}"));
         assert_eq!(project.stack().services[0], expected, "{name}");
     }
@@ -58,7 +58,7 @@ fn files_as_people_save_them_have_the_same_result() {
         ("services", "name: Größe\nservices", "project name \"Größe\": use letters"),
         ("nginx:1", "Nginx:1", "services.web.image"),
     ] {
-        let errors = FakeSource::new(&CLEAN.replace(from, to)).errors(Dialect::Stack);
+        let errors = FakeSource::new(&CLEAN.replace(from, to)).errors(DOCKER_STACK);
         assert!(errors.contains(cause), "{errors}");
     }
 }
@@ -77,13 +77,13 @@ fn env_files_as_people_save_them_have_the_same_result() {
         b"\xef\xbb\xbf# caf\xe9\nA=1\nB=2",
     ];
     for name in [".env", "a.env"] {
-        for dialect in [Dialect::Stack, Dialect::Compose] {
+        for target in [DOCKER_STACK, Target::Containers] {
             for bytes in variants {
-                let project = source(name, bytes).load(dialect).unwrap();
+                let project = source(name, bytes).load(target).unwrap();
                 let spec = project.stack().services.remove(0);
                 assert_eq!(spec.task.container.env, ["A=1", "B=2"], "{name} {bytes:?}");
             }
-            let errors = source(name, b"A=1\nB=caf\xe9\n").errors(dialect);
+            let errors = source(name, b"A=1\nB=caf\xe9\n").errors(target);
             assert!(errors.contains("line 2 is not valid UTF-8"), "{errors}");
         }
     }
@@ -93,7 +93,7 @@ fn env_files_as_people_save_them_have_the_same_result() {
 fn values_that_docker_compose_takes_are_read() {
     let spec = |keys: &str| {
         let text = format!("services: {{a: {{image: x, {keys}}}}}");
-        let project = FakeSource::new(&text).load(Dialect::Compose).unwrap();
+        let project = FakeSource::new(&text).load(Target::Containers).unwrap();
         let mut spec = project.container(&project.services[0], FIRST_REPLICA).spec;
         // Local containers ignore the restart policy of the task, so it may differ.
         std::sync::Arc::make_mut(&mut spec.task).restart_policy = Default::default();
@@ -123,17 +123,17 @@ fn values_that_docker_compose_takes_are_read() {
 fn local_containers_mount_empty_files() {
     let text = "services: {a: {image: x, secrets: [s]}}\nsecrets: {s: {file: empty}}";
     let source = FakeSource::new(text).with_file("empty", "");
-    let project = source.load(Dialect::Compose).unwrap();
+    let project = source.load(Target::Containers).unwrap();
     let container = project.container(&project.services[0], FIRST_REPLICA);
     assert_eq!(container.spec.task.container.mounts[0].source, "/app/empty");
-    assert!(source.errors(Dialect::Stack).contains("the content is empty"));
+    assert!(source.errors(DOCKER_STACK).contains("the content is empty"));
 }
 
 #[test]
 fn objects_have_the_labels_of_docker_compose() {
     let text = "volumes: {data: }\n\
         services: {db: {image: x}, web: {image: x, depends_on: [db], volumes: ['data:/d']}}";
-    let project = FakeSource::new(text).load(Dialect::Compose).unwrap();
+    let project = FakeSource::new(text).load(Target::Containers).unwrap();
     let web = &project.services[1];
     let mut container = project.container(web, FIRST_REPLICA);
     project.add_origin(web, &mut container);
@@ -167,10 +167,10 @@ fn variables_of_the_user_take_precedence_over_env_files() {
         .with_file(".env", "TAG=file\nOWN=\"from file\"\n")
         .with_file("a.env", "C='quoted' # comment\nB=replaced\n")
         .with_variable("TAG", "user");
-    for (dialect, quoted) in
-        [(Dialect::Compose, "C=quoted"), (Dialect::Stack, "C='quoted' # comment")]
+    for (target, quoted) in
+        [(Target::Containers, "C=quoted"), (DOCKER_STACK, "C='quoted' # comment")]
     {
-        let project = source.load(dialect).unwrap();
+        let project = source.load(target).unwrap();
         let container = &project.stack().services[0].task.container;
         assert_eq!(container.image, "x:user");
         assert_eq!(container.env, ["B=app", quoted, "NONE", "OWN=from file"]);
@@ -184,7 +184,7 @@ fn local_containers_have_resolved_names_links_ports_mounts_and_secrets() {
         network_mode: 'service:db', volumes: [./src:/src:ro, data:/data]}}\n\
         volumes: {data: }\n\
         secrets: {a: {file: a.txt}, b: {content: hidden}}";
-    let project = FakeSource::new(text).with_file("a.txt", "x").load(Dialect::Compose).unwrap();
+    let project = FakeSource::new(text).with_file("a.txt", "x").load(Target::Containers).unwrap();
     let web = &project.services[1];
     let container = project.container(web, FIRST_REPLICA + 1);
     assert_eq!(container.name, "app-web-2");

@@ -6,7 +6,7 @@ use super::*;
 fn load_with(keys: &str, ignored: &[&str]) -> Project {
     let text = format!("services: {{a: {{image: x, {keys}}}, b: {{image: x}}}}");
     let ignored = ignored.iter().map(|key| (*key).to_owned()).collect();
-    let input = Input { ignored, ..default_input(Dialect::Stack) };
+    let input = Input { ignored, ..default_input(DOCKER_STACK) };
     load(&input, &FakeSource::new(&text)).unwrap_or_else(|errors| panic!("{keys}: {errors}"))
 }
 

@@ -52,6 +52,11 @@ impl Source for Machine {
         Ok(bytes)
     }
 
+    /// Does not open the path, which would block if it is a named pipe.
+    fn is_file(&self, path: &Path) -> io::Result<bool> {
+        Ok(!std::fs::metadata(path)?.is_dir())
+    }
+
     fn variable(&self, name: &str) -> Option<String> {
         std::env::var(name).ok()
     }

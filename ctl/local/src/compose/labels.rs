@@ -116,7 +116,7 @@ fn own_hash(spec: &LocalSpec) -> String {
 
 #[cfg(test)]
 mod tests {
-    use compose::{Dialect, Input};
+    use compose::{Target, Input};
 
     use super::super::files::Machine;
     use super::*;
@@ -144,7 +144,7 @@ volumes: {data: }
         let input = Input {
             files: vec!["compose.yaml".to_owned()],
             directory: directory.path().to_owned(),
-            dialect: Dialect::Compose,
+            target: Target::Containers,
             ..Input::default()
         };
         let project = Machine::default().load(&input).unwrap();

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use compose::{Dialect, Input, PROJECT_LABEL, Project, Service};
+use compose::{Target, Input, PROJECT_LABEL, Project, Service};
 use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
 
@@ -115,7 +115,7 @@ impl ProjectFlags {
             directory: current_directory()?,
             project_directory: self.project_directory.clone(),
             env_files: self.env_file.clone(),
-            dialect: Dialect::Compose,
+            target: Target::Containers,
             name: self.project_name.clone(),
             profiles: self.profile.clone(),
             services: services.to_vec(),

@@ -152,7 +152,7 @@ impl Application {
 
 #[cfg(test)]
 mod tests {
-    use compose::{Dialect, Input, Project};
+    use compose::{Target, Input, Project};
     use proto::local::State;
 
     use super::super::files::Machine;
@@ -174,7 +174,7 @@ services:
         let input = Input {
             files: vec!["compose.yaml".to_owned()],
             directory: directory.path().to_owned(),
-            dialect: Dialect::Compose,
+            target: Target::Containers,
             ..Input::default()
         };
         Machine::default().load(&input).unwrap()

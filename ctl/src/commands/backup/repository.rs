@@ -1,11 +1,11 @@
 //! The flags with which `backup setup` and `restore --from` reach a repository.
 
+use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use ctl_client::error::Error;
-use ctl_client::flags::parse::env;
 use types::SecretBytes;
 use types::backup::Repository;
 use zeroize::Zeroizing;
@@ -37,7 +37,10 @@ pub(super) struct RepositoryFlags {
 impl RepositoryFlags {
     /// Reads the files. The caller must check the result.
     pub(super) fn read(&self, address: &str, key: &[u8]) -> Result<Repository, Error> {
-        let variables = env::all(&self.env_file, &[], |name| std::env::var(name).ok())?;
+        let mut variables = BTreeMap::new();
+        for path in &self.env_file {
+            variables.extend(read_variables(path)?);
+        }
         let key = key.strip_prefix(BYTE_ORDER_MARK.as_bytes()).unwrap_or(key);
         Ok(Repository {
             address: address.to_owned(),
@@ -45,7 +48,7 @@ impl RepositoryFlags {
             password: SecretBytes::new(key.to_vec()),
             variables: variables
                 .iter()
-                .map(|variable| SecretBytes::new(plain(variable).into()))
+                .map(|(name, value)| SecretBytes::new(format!("{name}={value}").into()))
                 .collect(),
             ssh_key: SecretBytes::new(read_text(self.ssh_key.as_deref())?.into()),
             known_hosts: read_text(self.known_hosts.as_deref())?,
@@ -55,13 +58,17 @@ impl RepositoryFlags {
     }
 }
 
-/// Removes the quotes of a file that was written for a shell.
-fn plain(variable: &str) -> String {
-    let Some((name, value)) = variable.split_once('=') else { return variable.to_owned() };
-    let value = value.trim_end();
-    let unquoted =
-        ['"', '\''].iter().find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote));
-    format!("{name}={}", unquoted.unwrap_or(value))
+fn read_variables(path: &Path) -> Result<BTreeMap<String, String>, Error> {
+    let mut bytes = Zeroizing::new(vec![]);
+    std::fs::File::open(path)
+        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
+        .map_err(|source| Error::File { path: path.to_owned(), source })?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        let problem = format!("{} has more than {FILE_BYTES_MAX} bytes", path.display());
+        return Err(Error::Usage(problem));
+    }
+    compose::literal_variables(&bytes, &|name| std::env::var(name).ok())
+        .map_err(|problem| Error::Usage(format!("{}, {problem}", path.display())))
 }
 
 /// The lines of a file as OpenSSH needs them, however an editor has saved it. Empty without a file.

@@ -7,7 +7,7 @@ use serde_json::Value;
 use types::network::PublishMode;
 
 use crate::tests::{FIRST_REPLICA, FakeSource};
-use crate::{Container, Dialect, Errors, Problem, Project};
+use crate::{Container, Target, Errors, Problem, Project};
 
 /// A key counts as supported if it changes the objects that the command creates.
 #[derive(Debug, PartialEq, Eq)]
@@ -23,14 +23,14 @@ pub(super) enum Outcome {
 impl Outcome {
     /// Compares a file that has the key at `path`, such as `services.NAME.image`, with a baseline
     /// that lacks it or has another value. If only the baseline is invalid, the key has an effect.
-    pub(super) fn of(path: &str, file: &Value, baseline: &Value, dialect: Dialect) -> Self {
-        let project = match load(file, dialect) {
+    pub(super) fn of(path: &str, file: &Value, baseline: &Value, target: Target) -> Self {
+        let project = match load(file, target) {
             Ok(project) => project,
             Err(Errors(errors)) => return Self::Refused(reason(path, &errors)),
         };
-        let result = fingerprint(&project, dialect);
+        let result = fingerprint(&project, target);
         let is_same =
-            load(baseline, dialect).is_ok_and(|base| fingerprint(&base, dialect) == result);
+            load(baseline, target).is_ok_and(|base| fingerprint(&base, target) == result);
         match (is_same, &project.warnings[..]) {
             (true, []) => Self::NoEffect,
             (false, []) => Self::Supported,
@@ -51,7 +51,7 @@ impl Outcome {
 }
 
 /// Loads a file from a source that has the other files and variables to which the samples refer.
-fn load(file: &Value, dialect: Dialect) -> Result<Project, Errors> {
+fn load(file: &Value, target: Target) -> Result<Project, Errors> {
     let included = "services: {third: {image: 'cache:${A:-0}', volumes: [./data:/data]}}";
     FakeSource::new(&file.to_string())
         .with_file("a.env", "A='1'\n")
@@ -59,7 +59,7 @@ fn load(file: &Value, dialect: Dialect) -> Result<Project, Errors> {
         .with_file("included.yaml", included)
         .with_file("base.yaml", "services: {other: {user: base}}")
         .with_variable("VARIABLE", "value")
-        .load(dialect)
+        .load(target)
 }
 
 /// The reason for the reference page: from the problem at `path`, or else from the first problem.
@@ -80,17 +80,17 @@ fn reason(path: &str, problems: &[Problem]) -> String {
 }
 
 /// The debug text of all parts of a project that the command uses, for comparisons.
-fn fingerprint(project: &Project, dialect: Dialect) -> String {
-    let mut text = match dialect {
-        Dialect::Stack => format!("{:?}", project.stack()),
-        Dialect::Compose => format!("{:?}", (project.local_networks(), project.local_volumes())),
+fn fingerprint(project: &Project, target: Target) -> String {
+    let mut text = match target {
+        Target::Stack(_) => format!("{:?}", project.stack()),
+        Target::Containers => format!("{:?}", (project.local_networks(), project.local_volumes())),
     };
     for service in &project.services {
         if let Some(build) = &service.build {
             let secrets = project.build_secrets(build);
             text += &format!("{:?}", (&build.context, &build.flags, &build.dockerfile, secrets));
         }
-        if dialect == Dialect::Compose {
+        if target == Target::Containers {
             let container = without_cluster_settings(project.container(service, FIRST_REPLICA));
             let start_settings = (service.pull, service.is_attached, service.dependencies());
             text += &format!("{:?}", (container, service.scale(), start_settings, &service.hooks));

@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use compose::{Dialect, Input, Project, Source};
+use compose::{Target, Input, Project, Source};
 use docker_wire::container::NewContainer;
 use docker_wire::host_config::HostConfig;
 use docker_wire::inspect::{Config, ContainerDocument};
@@ -40,7 +40,7 @@ impl Source for ComposeFile {
 }
 
 /// Loads a project whose only service `app` has these compose keys, in YAML's flow syntax.
-fn project(keys: &str, dialect: Dialect) -> Result<Project, compose::Errors> {
+fn project(keys: &str, target: Target) -> Result<Project, compose::Errors> {
     // `run` uses the default bridge, while compose uses a network of the project. So the bridge is
     // selected unless the row sets a network itself; the `swarm.network-*` labels do not count.
     let sets_network = keys.replace("swarm.network", "").contains("network");
@@ -53,7 +53,7 @@ fn project(keys: &str, dialect: Dialect) -> Result<Project, compose::Errors> {
     let input = Input {
         files: vec!["compose.yaml".to_owned()],
         directory: "/app".into(),
-        dialect,
+        target,
         ..Input::default()
     };
     compose::load(&input, &ComposeFile(file))
@@ -69,7 +69,7 @@ fn flags_spec(flags: &str) -> LocalSpec {
 /// The first container of the service, without the labels and the alias that compose adds.
 fn compose_spec(keys: &str) -> LocalSpec {
     let project =
-        project(keys, Dialect::Compose).unwrap_or_else(|errors| panic!("{keys}: {errors}"));
+        project(keys, Target::Containers).unwrap_or_else(|errors| panic!("{keys}: {errors}"));
     let mut spec = project.container(&project.services[0], 1).spec;
     let task = Arc::make_mut(&mut spec.task);
     // Compose sets the task's restart policy, which only services use. The policy is part of the
@@ -201,7 +201,7 @@ fn protobuf_message_has_the_whole_spec() {
 fn stacks_have_a_key_or_report_it() {
     // A key must change the service of a stack, or cause a warning or an error (`None`).
     let services_and_warning_count = |keys| {
-        project(keys, Dialect::Stack)
+        project(keys, Target::default())
             .ok()
             .map(|project| (project.stack().services, project.warnings.len()))
     };

@@ -6,28 +6,15 @@ use network::{
     BRIDGE_NAME_OPTION, DEFAULT_BRIDGE, INTERFACE_PREFIX_OPTION, ISOLATION_OPTION, LinkName,
     MASQUERADE_OPTION, SOURCE_OPTION, is_bridge_name, is_interface_name,
 };
-use types::docker_names::MTU_OPTION;
+pub(crate) use types::docker_names::HOST_ADDRESS_OPTION;
+use types::docker_names::{BRIDGE_OPTIONS, COMMON_OPTIONS, MTU_OPTION};
 use types::network::NetworkDriver;
 use types::{Labels, NetworkSpec};
 
-/// Option of a bridge network: the address at which its containers publish ports by default.
-pub(crate) const HOST_ADDRESS_OPTION: &str = "com.docker.network.bridge.host_binding_ipv4";
 // These three support only Docker's defaults: `false`, `nat` and `nat`.
 const DEFAULT_BRIDGE_OPTION: &str = "com.docker.network.bridge.default_bridge";
 const GATEWAY_V4_OPTION: &str = "com.docker.network.bridge.gateway_mode_ipv4";
 const GATEWAY_V6_OPTION: &str = "com.docker.network.bridge.gateway_mode_ipv6";
-
-const COMMON_OPTIONS: &[&str] = &[MTU_OPTION, "mtu", INTERFACE_PREFIX_OPTION];
-const BRIDGE_OPTIONS: &[&str] = &[
-    ISOLATION_OPTION,
-    HOST_ADDRESS_OPTION,
-    BRIDGE_NAME_OPTION,
-    MASQUERADE_OPTION,
-    SOURCE_OPTION,
-    DEFAULT_BRIDGE_OPTION,
-    GATEWAY_V4_OPTION,
-    GATEWAY_V6_OPTION,
-];
 
 /// The settings of the daemon for the bridges of this node.
 #[derive(Clone, Debug, Default)]

@@ -1,0 +1,228 @@
+//! Turns the paths beside the files into volumes, for a stack with Compose's rules.
+//!
+//! While the files are read, such a path is a bind mount whose source is a [`ProjectPath`]. Once
+//! all of them are known, each outermost directory gets a volume. With `./data`, `./data/logs` and
+//! the file `./app.conf`, the first two share the volume of `./data`, and the file is in the
+//! volume for single files.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use types::container_spec::{Mount, MountKind};
+use types::secret::SECRETS_DIR;
+use types::stack::volumes::{Base, ProjectPath, files_volume};
+
+use crate::context::{Context, normalize};
+use crate::fields::Item;
+use crate::project::Project;
+
+/// A file or directory of the user that services mount. It may be missing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MountedPath {
+    /// The absolute path on the user's machine.
+    pub local: PathBuf,
+    pub path: ProjectPath,
+    pub volume: String,
+    /// Its path in the volume; empty for the whole volume, as in a mount.
+    pub subpath: String,
+    /// The names in the swarm of the services that mount it.
+    pub services: BTreeSet<String>,
+    /// Whether it is outside the directory of the project. Links are not resolved.
+    pub is_outside: bool,
+    /// Whether no other mounted path contains it.
+    pub is_outermost: bool,
+}
+
+impl Project {
+    /// The paths that a deployment sends, sorted. Only a stack with Compose's rules has any.
+    pub fn mounted_paths(&self) -> &[MountedPath] {
+        &self.paths
+    }
+
+    /// The path that a mount shows, unless it is a volume or a path of the node.
+    pub(crate) fn mounted_path(&self, mount: &Mount) -> Option<&MountedPath> {
+        let path = path_of(mount)?;
+        let index = self.paths.binary_search_by(|mounted| mounted.path.cmp(&path)).ok()?;
+        Some(&self.paths[index])
+    }
+}
+
+fn path_of(mount: &Mount) -> Option<ProjectPath> {
+    ProjectPath::parse(&mount.source).filter(|_| mount.kind == MountKind::Bind)
+}
+
+/// Writes a path of the user's machine as a [`ProjectPath`].
+pub(crate) fn source(item: &Item, written: &str) -> String {
+    if written != "~" && !written.starts_with("~/") {
+        return relative(&item.context.directory, &item.resolve_path(written)).to_string();
+    }
+    if item.context.home().is_none() {
+        item.error("the variable HOME is not set: set it, or use a path that starts with \"./\"");
+    } else if ProjectPath::parse(written).is_none() {
+        item.error("the path leaves the home directory: use a path that starts with \"../\"");
+    }
+    written.to_owned()
+}
+
+/// The way from one absolute path to another.
+fn relative(from: &Path, to: &Path) -> ProjectPath {
+    let start = normalize(from);
+    let common = start.iter().zip(to).take_while(|(left, right)| left == right).count();
+    let parts = to.iter().skip(common).map(|part| part.to_string_lossy().into_owned()).collect();
+    ProjectPath { base: Base::Project { up: start.iter().count() - common }, parts }
+}
+
+/// Makes a source such as `${PWD}/data` relative, because it means a path of the user's machine.
+/// `written` has the variables, `replaced` their values, and relative paths start at `directory`.
+pub(crate) fn without_user_directory(
+    context: &Context,
+    directory: &Path,
+    written: &str,
+    replaced: &str,
+) -> Option<String> {
+    let after = |name: &str| {
+        let is_used = written.replace("${", "$").contains(&format!("${name}"));
+        let value = context.variable(name).filter(|value| is_used && value.starts_with('/'))?;
+        let rest = replaced.strip_prefix(&value).filter(|_| written.starts_with('$'))?;
+        (rest.is_empty() || rest.starts_with(['/', ':'])).then_some(rest)
+    };
+    match after("PWD") {
+        Some(rest) => Some(format!("{}{rest}", relative(directory, &context.input.directory))),
+        None => after("HOME").map(|rest| format!("~{rest}")),
+    }
+}
+
+/// Collects the mounted paths of all services, and selects their volumes.
+pub(crate) fn assign_volumes(context: &Context, project: &mut Project) {
+    mount_bound_volumes(project);
+    mount_content_files(project);
+    let mut users: BTreeMap<ProjectPath, BTreeSet<String>> = BTreeMap::new();
+    for service in &project.services {
+        for path in service.spec.task.container.mounts.iter().filter_map(path_of) {
+            users.entry(path).or_default().insert(project.service_name(&service.name));
+        }
+    }
+    let layout = Layout::new(context, &project.name);
+    // If `./a` and `~/shop/a` are the same directory, the first one names the volume.
+    let by_local: BTreeMap<_, _> =
+        users.keys().rev().map(|path| (layout.local(path), path)).collect();
+    for (path, services) in &users {
+        let local = layout.local(path);
+        let containing = local.ancestors().filter_map(|outer| by_local.get_key_value(outer));
+        let (outer_local, &outer) = containing.last().expect("a path is among its ancestors");
+        let (volume, mut parts) = layout.place(outer);
+        parts.extend(relative(outer_local, &local).parts);
+        // The managers refuse a new parent by its name, which does not show that `..` contains `.`.
+        if outer.base != path.base
+            && let Some(earlier) = layout.existing_directory(path)
+        {
+            let message = format!(
+                "it would hide the data of volume {}: mount paths that do not contain {path}",
+                earlier.volume(&project.name)
+            );
+            context.file_error(&outer.to_string(), message);
+        }
+        project.paths.push(MountedPath {
+            is_outside: !local.starts_with(&context.directory),
+            is_outermost: outer == path,
+            local,
+            path: path.clone(),
+            volume,
+            subpath: parts.join("/"),
+            services: services.clone(),
+        });
+    }
+}
+
+/// Where the paths of a stack are, on the user's machine and in volumes.
+struct Layout<'a> {
+    context: &'a Context<'a>,
+    stack: &'a str,
+    /// The subpaths that deployed services mount from the volume for single files.
+    deployed_files: BTreeSet<&'a str>,
+}
+
+impl<'a> Layout<'a> {
+    fn new(context: &'a Context<'a>, stack: &'a str) -> Self {
+        let volume = files_volume(stack);
+        let services = context.input.deployed.services.iter();
+        let deployed_files = services
+            .flat_map(|spec| &spec.task.container.mounts)
+            .filter(|mount| mount.source == volume)
+            .map(|mount| mount.volume.subpath.as_str())
+            .collect();
+        Self { context, stack, deployed_files }
+    }
+
+    fn local(&self, path: &ProjectPath) -> PathBuf {
+        self.context.resolve(&self.context.directory, &path.to_string())
+    }
+
+    /// The outermost directory at or above a path that already has a volume.
+    fn existing_directory(&self, path: &ProjectPath) -> Option<ProjectPath> {
+        let volumes = &self.context.input.deployed.volumes;
+        path.ancestors().find(|outer| volumes.contains(&outer.volume(self.stack)))
+    }
+
+    /// The volume of an outermost path, and the parts of its subpath.
+    fn place(&self, path: &ProjectPath) -> (String, Vec<String>) {
+        if let Some(outer) = self.existing_directory(path).filter(|outer| outer != path) {
+            return (outer.volume(self.stack), path.parts[outer.parts.len()..].to_vec());
+        }
+        let is_file = match self.context.source.is_file(&self.local(path)) {
+            Ok(is_file) => is_file,
+            // A checkout can lack a file that another one has sent. If the path exists but cannot
+            // be read, the transfer reports that.
+            Err(_) => self.deployed_files.contains(path.file_subpath().as_str()),
+        };
+        if is_file {
+            (files_volume(self.stack), vec![path.file_subpath()])
+        } else {
+            (path.volume(self.stack), vec![])
+        }
+    }
+}
+
+/// Replaces each volume that binds a path of the user by a mount of that path.
+fn mount_bound_volumes(project: &mut Project) {
+    let volumes = project.volumes.iter();
+    let bound: BTreeMap<&String, &String> = volumes
+        .filter_map(|volume| Some((&volume.key, volume.spec.as_ref()?.bound_path.as_ref()?)))
+        .collect();
+    for service in &mut project.services {
+        for mount in &mut Arc::make_mut(&mut service.spec.task).container.mounts {
+            if mount.kind == MountKind::Volume
+                && let Some(&path) = bound.get(&mount.source)
+            {
+                mount.kind = MountKind::Bind;
+                mount.source = format!("{path}/{}", mount.volume.subpath);
+            }
+        }
+    }
+}
+
+/// Replaces the secrets and configs that managers cannot store by mounts, as Compose has them.
+fn mount_content_files(project: &mut Project) {
+    for service in &mut project.services {
+        let mounts = &mut Arc::make_mut(&mut service.spec.task).container.mounts;
+        for (usages, objects, directory) in [
+            (&mut service.secrets, &project.secrets, SECRETS_DIR),
+            (&mut service.configs, &project.configs, ""),
+        ] {
+            usages.retain(|usage| {
+                let object = objects.iter().find(|object| object.key == usage.source);
+                let source = object.and_then(|object| object.spec.as_ref()?.mount_source.clone());
+                let Some(source) = source.filter(|_| usage.variable.is_none()) else { return true };
+                mounts.push(Mount {
+                    kind: MountKind::Bind,
+                    source,
+                    target: usage.path(directory).into(),
+                    read_only: true,
+                    ..Mount::default()
+                });
+                false
+            });
+        }
+    }
+}

@@ -15,7 +15,8 @@ pub const MTU_OPTION: &str = "com.docker.network.driver.mtu";
 /// Option of a bridge network: the address at which its containers publish ports by default.
 pub const HOST_ADDRESS_OPTION: &str = "com.docker.network.bridge.host_binding_ipv4";
 /// The options that every local network can have.
-pub const COMMON_OPTIONS: &[&str] = &[MTU_OPTION, "mtu", "com.docker.network.container_iface_prefix"];
+pub const COMMON_OPTIONS: &[&str] =
+    &[MTU_OPTION, "mtu", "com.docker.network.container_iface_prefix"];
 /// The further options that a local bridge can have.
 pub const BRIDGE_OPTIONS: &[&str] = &[
     "com.docker.network.bridge.enable_icc",

@@ -130,9 +130,5 @@ fn is_url(text: &str) -> bool {
 
 /// Makes a path absolute, from the directory of the file that contains `item`. A URL is unchanged.
 fn absolute(item: &Item, text: &str) -> String {
-    if is_url(text) {
-        text.to_owned()
-    } else {
-        item.resolve_path(text).display().to_string()
-    }
+    if is_url(text) { text.to_owned() } else { item.resolve_path(text).display().to_string() }
 }

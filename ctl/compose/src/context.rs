@@ -116,7 +116,7 @@ impl<'a> Context<'a> {
         let bytes = self.source.read(path, bytes_max + 1)?;
         if bytes.len() > bytes_max {
             let problem = format!("it has more than {bytes_max} bytes");
-return Err(io::Error::new(io::ErrorKind::FileTooLarge, problem));
+            return Err(io::Error::new(io::ErrorKind::FileTooLarge, problem));
         }
         Ok(bytes)
     }

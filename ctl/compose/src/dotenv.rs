@@ -49,7 +49,9 @@ pub fn literal_variables(
 enum Meaning<'a> {
     Literal,
     /// Escapes and variables are replaced.
-    Expanded { earlier_files: &'a Values },
+    Expanded {
+        earlier_files: &'a Values,
+    },
 }
 
 /// Parses a file; the last definition of a name wins. `$NAME` in a value is looked up with

@@ -263,7 +263,8 @@ fn replace_in_node(
             match replaced {
                 Ok(replaced) if context.is_compose_stack() && is_mount_source(path) => {
                     let directory = &position.file.directory;
-                    let relative = paths::without_user_directory(context, directory, text, &replaced);
+                    let relative =
+                        paths::without_user_directory(context, directory, text, &replaced);
                     *text = relative.unwrap_or(replaced);
                 }
                 Ok(replaced) => *text = replaced,

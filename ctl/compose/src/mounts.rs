@@ -39,7 +39,8 @@ fn read_mount(item: &Item) -> Option<Mount> {
         // The short syntax creates a missing source, except under Docker's rules.
         mount.bind.create_mountpoint = item.context.follows_compose();
     }
-    let propagates = !matches!(mount.bind.propagation, Propagation::Rprivate | Propagation::Private);
+    let propagates =
+        !matches!(mount.bind.propagation, Propagation::Rprivate | Propagation::Private);
     if propagates && mount.kind == MountKind::Bind && !mount.source.starts_with('/') {
         item.warning("the propagation has no effect: use an absolute path of the node");
     }
@@ -105,7 +106,9 @@ pub(crate) fn host_path(item: &Item, path: &str) -> String {
             return paths::source(item, path);
         }
         if absolute.starts_with(&context.directory) && context.directory.parent().is_some() {
-            item.warning("an absolute path is on the node: start it with \"./\" to send your files");
+            item.warning(
+                "an absolute path is on the node: start it with \"./\" to send your files",
+            );
         }
     }
     absolute.to_string_lossy().into_owned()

@@ -93,9 +93,15 @@ impl Project {
     /// invalid field in Docker's JSON, and `value` a text in it, such as a port. Both can be empty.
     pub fn origin(&self, kind: Object, name: &str, field: &str, value: &str) -> Option<Origin> {
         let (section, key) = match kind {
-            Object::Network => ("networks", key_of(&self.networks, |key| self.network_name(key) == name)),
-            Object::Secret => ("secrets", key_of(&self.secrets, |key| self.secret_name(key) == name)),
-            Object::Config => ("configs", key_of(&self.configs, |key| self.config_name(key) == name)),
+            Object::Network => {
+                ("networks", key_of(&self.networks, |key| self.network_name(key) == name))
+            }
+            Object::Secret => {
+                ("secrets", key_of(&self.secrets, |key| self.secret_name(key) == name))
+            }
+            Object::Config => {
+                ("configs", key_of(&self.configs, |key| self.config_name(key) == name))
+            }
             Object::Service => {
                 let mut keys = self.services.iter().map(|service| service.name.as_str());
                 ("services", keys.find(|key| self.service_name(key) == name))

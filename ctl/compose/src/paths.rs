@@ -82,7 +82,8 @@ pub(crate) fn without_user_directory(
     replaced: &str,
 ) -> Option<String> {
     let after = |name: &str| {
-        let is_used = written.replace("${", "$").contains(&format!("${name}"));
+        let mut words = written.split(|next: char| !next.is_ascii_alphanumeric() && next != '_');
+        let is_used = words.any(|word| word == name);
         let value = context.variable(name).filter(|value| is_used && value.starts_with('/'))?;
         let rest = replaced.strip_prefix(&value).filter(|_| written.starts_with('$'))?;
         (rest.is_empty() || rest.starts_with(['/', ':'])).then_some(rest)

@@ -180,8 +180,8 @@ fn add_container_name_alias(fields: &mut Fields, networks: &mut [Attachment]) {
         return;
     }
     if !item.context.follows_compose() {
-    item.warning("tasks are named after their service: the name is an alias on its networks");
-}
+        item.warning("tasks are named after their service: the name is an alias on its networks");
+    }
     for network in networks {
         network.container_name_alias = Some(name.to_owned());
     }

@@ -120,7 +120,8 @@ impl Project {
         let non_external = contents.iter().filter_map(|object| {
             let defined = object.spec.as_ref()?;
             let mut spec = defined.spec.clone();
-            spec.name = self.valid_name(self.object_name(contents, &object.key), names::content_name);
+            spec.name =
+                self.valid_name(self.object_name(contents, &object.key), names::content_name);
             spec.labels = self.with_stack_label(&spec.labels);
             Some(StackContent { spec, data: defined.data.clone() })
         });

@@ -5,7 +5,9 @@ mod errors;
 mod generated;
 mod hostile;
 mod merging;
+mod paths;
 pub(crate) mod reference;
+mod rules;
 mod samples;
 mod selection;
 mod spellings;
@@ -17,7 +19,7 @@ use std::path::{Path, PathBuf};
 
 use types::stack::Rules;
 
-use crate::{Target, Errors, Input, Project, Source, load};
+use crate::{Errors, Input, Project, Source, Target, load};
 
 const DOCKER_STACK: Target = Target::Stack(Rules::Docker);
 const COMPOSE_STACK: Target = Target::Stack(Rules::Compose);

@@ -102,7 +102,9 @@ pub(crate) fn report(fields: &mut Fields) {
     // Commands that create nothing, such as `ps` and `down`, set `skips_contents`. They only warn,
     // so that they work on any Docker Compose project.
     let creates_nothing = fields.item.context.input.skips_contents;
-    for (key, defaults, advice) in UNSUPPORTED_EVERYWHERE.iter().chain(stack_keys).chain(docker_keys) {
+    for (key, defaults, advice) in
+        UNSUPPORTED_EVERYWHERE.iter().chain(stack_keys).chain(docker_keys)
+    {
         let stack_deploy_ignores = is_stack && IGNORED_BY_STACK_DEPLOY.contains(key);
         if creates_nothing || stack_deploy_ignores || DISCARDED_BY_ENGINE.contains(key) {
             fields.warn_unless(key, defaults, advice);

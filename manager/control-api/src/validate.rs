@@ -103,6 +103,7 @@ pub fn service_spec(spec: &ServiceSpec) -> Checked {
     labels("Labels", &spec.labels)?;
     check_mode(spec.mode)?;
     container_spec(&spec.task.container)?;
+    mount::check_tmpfs_options(&spec.task)?;
     resources(&spec.task.resources)?;
     check_log_driver(spec.task.log_driver.as_ref())?;
     placeholders::check_placeholders(spec)?;

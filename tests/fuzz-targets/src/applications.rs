@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use compose::{Target, Input, Source};
+use compose::{Input, Source, Target};
 
 /// A machine whose files all have the same content, so that a file can include and extend itself.
 struct Machine<'a>(&'a [u8]);
@@ -21,7 +21,9 @@ impl Source for Machine<'_> {
 
 /// A valid file produces specs for each target; an invalid one has at least one error.
 pub(crate) fn compose_file(data: &[u8]) {
-    for target in [Target::default(), Target::Stack(types::stack::Rules::Compose), Target::Containers] {
+    for target in
+        [Target::default(), Target::Stack(types::stack::Rules::Compose), Target::Containers]
+    {
         let input = Input {
             files: vec!["compose.yaml".to_owned()],
             directory: "/app".into(),

@@ -1,7 +1,6 @@
 //! Builds that need the images of other services.
 
-use super::FakeSource;
-use super::DOCKER_STACK;
+use super::{DOCKER_STACK, FakeSource};
 
 /// Concatenates the names of the services that are built before `a`. Each of `needs` is a service
 /// with its `additional_contexts`. The service `plain` has an image and no build.

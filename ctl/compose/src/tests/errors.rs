@@ -203,7 +203,8 @@ fn dependencies_that_cannot_be_fulfilled_are_rejected() {
             "service \"b\" has no health check",
         ),
     ] {
-        let errors = FakeSource::new(&format!("services: {{{services}}}")).errors(Target::Containers);
+        let errors =
+            FakeSource::new(&format!("services: {{{services}}}")).errors(Target::Containers);
         assert!(errors.contains(expected), "{errors}");
     }
     // A missing service is accepted if the dependency is optional.

@@ -61,10 +61,9 @@ proptest! {
     #[test]
     fn applications_are_loaded_or_explained(
         services in prop::collection::vec(prop::collection::btree_set(0..LINES.len(), 0..6), 1..4),
-        is_stack: bool,
+        target in prop::sample::select(vec![DOCKER_STACK, COMPOSE_STACK, Target::Containers]),
     ) {
         let source = FakeSource::new(&compose_text(&services));
-        let target = if is_stack { DOCKER_STACK } else { Target::Containers };
         match source.load(target) {
             Ok(project) => {
                 let stack = project.stack();

@@ -18,7 +18,7 @@ fn warnings(project: &Project) -> String {
 fn keys_that_docker_ignores_have_no_effect_and_warn_unless_ignored() {
     for (keys, expected) in [
         ("privileged: true", "use \"cap_add\""),
-        ("links: [b]", "reach each other by name"),
+        ("links: [c]", "service \"c\" does not exist"),
         ("network_mode: 'service:b'", "connect both services"),
         ("networks: {default: {ipv4_address: 10.0.0.9}}", "tasks get"),
         ("deploy: {placement: {preferences: [{spread: node.id}]}}", "use node.labels.NAME"),

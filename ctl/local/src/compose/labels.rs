@@ -116,7 +116,7 @@ fn own_hash(spec: &LocalSpec) -> String {
 
 #[cfg(test)]
 mod tests {
-    use compose::{Target, Input};
+    use compose::{Input, Target};
 
     use super::super::files::Machine;
     use super::*;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use compose::{Target, Input, PROJECT_LABEL, Project, Service};
+use compose::{Input, PROJECT_LABEL, Project, Service, Target};
 use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
 

@@ -152,7 +152,7 @@ impl Application {
 
 #[cfg(test)]
 mod tests {
-    use compose::{Target, Input, Project};
+    use compose::{Input, Project, Target};
     use proto::local::State;
 
     use super::super::files::Machine;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use types::TaskSpec;
 use types::container_spec::{BindOptions, BindRecursive, Mount, MountKind, check_bind_source};
 
 use super::{Checked, Invalid, valid, volume};
@@ -32,6 +33,23 @@ pub fn mounts(list_field: &str, mounts: &[Mount]) -> Checked {
     Ok(())
 }
 
+/// Nodes with older daemons would ignore the further options of a tmpfs, so only tasks with
+/// Compose's rules can have them. `exec` and `noexec` are stored apart.
+pub(super) fn check_tmpfs_options(task: &TaskSpec) -> Checked {
+    for (index, mount) in task.container.mounts.iter().enumerate() {
+        for option in &mount.tmpfs_options {
+            let field = format!("ContainerSpec.Mounts[{index}].TmpfsOptions.Options");
+            if task.compose.is_none() {
+                let problem =
+                    format!("{option:?} is not supported for services: use exec or noexec");
+                return Err(Invalid::new(field, problem));
+            }
+            super::text::no_nul(field, option)?;
+        }
+    }
+    Ok(())
+}
+
 fn check_bind_mount(field: &str, mount: &Mount) -> Checked {
     valid(format!("{field}.Source"), check_bind_source(&mount.source))?;
     if mount.bind.recursive == BindRecursive::Readonly && !mount.read_only {
@@ -48,11 +66,6 @@ fn check_tmpfs(field: &str, mount: &Mount) -> Checked {
     }
     if mount.bind != BindOptions::default() {
         return Err(Invalid::new(format!("{field}.BindOptions"), "is not valid for a tmpfs"));
-    }
-    // Nodes with older daemons would ignore these options. `exec` and `noexec` are stored apart.
-    if let Some(option) = mount.tmpfs_options.first() {
-        let problem = format!("{option:?} is not supported for services: use exec or noexec");
-        return Err(Invalid::new(format!("{field}.TmpfsOptions.Options"), problem));
     }
     if mount.tmpfs_mode > MODE_MAX {
         return Err(Invalid::new(

@@ -7,7 +7,7 @@ use serde_json::Value;
 use types::network::PublishMode;
 
 use crate::tests::{FIRST_REPLICA, FakeSource};
-use crate::{Container, Target, Errors, Problem, Project};
+use crate::{Container, Errors, Problem, Project, Target};
 
 /// A key counts as supported if it changes the objects that the command creates.
 #[derive(Debug, PartialEq, Eq)]
@@ -29,8 +29,7 @@ impl Outcome {
             Err(Errors(errors)) => return Self::Refused(reason(path, &errors)),
         };
         let result = fingerprint(&project, target);
-        let is_same =
-            load(baseline, target).is_ok_and(|base| fingerprint(&base, target) == result);
+        let is_same = load(baseline, target).is_ok_and(|base| fingerprint(&base, target) == result);
         match (is_same, &project.warnings[..]) {
             (true, []) => Self::NoEffect,
             (false, []) => Self::Supported,
@@ -52,9 +51,10 @@ impl Outcome {
 
 /// Loads a file from a source that has the other files and variables to which the samples refer.
 fn load(file: &Value, target: Target) -> Result<Project, Errors> {
-    let included = "services: {third: {image: 'cache:${A:-0}', volumes: [./data:/data]}}";
+    let included = "services: {third: {image: 'cache:${A:-0}', build: .}}";
     FakeSource::new(&file.to_string())
-        .with_file("a.env", "A='1'\n")
+        .with_file("a.env", "A=1\n")
+        .with_file("quoted.env", "A='1'\n")
         .with_file("b.env", "A=2\n")
         .with_file("included.yaml", included)
         .with_file("base.yaml", "services: {other: {user: base}}")

@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use compose::{Target, Input, Project, Source};
+use compose::{Input, Project, Source, Target};
 use docker_wire::container::NewContainer;
 use docker_wire::host_config::HostConfig;
 use docker_wire::inspect::{Config, ContainerDocument};

@@ -66,6 +66,21 @@ fn invalid_mounts_are_refused() {
 }
 
 #[test]
+fn compose_rules_allow_the_options_of_a_tmpfs() {
+    let result = outcome(|spec| {
+        let task = std::sync::Arc::make_mut(&mut spec.task);
+        task.compose = Some(types::stack::ComposeOptions::default());
+        task.container.mounts = vec![Mount {
+            kind: MountKind::Tmpfs,
+            target: "/a".into(),
+            tmpfs_options: vec!["uid=5".to_owned()],
+            ..Mount::default()
+        }];
+    });
+    assert_eq!(result, VALID);
+}
+
+#[test]
 fn networks_are_listed_once_and_host_or_none_alone() {
     let with_networks = |targets: &[&str]| {
         outcome(|spec| {

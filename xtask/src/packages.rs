@@ -114,6 +114,7 @@ pub(crate) const SLOW_TEST: &[Tool] = &[
     RPM,
     LINTIAN,
     tool("restic", "restic", "reads a backup without swarmctl"),
+    tool("jq", "jq", "reads the answers of real applications"),
     tool("firefox-esr", "firefox-esr", "opens the dashboard in a second browser"),
     tool("sudo", "sudo", "lets a user other than root add machines"),
     tool("wireguard-go", "wireguard-go", "is the VPN between nodes in a test"),

@@ -22,6 +22,9 @@ PidFile /tmp/apache2.pid
 ErrorLog /dev/stderr
 DocumentRoot /var/www/html
 DirectoryIndex index.php
+<Directory />
+    AllowOverride None
+</Directory>
 <Files *.php>
     SetHandler application/x-httpd-php
 </Files>

@@ -9,7 +9,7 @@ set-up)
     request "$api&action=query&meta=siteinfo" | jq -en 'input.query.general.dbtype == "postgres"'
     ;;
 upload)
-    printf %s "$3" | request "$api" -F action=upload -F "filename=$2.txt" -F 'file=@-;filename=text' --form-string 'token=+\' |
+    printf %s "$3" | request "$api" -F action=upload -F "filename=$2.txt" -F 'file=@-;filename=text' --form-string "token=+\\" |
         jq -en 'input | ., .upload.result == "Success"'
     ;;
 download)

@@ -2,7 +2,7 @@
 foreach (['DB_HOST', 'DB_NAME', 'DB_USER', 'DB_PASSWORD'] as $name) {
     define($name, getenv("WORDPRESS_$name"));
 }
-// WordPress must not look for updates or call itself during a test.
+// WordPress must not look for updates during a test.
 define('WP_HTTP_BLOCK_EXTERNAL', true);
 define('DISABLE_WP_CRON', true);
 $table_prefix = 'wp_';

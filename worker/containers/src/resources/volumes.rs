@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use background::blocking;
 use executor::Error;
+use runtime::volume::VolumeMount;
 use runtime::{Container, LayerMount, RuntimeSpec, Step};
 use types::volume::allows_many_writers;
 use types::volume_owner::VolumeOwner;
@@ -39,11 +40,11 @@ impl Resource for Volumes {
         let attaching = shared.volumes.attach(task, &task_name, requests);
         let attached =
             preparation.unless_stopped(attaching).await?.map_err(|error| volume_error(&error))?;
-        preparation.plan.spec.volumes.extend(attached);
         if !preparation.task.is_local() {
             add_owner(&shared.volumes, &preparation.task, requests).await;
-            apply_files(preparation).await?;
         }
+        let mounts = with_project_files(preparation, attached).await?;
+        preparation.plan.spec.volumes.extend(mounts);
         for request in &preparation.plan.volumes {
             let event = shared
                 .volume_event(task, &request.volume_name(task), "mount")
@@ -82,36 +83,37 @@ impl Resource for Volumes {
 }
 
 /// Writes the files of the project that the task mounts, and creates its missing directories.
-async fn apply_files(preparation: &Preparation) -> Result<(), Error> {
+/// Returns the mounts, which then lead to these files.
+async fn with_project_files(
+    preparation: &Preparation,
+    mut mounts: Vec<VolumeMount>,
+) -> Result<Vec<VolumeMount>, Error> {
     let task = Arc::clone(&preparation.task);
     if !task.spec.container.mounts.iter().any(|mount| task.spec.is_project_path(mount)) {
-        return Ok(());
+        return Ok(mounts);
     }
     let shared = Arc::clone(&preparation.shared);
     let plan = preparation.plan.clone();
     blocking(move || {
-        let owner = owner_of_files(&plan.spec, &shared.state_dir.join(LOOKUP_DIR))?;
+        let owner = owner_of_files(&task, &plan.spec, &shared.state_dir.join(LOOKUP_DIR))?;
         shared
             .volumes
-            .apply_files(&task, &plan.volumes, owner)
-            .map_err(|error| volume_error(&error))
+            .apply_files(&task, &plan.volumes, &mut mounts, owner)
+            .map_err(|error| volume_error(&error))?;
+        Ok(mounts)
     })
     .await
 }
 
 /// The user of a container. Volumes store the IDs that containers see, even if the node remaps
 /// them. Blocks.
-fn owner_of_files(spec: &RuntimeSpec, lookup_dir: &Path) -> Result<Owner, Error> {
+fn owner_of_files(task: &Task, spec: &RuntimeSpec, lookup_dir: &Path) -> Result<Owner, Error> {
     let root = Owner { uid: 0, gid: 0 };
     if spec.user.is_empty() {
         return Ok(root);
     }
-    let mut targets = spec
-        .mounts
-        .iter()
-        .map(|mount| &mount.target)
-        .chain(spec.volumes.iter().map(|volume| &volume.target));
-    let mounts_users = targets.any(|target| target == "/etc/passwd" || target == "/etc/group");
+    let mut mounts = task.spec.container.mounts.iter();
+    let mounts_users = mounts.any(|mount| matches!(&*mount.target, "/etc/passwd" | "/etc/group"));
     match LayerMount::user_of_image(&spec.layers, lookup_dir, &spec.user) {
         Ok((uid, gid)) => Ok(Owner { uid, gid }),
         // The name may be in a mounted file, which only the container can read.

@@ -1,6 +1,7 @@
 //! Calls about the disk space of this machine.
 
-use serde_json::json;
+use serde::Serialize;
+use serde_json::{Value, json};
 use types::Timestamp;
 use worker_api::builds::KeptCache;
 
@@ -8,6 +9,7 @@ use crate::buildkit::options::parse_number;
 use crate::containers::list::summaries;
 use crate::request::Request;
 use crate::response::{Answer, ok};
+use crate::version::Version;
 use crate::wire::image::Summary;
 use crate::wire::volume::with_usage;
 use crate::{Error, parameters};
@@ -62,7 +64,67 @@ pub(crate) async fn usage(request: Request) -> Answer {
         usage["BuildCache"] = if cache.entries > 0 { json!([record]) } else { json!([]) };
         usage["BuilderSize"] = cache.bytes.into();
     }
+    if request.version >= Version(52) {
+        add_totals(&mut usage, request.query.flag("verbose"));
+    }
     ok(&usage)
+}
+
+/// The sums of one kind of object, which clients before API 1.52 compute from the lists.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Totals {
+    total_count: usize,
+    active_count: usize,
+    total_size: u64,
+    reclaimable: u64,
+}
+
+/// The space of one object. Only its own bytes count, and an unknown size is 0.
+struct Space {
+    bytes: u64,
+    is_active: bool,
+}
+
+fn number(value: &Value) -> u64 {
+    value.as_u64().unwrap_or(0)
+}
+
+/// Adds the sums to each list of the answer. As in Docker, a verbose answer has the lists there.
+fn add_totals(usage: &mut Value, is_verbose: bool) {
+    let mut add = |list: &str, section: &str, space_of: fn(&Value) -> Space| {
+        let Some(items) = usage[list].as_array() else { return };
+        let mut totals = Totals { total_count: items.len(), ..Totals::default() };
+        for Space { bytes, is_active } in items.iter().map(space_of) {
+            totals.total_size += bytes;
+            totals.active_count += usize::from(is_active);
+            totals.reclaimable += if is_active { 0 } else { bytes };
+        }
+        usage[section] = json!(totals);
+        if is_verbose {
+            usage[section]["Items"] = usage[list].take();
+        }
+    };
+    add("Images", "ImageUsage", |image| Space {
+        bytes: number(&image["Size"]).saturating_sub(number(&image["SharedSize"])),
+        is_active: number(&image["Containers"]) > 0,
+    });
+    add("Containers", "ContainerUsage", |container| Space {
+        bytes: number(&container["SizeRw"]),
+        is_active: matches!(container["State"].as_str(), Some("running" | "paused" | "restarting")),
+    });
+    add("Volumes", "VolumeUsage", |volume| Space {
+        bytes: number(&volume["UsageData"]["Size"]),
+        is_active: number(&volume["UsageData"]["RefCount"]) > 0,
+    });
+    add("BuildCache", "BuildCacheUsage", |cache| Space {
+        bytes: number(&cache["Size"]),
+        is_active: false,
+    });
+    if usage.get("ImageUsage").is_some() {
+        // This size includes the layers that images share.
+        usage["ImageUsage"]["TotalSize"] = usage["LayersSize"].clone();
+    }
 }
 
 /// `POST /build/prune`
@@ -92,4 +154,27 @@ pub(crate) async fn prune_builds(request: Request) -> Answer {
     }
     let freed = if selects_none { 0 } else { request.api.machine.builds.prune(kept).await? };
     ok(&json!({"CachesDeleted": (freed > 0).then_some([CACHE_ID]), "SpaceReclaimed": freed}))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn totals_count_shared_layers_once() {
+        let image =
+            |containers: u32| json!({"Size": 30, "SharedSize": 20, "Containers": containers});
+        let images = json!([image(0), image(2)]);
+        for is_verbose in [false, true] {
+            let mut usage = json!({"LayersSize": 40, "Images": images, "Volumes": null});
+            add_totals(&mut usage, is_verbose);
+            let mut expected =
+                json!({"TotalCount": 2, "ActiveCount": 1, "TotalSize": 40, "Reclaimable": 10});
+            if is_verbose {
+                expected["Items"] = images.clone();
+            }
+            assert_eq!(usage["ImageUsage"], expected);
+            assert_eq!(usage.get("VolumeUsage"), None);
+        }
+    }
 }

@@ -1,6 +1,8 @@
 //! Calls about networks: those of this machine, and on managers those of the cluster. A *key* is a
 //! name, an ID or an ID prefix. The manager's state is *confirmed* if a quorum says it is current.
 
+mod status;
+
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -20,6 +22,7 @@ use crate::Error;
 use crate::api::Parts;
 use crate::request::{Request, no_manager_text};
 use crate::response::{Answer, empty, json as json_response, null_if_empty, ok};
+use crate::version::Version;
 use crate::wire::cluster::network_with_details;
 use crate::wire::network::{Endpoint, EndpointSettings, Network, NewNetwork};
 
@@ -224,13 +227,21 @@ pub(crate) async fn inspect(request: Request) -> Answer {
     if request.origin.peer.caller().is_restricted_user() {
         hide_local_containers(&request.api, &mut found.wire).await;
     }
+    let has_status = request.version >= Version(52);
     let (NetworkScope::Cluster(id), Some(cluster)) = (found.scope, cluster) else {
-        return ok(&found.wire);
+        let mut answer = json!(found.wire);
+        if has_status && found.is_local() {
+            answer["Status"] = status::of_local(&found.network.spec.pools, &found.wire);
+        }
+        return ok(&answer);
     };
     let details = cluster.get_network(id.as_str())?;
     let has_no_containers = found.wire.containers.is_empty();
     let is_verbose = request.query.flag("verbose");
     let mut answer = json!(network_with_details(found.wire, &details, is_verbose));
+    if has_status {
+        answer["Status"] = status::of_cluster(&details.view);
+    }
     if has_no_containers {
         // Docker reports `null` here: a node only creates the network when a container uses it.
         answer["Containers"] = Value::Null;

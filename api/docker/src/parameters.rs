@@ -97,6 +97,7 @@ const PARAMETERS: &[Parameters] = &[
     ("GET /volumes", "filters", Same),
     ("POST /volumes/prune", "filters", Same),
     ("DELETE /volumes/{name}", "force", Same),
+    ("GET /system/df", "verbose", Same),
     ("GET /system/df", "type", Different("the build cache is one record; sizes of images are those of their files")),
     ("POST /build", "dockerfile t remote q nocache cachefrom pull buildargs labels target platform extrahosts squash", Same),
     ("POST /build", "shmsize memory memswap cpushares cpuperiod cpuquota cpusetcpus cpusetmems ulimits", Same),

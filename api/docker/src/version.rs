@@ -11,7 +11,7 @@ pub(crate) struct Version(pub(crate) u16);
 impl Version {
     pub(crate) const MIN: Self = Self(24);
     /// The version that is offered in negotiation, and whose fields the answers have.
-    pub(crate) const OFFERED: Self = Self(51);
+    pub(crate) const OFFERED: Self = Self(52);
     /// The same version as a text. A test keeps both equal.
     pub(crate) const OFFERED_TEXT: &str = docker_wire::release::API_VERSION;
     /// The newest version that is accepted. Clients that do not negotiate get the same answers.

@@ -180,6 +180,18 @@ pub struct AddressPool {
     pub aux: std::collections::BTreeMap<String, IpAddr>,
 }
 
+impl AddressPool {
+    /// Whether it stands for any free subnet of its size, as `0.0.0.0/26` and `::/80` do.
+    #[must_use]
+    pub fn is_only_size(&self) -> bool {
+        self.subnet.addr().is_unspecified()
+            && self.subnet.prefix_len() > 0
+            && self.range.is_none()
+            && self.gateway.is_none()
+            && self.aux.is_empty()
+    }
+}
+
 /// A subnet that managers have allocated to a network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]

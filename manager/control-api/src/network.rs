@@ -35,7 +35,12 @@ impl ControlApi {
     /// # Errors
     /// Fails if the spec is invalid, the name is in use, or a subnet overlaps with another network
     /// or with one that a machine uses.
-    pub async fn create_network(&self, spec: NetworkSpec) -> Result<CreatedNetwork, Error> {
+    pub async fn create_network(&self, mut spec: NetworkSpec) -> Result<CreatedNetwork, Error> {
+        // Validation refuses longer lists, for which the search would take long.
+        if spec.driver.is_global() && spec.pools.len() <= validate::POOLS_MAX {
+            store::subnets::choose_by_size(&self.state(), &mut spec.pools)
+                .map_err(|error| Error::Precondition(error.to_string()))?;
+        }
         let config_from = spec.config_from.as_ref();
         if config_from.is_some_and(|name| self.state().network_by_name(name).is_none()) {
             // Each node takes the settings from its own network of that name, which older managers

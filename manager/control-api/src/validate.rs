@@ -37,6 +37,7 @@ pub use content::{config, content_name, data_size, references, secret};
 pub use endpoint::endpoint;
 pub use health::healthcheck;
 pub use mount::mounts;
+pub(crate) use network::POOLS_MAX;
 pub use network::{has_reserved_label, network_spec};
 pub use placement::placement;
 pub use pools::cluster_network;

@@ -7,7 +7,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use types::address_conflict::is_class_e;
 use types::cluster::SubnetPool;
 use types::docker_names::VXLAN_IDS_OPTION;
-use types::network::{NetworkDriver, Subnet, VNI_MAX, VNI_MIN};
+use types::network::{AddressPool, NetworkDriver, Subnet, VNI_MAX, VNI_MIN};
 use types::{ClusterId, Network, NetworkId};
 
 use crate::{AddressRange, State};
@@ -52,6 +52,8 @@ pub enum Error {
         /// Name of the other network.
         owner: String,
     },
+    #[error("a subnet of the size /{0} is larger than all address pools: use a longer prefix")]
+    TooLarge(u8),
     #[error("all VXLAN network identifiers are in use: remove a network")]
     VnisExhausted,
 }
@@ -59,6 +61,35 @@ pub enum Error {
 /// Allocates subnets for a network, see [`SubnetAllocator::choose`].
 pub fn choose(state: &State, network: &Network) -> Result<Vec<Subnet>, Error> {
     SubnetAllocator::of(state).choose(network)
+}
+
+/// Replaces each requested subnet that only has a size with a free one from the address pools.
+pub fn choose_by_size(state: &State, requested: &mut [AddressPool]) -> Result<(), Error> {
+    if !requested.iter().any(AddressPool::is_only_size) {
+        return Ok(());
+    }
+    let pools = Pools::of(state);
+    let mut used = UsedRanges::of(state);
+    for request in requested.iter().filter(|request| !request.is_only_size()) {
+        used.add(request.subnet);
+    }
+    for request in requested.iter_mut().filter(|request| request.is_only_size()) {
+        let size = request.subnet.prefix_len();
+        let (of_family, family) = match request.subnet {
+            IpNet::V4(_) => (&pools.v4, "IPv4"),
+            IpNet::V6(_) => (&pools.v6, "IPv6"),
+        };
+        let fitting: Vec<SubnetPool> = of_family
+            .iter()
+            .filter(|pool| pool.base.prefix_len() <= size)
+            .map(|pool| SubnetPool { base: pool.base, size })
+            .collect();
+        if fitting.is_empty() {
+            return Err(Error::TooLarge(size));
+        }
+        request.subnet = used.allocate(&fitting, family)?;
+    }
+    Ok(())
 }
 
 /// Allocates subnets. It remembers its choices, so that they do not collide before they are stored.
@@ -265,7 +296,7 @@ fn lowest_free(pool: SubnetPool, used: &Ranges) -> Option<IpNet> {
             break;
         }
         // The next candidate is the first aligned subnet after the used range.
-        start = (last / subnet_size + 1) * subnet_size;
+        start = (last / subnet_size).checked_add(1)?.checked_mul(subnet_size)?;
     }
     if start.checked_add(subnet_size - 1).is_none_or(|last| last > end) {
         return None;

@@ -113,6 +113,8 @@ impl Engine {
     /// A command of the shell, with `docker` and `$SWARMCTL` for this engine.
     pub(crate) fn shell(&self, script: &str) -> Command {
         let mut command = self.docker.program("sh");
+        // The clients must use the same version with both engines, although swarmd offers a later one.
+        command.env("DOCKER_API_VERSION", API_VERSION_PREFIX.trim_start_matches("/v"));
         let host = format!("unix://{}", self.node().socket().display());
         command.args(["-ec", &format!("umask 022\n{script}")]);
         command.env("SWARMCTL", &self.lab.programs().swarmctl);

@@ -215,6 +215,18 @@ pub(crate) fn free_ipv6(node: NodeId, taken: &[IpNet]) -> Result<IpNet, Error> {
     first_free(ipv6_pools(node), taken)
 }
 
+/// The first free subnet in the default pools that has the family and the size of `size`.
+pub(crate) fn free_of_size(size: IpNet, node: NodeId, taken: &[IpNet]) -> Result<IpNet, Error> {
+    let is_covered = |part: &IpNet| taken.iter().any(|used| used.contains(part));
+    // The number of parts is limited, because an IPv6 pool can have billions of them.
+    let parts = |pool: IpNet| pool.subnets(size.prefix_len()).into_iter().flatten().take(1 << 14);
+    let pools: Vec<IpNet> = match size {
+        IpNet::V4(_) => ipv4_pools().collect(),
+        IpNet::V6(_) => ipv6_pools(node).collect(),
+    };
+    first_free(pools.into_iter().filter(|pool| !is_covered(pool)).flat_map(parts), taken)
+}
+
 fn first_free(mut pools: impl Iterator<Item = IpNet>, taken: &[IpNet]) -> Result<IpNet, Error> {
     pools.find(|pool| !taken.iter().any(|used| overlap(used, pool))).ok_or(Error::NoSubnet)
 }

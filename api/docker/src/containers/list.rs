@@ -9,6 +9,7 @@ use crate::Error;
 use crate::api::Parts;
 use crate::request::Request;
 use crate::response::{Answer, ok};
+use crate::version::Version;
 use crate::wire::container_summary::ContainerSummary;
 
 pub(crate) async fn list(request: Request) -> Answer {
@@ -23,7 +24,11 @@ pub(crate) async fn list(request: Request) -> Answer {
     let count_max = usize::try_from(limit).ok().filter(|limit| *limit > 0);
     let filters = query.filters()?;
     let selection = Selection::new(filters.as_slice(), query.flag("all"), count_max)?;
-    ok(&summaries(&request.api, &selection, query.flag("size")).await?)
+    let mut containers = summaries(&request.api, &selection, query.flag("size")).await?;
+    if request.version < Version(52) {
+        containers.iter_mut().for_each(ContainerSummary::omit_health);
+    }
+    ok(&containers)
 }
 
 /// The selected containers, the newest first.

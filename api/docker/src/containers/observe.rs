@@ -168,7 +168,7 @@ pub(crate) async fn statistics(request: Request) -> Answer {
     }
     let target = Target::of(&request).await?;
     let container = target.describe().await?;
-    let stopped = Statistics::of_stopped(container.id, container.name);
+    let stopped = Statistics::of_stopped(container.id, container.name, request.version);
     let interval = u64::try_from(STATISTICS_INTERVAL.as_nanos()).unwrap_or(u64::MAX);
     // The list of containers stays empty, because the client's channel selects the target.
     let watch_request = WatchStatisticsRequest { containers: vec![], interval };

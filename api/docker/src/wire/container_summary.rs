@@ -31,6 +31,8 @@ pub(crate) struct ContainerSummary {
     labels: Labels,
     state: &'static str,
     status: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    health: Option<Health>,
     host_config: HostConfig,
     network_settings: NetworkSettings,
     mounts: Vec<MountPoint>,
@@ -62,7 +64,18 @@ struct NetworkSettings {
     networks: BTreeMap<String, EndpointSettings>,
 }
 
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Health {
+    status: String,
+    failing_streak: u32,
+}
+
 impl ContainerSummary {
+    pub(crate) fn omit_health(&mut self) {
+        self.health = None;
+    }
+
     /// Mounts and networks come from `document`, the container's inspection. `link_names` are its
     /// additional names from `--link`. Mounts and names are sorted, so that their order is stable.
     pub(crate) fn new(
@@ -86,6 +99,7 @@ impl ContainerSummary {
         let mut names: Vec<String> =
             link_names.iter().chain([&container.name]).map(|name| format!("/{name}")).collect();
         names.sort_unstable();
+        let health = document.state.health.as_ref();
         Self {
             names,
             command: container.command.iter().map(quote).collect::<Vec<_>>().join(" "),
@@ -95,6 +109,11 @@ impl ContainerSummary {
             size_root_fs: with_size.then_some(container.total_size_bytes),
             state: container.state.name(),
             status: container.status(now),
+            health: Some(Health {
+                status: health
+                    .map_or_else(|| "none".to_owned(), |health| health.status.to_string()),
+                failing_streak: health.map_or(0, |health| health.failing_streak),
+            }),
             host_config: HostConfig {
                 network_mode: document.host_config.network_mode,
                 annotations: document.host_config.annotations,

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use types::Timestamp;
 
 use super::{Empty, is_default, time};
+use crate::version::Version;
 
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
 const NANO_CPUS_PER_CPU: u64 = 1_000_000_000;
@@ -23,6 +24,8 @@ static BOOTED_AT: LazyLock<u64> = LazyLock::new(|| {
 pub(crate) struct Statistics {
     name: String,
     id: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    os_type: Option<&'static str>,
     #[serde(serialize_with = "time")]
     read: Timestamp,
     #[serde(serialize_with = "time")]
@@ -104,8 +107,8 @@ struct Cache {
 
 impl Statistics {
     /// The statistics of a container that does not run. They also precede the first measurement.
-    pub(crate) fn of_stopped(id: String, name: String) -> Self {
-        Self { name, id, ..Self::default() }
+    pub(crate) fn of_stopped(id: String, name: String, version: Version) -> Self {
+        Self { name, id, os_type: (version >= Version(52)).then_some("linux"), ..Self::default() }
     }
 
     /// The next sample, with `self` as the previous one.

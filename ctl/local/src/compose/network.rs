@@ -55,13 +55,21 @@ fn differs(found: &NetworkSpec, wanted: &NetworkSpec) -> bool {
     let is_ipv4 = |pool: &AddressPool| pool.subnet.addr().is_ipv4();
     let has_declared_family =
         |pool: &AddressPool| wanted.pools.iter().any(|declared| is_ipv4(declared) == is_ipv4(pool));
+    // Where the files only give a size, the node has chosen the subnet.
+    let as_declared = |index: usize, pool: &AddressPool| match wanted.pools.get(index) {
+        Some(size) if size.is_only_size() && size.subnet.netmask() == pool.subnet.netmask() => {
+            size.clone()
+        }
+        Some(_) | None => AddressPool { gateway: None, ..pool.clone() },
+    };
     let comparable = |spec: &NetworkSpec| NetworkSpec {
         labels: spec.labels.clone().into_iter().filter(is_user_label).collect(),
         pools: spec
             .pools
             .iter()
             .filter(|pool| has_declared_family(pool))
-            .map(|pool| AddressPool { gateway: None, ..pool.clone() })
+            .enumerate()
+            .map(|(index, pool)| as_declared(index, pool))
             .collect(),
         // `attachable` has no effect on a local network.
         attachable: false,

@@ -14,7 +14,7 @@ use super::{Checked, Invalid, labels, name};
 
 /// Maximum number of subnets per network. Each subnet needs a VXLAN device and a bridge on every
 /// node.
-const POOLS_MAX: usize = 32;
+pub(crate) const POOLS_MAX: usize = 32;
 /// Valid MTU: from the minimum of IPv4 to the maximum of the kernel.
 const MTU_RANGE: std::ops::RangeInclusive<u32> = 576..=65_535;
 /// Minimum prefix length of a subnet, as protection against typos.

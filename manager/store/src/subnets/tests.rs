@@ -123,3 +123,18 @@ fn subnets_of_machines_are_avoided() {
         assert_eq!(choose(&state, &ingress).unwrap()[0].subnet.to_string(), expected);
     }
 }
+
+#[test]
+fn unspecified_subnet_requests_a_size() {
+    let pool = |text: &str| AddressPool {
+        subnet: text.parse().unwrap(),
+        range: None,
+        gateway: None,
+        aux: BTreeMap::new(),
+    };
+    let state = State::default();
+    let mut pools = ["0.0.0.0/26", "10.0.0.0/25", "0.0.0.0/24"].map(pool);
+    choose_by_size(&state, &mut pools).unwrap();
+    assert_eq!(pools, ["10.0.0.128/26", "10.0.0.0/25", "10.0.1.0/24"].map(pool));
+    assert_eq!(choose_by_size(&state, &mut [pool("::/8")]), Err(Error::TooLarge(8)));
+}

@@ -148,3 +148,13 @@ fn chosen_addresses_must_be_free() {
         assert!(shown.starts_with(expected), "{chosen:?}: {shown}");
     }
 }
+
+#[test]
+fn subnet_of_a_size_is_the_first_free_part_of_a_pool() {
+    let taken = [net("172.17.0.0/16"), net("172.18.0.0/27")];
+    let free = |size| free_of_size(net(size), NodeId::from_number(1), &taken).ok();
+    assert_eq!(free("0.0.0.0/26"), Some(net("172.18.0.64/26")));
+    assert_eq!(free("0.0.0.0/16"), Some(net("172.19.0.0/16")));
+    assert_eq!(free("0.0.0.0/8"), None);
+    assert_eq!(free("::/80").unwrap().prefix_len(), 80);
+}

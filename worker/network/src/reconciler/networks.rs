@@ -10,7 +10,7 @@ use super::reservations::Reservations;
 use crate::Error;
 use crate::driver_options::named_bridge;
 use crate::inputs::{DEFAULT_BRIDGE, NetworkInputs};
-use crate::local::{first_host, free_ipv4, free_ipv6};
+use crate::local::{first_host, free_ipv4, free_ipv6, free_of_size};
 use crate::request::NetworkRequest;
 use crate::sandbox::{Interface, Sandbox};
 
@@ -88,6 +88,7 @@ impl Reservations {
         // An unused default bridge releases its subnet, so that the new network can have it.
         self.release_subnets();
         let taken = self.taken_subnets(inputs);
+        choose_by_size(&mut network, inputs.node, &taken)?;
         // Macvlan and ipvlan networks may share the subnet of a physical network.
         if network.spec.driver == NetworkDriver::Bridge {
             for pool in &network.spec.pools {
@@ -145,6 +146,22 @@ fn check_free(subnet: IpNet, taken: &[(IpNet, String)]) -> Result<(), Error> {
             Err(Error::SubnetTaken { subnet, other: *other, user: user.clone() })
         }
     }
+}
+
+/// Replaces each subnet that only has a size with a free one.
+fn choose_by_size(
+    network: &mut Network,
+    node: NodeId,
+    taken: &[(IpNet, String)],
+) -> Result<(), Error> {
+    let pools = &mut network.spec.pools;
+    let mut used: Vec<IpNet> = taken.iter().map(|(subnet, _)| *subnet).collect();
+    used.extend(pools.iter().map(|pool| pool.subnet));
+    for pool in pools.iter_mut().filter(|pool| pool.is_only_size()) {
+        pool.subnet = free_of_size(pool.subnet, node, &used)?;
+        used.push(pool.subnet);
+    }
+    Ok(())
 }
 
 /// Adds a subnet for each address family without one, and the gateways.

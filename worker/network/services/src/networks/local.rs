@@ -381,7 +381,9 @@ fn check(spec: &NetworkSpec) -> Result<()> {
         }
         let mut earlier_subnets = spec.pools[..index].iter().map(|other| other.subnet);
         let overlaps = |other: &IpNet| types::address_conflict::overlap(other, &pool.subnet);
-        if let Some(other) = earlier_subnets.find(overlaps) {
+        if let Some(other) = earlier_subnets.find(overlaps)
+            && !pool.is_only_size()
+        {
             return invalid(format!("subnet {} overlaps with {other}", pool.subnet));
         }
     }
@@ -402,6 +404,9 @@ fn check_pool(pool: &AddressPool) -> Result<()> {
     if !prefixes.contains(&subnet.prefix_len()) {
         let (min, max) = prefixes.into_inner();
         return invalid(format!("invalid subnet {subnet}: use a prefix of /{min} to /{max}"));
+    }
+    if pool.is_only_size() {
+        return Ok(());
     }
     let address = subnet.network();
     let is_unusable = address.is_loopback() || address.is_multicast() || address.is_unspecified();

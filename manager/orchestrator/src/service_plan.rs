@@ -68,10 +68,11 @@ impl TaskTemplate {
         };
         Self {
             listen_timeout: (is_unproven && !routes.is_empty()).then(|| spec.listen_timeout()),
-            // If an earlier version works, a faulty update must fail early, so that it can return.
+            // A faulty update must fail early, so that the version that works can return. If the
+            // update continues regardless, stopping each slow task would keep the service down.
             start_period_min: match service.rollout().working {
-                Working::Previous => Duration::ZERO,
-                Working::Neither | Working::Spec => start_period_min(&spec.task),
+                Working::Previous if service.is_changing() => Duration::ZERO,
+                _ => start_period_min(&spec.task),
             },
             routes,
             spec: spec.task.clone(),
@@ -188,4 +189,32 @@ impl<'a> ServicePlan<'a> {
 /// Returns the action that sets the desired state of a task.
 pub(crate) fn set_desired(task: &Task, desired: TaskState) -> Action {
     Action::TaskDesired { task: task.id, desired }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::deployment::Rollout;
+    use types::update::{UpdateState, UpdateStatus};
+
+    use super::*;
+
+    #[test]
+    fn tasks_of_compose_may_start_slowly_except_in_an_update() {
+        for (rules, working, update, expected) in [
+            (Rules::Compose, Working::Neither, None, COMPOSE_START_PERIOD),
+            (Rules::Compose, Working::Spec, None, COMPOSE_START_PERIOD),
+            (Rules::Compose, Working::Previous, Some(UpdateState::Updating), Duration::ZERO),
+            (Rules::Compose, Working::Previous, Some(UpdateState::Completed), COMPOSE_START_PERIOD),
+            (Rules::Docker, Working::Neither, None, Duration::ZERO),
+        ] {
+            let mut service = types::testing::service(1);
+            Arc::make_mut(&mut service.spec.task).compose =
+                (rules == Rules::Compose).then(Default::default);
+            service.rollout = Some(Rollout { working, ..Rollout::default() });
+            service.update_status =
+                update.map(|state| UpdateStatus { state, ..UpdateStatus::default() });
+            let template = TaskTemplate::of_service(&service, 0);
+            assert_eq!(template.start_period_min, expected, "{rules:?} {working:?} {update:?}");
+        }
+    }
 }

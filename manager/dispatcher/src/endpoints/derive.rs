@@ -293,3 +293,27 @@ pub(super) fn peer(state: &State, id: NodeId) -> Option<Peer> {
 pub(super) fn mesh_address(state: &State, node: &Node) -> Option<IpAddr> {
     node.advertised_ip().or(node.status.addr).filter(|_| state.is_mesh())
 }
+
+#[cfg(test)]
+mod tests {
+    use types::TaskState::{Ready, Running, Shutdown, Starting};
+
+    use super::*;
+
+    #[test]
+    fn only_tasks_of_compose_serve_others_while_they_start() {
+        for (rules, state, desired_state, expected) in [
+            (Rules::Docker, Starting, Running, EarlyClients::Itself),
+            (Rules::Compose, Ready, Ready, EarlyClients::Itself),
+            (Rules::Compose, Starting, Running, EarlyClients::All),
+            (Rules::Compose, Starting, Shutdown, EarlyClients::None),
+            (Rules::Compose, Running, Running, EarlyClients::None),
+        ] {
+            let mut task = Task { desired_state, ..types::testing::task(1) };
+            task.status.state = state;
+            Arc::make_mut(&mut task.spec).compose =
+                (rules == Rules::Compose).then(Default::default);
+            assert_eq!(early_clients(&task), expected, "{rules:?} {state} {desired_state}");
+        }
+    }
+}

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use network::{DEFAULT_BRIDGE, Interface, InterfaceKind, LinkName};
 use types::id::short_id;
-use types::network::NetworkAttachmentSpec;
+use types::network::{NetworkAttachment, NetworkAttachmentSpec};
 use types::{NetworkId, TaskId};
 
 use super::*;
@@ -163,4 +163,26 @@ fn hostname_resolves_with_and_without_its_domain() {
     let sysctls = &mut Arc::make_mut(&mut task.spec).container.sysctls;
     sysctls.insert(DOMAIN_NAME.into(), "example.test".to_owned());
     assert_eq!(hostname_variants("web".to_owned(), &task), names);
+}
+
+#[test]
+fn only_replica_has_the_names_of_its_service() {
+    let mut task = crate::plan::tests::task();
+    let attachment = |network, address: &str| NetworkAttachment {
+        network,
+        addresses: vec![address.parse().unwrap()],
+        aliases: vec![],
+    };
+    let ingress = attachment(NetworkId::from_number(8), "241.0.0.5/16");
+    task.attachments = vec![ingress, attachment(user_defined_network(), "10.0.1.5/24")];
+    let spec = Arc::make_mut(&mut task.spec);
+    spec.container.hosts = vec!["10.9.9.9 taken".to_owned().try_into().unwrap()];
+    spec.networks = vec![NetworkAttachmentSpec {
+        target: NetworkTarget::Id(user_defined_network()),
+        aliases: vec!["taken".to_owned(), "kafka".to_owned()],
+        ..NetworkAttachmentSpec::default()
+    }];
+    assert_eq!(lines(&hosts(&task, "", vec![], None)), ["10.9.9.9 taken"]);
+    task.has_service_names = true;
+    assert_eq!(lines(&hosts(&task, "", vec![], None)), ["10.9.9.9 taken", "10.0.1.5 kafka"]);
 }

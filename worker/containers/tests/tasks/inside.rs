@@ -11,6 +11,7 @@ use types::container_spec::{BindOptions, Device, Mount, MountKind, SeccompMode, 
 use types::id::short_id;
 use types::network::{NetworkAttachmentSpec, NetworkTarget};
 use types::resources::{BlockIoKind, BlockIoLimit, GenericResources};
+use types::stack::ComposeOptions;
 
 use crate::machine::{Machine, bind, output, run, sh, with_spec};
 
@@ -280,4 +281,18 @@ async fn processes_are_limited() {
     assert_eq!(status.state, TaskState::Failed, "{lines:?}");
     let unlimited = sh(2, &format!("{script}; kill %1"));
     assert_eq!(output(&machine, unlimited).await, "all");
+}
+
+#[tokio::test]
+async fn options_of_compose_lift_only_their_own_restriction() {
+    let Some(machine) = Machine::new() else { return };
+    let script = "echo $(grep -c ' /sys sysfs rw' /proc/mounts) $(($$ != 1))";
+    for (number, privileged, host_pid, expected) in
+        [(1, true, false, "1 0"), (2, false, true, "0 1")]
+    {
+        let task = with_spec(sh(number, script), |spec| {
+            spec.compose = Some(ComposeOptions { privileged, host_pid });
+        });
+        assert_eq!(output(&machine, task).await.trim(), expected);
+    }
 }

@@ -9,6 +9,8 @@ use runtime::state::{self, EXIT_FILE, STATE_FILE};
 use rustix::process::{Pid, Signal, kill_process};
 use test_machine::{until, with_timeout};
 use types::logs::LogOptions;
+use types::stack::Rules;
+use types::task::RestartCondition;
 use types::{Task, TaskState};
 
 use crate::machine::{Machine, advance_to, bind, lines, sh, texts, with_spec};
@@ -87,6 +89,39 @@ async fn exit_during_restart_is_reported() {
         let status = task.status.container_status.unwrap();
         assert_eq!((status.exit_code, status.pid), (Some(7), 0));
     }
+}
+
+#[tokio::test]
+async fn server_of_compose_that_exits_in_a_reboot_is_lost() {
+    let Some(mut machine) = Machine::new() else { return };
+    let script = "until [ -e /gate/go ]; do sleep 0.02; done";
+    let gate = bind(machine.dir.path(), "/gate");
+    let new_task = |number, rules, condition| {
+        with_spec(sh(number, script), |spec| {
+            spec.container.mounts = vec![gate.clone()];
+            spec.compose = (rules == Rules::Compose).then(Default::default);
+            spec.restart_policy.condition = condition;
+        })
+    };
+    let mut cases = [
+        (new_task(1, Rules::Compose, RestartCondition::OnFailure), TaskState::Failed),
+        (new_task(2, Rules::Compose, RestartCondition::None), TaskState::Complete),
+        (new_task(3, Rules::Docker, RestartCondition::OnFailure), TaskState::Complete),
+    ];
+    for (task, _) in &mut cases {
+        advance_to(&*machine.controller(task), task, TaskState::Running).await;
+    }
+    open_gate(&machine);
+    machine.reopen();
+    for (mut task, expected) in cases {
+        let exit = machine.container_dir(&task).join(EXIT_FILE);
+        until("the end", async || exit.exists()).await;
+        advance_to(&*machine.controller(&task), &mut task, TaskState::Complete).await;
+        assert_eq!((task.status.state, task.was_lost()), (expected, expected == TaskState::Failed));
+    }
+    let mut migration = new_task(4, Rules::Compose, RestartCondition::OnFailure);
+    advance_to(&*machine.controller(&migration), &mut migration, TaskState::Complete).await;
+    assert_eq!(migration.status.state, TaskState::Complete, "the daemon has seen its exit");
 }
 
 #[tokio::test]

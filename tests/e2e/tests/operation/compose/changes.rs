@@ -82,6 +82,7 @@ pub(super) fn check_changes_and_daily_commands(node: &Node, directory: &Path) {
             up_completes_its_step_despite_signals_and_other_commands,
             dependents_follow_their_dependency,
             deletions_keep_what_is_not_named,
+            hooks_run_around_starts_and_stops,
             super::daily::check,
             projects_with_capitals_keep_their_volumes,
         ]
@@ -336,4 +337,28 @@ fn projects_with_capitals_keep_their_volumes(project: &Project) {
     // Earlier releases kept the capitals. If such a volume exists, the project keeps that spelling.
     project.node.run("volume create --label com.docker.compose.project=MyApp MyApp_db");
     assert_eq!(mounted(), "MyApp-db-1:MyApp_db");
+}
+
+fn hooks_run_around_starts_and_stops(project: &Project) {
+    let note = |word: &str| format!("[{{command: [busybox, sh, -c, 'echo {word} >>/own/log']}}]");
+    let write = |pre_start: &str| {
+        project.write(&format!(
+            "\n  db: {{<<: *box, network_mode: none, pull_policy: daily, pre_start: {pre_start}, \
+             post_start: {}, pre_stop: {}}}",
+            note("started"),
+            note("stops")
+        ));
+    };
+    write(&note("init"));
+    for command in ["up -d", "up -d", "stop", "start", "restart"] {
+        project.succeeds(command);
+    }
+    let log = project.succeeds("exec db cat /own/log");
+    assert_eq!(log, "init\nstarted\nstops\nstarted\nstops\nstarted\n");
+    let before = project.states();
+    write("[{command: [busybox, sh, -c, 'exit 3']}]");
+    let text = project.fails("up -d");
+    assert!(text.contains("pre_start of service db exited with code 3"), "{text}");
+    assert_eq!(project.states(), before);
+    project.take_down();
 }

@@ -43,9 +43,13 @@ pub(crate) async fn restore(
         kind,
     };
     Ok(match api.restore_service(restore).await? {
-        Restoring::Started(id) => wire::RestoreServiceResponse { id, absent_node: String::new() },
+        Restoring::Started(id) => wire::RestoreServiceResponse {
+            id,
+            absent_node: String::new(),
+            other_services: Vec::from_iter(api.others_in_restore(id)),
+        },
         Restoring::NeedsConfirmation(absent_node) => {
-            wire::RestoreServiceResponse { id: 0, absent_node }
+            wire::RestoreServiceResponse { id: 0, absent_node, other_services: vec![] }
         }
     })
 }

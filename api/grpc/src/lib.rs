@@ -184,6 +184,7 @@ control_service! {
         deploy_stack(DeployStackRequest) -> DeployStackResponse = stack::deploy;
         rollback_stack(RollbackStackRequest) -> RollbackStackResponse = stack::roll_back;
         remove_stack(RemoveStackRequest) -> RemoveStackResponse = stack::remove;
+        get_stack_rules(GetStackRulesRequest) -> GetStackRulesResponse = stack::rules;
         list_deployments(ListDeploymentsRequest) -> ListDeploymentsResponse = stack::list_deployments;
         list_tasks(ListTasksRequest) -> ListTasksResponse = service::list_tasks;
         get_task(GetTaskRequest) -> GetTaskResponse = service::get_task;

@@ -1,6 +1,6 @@
 //! RPCs for stacks, and for the histories of deployments.
 
-use control_api::{ControlApi, DeployStack, Error, ObjectProblem, ResolveImages};
+use control_api::{ControlApi, DeployStack, Error, Invalid, ObjectProblem, ResolveImages};
 use proto::control as wire;
 use proto::control::list_deployments_request::Of;
 
@@ -15,6 +15,14 @@ pub(crate) async fn deploy(
         wire::ResolveImages::Changed => ResolveImages::Changed,
         wire::ResolveImages::Never => ResolveImages::Never,
     };
+    let volume_nodes = request.volume_nodes.into_iter().map(|(volume, node)| {
+        match node.parse::<types::NodeId>() {
+            Ok(id) => Ok((volume, id)),
+            Err(_) => {
+                Err(Invalid::new("volume_nodes", format!("{node:.70?} is not the ID of a node")))
+            }
+        }
+    });
     let deployment = DeployStack {
         spec: object("spec", request.spec)?,
         prune: request.prune,
@@ -22,16 +30,37 @@ pub(crate) async fn deploy(
         images,
         credentials: request.credentials,
         store_credentials: request.store_credentials,
+        changes_rules: request.changes_rules,
+        volume_nodes: volume_nodes.collect::<Result<_, Invalid>>()?,
     };
     match api.deploy_stack(deployment).await {
-        Ok(plan) => Ok(wire::DeployStackResponse { plan: Some((&plan).into()), problems: vec![] }),
+        Ok(plan) => Ok(wire::DeployStackResponse {
+            plan: Some((&plan).into()),
+            problems: vec![],
+            volume_nodes: plan
+                .volume_nodes
+                .into_iter()
+                .map(|(volume, node)| (volume, node.to_string()))
+                .collect(),
+        }),
         // Problems are returned as data, so that the client can locate them in its compose files.
         Err(Error::Objects(problems)) => Ok(wire::DeployStackResponse {
-            plan: None,
             problems: problems.into_iter().map(problem_to_wire).collect(),
+            ..wire::DeployStackResponse::default()
         }),
         Err(error) => Err(error),
     }
+}
+
+pub(crate) async fn rules(
+    api: &ControlApi,
+    request: wire::GetStackRulesRequest,
+) -> Result<wire::GetStackRulesResponse, Error> {
+    let stack = api.stack_rules(&request.name)?;
+    Ok(wire::GetStackRulesResponse {
+        rules: stack.rules.map(|rules| proto::objects::Rules::from(rules).into()),
+        directory_volumes: Vec::from_iter(stack.directory_volumes),
+    })
 }
 
 pub(crate) async fn roll_back(

@@ -1,8 +1,11 @@
 //! The result of a dry run: the effects that a change would have.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::NodeId;
 use crate::risk::Risk;
 
 /// Fields with a duration in nanoseconds.
@@ -35,6 +38,9 @@ pub struct ChangePlan {
     pub warnings: Vec<String>,
     #[serde(default)]
     pub risks: Vec<Risk>,
+    /// In a deployment, the node that has or gets the volume of each path beside the file.
+    #[serde(skip)]
+    pub volume_nodes: BTreeMap<String, NodeId>,
 }
 
 impl ChangePlan {

@@ -2,13 +2,15 @@
 
 pub mod volumes;
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::deployment::Deployment;
 use crate::secret::ContentSpec;
 use crate::{
-    Config, Meta, Network, NetworkId, NetworkSpec, Secret, SecretBytes, ServiceId, ServiceSpec,
-    StackId,
+    Config, Meta, Network, NetworkId, NetworkSpec, NodeId, Secret, SecretBytes, ServiceId,
+    ServiceSpec, StackId,
 };
 
 /// Label that contains the name of the stack, on each of its objects, as in Docker.
@@ -83,6 +85,9 @@ pub struct Stack {
     /// Whether deployers must [block destinations](crate::blocked) for its containers. False for a
     /// stack that an older daemon has created, until one of its services blocks any.
     pub is_firewalled: bool,
+    /// Under Compose's rules, the sources of its volumes and writable bind mounts. Bind mounts and
+    /// the volumes of paths have a node. The record outlasts the stack while they may have data.
+    pub sources: BTreeMap<String, Option<NodeId>>,
 }
 
 /// The objects of a stack before a deployment.

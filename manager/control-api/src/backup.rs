@@ -1,5 +1,6 @@
 //! Scheduled backups: their destination, the results of nodes, and the start of restores.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use scheduler::RestoreRequest;
@@ -199,12 +200,19 @@ impl ControlApi {
             for SlotResult { task, set_up_at, result } in results {
                 if let Some(task) = own_task(*task).filter(|_| *set_up_at == backups.set_up_at) {
                     let mut result = BackupResult { node: Some(node), ..result.clone() };
+                    let settings =
+                        state.service(task.service_id).map_or_else(Vec::new, |service| {
+                            Volumes::new(state).settings_of_stack(service)
+                        });
                     let is_mounted = |name: &str| {
-                        saved_mounts(&task.spec).any(|mount| can_name(&mount.source, name))
+                        settings.iter().any(|mount| mount.source == name)
+                            || saved_mounts(&task.spec).any(|mount| can_name(&mount.source, name))
                     };
                     let mounted = result.volumes.iter().filter(|name| is_mounted(name));
-                    result.volumes =
-                        mounted.take(task.spec.container.mounts.len()).cloned().collect();
+                    result.volumes = mounted
+                        .take(task.spec.container.mounts.len() + settings.len())
+                        .cloned()
+                        .collect();
                     store_result(backups, task.backup_subject(), result, self.system.now());
                 }
             }
@@ -234,6 +242,22 @@ impl ControlApi {
             Ok((changed.map(|cluster| Action::Update(cluster.into())).into_iter().collect(), ()))
         })
         .await
+    }
+
+    /// The services that a restore stops beside its own, because they mount its volumes.
+    #[must_use]
+    pub fn others_in_restore(&self, id: u64) -> BTreeSet<String> {
+        let state = self.state();
+        let model = Volumes::new(&state);
+        let mut names = BTreeSet::new();
+        if let Some(moving) = state.volume_moves().iter().find(|moving| moving.id == id)
+            && let Some(restore) = &moving.restore
+        {
+            let users = moving.volumes.iter().flat_map(|name| model.needs(name, moving.from));
+            names.extend(users.map(|(service, _)| service.spec.name.clone()));
+            names.remove(&restore.service_name);
+        }
+        names
     }
 
     /// Starts to restore the volumes of a slot, or joins a restore that does the same.
@@ -371,7 +395,15 @@ pub(crate) fn check_shared_volumes(state: &State, service: &Service) -> Result<(
     }
     let own_backup = service.spec.backup();
     for other in state.services().filter(|other| other.id != service.id) {
+        // Under Compose's rules, services share volumes that no user has declared, and a restore
+        // omits what another one has brought back.
+        let may_share = service.spec.task.compose.is_some() && other.spec.task.compose.is_some();
         let problem = match (own_backup, other.spec.backup()) {
+            (Some(own), Some(theirs))
+                if may_share && own.failover.max(theirs.failover).is_zero() =>
+            {
+                continue;
+            }
             (Some(_), Some(_)) => "both have a backup: keep it for one of them",
             (Some(settings), None) | (None, Some(settings)) if !settings.failover.is_zero() => {
                 "it has a backup with failover, which would not stop both services"

@@ -73,7 +73,7 @@ pub use service::{
     PlannedMove, RebalancePlan, ServiceChanged, ServiceProgress, ServiceView, ServiceWatch,
     TaskProgress, UpdateService, UpdateTo,
 };
-pub use stack::{DeployStack, ResolveImages};
+pub use stack::{DeployStack, ResolveImages, StackRules};
 pub use status::{MembershipStatus, RaftMember};
 pub use validate::Invalid;
 pub use volume_move::VolumeMoveView;

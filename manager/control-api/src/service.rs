@@ -112,6 +112,10 @@ impl ControlApi {
         spec: &mut ServiceSpec,
         image_options: &ImageOptions,
     ) -> Result<Vec<String>, Error> {
+        if spec.task.compose.is_some() {
+            let problem = "only a stack can have the rules compose: use `swarmctl deploy`";
+            return Err(Error::Precondition(problem.to_owned()));
+        }
         // `new_service` repeats these checks on a newer state. Here they run on copies, only to
         // report errors before the slow query of the registry and before the feature level rises.
         resolve(&self.state(), &mut spec.clone())?;

@@ -16,14 +16,17 @@ mod images;
 mod inputs;
 mod previous;
 mod restore;
+mod rules;
+mod sources;
 mod target;
+mod unnamed;
 mod write;
 
 use std::collections::BTreeMap;
 
 use store::{Action, ObjectId, State};
-use types::StackSpec;
 use types::change_plan::{ChangePlan, ObjectEffect, ObjectPlan};
+use types::{NodeId, StackSpec};
 
 use crate::api::STALE_RETRIES_MAX;
 use crate::content::Vault;
@@ -31,6 +34,8 @@ use crate::{ControlApi, Error};
 
 use draft::{Changes, Draft};
 use inputs::Inputs;
+pub use rules::StackRules;
+pub(crate) use rules::keep_rules;
 use write::{Recording, Transactions};
 
 /// A deployment of a stack.
@@ -47,6 +52,10 @@ pub struct DeployStack {
     pub credentials: BTreeMap<String, Vec<u8>>,
     /// Store the credentials with the services, so that their nodes can use them.
     pub store_credentials: bool,
+    /// Convert the stack if the services of the spec have other rules than it has.
+    pub changes_rules: bool,
+    /// The nodes to which the client has sent files, as a dry run has selected them.
+    pub volume_nodes: BTreeMap<String, NodeId>,
 }
 
 /// Which images are pinned to the digest that their tag has now.
@@ -77,14 +86,11 @@ impl ControlApi {
             // That key is a temporary one, because the cluster has none yet. Validate with it
             // first, so that an invalid stack does not even create the real one.
             let mut draft = Draft::new(self, &name);
-            deploy::plan(&mut draft, &inputs);
+            deploy::plan(&mut draft, &inputs)?;
             draft.finish()?;
             inputs.vault = Vault::new(Some(self.store_key().await?));
         }
-        let fill_draft = |draft: &mut Draft<'_>| {
-            deploy::plan(draft, &inputs);
-            Ok(())
-        };
+        let fill_draft = |draft: &mut Draft<'_>| deploy::plan(draft, &inputs);
         let (plan, _ids) =
             self.change_stack(&name, dry_run, Recording::WithServices, fill_draft).await?;
         Ok(ChangePlan { warnings: [inputs.warnings, plan.warnings].concat(), ..plan })

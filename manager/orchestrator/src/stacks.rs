@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use store::{Action, Change, Object, ObjectId, Plan, PlanContext, Planner, State};
 use types::NetworkId;
 use types::stack::{STACK_LABEL, Stack};
+use volumes::Volumes;
 
 use crate::slot::has_ended;
 
@@ -45,7 +46,9 @@ impl Planner for StackReaper {
         if std::mem::take(&mut self.is_dirty) {
             let state = context.state;
             let populated = self.may_be_empty.then(|| stacks_with_objects(state));
-            let per_stack = state.stacks().map(|stack| clean_up(state, stack, populated.as_ref()));
+            let volumes = Volumes::new(state);
+            let per_stack =
+                state.stacks().map(|stack| clean_up(state, &volumes, stack, populated.as_ref()));
             plan.transactions = per_stack.filter(|actions| !actions.is_empty()).collect();
             // A stack that has just lost its networks may be empty, which the next plan must check.
             self.may_be_empty = !plan.transactions.is_empty();
@@ -57,7 +60,12 @@ impl Planner for StackReaper {
 /// Removes the networks that the stack has given up (`leaving`) when they are unused. After the
 /// last one, removes the stack if a user has removed it, or if it is missing from `populated`, the
 /// names of the stacks with objects (`None` if they were not searched).
-fn clean_up(state: &State, stack: &Stack, populated: Option<&BTreeSet<&str>>) -> Vec<Action> {
+fn clean_up(
+    state: &State,
+    volumes: &Volumes<'_>,
+    stack: &Stack,
+    populated: Option<&BTreeSet<&str>>,
+) -> Vec<Action> {
     let still_exists = |id: &&NetworkId| state.network(**id).is_some();
     // A network is also in use if the spec to which a service may roll back (`fallback`) has it.
     let is_used = |id: &NetworkId| {
@@ -73,7 +81,12 @@ fn clean_up(state: &State, stack: &Stack, populated: Option<&BTreeSet<&str>>) ->
     // The removal of a stack clears both of these fields.
     let is_removed = stack.previous.is_none() && stack.deployment.is_none();
     let is_empty = populated.is_some_and(|names| !names.contains(stack.name.as_str()));
-    if still_used.is_empty() && (is_removed || is_empty) {
+    // The data of a stack with Compose's rules needs the record. Looking for it is a search, too.
+    let may_have_data = || {
+        let mut sources = stack.sources.iter();
+        sources.any(|(source, node)| populated.is_none() || volumes.may_have_data(source, *node))
+    };
+    if still_used.is_empty() && (is_removed || is_empty) && !may_have_data() {
         actions.push(remove(ObjectId::Stack(stack.id)));
     } else if still_used.len() < stack.leaving.len() {
         actions.push(Action::Update(Object::from(Stack { leaving: still_used, ..stack.clone() })));
@@ -133,6 +146,7 @@ mod tests {
             leaving: vec![NETWORK],
             deployment: None,
             is_firewalled: true,
+            sources: [].into(),
         };
         let objects: [Object; 2] = [network.into(), stack.into()];
         fixture.apply(at(0), objects.map(Action::Create).into());

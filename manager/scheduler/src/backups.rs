@@ -7,6 +7,7 @@ use store::State;
 use types::backup::{BackupOrder, BackupView, Backups, Lease, Repository, RestoreKind, Subject};
 use types::node::NodeState;
 use types::service::labels::BACKUP_COMMAND;
+use types::volume_view::VolumeState;
 use types::{Node, NodeId, Task, TaskState};
 use volumes::{Volumes, fixed_name, hostname, is_evicted, saved_mounts};
 
@@ -79,11 +80,16 @@ pub fn orders(state: &State, node: NodeId) -> Vec<BackupOrder> {
 fn order(state: &State, backups: &Backups, task: &Task) -> Option<BackupOrder> {
     let subject = task.backup_subject();
     let record = backups.record(subject)?;
-    let spec = &state.service(task.service_id)?.spec;
-    let volumes = saved_volumes(task);
+    let service = state.service(task.service_id)?;
+    let spec = &service.spec;
+    let mut volumes = saved_volumes(task);
     if running_task(state, subject)?.id != task.id || volumes.is_empty() {
         return None;
     }
+    let model = Volumes::new(state);
+    let node = task.node_id?;
+    let settings = model.settings_of_stack(service).into_iter().map(|mount| mount.source.clone());
+    volumes.extend(settings.filter(|name| model.state(name, node) == VolumeState::Present));
     // The records are sorted by slot.
     let siblings =
         || backups.records.iter().filter(|other| other.subject.service == subject.service);

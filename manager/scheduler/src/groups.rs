@@ -12,6 +12,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use store::State;
 use types::resources::Resources;
+use types::stack::Rules;
 use types::{Node, NodeId, Service, ServiceId, Task};
 use volumes::{Bond, Group, Placement, Volumes, has_volumes};
 
@@ -80,10 +81,24 @@ pub fn unfit_groups<'s>(
 }
 
 /// Where a group is, or can be.
-struct Site {
+pub(crate) struct Site {
     verdict: Verdict,
     /// The nodes of its members.
     used: BTreeSet<NodeId>,
+    /// The nodes of those members that have data.
+    with_data: BTreeSet<NodeId>,
+}
+
+impl Site {
+    /// The nodes that a member with Compose's rules prefers, the most important set first. `last` is
+    /// the node on which it has run.
+    pub(crate) fn preferences(&self, last: Option<NodeId>) -> Vec<BTreeSet<NodeId>> {
+        let fitting = match &self.verdict {
+            Verdict::Fits(nodes) => nodes.clone(),
+            Verdict::Waits(_) | Verdict::Unfit(_) => BTreeSet::new(),
+        };
+        vec![fitting, self.with_data.clone(), last.into_iter().collect(), self.used.clone()]
+    }
 }
 
 enum Verdict {
@@ -118,7 +133,7 @@ impl<'s> Groups<'s> {
 
     /// A number that identifies the group of a task in this pass.
     pub(crate) fn find(&mut self, volumes: &Volumes<'s>, task: &Task, bond: Bond) -> Option<usize> {
-        if bond == Bond::Volumes && !has_volumes(&task.spec) {
+        if bond == Bond::Volumes && !has_volumes(&task.spec) && task.spec.rules() == Rules::Docker {
             return None;
         }
         if let Some(position) = self.positions.get(&(task.service_id, bond)) {
@@ -142,10 +157,18 @@ impl<'s> Groups<'s> {
         let survey = Survey { state: self.state, volumes, loads, planned: &self.planned };
         let (group, known_site) = &mut self.known[position];
         let mut preferred = vec![];
-        if bond == Bond::Socket {
+        if bond == Bond::Stack {
             let users = volumes.socket_users(group.members[0]);
             let mut sockets: BTreeSet<_> =
                 users.filter_map(|user| survey.last_node(user.id)).collect();
+            if task.spec.rules() == Rules::Compose {
+                preferred.push(sockets);
+                if task.spec.placement.preferences.is_empty() {
+                    let site = known_site.get_or_insert_with(|| survey.site(group, bond));
+                    preferred.extend(site.preferences(survey.last_node(task.service_id)));
+                }
+                return Demand::Prefer(preferred);
+            }
             // A service that was placed before stays beside the socket, but does not move there.
             if let Some(last) = survey.last_node(task.service_id) {
                 sockets.retain(|node| *node == last);
@@ -167,7 +190,7 @@ impl<'s> Groups<'s> {
 
     /// Notes an assignment, which the other members of the task's groups then follow.
     pub(crate) fn assign(&mut self, volumes: &Volumes<'s>, task: &Task, node: NodeId) {
-        for bond in [Bond::Volumes, Bond::Socket] {
+        for bond in [Bond::Volumes, Bond::Stack] {
             let Some(position) = self.find(volumes, task, bond) else { continue };
             self.planned.insert(task.service_id, node);
             if let (_, Some(site)) = &mut self.known[position] {
@@ -181,26 +204,30 @@ impl<'s> Groups<'s> {
 }
 
 /// Compares the needs of a group with the nodes.
-struct Survey<'a, 's> {
-    state: &'a State,
-    volumes: &'a Volumes<'s>,
-    loads: &'a Loads,
-    planned: &'a HashMap<ServiceId, NodeId>,
+pub(crate) struct Survey<'a, 's> {
+    pub(crate) state: &'a State,
+    pub(crate) volumes: &'a Volumes<'s>,
+    pub(crate) loads: &'a Loads,
+    pub(crate) planned: &'a HashMap<ServiceId, NodeId>,
 }
 
 impl Survey<'_, '_> {
-    fn site(&self, group: &Group<'_>, bond: Bond) -> Site {
+    pub(crate) fn site(&self, group: &Group<'_>, bond: Bond) -> Site {
         let placements = group.members.iter().filter_map(|member| {
             let node = match bond {
                 Bond::Volumes => self.planned.get(&member.id).copied(),
-                Bond::Socket => self.last_node(member.id),
+                Bond::Stack => self.last_node(member.id),
             };
             self.volumes.placement_of_member(member, node)
         });
         let mut used = BTreeSet::new();
-        let common =
-            placements.inspect(|placement| used.extend(&placement.nodes)).reduce(Placement::and);
-        Site { verdict: self.verdict(&group.members, common), used }
+        let mut with_data = BTreeSet::new();
+        let noted = placements.inspect(|placement| {
+            used.extend(&placement.nodes);
+            with_data.extend(placement.nodes.iter().filter(|_| !placement.volumes.is_empty()));
+        });
+        let common = noted.reduce(Placement::and);
+        Site { verdict: self.verdict(&group.members, common), used, with_data }
     }
 
     /// `common` has the nodes with the volumes of all members; `None` if all volumes are new.
@@ -259,7 +286,7 @@ impl Survey<'_, '_> {
         let mut ports = vec![];
         for member in members {
             let reservations = &member.spec.task.resources.reservations;
-            total.add(reservations);
+            (0..member.spec.mode.replicas().unwrap_or(1)).for_each(|_| total.add(reservations));
             let tasks = || self.state.tasks_of_service(member.id);
             let assigned = tasks().filter(|task| task.holds_resources());
             let mut shares: Vec<_> = assigned

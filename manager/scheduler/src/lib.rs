@@ -22,6 +22,7 @@ mod queue;
 mod rebalance;
 mod rollback;
 mod scheduler;
+mod sources;
 mod spread;
 mod waiting;
 
@@ -38,3 +39,4 @@ pub use moves::{
 pub use rebalance::{Rebalancer, expected_moves, rebalancing_obstacle};
 pub use rollback::rollback_obstacle;
 pub use scheduler::Scheduler;
+pub use sources::{NoNode, nodes_of_sources};

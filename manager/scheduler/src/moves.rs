@@ -11,12 +11,14 @@
 //! Canceled   an error or a user has ended the move before the switch; the source stays valid
 //! ```
 //!
-//! A restore from a backup is a move too: `restores` has its differences.
+//! A restore from a backup is a move too: `restores` has its differences, and `applications` those
+//! under Compose's rules.
 //!
 //! A switched or canceled move stays stored until both nodes have finished it and clients have had
 //! time to read the result. A switched move also stays as long as the store has a task that the
 //! move stopped, because the successor of that task finds the volume through the move.
 
+mod applications;
 mod imports;
 mod phases;
 mod restores;

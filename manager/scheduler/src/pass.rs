@@ -4,6 +4,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use store::{Action, State, TASKS_PER_PLAN};
+use types::stack::Rules;
 use types::{NodeId, Task, TaskState, TaskStatus, Timestamp};
 use volumes::{Bond, Placement, Volumes, has_volumes};
 
@@ -83,7 +84,12 @@ impl<'a> Pass<'a> {
             let group = task.and_then(|task| self.groups.find(&self.volumes, task, Bond::Volumes));
             let rank =
                 group.map_or(position, |group| *first_of_group.entry(group).or_insert(position));
-            ranked.push((rank, (key, batch)));
+            // A task that only prefers the node of its stack leaves the room to those that need it.
+            let yields = group.is_none()
+                && task.is_some_and(|task| {
+                    task.spec.rules() == Rules::Compose && task.spec.lasting_data().is_none()
+                });
+            ranked.push(((yields, rank), (key, batch)));
         }
         ranked.sort_by_key(|(rank, _)| *rank);
         ranked.into_iter().map(|(_, entry)| entry).collect()
@@ -181,8 +187,10 @@ impl<'a> Pass<'a> {
         if requirements.nodes.is_some_and(|nodes| nodes.len() <= 1) {
             return Ok(None);
         }
+        let is_bound = task.spec.rules() == Rules::Compose
+            && self.groups.find(&self.volumes, task, Bond::Volumes).is_some();
         let mut selected: Option<BTreeSet<NodeId>> = None;
-        for bond in [Bond::Volumes, Bond::Socket] {
+        for bond in [Bond::Volumes, Bond::Stack] {
             let preferences = match self.groups.demand(&self.volumes, self.loads, task, bond) {
                 Demand::Wait(awaited) => return Err(Box::new(awaited)),
                 Demand::Prefer(preferences) => preferences,
@@ -196,7 +204,7 @@ impl<'a> Pass<'a> {
                         self.failures.penalty(*id, task.service_id, task.spec_version) > 0;
                     selected.as_ref().is_none_or(|selected| selected.contains(id))
                         && planned.is_some_and(|planned| requirements.check(planned).is_ok())
-                        && (bond == Bond::Volumes || !is_failing)
+                        && (bond == Bond::Volumes || is_bound || !is_failing)
                 });
                 if !nodes.is_empty() {
                     selected = Some(nodes);
@@ -243,7 +251,7 @@ impl<'a> Pass<'a> {
         self.budget = self.budget.saturating_sub(1 + planned.len() / NODES_PER_TASK);
         match placement {
             Some(placement) => {
-                waiting::explain(self.state, task, placement, requirements, &planned)
+                waiting::explain(self.state, &self.volumes, task, placement, requirements, &planned)
             }
             None => RejectionCounts::of(requirements, planned).explain(),
         }

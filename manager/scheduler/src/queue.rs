@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use types::{NodeId, ServiceId, Task, TaskId, Timestamp, Version};
-use volumes::has_volumes;
+use volumes::{has_volumes, written_binds};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct BatchKey {
@@ -21,12 +21,12 @@ pub(crate) struct BatchKey {
 
 impl BatchKey {
     fn of(task: &Task) -> Self {
+        let has_data = has_volumes(&task.spec) || written_binds(&task.spec).next().is_some();
         Self {
             service: task.service_id,
             spec_version: task.spec_version,
             node: task.node_id,
-            single_task: (task.node_id.is_some() || has_volumes(&task.spec))
-                .then_some((task.slot, task.id)),
+            single_task: (task.node_id.is_some() || has_data).then_some((task.slot, task.id)),
         }
     }
 }

@@ -4,13 +4,14 @@ use store::State;
 use types::Task;
 use types::cluster::abandon_command;
 use types::node::{Availability, NodeState};
-use volumes::{Obstacle, Placement};
+use volumes::{Obstacle, Placement, Volumes};
 
 use crate::filter::{RejectionCounts, Requirements};
 use crate::load::PlannedNode;
 
 pub(crate) fn explain(
     state: &State,
+    model: &Volumes<'_>,
     task: &Task,
     placement: &Placement,
     requirements: &Requirements<'_>,
@@ -23,12 +24,29 @@ pub(crate) fn explain(
     };
     let record = state.backup_record(task.backup_subject());
     if record.is_none_or(|record| record.result.volumes.is_empty()) {
-        return reason;
+        return reason + &removal_advice(state, model, task, placement).unwrap_or_default();
     }
     let replicas = state.service(task.service_id).and_then(|service| service.spec.mode.replicas());
     let slot = if replicas == Some(1) { String::new() } else { format!(" --slot {}", task.slot) };
     let service = &task.service_name;
     format!("{reason}; if the data is lost, run `swarmctl service restore {service}{slot}`")
+}
+
+/// After the loss of an application's node, this is the way on for its volumes without a backup.
+fn removal_advice(
+    state: &State,
+    model: &Volumes<'_>,
+    task: &Task,
+    placement: &Placement,
+) -> Option<String> {
+    task.spec.compose?;
+    let copies = placement.volumes.iter().flat_map(|name| model.copies(name));
+    let mut nodes = copies.filter_map(|copy| state.node(copy.node));
+    let name = nodes.find(|node| node.status.state == NodeState::Down)?.hostname();
+    Some(format!(
+        "; if node {name} is lost, run `swarmctl service restore --lost`, and then `swarmctl node \
+         rm {name}`"
+    ))
 }
 
 fn describe_nodes(

@@ -204,7 +204,8 @@ pub(crate) fn may_be_truncated(reports: &[NodeVolume]) -> bool {
 /// Whether a task must stop, because its volumes leave its node or are replaced.
 #[must_use]
 pub fn is_evicted(state: &State, task: &Task) -> bool {
-    !task.spec.container.mounts.is_empty()
+    // Under Compose's rules, a task without mounts can belong to a group.
+    (!task.spec.container.mounts.is_empty() || task.spec.compose.is_some())
         && state.volume_moves().iter().any(|moving| moving.evicts(task.id))
 }
 

@@ -12,7 +12,8 @@
 //!
 //! [`TABLE`] has the effect of each event in each state. `reports` and `losses` record the events
 //! that change a state. `owners` and `groups` derive from the specs whose a volume is, and which
-//! services must run together. `docs/design/volumes.md` gives the reasons.
+//! services must run together. `stacks` adds what Compose's rules record.
+//! `docs/design/volumes.md` gives the reasons.
 
 mod copies;
 mod groups;
@@ -24,6 +25,7 @@ mod owners;
 mod placement;
 mod reports;
 mod slots;
+mod stacks;
 mod table;
 mod views;
 
@@ -35,11 +37,11 @@ use types::volume_move::VolumeMove;
 use types::{NodeId, ServiceId};
 
 pub use copies::{VolumeCopy, hostname, is_evicted};
-pub use groups::{Bond, Group, is_single};
+pub use groups::{Bond, Group, is_single, runs_on_one_node};
 pub use losses::{abandon_lost, abandon_missing, note_switch};
 pub use mounts::{
-    fixed_name, has_node_in_name, has_slot_in_name, has_task_in_name, has_volumes, name_on,
-    named_volumes, saved_mounts,
+    fixed_name, has_node_in_name, has_slot_in_name, has_task_in_name, has_volumes, is_data_bind,
+    name_on, named_volumes, saved_mounts, written_binds,
 };
 pub use obstacle::Obstacle;
 pub use placement::Placement;
@@ -57,6 +59,7 @@ pub struct Volumes<'s> {
     unreported: OnceCell<HashMap<&'s str, BTreeSet<NodeId>>>,
     /// The slots of each service that have used a node, or that [`Self::assign`] has given to it.
     slots_by_node: RefCell<HashMap<ServiceId, slots::SlotsByNode>>,
+    ignores_reservations: bool,
 }
 
 impl<'s> Volumes<'s> {
@@ -67,6 +70,7 @@ impl<'s> Volumes<'s> {
             open_moves: OnceCell::new(),
             unreported: OnceCell::new(),
             slots_by_node: RefCell::default(),
+            ignores_reservations: false,
         }
     }
 }

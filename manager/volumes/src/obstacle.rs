@@ -38,6 +38,11 @@ pub enum Obstacle {
         volume: String,
         nodes: Vec<String>,
     },
+    /// The node with the data of a bind mount takes no tasks.
+    BindMount {
+        source: String,
+        node: String,
+    },
     /// A task of another slot or service has yet to release the volume.
     InUse {
         volume: String,
@@ -80,6 +85,10 @@ impl fmt::Display for Obstacle {
                  outdated ones with `swarmctl volume rm --node NODE {volume}`, or select one with \
                  a constraint",
                 nodes.join(", ")
+            ),
+            Self::BindMount { source, node } => format!(
+                "node {node}, which has the data of bind mount {source}: to start without it, add \
+                 a constraint that selects one other node"
             ),
             Self::InUse { volume, task } => format!("{task} to leave volume {volume}"),
         };

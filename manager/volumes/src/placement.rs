@@ -48,9 +48,13 @@ impl Placement {
 }
 
 impl Volumes<'_> {
-    /// The nodes on which a task finds its volumes. `None` if it can run on any node.
+    /// The nodes on which a task finds its data. `None` if it can run on any node.
     #[must_use]
     pub fn placement(&self, task: &Task) -> Option<Placement> {
+        self.with_recorded_nodes(task, self.placement_by_volumes(task))
+    }
+
+    fn placement_by_volumes(&self, task: &Task) -> Option<Placement> {
         if !has_volumes(&task.spec) {
             return None;
         }

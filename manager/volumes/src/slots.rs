@@ -20,7 +20,10 @@ use types::{ClusterSpec, NodeId, Service, ServiceId, Task, TaskState, Timestamp}
 
 use crate::copies::{may_be_truncated, reports};
 use crate::mounts::{future_task, has_slot_in_name, has_task_in_name, lasting_volumes};
-use crate::{Obstacle, VolumeCopy, Volumes, fixed_name, is_single, named_volumes, saved_mounts};
+use crate::{
+    Obstacle, VolumeCopy, Volumes, fixed_name, is_single, named_volumes, runs_on_one_node,
+    saved_mounts,
+};
 
 pub(crate) type SlotsByNode = HashMap<NodeId, BTreeSet<u64>>;
 
@@ -118,7 +121,9 @@ impl<'s> Volumes<'s> {
         let task = claim.task;
         let of_service = copy.last_slots().iter().filter(|last| last.service == task.service_name);
         let first_user = of_service.map(|last| last.slot).min();
-        if has_slot_in_name(claim.mount) || first_user == Some(task.slot) {
+        let shares_copy = task.spec.compose.is_some()
+            && self.state.service(task.service_id).is_some_and(|own| runs_on_one_node(&own.spec));
+        if shares_copy || has_slot_in_name(claim.mount) || first_user == Some(task.slot) {
             return false;
         }
         let is_returning = first_user.is_some_and(|slot| {

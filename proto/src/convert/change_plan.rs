@@ -1,5 +1,7 @@
 //! Conversions of change plans, which show a user the effects of a change on objects and tasks.
 
+use std::collections::BTreeMap;
+
 use types::change_plan::{ChangePlan, FieldChange, ObjectEffect, ObjectPlan, TaskEffect, TaskPlan};
 use types::risk::{Risk, RiskKind};
 
@@ -27,9 +29,10 @@ impl Field<i32> for RiskKind {
     }
 }
 
-// Absent messages decode as their `default` value.
+// Absent messages decode as their `default` value. `volume_nodes` is sent beside the plan.
 messages! {
     default ChangePlan = control::ChangePlan { objects, tasks, kept_tasks, warnings, risks }
+        + volume_nodes: BTreeMap {}
     required Risk = control::Risk { kind, service, subject, problem, remedy }
     default ObjectPlan = control::ObjectPlan { kind, name, effect, fields }
     default FieldChange = control::FieldChange { field, old, new }

@@ -19,7 +19,7 @@ messages! {
     default ComposeOptions = objects::ComposeOptions { privileged, host_pid }
     required StackSpec = objects::StackSpec { name, networks, secrets, configs, services }
     required Stack = objects::Stack {
-        id, meta, name, previous, leaving, deployment, is_firewalled,
+        id, meta, name, previous, leaving, deployment, is_firewalled, sources,
     }
     default StackObjects = objects::StackObjects {
         networks, secrets, configs, services, credentials, removed,

@@ -454,6 +454,9 @@ pub struct RestoreServiceResponse {
     /// If set, nothing has started: the request needs `is_switched_off` for the node with this hostname.
     #[prost(string, tag = "2")]
     pub absent_node: ::prost::alloc::string::String,
+    /// The other services that the restore stops, because they mount its volumes.
+    #[prost(string, repeated, tag = "3")]
+    pub other_services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListNeededVolumesRequest {
@@ -865,6 +868,12 @@ pub struct DeployStackRequest {
     /// Convert the stack if the services of the spec have other rules than it has.
     #[prost(bool, tag = "7")]
     pub changes_rules: bool,
+    /// Those of a dry run, to which the client has sent files. Any other result refuses the deployment.
+    #[prost(btree_map = "string, string", tag = "8")]
+    pub volume_nodes: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeployStackResponse {
@@ -873,6 +882,12 @@ pub struct DeployStackResponse {
     /// If there are any, nothing has changed.
     #[prost(message, repeated, tag = "2")]
     pub problems: ::prost::alloc::vec::Vec<ObjectProblem>,
+    /// The ID of the node that has or gets the volume of each path. It can be down or removed.
+    #[prost(btree_map = "string, string", tag = "3")]
+    pub volume_nodes: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetStackRulesRequest {

@@ -1465,6 +1465,12 @@ pub struct Stack {
     /// False if it keeps the access to nodes that it had with an earlier release.
     #[prost(bool, tag = "7")]
     pub is_firewalled: bool,
+    /// Under Compose's rules, the sources of its mounts with data. A value is the ID of a node, or empty.
+    #[prost(btree_map = "string, string", tag = "8")]
+    pub sources: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// The objects of a stack before its last deployment.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -15,6 +15,12 @@ use std::fmt;
 
 use crate::container_spec::clean_path;
 
+/// Label of a volume that the managers have added for a `VOLUME` of the image.
+pub const FROM_IMAGE_LABEL: &str = "swarm.from-image";
+
+/// Start of the container labels that have the digest of the files in the volume after it.
+pub const FILES_LABEL_PREFIX: &str = "swarm.files.";
+
 /// A longer name of a directory's volume is shortened, which leaves room for the suffix of a copy.
 const NAME_BYTES_MAX: usize = 200;
 /// Maximum length of the readable text in front of a hash.
@@ -187,4 +193,47 @@ fn hint(text: &str) -> String {
 pub fn hash(text: &str) -> String {
     let step = |sum: u32, byte: u8| (sum ^ u32::from(byte)).wrapping_mul(0x0100_0193);
     format!("{:08x}", text.bytes().fold(0x811c_9dc5, step))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::volume::is_valid_volume_name;
+
+    fn volume(source: &str) -> String {
+        ProjectPath::parse(source).unwrap().volume("shop")
+    }
+
+    #[test]
+    fn names_depend_only_on_the_relative_path() {
+        for (source, expected) in [
+            (".", "shop.dir"),
+            ("./data//x/../db/", "shop.dir.data.db"),
+            ("./data.db", "shop.dir.data_db--66ab91f7"),
+            ("./a/../../media", "shop.up1.media"),
+            ("~/.ssh", "shop.home._ssh--be93ce65"),
+        ] {
+            assert_eq!(volume(source), expected);
+            assert_eq!(Derived::of(expected), Some(("shop", Derived::Directory)));
+        }
+        let unnamed = unnamed_volume("shop", "shop_db", "/var/lib/mysql/");
+        assert_eq!(unnamed, "shop.own.db.mysql--594a6c1a.{{.Task.Slot}}");
+        assert_eq!(["/srv", "~/..", ""].map(ProjectPath::parse), [None, None, None]);
+    }
+
+    #[test]
+    fn similar_paths_get_valid_and_different_names() {
+        let long = "x/".repeat(200);
+        let [first, second] = ["a", "b"].map(|end| format!("./{long}{end}"));
+        for pair in [
+            ["./a b", "./a_b"],
+            ["./ä", "./ö"],
+            ["./{{a}}", "./a\n"],
+            [first.as_str(), second.as_str()],
+        ] {
+            let names = pair.map(volume);
+            assert_ne!(names[0], names[1]);
+            assert!(names.iter().all(|name| is_valid_volume_name(name)), "{names:?}");
+        }
+    }
 }

@@ -55,8 +55,7 @@ impl Restore {
         let mut slots =
             Vec::from_iter(self.service.clone().map(|key| (key, self.slot.unwrap_or(0))));
         if self.lost {
-            let lost = ls::list(&connection).await?.backups.into_iter().filter(|view| view.is_lost);
-            slots.extend(lost.map(|view| (view.service, view.record.subject.slot)));
+            slots.extend(lost_slots(&connection).await?);
             if slots.is_empty() {
                 return Ok(output::line(
                     "No service with a backup has lost its data. A lost node is still Ready for some seconds.",
@@ -66,6 +65,10 @@ impl Restore {
         let mut switched_off = BTreeSet::new();
         let mut errors = vec![];
         for (key, slot) in slots {
+            // The restore of another service may have brought back the same volumes.
+            if self.lost && !lost_slots(&connection).await?.contains(&(key.clone(), slot)) {
+                continue;
+            }
             let request = RestoreServiceRequest {
                 key,
                 slot,
@@ -111,6 +114,12 @@ impl Restore {
             response = control
                 .restore_service(RestoreServiceRequest { is_switched_off: true, ..request })
                 .await?;
+        }
+        if !response.other_services.is_empty() {
+            let names = response.other_services.join(", ");
+            output::note(format!(
+                "the restore also stops and restarts {names}, on the same volumes"
+            ));
         }
         let view = tokio::select! {
             view = mv::wait(connection, response.id) => view?,
@@ -158,4 +167,10 @@ impl Restore {
         }
         Ok(())
     }
+}
+
+/// The services and slots with a backup whose data is on no ready node.
+async fn lost_slots(connection: &Connection) -> Result<Vec<(String, u64)>, Error> {
+    let lost = ls::list(connection).await?.backups.into_iter().filter(|view| view.is_lost);
+    Ok(lost.map(|view| (view.service, view.record.subject.slot)).collect())
 }

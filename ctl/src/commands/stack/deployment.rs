@@ -125,7 +125,9 @@ impl<'f> Deployment<'f> {
             }
             Box::pin(transfer.send(&self.connection)).await?;
             shown_warnings.clone_from(&plan.warnings);
-            unchanged = (!report::has_changes(&plan) && !self.changes_rules).then_some(plan);
+            // The managers must learn where the files of a volume wait that does not exist yet.
+            let is_needed = self.changes_rules || !self.volume_nodes.is_empty();
+            unchanged = (!report::has_changes(&plan) && !is_needed).then_some(plan);
         }
         let mut changes = match unchanged {
             Some(plan) => plan,

@@ -11,7 +11,7 @@ use types::logs::LogOptions;
 use types::network::NetworkAttachmentSpec;
 use types::node::NodeVolume;
 use types::secret::ContentSpec;
-use types::stack::StackContent;
+use types::stack::{ComposeOptions, StackContent};
 use types::{ChangePlan, ContainerSpec, NetworkSpec, SecretBytes, TaskSpec, TaskState};
 
 use super::*;
@@ -342,4 +342,30 @@ async fn granted_tags_cannot_be_given_to_another_image() {
         let image = service.spec.task.container.image.to_string();
         assert!(!image.contains(":prod"), "{image}");
     }
+}
+
+#[tokio::test]
+async fn rules_of_compose_give_a_deployer_paths_but_no_privileges() {
+    let fixture = swarm().await;
+    let api = deployer(&fixture, "");
+    let application = |source: &str, options| {
+        let mut spec = stack("shop");
+        task(&mut spec).compose = Some(options);
+        let unnamed = Mount { target: "/cache".into(), ..volume("") };
+        container(&mut spec).mounts = vec![volume(source), unnamed];
+        container(&mut spec).labels.insert(format!("swarm.files.{source}"), digest("files"));
+        spec
+    };
+    let plain = ComposeOptions::default();
+    for (source, options, expected) in [
+        ("shop.dir.data", ComposeOptions { privileged: true, ..plain }, "cannot use privileged"),
+        ("shop.dir.data", ComposeOptions { host_pid: true, ..plain }, "cannot use pid: host"),
+        ("blog.dir.data", plain, "does not start with shop_"),
+        ("shop_x.dir.data", plain, "also fits another stack"),
+    ] {
+        assert_refused(deploy(&api, application(source, options)).await, expected);
+    }
+    let plan = deploy(&api, application("shop.dir.data", plain)).await.unwrap();
+    assert_eq!(plan.volume_nodes["shop.dir.data"], node_id("n2"));
+    assert_refused(api.stack_rules("shop_x"), "cannot use stack shop_x");
 }

@@ -9,7 +9,9 @@ use oci::manifest::{Document, null_as_default};
 use registry::Credentials;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use types::image::Reference;
+use types::ServiceSpec;
+use types::feature_level::{COMPOSE_LEVEL, supports};
+use types::image::{ImageName, Reference};
 
 use super::{Resolved, invalid_response};
 use crate::ControlApi;
@@ -51,7 +53,33 @@ struct Defaults {
     volumes: BTreeMap<String, IgnoredAny>,
 }
 
+/// The digest of a service's image, or else its ID or complete name.
+pub(crate) fn image_key(spec: &ServiceSpec) -> Option<String> {
+    Some(match spec.task.container.image.value().ok()? {
+        ImageName::Reference(name) => {
+            name.digest().map_or_else(|| name.clone().with_default_tag().canonical(), str::to_owned)
+        }
+        ImageName::Id(id) => id.clone(),
+    })
+}
+
 impl ControlApi {
+    /// The paths that the image of a service declares. `None` if its registry has not provided them,
+    /// and no node that reports them has the image.
+    pub(crate) fn volumes_of_image(&self, spec: &ServiceSpec) -> Option<Vec<String>> {
+        let key = image_key(spec)?;
+        if let Some(paths) = self.declared_volumes.lock().get(&key) {
+            return Some(paths.to_vec());
+        }
+        let state = self.store.state();
+        let reporting = state.nodes().filter(|node| supports(node, COMPOSE_LEVEL));
+        let copies = reporting.flat_map(|node| node.images()).filter(|image| {
+            image.id == key || image.digests.contains(&key) || image.names.contains(&key)
+        });
+        // A node omits the paths if its description has no room for them.
+        copies.map(|image| &image.volumes).max_by_key(|paths| paths.len()).cloned()
+    }
+
     /// Remembers the volumes of an image that its registry has just provided.
     pub(super) async fn note_volumes_of(&self, name: &Reference, resolved: &Resolved) {
         let Some(answer) = resolved.answer.as_deref() else { return };

@@ -12,6 +12,7 @@ use types::schedule::Overlap;
 use types::stack::STACK_LABEL;
 use types::update::UpdateOrder::StartFirst;
 use types::volume::{WRITERS_LABEL, can_name};
+use volumes::runs_on_one_node;
 
 use super::survey::{
     Survey, admits, describe, has_one_writer, holds_data, is_tmpfs_volume, mount_above, mounts,
@@ -145,7 +146,8 @@ fn overlap(service: &Service, mount: &Mount) -> Option<Hazard> {
 
 /// Several tasks mount one name. They share the files on one node, and not on different nodes.
 fn replicas(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Option<Hazard> {
-    if task_count(service) < 2 {
+    // Under Compose's rules, replicas share their files on purpose.
+    if task_count(service) < 2 || runs_on_one_node(&service.spec) {
         return None;
     }
     if volumes::has_slot_in_name(mount) {
@@ -285,7 +287,12 @@ fn untied_bind_mount(survey: &Survey<'_>, service: &Service, mount: &Mount) -> O
     let spec = &service.spec;
     let is_tied_by_volume =
         mounts(service).iter().any(|other| survey.is_local_volume(service, other));
-    if spec.mode.replicas().is_none() || is_tied_by_volume || !survey.can_spread(service) {
+    let is_tied_by_rules = spec.task.compose.is_some() && runs_on_one_node(spec);
+    if spec.mode.replicas().is_none()
+        || is_tied_by_rules
+        || is_tied_by_volume
+        || !survey.can_spread(service)
+    {
         return None;
     }
     let problem = format!(

@@ -9,30 +9,13 @@ use std::rc::Rc;
 use store::{State, VolumeKey};
 use types::container_spec::{Mount, MountKind, clean_path};
 use types::deployer::Confinement;
-use types::image::ImageName;
 use types::node::NodeVolume;
 use types::stack::STACK_LABEL;
 use types::{Node, NodeId, Service, ServiceId, Task, TaskId};
 use volumes::{Volumes, named_volumes};
 
 use super::task_count;
-use crate::image::DeclaredVolumes;
-
-/// Bind mounts below these paths give access to the machine, and hold no data of an application.
-const MACHINE_PATHS: [&str; 12] = [
-    "/dev",
-    "/etc/hosts",
-    "/etc/localtime",
-    "/etc/machine-id",
-    "/etc/resolv.conf",
-    "/etc/timezone",
-    "/lib/modules",
-    "/proc",
-    "/run",
-    "/sys",
-    "/var/log",
-    "/var/run",
-];
+use crate::image::{DeclaredVolumes, image_key};
 
 /// The number of slots without tasks whose volumes are compared with those of other services.
 const FUTURE_SLOTS_MAX: u64 = 1_000;
@@ -284,13 +267,7 @@ impl<'s> Survey<'s> {
     }
 
     fn declared_by_image(&self, service: &Service) -> &'s [String] {
-        let key = match service.spec.task.container.image.value() {
-            Ok(ImageName::Reference(name)) => name
-                .digest()
-                .map_or_else(|| name.clone().with_default_tag().canonical(), str::to_owned),
-            Ok(ImageName::Id(id)) => id.clone(),
-            Err(_) => return &[],
-        };
+        let Some(key) = image_key(&service.spec) else { return &[] };
         let on_nodes = || {
             let images = self.state.nodes().flat_map(|node| node.images());
             let entries = images.filter(|image| !image.volumes.is_empty()).flat_map(|image| {
@@ -347,10 +324,7 @@ fn outlives_task(mount: &Mount) -> bool {
     if mount.kind != MountKind::Bind {
         return is_named_volume(mount) && !is_tmpfs_volume(mount);
     }
-    let path = Path::new(&mount.source);
-    path.parent().is_some()
-        && path.extension().is_none_or(|extension| extension != "sock")
-        && !MACHINE_PATHS.iter().any(|prefix| path.starts_with(prefix))
+    volumes::is_data_bind(mount)
 }
 
 /// Whether a task can store files in this mount for its successors.

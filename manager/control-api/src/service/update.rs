@@ -113,6 +113,7 @@ impl ControlApi {
             }
         };
         let mut spec = ServiceSpec::clone(spec);
+        crate::stack::keep_rules(&stored.spec, &mut spec)?;
         // This call only reports errors before the slow query of the registry.
         self.with_new_spec(&state, stored, spec.clone())?;
         self.check_feature_level(required_level(&spec))?;
@@ -123,10 +124,16 @@ impl ControlApi {
         } else {
             self.resolve_image(&mut spec, Some(stored), &update.image).await?
         };
+        // Scaling must not replace tasks, even if more is known about their image by now.
+        let volume_warning = if spec.task.is_same_work(&stored.spec.task) {
+            None
+        } else {
+            self.name_volumes(&mut spec, Some(&stored.spec))
+        };
         let requested_mode = spec.mode;
         let changed = self.with_new_spec(&state, stored, spec)?;
         let mut warnings = validate::warnings(&changed.spec);
-        warnings.extend(image_warning);
+        warnings.extend(image_warning.into_iter().chain(volume_warning));
         warnings.extend(trial_warning(stored, &changed));
         // The user has changed the number of replicas, but that of the autoscaler was kept.
         if requested_mode != stored.spec.mode && requested_mode != changed.spec.mode {

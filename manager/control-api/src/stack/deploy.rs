@@ -9,13 +9,15 @@ use types::{ConfigId, Network, NetworkSpec, SecretId, Service, ServiceId, Servic
 
 use super::draft::Draft;
 use super::inputs::{Inputs, ServiceInput, UNKNOWN_FIELD, problem_of};
+use super::{rules, sources};
 use crate::image::{forget_unused_logins, store_login};
 use crate::plan::fields;
 use crate::{Error, ObjectProblem, network, validate};
 
 /// Adds the changes that the request in `inputs` needs to the draft. An invalid object is recorded
 /// there as a problem, so that the user gets all problems at once.
-pub(super) fn plan(draft: &mut Draft<'_>, inputs: &Inputs) {
+pub(super) fn plan(draft: &mut Draft<'_>, inputs: &Inputs) -> Result<(), Error> {
+    rules::check_request(draft, inputs)?;
     draft.problems.clone_from(&inputs.problems);
     if inputs.prune {
         // Old services are removed first, because new services may publish the same ports.
@@ -38,7 +40,10 @@ pub(super) fn plan(draft: &mut Draft<'_>, inputs: &Inputs) {
     if inputs.prune {
         draft.remove_all_except(&inputs.positions);
     }
+    rules::check_conversions(draft);
+    sources::plan(draft, &inputs.volume_nodes);
     draft.sort_changes(&inputs.positions);
+    Ok(())
 }
 
 fn deploy_network(draft: &mut Draft<'_>, spec: &NetworkSpec) -> Result<(), Error> {
@@ -117,6 +122,8 @@ fn deploy_service(
     let task = Arc::make_mut(&mut spec.task);
     input.image.apply(task, stored.as_ref().map(|stored| &stored.spec));
     draft.select_versions(&mut task.container);
+    let warning = draft.api.name_volumes(&mut spec, stored.as_ref().map(|stored| &stored.spec));
+    draft.changes.warnings.extend(warning.filter(|_| !inputs.may_lack_images));
     draft.changes.warnings.extend(validate::warnings(&spec));
     draft.changes.warnings.extend(crate::route::check::plaintext_warning(&draft.state, &spec));
     let Some(stored) = stored else {
@@ -189,7 +196,17 @@ fn port_problem(state: &State, spec: &ServiceSpec) -> Option<ObjectProblem> {
     spec.endpoint.ports.iter().enumerate().find_map(|(index, port)| {
         let mut only_this_port = ServiceSpec::default();
         only_this_port.endpoint.ports = vec![port.clone()];
-        let (_refusal, message) = state.check_service(id, &only_this_port).err()?;
+        let advice = rules::route_advice(spec, port);
+        if advice.is_some() {
+            // The service's own routes also occupy the port.
+            only_this_port.name.clone_from(&spec.name);
+            only_this_port.labels.clone_from(&spec.labels);
+        }
+        let (_refusal, mut message) = state
+            .check_service(id, &only_this_port)
+            .and_then(|()| state.check_route_conflicts(id, &only_this_port))
+            .err()?;
+        message.extend(advice.map(|advice| format!("\n{advice}")));
         let field = format!("EndpointSpec.Ports[{index}]");
         Some(ObjectProblem {
             value: port.published_port.to_string(),

@@ -11,7 +11,9 @@ use types::risk::Risk;
 use types::secret::ContentId;
 use types::stack::{STACK_LABEL, Stack};
 use types::update::FailureAction;
-use types::{Cluster, Labels, NetworkId, Service, ServiceSpec, StackId, Timestamp, Version};
+use types::{
+    Cluster, Labels, NetworkId, NodeId, Service, ServiceSpec, StackId, Timestamp, Version,
+};
 
 use super::inputs::{UNKNOWN_FIELD, problem_of};
 use crate::deployer::is_firewalled;
@@ -37,6 +39,8 @@ pub(super) struct Changes {
     /// Warnings about valid but unusual settings.
     pub(super) warnings: Vec<String>,
     pub(super) risks: Vec<Risk>,
+    /// The nodes that a deployment has selected for paths and bind mounts, by their sources.
+    pub(super) source_nodes: BTreeMap<String, NodeId>,
 }
 
 impl Changes {
@@ -54,7 +58,9 @@ impl Changes {
         let mut warnings = self.warnings;
         // A service that is planned again in the next round repeats its warning.
         warnings.dedup();
-        let plan = ChangePlan { objects, warnings, ..ChangePlan::default() };
+        let mut volume_nodes = self.source_nodes;
+        volume_nodes.retain(|source, _| types::volume::is_valid_volume_name(source));
+        let plan = ChangePlan { objects, warnings, volume_nodes, ..ChangePlan::default() };
         (plan.with_risks(self.risks), ids)
     }
 }
@@ -364,14 +370,22 @@ impl<'a> Draft<'a> {
         let leaving: Vec<_> = self.leaving_networks.iter().copied().filter(still_exists).collect();
         let stored_leaving = stored.as_ref().map(|stack| stack.leaving.clone()).unwrap_or_default();
         let is_unchanged = self.actions.is_empty() && leaving == stored_leaving;
+        let sources = self.sources();
         if is_unchanged && self.keeps_rollback_data {
-            return Ok((self.changes, vec![]));
+            // Another node for a volume is no new deployment.
+            let outdated = stored.filter(|stored| stored.sources != sources);
+            let record = outdated.map(|stored| Stack { sources, ..Stack::clone(&stored) });
+            let actions = record.map(|record| Action::Update(record.into()));
+            return Ok((self.changes, Vec::from_iter(actions)));
         }
         // The services get the time of the stack's deployment, which shows that they belong to it.
         self.api.record_deployments(&self.before, &mut self.actions, self.now);
         let (deployment, previous) =
             if self.keeps_rollback_data { self.deployment_and_previous() } else { (None, None) };
-        let is_needed = deployment.is_some() || previous.is_some() || !leaving.is_empty();
+        let is_needed = deployment.is_some()
+            || previous.is_some()
+            || !leaving.is_empty()
+            || !sources.is_empty();
         let is_firewalled =
             is_firewalled(&self.before, &self.stack) || is_firewalled(&self.state, &self.stack);
         let record_action = match stored {
@@ -384,6 +398,7 @@ impl<'a> Draft<'a> {
                 leaving,
                 deployment,
                 is_firewalled,
+                sources,
             })),
             Some(stored) if !is_needed => {
                 Action::Remove { id: ObjectId::Stack(stored.id), version: None }
@@ -393,6 +408,7 @@ impl<'a> Draft<'a> {
                 leaving,
                 deployment,
                 is_firewalled,
+                sources,
                 ..Stack::clone(&stored)
             })),
         };

@@ -7,11 +7,11 @@ use store::Kind;
 use types::image::ImageName;
 use types::secret::ContentSpec;
 use types::stack::{STACK_LABEL, StackContent};
-use types::{NetworkSpec, ServiceSpec};
+use types::{NetworkSpec, NodeId, ServiceSpec};
 
-use super::DeployStack;
 use super::draft::{Positions, positions_of};
 use super::images::ImageChoice;
+use super::{DeployStack, ResolveImages};
 use crate::content::Vault;
 use crate::service::dependencies::check_cycle;
 use crate::{ControlApi, Error, Invalid, ObjectProblem};
@@ -33,6 +33,10 @@ pub(super) struct Inputs {
     pub(super) vault: Vault,
     /// Whether to remove objects of the stack that the compose files do not contain.
     pub(super) prune: bool,
+    pub(super) changes_rules: bool,
+    pub(super) volume_nodes: BTreeMap<String, NodeId>,
+    /// Whether this is a plan whose images may not be built yet.
+    pub(super) may_lack_images: bool,
     pub(super) warnings: Vec<String>,
     /// One problem for each service whose image could not be resolved.
     pub(super) problems: Vec<ObjectProblem>,
@@ -86,6 +90,9 @@ impl Inputs {
             positions,
             vault,
             prune: request.prune,
+            changes_rules: request.changes_rules,
+            volume_nodes: request.volume_nodes,
+            may_lack_images: request.dry_run && request.images == ResolveImages::Never,
             warnings: images.warnings,
             problems: images.problems,
         })

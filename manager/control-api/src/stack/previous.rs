@@ -110,6 +110,7 @@ impl Draft<'_> {
             leaving: self.leaving_networks.clone(),
             deployment: Some(deployment.clone()),
             is_firewalled: true,
+            sources: self.sources(),
         };
         let has_no_data = secrets.chain(configs).all(|version| version.data.is_empty());
         has_no_data || fits_in_transaction(&[Action::Create(record().into())])

@@ -5,6 +5,7 @@ mod history;
 mod prune;
 mod removal;
 mod rollback;
+mod rules;
 
 use std::sync::Arc;
 

@@ -210,7 +210,8 @@ fn begin_stop(state: &State, moving: &mut VolumeMove, now: Timestamp) -> Result<
         return Ok(());
     }
     // Services and nodes can have changed during the copy.
-    unchanged_bundle(state, source, moving)?.check_target(state, target)?;
+    let bundle = unchanged_bundle(state, source, moving)?;
+    bundle.check_target(state, target)?;
     let mut images = state.images_of_move(moving).into_iter();
     if let Some(image) = images.find(|name| !Holders::of(name, [target]).contains(target)) {
         if now < moving.changed_at.plus(IMAGE_WAIT_MAX) {
@@ -221,6 +222,12 @@ fn begin_stop(state: &State, moving: &mut VolumeMove, now: Timestamp) -> Result<
     }
     moving.phase = MovePhase::Stopping;
     moving.tasks = tasks_with_volumes(state, source, &moving.volumes);
+    let followers = state.tasks_on_node(source.id).filter(|task| {
+        bundle.companions.contains(&task.service_id)
+            && task.holds_resources()
+            && task.job_iteration.is_none()
+    });
+    moving.tasks.extend(followers.map(|task| task.id));
     Ok(())
 }
 

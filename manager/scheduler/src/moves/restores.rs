@@ -20,6 +20,7 @@ use types::volume_move::{MovePhase, MoveStep, VolumeMove};
 use types::{Node, NodeId, Service, TaskId, Timestamp};
 use volumes::{Bond, Volumes, fixed_name, saved_mounts};
 
+use super::applications::Application;
 use super::phases::{connected_node, step_of, tasks_with_volumes, working_target};
 use super::start::{Bundle, best_target, check_room};
 use crate::backups::latest_task;
@@ -47,7 +48,9 @@ pub fn plan_restore(
     let RestoreRequest { subject, snapshot, to, kind } = *request;
     let service =
         subject.service.and_then(|id| state.service(id)).ok_or("the service was removed")?;
-    let volumes = volumes_of_slot(state, service, subject)?;
+    let application = Application::new(state, service, kind);
+    let mut volumes = volumes_of_slot(state, service, subject)?;
+    application.omit_restored(&mut volumes);
     let mut names: BTreeSet<String> = volumes.iter().map(|volume| volume.name.clone()).collect();
     let source = Volumes::new(state).holder(subject, &volumes[0].name);
     if kind == RestoreKind::Copy {
@@ -61,7 +64,9 @@ pub fn plan_restore(
         is_awaited && (concerns_source || concerns_slot) && !moving.volumes.is_disjoint(&names)
     });
     if let Some(moving) = unfinished {
-        let is_same = moving.restore.as_ref().is_some_and(|other| other.snapshot == snapshot);
+        let is_same = moving.restore.as_ref().is_some_and(|other| {
+            other.snapshot == snapshot && other.subject.service == subject.service
+        });
         if is_same && to.is_none_or(|to| to == moving.to) {
             return Ok(moving.clone());
         }
@@ -73,7 +78,10 @@ pub fn plan_restore(
         }
     }
     check_room(state)?;
-    let target = select_target(state, service, &names, source, to)?;
+    let required = application.required_node(&names, source, to)?;
+    let target = select_target(state, service, &names, source, required)?;
+    let settings = application.lost_settings(request, source, target).into_iter();
+    volumes.extend(settings.filter(|volume| names.insert(volume.name.clone())));
     let service_name = service.spec.name.clone();
     Ok(VolumeMove {
         id,

@@ -8,12 +8,14 @@ use types::feature_level::{BACKUP_LEVEL, VOLUME_MOVE_LEVEL, supports};
 use types::network::PublishedPort;
 use types::node::{Availability, NodeState};
 use types::resources::Resources;
+use types::stack::volumes::Derived;
 use types::task::RestartCondition;
+use types::volume::can_name;
 use types::volume_move::{MovePhase, VolumeMove};
-use types::{Node, NodeId, Service, TaskSpec, Timestamp};
+use types::{Node, NodeId, Service, ServiceId, TaskSpec, Timestamp};
 use volumes::{
     Effect, Event, VolumeCopy, Volumes, has_node_in_name, has_task_in_name, hostname, is_single,
-    name_on, named_volumes,
+    name_on, named_volumes, runs_on_one_node,
 };
 
 use crate::filter::{RejectionCounts, Requirements, trusted_keys};
@@ -169,7 +171,8 @@ fn find_source<'s>(
 }
 
 /// The suitable node with the fewest active tasks, and of equal ones that with the lowest ID. Nodes
-/// with room for all services at once come first.
+/// with room for all services at once come first, and then those with other data of a stack that
+/// has Compose's rules.
 pub(super) fn best_target(
     state: &State,
     bundle: &Bundle<'_>,
@@ -177,6 +180,7 @@ pub(super) fn best_target(
 ) -> Result<NodeId, String> {
     let is_requested = |id: NodeId| requested.is_none_or(|to| to == id);
     let model = Volumes::new(state);
+    let near = bundle.nodes_of_stack(&model);
     let mut suitable = vec![];
     let mut reasons = vec![];
     for node in state.nodes().filter(|node| Some(node.id) != bundle.source && is_requested(node.id))
@@ -190,7 +194,8 @@ pub(super) fn best_target(
         };
         match checked {
             Ok(active_tasks) => {
-                suitable.push((bundle.exceeds_room(state, node), active_tasks, node.id))
+                let is_far = !near.contains(&node.id);
+                suitable.push((bundle.exceeds_room(state, node), is_far, active_tasks, node.id));
             }
             Err(reason) => reasons.push(reason),
         }
@@ -219,6 +224,8 @@ pub(super) struct Bundle<'s> {
     /// `None` if the volumes come from a backup.
     source: Option<NodeId>,
     users: Vec<VolumeUser<'s>>,
+    /// Under Compose's rules, all members of the groups that move, also those without volumes.
+    pub(super) companions: BTreeSet<ServiceId>,
 }
 
 /// A task that mounts volumes of the source: an existing one, or the next one of a service.
@@ -244,10 +251,15 @@ impl<'s> Bundle<'s> {
     ) -> Result<Self, String> {
         let mut remaining = all_users(state, source);
         let mut users = vec![];
-        while let Some(index) =
-            remaining.iter().position(|user| !user.volumes.is_disjoint(&volumes))
-        {
+        let model = Volumes::new(state);
+        let mut companions = BTreeSet::new();
+        while let Some(index) = remaining.iter().position(|user| {
+            !user.volumes.is_disjoint(&volumes) || companions.contains(&user.service.id)
+        }) {
             let user = remaining.swap_remove(index);
+            if !companions.contains(&user.service.id) {
+                companions.extend(model.companions(user.service).iter().map(|member| member.id));
+            }
             let is_global = user.service.spec.mode.is_global();
             if is_global || named_volumes(user.spec).any(has_node_in_name) {
                 let service = &user.service.spec.name;
@@ -269,7 +281,7 @@ impl<'s> Bundle<'s> {
             volumes.extend(user.volumes.iter().cloned());
             users.push(user);
         }
-        Ok(Self { volumes, source: Some(source.id), users })
+        Ok(Self { volumes, source: Some(source.id), users, companions })
     }
 
     /// The volumes of one slot, which come from a backup, with the services that will use them.
@@ -282,7 +294,13 @@ impl<'s> Bundle<'s> {
             volumes: volumes.clone(),
         };
         let users = services.iter().copied().map(user).collect();
-        Self { volumes: volumes.clone(), source: None, users }
+        Self { volumes: volumes.clone(), source: None, users, companions: BTreeSet::new() }
+    }
+
+    fn nodes_of_stack(&self, model: &Volumes<'_>) -> BTreeSet<NodeId> {
+        let first = self.users.first().into_iter();
+        let services = first.flat_map(|user| model.compose_services_beside(user.service));
+        services.flat_map(|service| model.data_of(service)).map(|(_, node)| node).collect()
     }
 
     /// Checks that a node can take the volumes and their tasks. Returns the number of active tasks
@@ -301,6 +319,15 @@ impl<'s> Bundle<'s> {
             self.volumes.iter().find(|volume| model.copy(volume, node.id).is_listed())
         {
             return Err(format!("node {name} already has a volume {volume}"));
+        }
+        for member in self.companions.iter().filter_map(|id| state.service(*id)) {
+            if let Some(source) = model.bind_outside(member, node.id) {
+                return Err(format!(
+                    "service {} has data in bind mount {source}, which cannot move: copy it, and \
+                     add the constraint node.hostname=={name}",
+                    member.spec.name
+                ));
+            }
         }
         let loads = Loads::of(state.tasks_on_node(node.id));
         let planned = PlannedNode::new(node, &loads);
@@ -371,13 +398,23 @@ fn all_users<'s>(state: &'s State, node: &Node) -> Vec<VolumeUser<'s>> {
         }
     }
     for service in state.services().filter(|service| !service.spec.mode.is_global()) {
-        let names = named_volumes(&service.spec.task).map(|mount| mount.source.clone());
+        let spec = &service.spec;
+        let mut names = Vec::from_iter(named_volumes(&spec.task).map(|mount| mount.source.clone()));
+        if spec.task.compose.is_some() && runs_on_one_node(spec) {
+            // The volumes of its slots belong to the group, even while it has no tasks.
+            let own = copies.keys().filter(|name| {
+                named_volumes(&spec.task).any(|mount| {
+                    Derived::of(&mount.source).is_some() && can_name(&mount.source, name)
+                })
+            });
+            names.extend(own.map(|name| (*name).to_owned()));
+        }
         users.push(VolumeUser {
             service,
             spec: &service.spec.task,
             host_ports: &[],
             is_single_attempt: false,
-            volumes: names.filter(|name| copies.contains_key(name.as_str())).collect(),
+            volumes: names.into_iter().filter(|name| copies.contains_key(name.as_str())).collect(),
         });
     }
     users.retain(|user| !user.volumes.is_empty());

@@ -2,6 +2,7 @@
 //! Nodes and tasks are named by their numbers, from 1. `task` takes the numbers of a task and of
 //! its service; `placed` also that of a node.
 
+mod applications;
 mod restores;
 
 use std::sync::Arc;

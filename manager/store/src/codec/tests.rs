@@ -39,6 +39,7 @@ fn stack() -> types::Stack {
         meta: types::Meta::default(),
         name: "shop".into(),
         is_firewalled: true,
+        sources: [("/srv".into(), Some(NodeId::from_number(9))), ("shop_db".into(), None)].into(),
         previous: Some(types::stack::StackObjects {
             services: vec![service().spec],
             credentials: vec![types::stack::ServiceCredentials {

@@ -13,8 +13,9 @@ use types::container_spec::{
 use types::deployer::{CONFINED_LABEL, PENDING_BUILD_LABEL};
 use types::secret::{ConfigReference, FileTarget, ReferenceTarget, SecretReference};
 use types::stack::STACK_LABEL;
+use types::stack::volumes::{Derived, FILES_LABEL_PREFIX, FROM_IMAGE_LABEL};
 use types::volume::{DriverConfig, ImageOptions, VolumeOptions, WRITERS_LABEL};
-use types::{ConfigId, ContainerSpec, SecretId};
+use types::{ConfigId, ContainerSpec, Labels, SecretId};
 
 use super::{AllowList, Stage};
 
@@ -59,13 +60,7 @@ impl AllowList<'_> {
             devices,
             device_cgroup_rules,
         } = container;
-        let known = [RECEIVE_LABEL, SEND_LABEL, PENDING_BUILD_LABEL, BLOCKED_LABEL];
-        // The label raises the cluster's feature level, after which no upgrade can be rolled back.
-        if labels.contains_key(BLOCKED_LABEL) && matches!(self.stage, Stage::Request(_)) {
-            let what = format!("label {BLOCKED_LABEL} with a key of an earlier release: renew it");
-            self.require(self.deployer.is_firewalled, "ContainerSpec.Labels", &what);
-        }
-        self.check_labels("ContainerSpec.Labels", labels, &known);
+        self.check_container_labels(labels);
         let stops_soon = stop_grace_period.max(stop_delay).is_none_or(|time| time <= STOP_TIME_MAX);
         self.require(stops_soon, "ContainerSpec.StopGracePeriod", "more than 10 minutes to stop");
         mounts.iter().for_each(|mount| self.check_mount(mount));
@@ -95,6 +90,20 @@ impl AllowList<'_> {
         self.require(device_cgroup_rules.is_empty(), "ContainerSpec.DeviceCgroupRules", "devices");
     }
 
+    fn check_container_labels(&mut self, labels: &Labels) {
+        let mut known = vec![RECEIVE_LABEL, SEND_LABEL, PENDING_BUILD_LABEL, BLOCKED_LABEL];
+        known.extend(labels.keys().map(String::as_str).filter(|key| {
+            let volume = key.strip_prefix(FILES_LABEL_PREFIX).and_then(Derived::of);
+            volume.is_some_and(|(stack, _)| stack == self.stack)
+        }));
+        // The label raises the cluster's feature level, after which no upgrade can be rolled back.
+        if labels.contains_key(BLOCKED_LABEL) && matches!(self.stage, Stage::Request(_)) {
+            let what = format!("label {BLOCKED_LABEL} with a key of an earlier release: renew it");
+            self.require(self.deployer.is_firewalled, "ContainerSpec.Labels", &what);
+        }
+        self.check_labels("ContainerSpec.Labels", labels, &known);
+    }
+
     fn check_privileges(&mut self, privileges: &Privileges) {
         let Privileges { no_new_privileges: _, seccomp, apparmor, selinux, writable_cgroups } =
             privileges;
@@ -122,7 +131,9 @@ impl AllowList<'_> {
             bind,
         } = mount;
         let DriverConfig { name: _, options } = driver_config;
-        self.check_labels(FIELD, labels, &[CONFINED_LABEL, WRITERS_LABEL]);
+        self.check_labels(FIELD, labels, &[CONFINED_LABEL, WRITERS_LABEL, FROM_IMAGE_LABEL]);
+        let is_own_name = self.suffix(source).is_some()
+            || Derived::of(source).is_some_and(|(stack, _)| stack == self.stack);
         let has_other_options = *image != ImageOptions::default()
             || *bind != BindOptions::default()
             || !tmpfs_options.is_empty();
@@ -138,7 +149,7 @@ impl AllowList<'_> {
             {
                 "volumes with a driver or driver_opts".to_owned()
             }
-            MountKind::Volume if !source.is_empty() && self.suffix(source).is_none() => {
+            MountKind::Volume if !source.is_empty() && !is_own_name => {
                 format!("volume {source}, whose name does not start with {}_", self.stack)
             }
             MountKind::Volume if source.replace("{{.Task.Slot}}", "").contains('{') => {
@@ -162,8 +173,9 @@ impl AllowList<'_> {
     fn is_name_of_other_stack(&self, name: &str) -> bool {
         let mut stacks =
             self.state.services().filter_map(|other| other.spec.labels.get(STACK_LABEL));
-        let fits =
-            |stack: &String| name.strip_prefix(stack).is_some_and(|rest| rest.starts_with('_'));
+        let fits = |stack: &String| {
+            name.strip_prefix(stack).is_some_and(|rest| rest.starts_with(['_', '.']))
+        };
         matches!(self.stage, Stage::Request(_))
             && stacks.any(|stack| stack != self.stack && fits(stack))
     }

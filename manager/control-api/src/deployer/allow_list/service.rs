@@ -14,7 +14,7 @@ use types::resources::{
 use types::route::{Route, Tls};
 use types::schedule::Overlap;
 use types::service::{ServiceMode, labels};
-use types::stack::STACK_IMAGE_LABEL;
+use types::stack::{ComposeOptions, STACK_IMAGE_LABEL};
 use types::task::{Placement, RestartPolicy};
 use types::update::UpdateConfig;
 use types::{ContainerSpec, LogDriver, Schedule, ServiceSpec, TaskSpec};
@@ -178,7 +178,12 @@ impl AllowList<'_> {
             networks,
             force_update: _,
             log_driver,
+            compose,
         } = task;
+        if let Some(ComposeOptions { privileged, host_pid }) = compose {
+            self.require(!privileged, "Compose.Privileged", "privileged");
+            self.require(!host_pid, "Compose.HostPid", "pid: host");
+        }
         self.check_container(container);
         self.check_resources(resources);
         let is_placed = self.deployer.has("managers") || constraints.contains(&WORKERS_ONLY.into());

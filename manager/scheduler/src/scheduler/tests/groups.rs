@@ -4,7 +4,7 @@
 use types::container_spec::{Mount, MountKind};
 use types::node::NodeVolume;
 use types::service::ServiceMode;
-use types::stack::STACK_LABEL;
+use types::stack::{ComposeOptions, STACK_LABEL};
 use types::task::ContainerStatus;
 use types::{Service, ServiceId};
 
@@ -13,7 +13,7 @@ use crate::{Unfit, unfit_groups};
 
 impl World {
     /// Creates services with one waiting task each. The words of a description are volumes, a path,
-    /// `@NODE` for a constraint, a number of CPUs, `job` or `replicated`.
+    /// `@NODE` for a constraint, a number of CPUs, `job`, `replicated` or `compose`.
     fn deploy(&mut self, descriptions: &[&str]) {
         for description in descriptions {
             let number = self.state.services().count() as u128 + 1;
@@ -65,6 +65,8 @@ fn add_setting(service: &mut Service, word: &str) {
         spec.placement.constraints.push(format!("node.hostname=={node}").as_str().into());
     } else if let Ok(cpus) = word.parse::<u64>() {
         spec.resources.reservations.nano_cpus = cpus * CPU;
+    } else if word == "compose" {
+        spec.compose = Some(ComposeOptions::default());
     } else if word == "job" {
         service.spec.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
     } else if word == "replicated" {
@@ -166,4 +168,57 @@ fn socket_keeps_its_neighbors_but_binds_and_attracts_no_placed_service() {
     world.edit_node(1, |node| node.spec.availability = Availability::Drain);
     world.restart(4);
     assert_eq!(world.plan_nodes(), "n1 n2 n1 n3");
+}
+
+fn application(descriptions: &[&str]) -> World {
+    let mut world = World::with_nodes(3);
+    for description in descriptions {
+        world.deploy(&[format!("compose {description}").as_str()]);
+    }
+    world
+}
+
+#[test]
+fn application_runs_together_while_its_node_has_room() {
+    let table: [(&[&str], &str); 6] = [
+        (&["", "a", "b"], "n1 n1 n1"),
+        (&["", "@n3"], "n3 n3"),
+        (&["a", "replicated"], "n1 n2"),
+        (&["a @n2", "a replicated"], "n2 n2"),
+        (&["3", "a 3"], "n2 n1"),
+        (&["@n1", "/srv/a/b", "/srv/a @n2"], "n1 n2 n2"),
+    ];
+    for (services, nodes) in table {
+        assert_eq!(application(services).plan_nodes(), nodes, "{services:?}");
+    }
+}
+
+#[test]
+fn only_data_and_the_socket_bind_an_application_to_a_lost_node() {
+    let table: [(&[&str], &str); 4] = [
+        (&["a", "", ""], "- n2 n2"),
+        (&["/srv/db", "/dev/dri"], "- n2"),
+        (&["a", "/run/docker.sock", ""], "- - -"),
+        (&["/run/docker.sock", ""], "n2 n2"),
+    ];
+    for (services, nodes) in table {
+        let mut world = application(services);
+        world.step();
+        world.edit_node(1, |node| node.status.state = NodeState::Down);
+        (1..=services.len() as u128).for_each(|number| world.restart(number));
+        assert_eq!(world.plan_nodes(), nodes, "{services:?}");
+    }
+}
+
+#[test]
+fn replicas_of_an_application_share_their_volume() {
+    let mut world = application(&["a replicated"]);
+    let spec = world.task(1).spec.clone();
+    world.apply(vec![Action::Create(task(2, 1, &spec).into())]);
+    world.step();
+    world.add_volume(1, "a");
+    world.apply(vec![Action::Create(task(3, 1, &spec).into())]);
+    world.step();
+    let nodes = [1, 2, 3].map(|number| world.task(number).node_id);
+    assert_eq!(nodes, [Some(NodeId::from_number(1)); 3]);
 }

@@ -1,0 +1,217 @@
+//! Gives the paths of a stack with Compose's rules their nodes, and refuses those that have none.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use scheduler::NoNode;
+use store::{Kind, State};
+use types::constraint::all_match;
+use types::container_spec::Mount;
+use types::feature_level::{COMPOSE_LEVEL, supports};
+use types::stack::volumes::Derived;
+use types::stack::{Rules, STACK_LABEL};
+use types::{NodeId, Service};
+use volumes::{Volumes, hostname, named_volumes, runs_on_one_node};
+
+use super::draft::Draft;
+use super::inputs::problem_of;
+use crate::ObjectProblem;
+
+pub(super) const MOUNTS_FIELD: &str = "ContainerSpec.Mounts";
+
+/// Selects the nodes for the planned services. The client has sent files to the `requested` ones.
+pub(super) fn plan(draft: &mut Draft<'_>, requested: &BTreeMap<String, NodeId>) {
+    let state = &draft.state;
+    let services = compose_services(state, &draft.stack);
+    if services.is_empty() {
+        return;
+    }
+    let paths = Paths {
+        state,
+        volumes: Volumes::new(state).without_reservations(),
+        directories: Volumes::new(&draft.before).directory_volumes(&draft.stack),
+        nodes: scheduler::nodes_of_sources(state, &draft.stack, requested),
+        requested,
+    };
+    for service in services {
+        let spec = &service.spec;
+        if let Some(problem) = paths.old_node_problem(service) {
+            draft.problems.push(problem_of(Kind::Service, &spec.name, "Placement", &problem));
+            continue;
+        }
+        let stored = draft.before.service(service.id).map(|old| &**old);
+        let mounts = spec.task.container.mounts.iter();
+        let problem = mounts.filter(|mount| spec.task.is_project_path(mount)).find_map(|mount| {
+            let problem = spread_problem(service)
+                .or_else(|| paths.nesting_problem(mount))
+                .or_else(|| paths.node_problem(mount))
+                .or_else(|| paths.joining_problem(stored, service, mount))?;
+            Some(ObjectProblem {
+                value: mount.target.to_string(),
+                ..problem_of(Kind::Service, &spec.name, MOUNTS_FIELD, &problem)
+            })
+        });
+        draft.problems.extend(problem);
+        if spec.mode.replicas().is_some_and(|count| count > 1) && runs_on_one_node(spec) {
+            draft.changes.warnings.push(format!(
+                "all replicas of service {} run on one node, because they share local files: to \
+                 spread them, use configs for settings, and an NFS volume for data",
+                spec.name
+            ));
+        }
+    }
+    let selected = paths.nodes.into_iter().filter_map(|(source, node)| Some((source, node.ok()?)));
+    draft.changes.source_nodes = selected.collect();
+}
+
+impl Draft<'_> {
+    /// The sources for the stack's record. Earlier ones stay while they may have data.
+    pub(super) fn sources(&self) -> BTreeMap<String, Option<NodeId>> {
+        let services = compose_services(&self.state, &self.stack);
+        if services.is_empty() && self.state.services_of_stack(&self.stack).next().is_some() {
+            return BTreeMap::new();
+        }
+        let volumes = Volumes::new(&self.state);
+        let mounts = services.iter().flat_map(|service| &service.spec.task.container.mounts);
+        let mounted: BTreeSet<_> = mounts.map(|mount| &mount.source).collect();
+        let mut sources = self.stored().map(|stored| stored.sources.clone()).unwrap_or_default();
+        // The last tasks of a removed stack can have volumes that no node has reported yet.
+        sources.retain(|source, node| {
+            services.is_empty() || mounted.contains(source) || volumes.may_have_data(source, *node)
+        });
+        // External volumes lack the label. They would keep the record of a removed stack forever.
+        let named = services.iter().flat_map(|service| named_volumes(&service.spec.task));
+        for mount in named.filter(|mount| mount.volume.labels.contains_key(STACK_LABEL)) {
+            sources.entry(mount.source.clone()).or_default();
+        }
+        let selected = self.changes.source_nodes.iter();
+        sources.extend(selected.map(|(source, node)| (source.clone(), Some(*node))));
+        sources
+    }
+}
+
+fn compose_services<'s>(state: &'s State, stack: &str) -> Vec<&'s Service> {
+    let services = state.services_of_stack(stack).map(|service| &**service);
+    services.filter(|service| service.spec.task.rules() == Rules::Compose).collect()
+}
+
+/// The problem of a service with a path, if its tasks must be on several nodes.
+fn spread_problem(service: &Service) -> Option<String> {
+    let spec = &service.spec;
+    let per_node = spec.task.placement.max_replicas;
+    let exceeds_node = per_node > 0 && spec.mode.replicas().is_some_and(|count| count > per_node);
+    let setting = if exceeds_node { "max_replicas_per_node" } else { "the mode global" };
+    (exceeds_node || spec.mode.is_global()).then(|| {
+        format!(
+            "a path beside the file is on one node, but {setting} spreads the tasks: use configs \
+             for settings, and a named volume for data"
+        )
+    })
+}
+
+struct Paths<'a> {
+    /// The state after the deployment.
+    state: &'a State,
+    volumes: Volumes<'a>,
+    /// The volumes that held directories before it.
+    directories: BTreeSet<String>,
+    nodes: BTreeMap<String, Result<NodeId, NoNode>>,
+    requested: &'a BTreeMap<String, NodeId>,
+}
+
+impl Paths<'_> {
+    /// The constraints and the data of a service leave only nodes of an earlier release.
+    fn old_node_problem(&self, service: &Service) -> Option<String> {
+        let mut nodes: Vec<_> =
+            self.state.nodes().filter(|node| node.description.is_some()).collect();
+        if nodes.iter().all(|node| supports(node, COMPOSE_LEVEL)) {
+            return None;
+        }
+        nodes.retain(|node| all_match(&service.spec.task.placement.constraints, node));
+        if let Some(placement) = self.volumes.placement_of_member(service, None) {
+            nodes.retain(|node| placement.nodes.contains(&node.id));
+        }
+        let old = nodes.iter().find(|node| !supports(node, COMPOSE_LEVEL))?;
+        let has_choice = !service.spec.mode.is_global()
+            && nodes.iter().any(|node| supports(node, COMPOSE_LEVEL));
+        (!has_choice).then(|| {
+            format!(
+                "it needs node {}, which is too old for the rules compose: run `swarmctl upgrade`",
+                old.hostname()
+            )
+        })
+    }
+
+    /// A new volume would hide the data of one for a directory inside it or around it.
+    fn nesting_problem(&self, mount: &Mount) -> Option<String> {
+        let new = &mount.source;
+        if Derived::of(new)?.1 != Derived::Directory || self.directories.contains(new) {
+            return None;
+        }
+        let contains = |outer: &str, inner: &str| {
+            inner.strip_prefix(outer).is_some_and(|rest| rest.starts_with('.'))
+        };
+        let old = self.directories.iter().find(|old| contains(new, old) || contains(old, new))?;
+        Some(format!(
+            "the new volume {new} would hide the data that volume {old} has for this path: mount \
+             the same directories as before, or first copy the data to {new} with `swarmctl \
+             volume export` and `swarmctl volume import`"
+        ))
+    }
+
+    fn node_problem(&self, mount: &Mount) -> Option<String> {
+        let volume = &mount.source;
+        match self.nodes.get(volume)? {
+            Ok(node) => self.requested.get(volume).filter(|sent_to| *sent_to != node).map(|sent_to| {
+                format!(
+                    "the files were sent to node {}, but volume {volume} now belongs on node {}: \
+                     deploy again",
+                    hostname(self.state, *sent_to),
+                    hostname(self.state, *node)
+                )
+            }),
+            Err(NoNode::Constraints) => Some(format!(
+                "no node suits the constraints and platforms of all services with volume {volume}: \
+                 allow them a common node, or use configs"
+            )),
+            Err(NoNode::Data(data)) => Some(match &data.obstacle {
+                Some(obstacle) => format!("the services of the new volume {volume} are {obstacle}"),
+                None => apart(volume, &data.volumes),
+            }),
+        }
+    }
+
+    /// A service gains a path, but its constraints or its other data keep it from that path's node.
+    fn joining_problem(
+        &self,
+        stored: Option<&Service>,
+        service: &Service,
+        mount: &Mount,
+    ) -> Option<String> {
+        let volume = &mount.source;
+        let mut earlier = stored.into_iter().flat_map(|old| named_volumes(&old.spec.task));
+        if earlier.any(|old| old.source == *volume) {
+            return None;
+        }
+        let node = self.state.node(*self.nodes.get(volume)?.as_ref().ok()?)?;
+        if !all_match(&service.spec.task.placement.constraints, node) {
+            return Some(format!(
+                "its constraints exclude node {}, which has volume {volume}: allow that node, run \
+                 `swarmctl volume move {volume} --to NODE`, or use configs",
+                node.hostname()
+            ));
+        }
+        let data = self.volumes.placement_of_member(service, None)?;
+        (data.obstacle.is_none() && !data.nodes.contains(&node.id))
+            .then(|| apart(volume, &data.volumes))
+    }
+}
+
+fn apart(volume: &str, data: &[String]) -> String {
+    let others: BTreeSet<_> =
+        data.iter().map(String::as_str).filter(|name| *name != volume).collect();
+    format!(
+        "the services of volume {volume} must run on one node, but no suitable one has all their \
+         data ({}): bring it together with `swarmctl volume move VOLUME --to NODE`, or use configs",
+        Vec::from_iter(others).join(", ")
+    )
+}

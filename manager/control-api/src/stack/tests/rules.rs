@@ -1,0 +1,233 @@
+//! Stacks with Compose's rules, on a manager and two workers.
+
+use types::container_spec::{Mount, MountKind};
+use types::node::{NodeDescription, NodeImage, NodeVolume, SlotName};
+use types::service::ServiceMode;
+use types::stack::ComposeOptions;
+use types::stack::Rules::{self, Compose, Docker};
+use types::task::ContainerStatus;
+use types::{FEATURE_LEVEL, Node, TaskStatus};
+
+use super::*;
+use crate::UpdateService;
+use crate::testing::node_id;
+
+/// The image `db:1` declares the volume `/var/db`, and `web:1` none.
+async fn swarm() -> Fixture {
+    let fixture = Fixture::manager_with_workers(2).await;
+    let image = |name: &str, volumes| NodeImage {
+        names: vec![format!("docker.io/library/{name}:1")],
+        volumes,
+        ..NodeImage::default()
+    };
+    for name in ["n1", "n2", "n3"] {
+        describe(&fixture, name, |node| {
+            node.feature_level = FEATURE_LEVEL;
+            node.images = vec![image("web", vec![]), image("db", vec!["/var/db/".to_owned()])];
+        })
+        .await;
+    }
+    fixture
+}
+
+async fn describe(fixture: &Fixture, name: &str, edit: impl FnOnce(&mut NodeDescription)) {
+    let mut node = Node::clone(fixture.store.state().node(node_id(name)).unwrap());
+    edit(node.description.as_mut().unwrap());
+    fixture.commit(Action::Update(node.into())).await;
+}
+
+async fn add_volume(fixture: &Fixture, node: &str, name: &str) {
+    let slots = vec![SlotName { slot: 1, service: "s_1".to_owned() }];
+    let volume = NodeVolume { name: name.to_owned(), slots, ..NodeVolume::default() };
+    describe(fixture, node, |node| node.volumes.push(volume)).await;
+}
+
+/// The stack `s` with the services `s_1`, `s_2` and so on. The words of a service are mounts as
+/// `SOURCE=TARGET`, `@NODE` for a constraint, `global`, `twice`, `apart` or an image.
+fn request(rules: Rules, services: &[&str]) -> DeployStack {
+    let specs = (1..).zip(services).map(|(number, words)| {
+        let mut spec = service_named(&format!("s_{number}"));
+        Arc::make_mut(&mut spec.task).compose = (rules == Compose).then(ComposeOptions::default);
+        words.split_whitespace().for_each(|word| add_setting(&mut spec, word));
+        spec
+    });
+    let spec = StackSpec { name: "s".into(), services: specs.collect(), ..StackSpec::default() };
+    DeployStack { spec, ..DeployStack::default() }
+}
+
+fn add_setting(spec: &mut ServiceSpec, word: &str) {
+    let task = Arc::make_mut(&mut spec.task);
+    if let Some(node) = word.strip_prefix('@') {
+        task.placement.constraints.push(format!("node.hostname=={node}").as_str().into());
+    } else if let Some((source, target)) = word.split_once('=') {
+        let mut mount = Mount { source: source.into(), target: target.into(), ..Mount::default() };
+        if !source.starts_with('/') {
+            mount.kind = MountKind::Volume;
+            mount.volume.labels.insert(STACK_LABEL.to_owned(), "s".to_owned());
+        }
+        task.container.mounts.push(mount);
+    } else {
+        match word {
+            "global" => spec.mode = ServiceMode::Global {},
+            "twice" => spec.mode = ServiceMode::Replicated { replicas: 2 },
+            "apart" => task.placement.max_replicas = 1,
+            image => task.container.image = image.into(),
+        }
+    }
+}
+
+async fn accept(fixture: &Fixture, request: DeployStack) -> ChangePlan {
+    Box::pin(fixture.api.deploy_stack(request)).await.unwrap()
+}
+
+async fn refuse(fixture: &Fixture, request: DeployStack, expected: &str) {
+    let version = fixture.api.state_version();
+    let error = Box::pin(fixture.api.deploy_stack(request)).await.unwrap_err().to_string();
+    assert!(error.contains(expected), "{expected}: {error}");
+    assert_eq!(fixture.api.state_version(), version, "{expected}");
+}
+
+/// Gives `s_1` a task with a container on n2.
+async fn run_task(fixture: &Fixture) {
+    let task =
+        fixture.add_task(1, &stored_service(fixture, "s_1"), "n2", TaskState::Starting).await;
+    let container_status = Some(ContainerStatus::default());
+    let status =
+        TaskStatus { state: TaskState::Running, container_status, ..TaskStatus::default() };
+    fixture.commit(Action::TaskStatus { task, status }).await;
+}
+
+#[tokio::test]
+async fn stack_keeps_its_rules_as_long_as_its_volumes() {
+    for (first, other) in [(Compose, Docker), (Docker, Compose)] {
+        let fixture = swarm().await;
+        let stored = || fixture.api.stack_rules("s").unwrap().rules;
+        assert_eq!(stored(), None);
+        accept(&fixture, request(first, &["s_db=/d"])).await;
+        add_volume(&fixture, "n2", "s_db").await;
+        refuse(&fixture, request(other, &["s_db=/d"]), "swarmctl deploy --rules").await;
+        fixture.api.remove_stack("s", NO_WAIT).await.unwrap();
+        assert_eq!(stored(), Some(first));
+        refuse(&fixture, request(other, &["s_db=/d"]), "swarmctl deploy --rules").await;
+        describe(&fixture, "n2", |node| node.volumes.clear()).await;
+        assert_eq!(stored(), None);
+        accept(&fixture, request(other, &["s_db=/d"])).await;
+    }
+}
+
+#[tokio::test]
+async fn conversion_replaces_no_data_and_can_be_rolled_back() {
+    let unnamed = types::stack::volumes::unnamed_volume("s", "s_1", "/var/db");
+    let first_slot = unnamed.replace("{{.Task.Slot}}", "1");
+    for (old, new, volume) in [
+        ("/home/me/data=/d", "s.dir.data=/d", "s.dir.data"),
+        ("=/var/db", "=/var/db", first_slot.as_str()),
+        ("db:1", "db:1", first_slot.as_str()),
+    ] {
+        let fixture = swarm().await;
+        let convert =
+            |rules, words| DeployStack { changes_rules: true, ..request(rules, &[words]) };
+        accept(&fixture, request(Docker, &[old])).await;
+        run_task(&fixture).await;
+        refuse(&fixture, convert(Compose, new), &format!("import --node n2 {volume} FILE")).await;
+        add_volume(&fixture, "n2", volume).await;
+        accept(&fixture, convert(Compose, new)).await;
+        refuse(&fixture, convert(Docker, old), "would lack the data").await;
+        fixture.api.roll_back_stack("s", Some(1), NO_DRY_RUN).await.unwrap();
+        assert_eq!(fixture.api.stack_rules("s").unwrap().rules, Some(Docker));
+    }
+}
+
+#[tokio::test]
+async fn commands_for_one_service_neither_select_nor_lose_the_rules() {
+    let fixture = swarm().await;
+    let mut first = request(Compose, &["db:1 s.dir.data=/d"]);
+    let options = ComposeOptions { privileged: true, ..ComposeOptions::default() };
+    Arc::make_mut(&mut first.spec.services[0].task).compose = Some(options);
+    let error = fixture.api.create_service(first.spec.services[0].clone()).await.unwrap_err();
+    assert!(error.to_string().contains("only a stack"), "{error}");
+    accept(&fixture, first).await;
+    let stored = stored_service(&fixture, "s_1");
+    let update = |words| {
+        let task = request(Docker, &[words]).spec.services.remove(0).task;
+        let spec = ServiceSpec { task, ..stored.spec.clone() };
+        fixture.api.update_service(UpdateService::to(stored.id, stored.meta.version, spec))
+    };
+    let error = update("db:1 /home/me/data=/d").await.unwrap_err();
+    assert!(error.to_string().contains("would replace its volume s.dir.data"), "{error}");
+    assert_eq!(update("db:1 s.dir.data=/d").await.unwrap().service.spec.task, stored.spec.task);
+}
+
+#[tokio::test]
+async fn ordinary_application_has_no_risks_and_keeps_its_volumes() {
+    let fixture = swarm().await;
+    let services = ["db:1 =/cache", "/srv/photos=/p", "twice s.dir.app=/a", "s.dir.app=/a"];
+    assert_eq!(accept(&fixture, request(Compose, &services)).await.risks, []);
+    let mounts = || stored_service(&fixture, "s_1").spec.task.container.mounts.clone();
+    let before = mounts();
+    assert_eq!(before.iter().filter(|mount| mount.source.starts_with("s.own.1.")).count(), 2);
+    let version = fixture.api.state_version();
+    accept(&fixture, request(Compose, &services)).await;
+    assert_eq!(fixture.api.state_version(), version);
+
+    run_task(&fixture).await;
+    let mut update = request(Compose, &services);
+    update.spec.services.iter_mut().for_each(|spec| container(spec).image = "unknown:2".into());
+    assert_eq!(accept(&fixture, update).await.risks, []);
+    assert_eq!(mounts(), before);
+}
+
+#[tokio::test]
+async fn tasks_start_on_the_node_to_which_the_files_were_sent() {
+    let fixture = swarm().await;
+    let sent_to = |node| DeployStack {
+        dry_run: true,
+        volume_nodes: [("s.files".to_owned(), node_id(node))].into(),
+        ..request(Compose, &["", "s.files=/f", "s_db=/d"])
+    };
+    let plan = accept(&fixture, sent_to("n3")).await;
+    assert_eq!(plan.volume_nodes, sent_to("n3").volume_nodes);
+    assert_eq!(Vec::from_iter(plan.tasks.iter().map(|task| task.node.as_str())), ["n3"; 3]);
+
+    add_volume(&fixture, "n2", "s.files").await;
+    fixture.set_node_state("n2", types::node::NodeState::Down).await;
+    refuse(&fixture, sent_to("n3"), "now belongs on node n2").await;
+}
+
+#[tokio::test]
+async fn path_that_cannot_have_its_data_is_refused() {
+    let fixture = swarm().await;
+    add_volume(&fixture, "n1", "s.dir.data.db").await;
+    add_volume(&fixture, "n2", "photos").await;
+    describe(&fixture, "n3", |node| node.feature_level = 12).await;
+    let table: [(&[&str], &str); 9] = [
+        (&["global @n1 s.files=/f"], "the mode global"),
+        (&["twice apart s.files=/f"], "max_replicas_per_node"),
+        (&["@n1 s.files=/f", "@n2 s.files=/g"], "no node suits"),
+        (&["s.dir.data=/d"], "would hide the data"),
+        (&["s.dir.data.db.wal=/d"], "would hide the data"),
+        (&["@n2 s.dir.data.db=/d"], "exclude node n1"),
+        (&["s.dir.data.db=/d photos=/p"], "all their data (photos)"),
+        (&["s.dir.data.db=/d s.files=/f", "photos=/p s.files=/f"], "must run on one node"),
+        (&["@n3"], "swarmctl upgrade"),
+    ];
+    for (services, expected) in table {
+        refuse(&fixture, request(Compose, services), expected).await;
+    }
+}
+
+#[tokio::test]
+async fn taken_port_of_the_web_comes_with_the_lines_for_a_route() {
+    let fixture = with_other_service_on_port(80).await;
+    let mut application = request(Compose, &[""]);
+    let port = |published_port, target_port| PublishedPort {
+        published_port,
+        target_port,
+        ..PublishedPort::default()
+    };
+    application.spec.services[0].endpoint.ports =
+        vec![port(443, 8443), port(80, 8080), port(25, 25)];
+    let lines = "ports: !override [\"25:25/tcp\"]\n    deploy:\n      labels:\n        swarm.route: \
+                 app.example.com,port=8080";
+    refuse(&fixture, application, lines).await;
+}

@@ -1,0 +1,98 @@
+//! Moves and restores of a stack with Compose's rules. Its services and their tasks have the numbers
+//! from 2, and run on node 1.
+
+use types::backup::{BackupRecord, BackupResult, Backups, RestoreKind};
+use types::stack::{ComposeOptions, STACK_LABEL};
+
+use super::*;
+
+/// Each service is a list of sources. Those that end in `conf` are read-only.
+fn application(services: &[&str]) -> World {
+    let mut world = World::new();
+    world.remove_task(1);
+    let id = store::ObjectId::Service(ServiceId::from_number(1));
+    world.apply(vec![Action::Remove { id, version: None }]);
+    for (number, sources) in (2..).zip(services) {
+        let mut service = types::testing::service_on(number, &[], &[]);
+        service.spec.labels.insert(STACK_LABEL.to_owned(), "s".to_owned());
+        let spec = Arc::make_mut(&mut service.spec.task);
+        spec.compose = Some(ComposeOptions::default());
+        spec.container.mounts.extend(sources.split_whitespace().map(|source| Mount {
+            kind: if source.starts_with('/') { MountKind::Bind } else { MountKind::Volume },
+            source: source.to_owned(),
+            read_only: source.ends_with("conf"),
+            ..Mount::default()
+        }));
+        let mut running = placed(number, number, &service.spec.task, 1, TaskState::Running);
+        running.status.container_status = Some(ContainerStatus::default());
+        world.apply(vec![Action::Create(service.into()), Action::Create(running.into())]);
+    }
+    let sources = services.iter().flat_map(|sources| sources.split_whitespace());
+    let names: std::collections::BTreeSet<_> =
+        sources.filter(|name| !name.starts_with('/')).collect();
+    world.set_volumes(1, &Vec::from_iter(names));
+    world
+}
+
+fn names(moving: &VolumeMove) -> String {
+    Vec::from_iter(moving.volumes.clone()).join(" ")
+}
+
+#[test]
+fn group_of_a_socket_moves_as_a_whole() {
+    let mut world = application(&["db", "/run/docker.sock certs", ""]);
+    world.start_move_to(2).unwrap();
+    assert_eq!(names(world.latest_move()), "certs db");
+    world.report(2, MoveStep::CaughtUp);
+    assert!((2..=4).all(|number| volumes::is_evicted(&world.state, world.task(number))));
+}
+
+#[test]
+fn group_with_a_writable_bind_mount_does_not_move() {
+    let error = application(&["db", "db /srv/photos"]).start_move_to(2).unwrap_err();
+    assert!(error.contains("bind mount /srv/photos"), "{error}");
+}
+
+#[test]
+fn move_follows_the_other_data_of_its_stack() {
+    let mut world = application(&["db", "photos"]);
+    world.set_volumes(1, &["db"]);
+    world.set_volumes(3, &["photos"]);
+    let request = MoveRequest { volume: "db", from: None, to: None };
+    let planned = plan_move(&world.state, request, 1, Timestamp::default()).unwrap();
+    assert_eq!(planned.to, NodeId::from_number(3));
+}
+
+#[test]
+fn restores_bring_a_group_to_one_node_and_each_volume_once() {
+    let mut world = application(&["db s.files", "uploads s.files", "s.dir.conf"]);
+    let record = |number, own: &str| BackupRecord {
+        subject: world.task(number).backup_subject(),
+        result: BackupResult {
+            volumes: [own, "s.files", "s.dir.conf"].map(str::to_owned).into(),
+            ..BackupResult::default()
+        },
+        ..BackupRecord::default()
+    };
+    let records = vec![record(2, "db"), record(3, "uploads")];
+    let mut cluster = Cluster::clone(world.state.cluster().unwrap());
+    cluster.backups = Some(Backups { records, ..Backups::default() });
+    world.apply(vec![Action::Update(cluster.into())]);
+    world.edit_node(1, |node| node.status.state = NodeState::Down);
+    let restore = |world: &World, number, to: Option<u128>| {
+        let request = RestoreRequest {
+            subject: world.task(number).backup_subject(),
+            snapshot: "",
+            to: to.map(NodeId::from_number),
+            kind: RestoreKind::SwitchedOff,
+        };
+        plan_restore(&world.state, &request, 7, Timestamp::default())
+    };
+    assert_eq!(names(&restore(&world, 2, Some(3)).unwrap()), "db s.dir.conf s.files");
+
+    world.set_volumes(3, &["db", "s.dir.conf", "s.files"]);
+    let second = restore(&world, 3, None).unwrap();
+    assert_eq!((&*names(&second), second.to), ("uploads", NodeId::from_number(3)));
+    let error = restore(&world, 3, Some(2)).unwrap_err();
+    assert!(error.contains("of its group are on node n3"), "{error}");
+}

@@ -10,6 +10,7 @@ use types::id::RandomSource;
 use types::route::Route;
 use types::service::ServiceMode;
 use types::stack::Rules;
+use types::update::UpdateState;
 use types::{
     Labels, NodeId, Service, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
 };
@@ -66,12 +67,16 @@ impl TaskTemplate {
             Working::Previous => true,
             Working::Spec => false,
         };
+        let has_completed = service
+            .update_status
+            .as_ref()
+            .is_some_and(|status| status.state == UpdateState::Completed);
         Self {
             listen_timeout: (is_unproven && !routes.is_empty()).then(|| spec.listen_timeout()),
             // A faulty update must fail early, so that the version that works can return. If the
             // update continues regardless, stopping each slow task would keep the service down.
             start_period_min: match service.rollout().working {
-                Working::Previous if service.is_changing() => Duration::ZERO,
+                Working::Previous if !has_completed => Duration::ZERO,
                 _ => start_period_min(&spec.task),
             },
             routes,
@@ -194,7 +199,7 @@ pub(crate) fn set_desired(task: &Task, desired: TaskState) -> Action {
 #[cfg(test)]
 mod tests {
     use types::deployment::Rollout;
-    use types::update::{UpdateState, UpdateStatus};
+    use types::update::UpdateStatus;
 
     use super::*;
 

@@ -138,11 +138,13 @@ impl Progress {
             return Convergence::Progressing;
         }
         if ended > 0 {
-            // A migration can also complete because its failed update was rolled back.
+            // The completed task of a migration can be that of the previous version.
             let is_migration =
                 self.service.spec.task.rules() == Rules::Compose && self.completed_successfully();
             return match state {
-                Some(UpdateState::RollbackStarted) if is_migration => Convergence::Progressing,
+                Some(UpdateState::Updating | UpdateState::RollbackStarted) if is_migration => {
+                    Convergence::Progressing
+                }
                 Some(UpdateState::RollbackCompleted) if is_migration => Convergence::RolledBack,
                 Some(_) | None => Convergence::Ended,
             };

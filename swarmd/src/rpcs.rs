@@ -246,6 +246,9 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         named(volumes::PRUNE, ANY_NODE, Volume, |request| request.names.join(" ")),
         named(volumes::EXPORT, ANY_NODE, Volume, |request| request.name),
         named(volumes::IMPORT, ANY_NODE, Volume, |request| request.name),
+        // The node limits a deployer to the volumes of its stacks.
+        unrecorded(volumes::COMPARE_FILES, RUN_IN_STACK),
+        named(volumes::STAGE_FILES, RUN_IN_STACK, Volume, |request| request.volume),
         // Operators may manage plugins: a plugin can be root on its node, but so can their
         // services. Settings of plugins can be passwords, so only names are recorded.
         unrecorded(plugins::GET_PRIVILEGES, ANY_NODE),

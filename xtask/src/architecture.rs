@@ -50,6 +50,7 @@ const ALLOWED_INTERNAL: &[(&str, &[&str])] = &[
     ("swarm-orchestrator", &["swarm-types", "swarm-store", "swarm-scheduler", "swarm-volumes"]),
     ("swarm-executor", &["swarm-types", "swarm-seal", "swarm-failure"]),
     ("swarm-archive", &["swarm-this-process", "swarm-oci", "swarm-files"]),
+    ("swarm-project-files", &["swarm-types", "swarm-oci", "swarm-files"]),
     ("swarm-tls-client", &[]),
     (
         "swarm-registry",
@@ -88,6 +89,7 @@ const ALLOWED_INTERNAL: &[(&str, &[&str])] = &[
     (
         "swarm-volume",
         &[
+            "swarm-project-files",
             "swarm-types",
             "swarm-archive",
             "swarm-events",
@@ -179,6 +181,7 @@ const ALLOWED_INTERNAL: &[(&str, &[&str])] = &[
             "swarm-findings",
             "swarm-host-check",
             "swarm-identity",
+            "swarm-project-files",
             "swarm-proto",
             "swarm-registry",
             "swarm-report",

@@ -6,6 +6,7 @@ pub mod archive;
 pub mod change_plan;
 pub mod format;
 pub mod object;
+pub mod progress;
 pub mod table;
 pub mod task_list;
 

@@ -7,7 +7,6 @@ mod import;
 pub mod inspect;
 mod ls;
 pub mod mv;
-mod progress;
 mod prune;
 mod rm;
 mod update;

@@ -147,6 +147,21 @@ impl ControlApi {
         })?;
         Ok(ContainerTarget { node: node.id, task: None })
     }
+
+    /// Finds a node to which this deployer may send the files of a project. Unlike that of a build,
+    /// it can be paused or drained, because it may still have the volume.
+    pub fn find_files_node(&self, key: &str) -> Result<ContainerTarget, Error> {
+        let target = self.find_node(key)?;
+        let state = self.store.state();
+        let is_worker = state.node(target.node).is_some_and(|node| {
+            node.spec.role == NodeRole::Worker && node.manager_status.is_none()
+        });
+        if is_worker || self.deployer.as_ref().is_some_and(|deployer| deployer.has("managers")) {
+            return Ok(target);
+        }
+        let problem = "a deployer needs the grant managers to send files to a manager";
+        Err(Error::Precondition(problem.to_owned()))
+    }
 }
 
 /// Adds a memory limit, keeps the tasks off the managers, and marks the volumes.

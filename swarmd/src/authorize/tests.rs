@@ -83,9 +83,9 @@ fn deployers_call_only_rpcs_that_confine_them() {
     let rules =
         rules().filter(|(_, callers)| *callers != ANYONE && callers.contains(&Caller::Deployer));
     let methods: BTreeSet<_> = rules.filter_map(|(path, _)| path.rsplit('/').next()).collect();
-    let expected = "Build DeployStack Exec GetSealKey GetService GetStackRules GetTask \
-        ListDeployments ListNodes ListRoutes ListServices ListTasks LoadAs Promote RemoveStack \
-        RollbackStack ServiceLogs WatchService";
+    let expected = "Build CompareFiles DeployStack Exec GetSealKey GetService GetStackRules \
+        GetTask ListDeployments ListNodes ListRoutes ListServices ListTasks LoadAs Promote \
+        RemoveStack RollbackStack ServiceLogs StageFiles WatchService";
     assert_eq!(methods, expected.split(' ').collect());
 }
 

@@ -17,7 +17,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::ServiceExt as _;
 use transport::authorize::{Caller, CallerIdentity, Origin};
-use types::feature_level::{IMAGE_ARCHIVES_LEVEL, MACHINE_REQUESTS_LEVEL};
+use types::feature_level::{COMPOSE_LEVEL, IMAGE_ARCHIVES_LEVEL, MACHINE_REQUESTS_LEVEL};
 use types::image::Reference;
 use types::{ContainerRequest, NodeId, TaskId};
 
@@ -31,6 +31,8 @@ use crate::peers::{CONTAINER_REQUESTS_MAX, Peers};
 
 const LOAD_AS: &str = "Images/LoadAs";
 const SAVE: &str = "Images/Save";
+const COMPARE_FILES: &str = "Volumes/CompareFiles";
+const STAGE_FILES: &str = "Volumes/StageFiles";
 
 /// Serves a request of a user on this node, or forwards it to another. Clones share all state.
 #[derive(Clone)]
@@ -117,7 +119,7 @@ impl ContainerRouter {
         }
     }
 
-    /// Finds a container of a deployer's stacks, or the node for its build or load. Adds its
+    /// Finds a container of a deployer's stacks, or the node for its images or files. Adds its
     /// confinement to `description`, with which that node checks the request.
     async fn find_confined_target(
         &self,
@@ -131,6 +133,9 @@ impl ContainerRouter {
         let found = match (description.method.as_str(), header_text(headers, CONTAINER_KEY)?) {
             ("Exec", Some(key)) => confined.find_own_container(key),
             ("Build" | LOAD_AS, None) => confined.find_build_node(header_text(headers, NODE_KEY)?),
+            (COMPARE_FILES | STAGE_FILES, None) => {
+                confined.find_files_node(header_text(headers, NODE_KEY)?.unwrap_or("self"))
+            }
             _ => {
                 let problem = "a deployer selects a container for Exec, and none for Build";
                 return Err(Status::invalid_argument(problem));
@@ -233,6 +238,7 @@ impl ContainerRouter {
         if is_machine_request {
             let level = match description.method.as_str() {
                 LOAD_AS | SAVE => IMAGE_ARCHIVES_LEVEL,
+                COMPARE_FILES | STAGE_FILES => COMPOSE_LEVEL,
                 _ => MACHINE_REQUESTS_LEVEL,
             };
             api.check_machine_requests(node.id, level).map_err(status::of)?;

@@ -155,6 +155,8 @@ impl From<volume::Error> for Error {
             Cause::Exists { .. } | Cause::Occupied(_) | Cause::OfOtherStack { .. } => {
                 ErrorKind::Exists
             }
+            Cause::ProjectFiles(volume::ProjectFilesError::Invalid(_)) => ErrorKind::Invalid,
+            Cause::ProjectFiles(_) => ErrorKind::Conflict,
             Cause::NoSpace { .. } => ErrorKind::NoSpace,
             Cause::InUse { user, .. } => ErrorKind::VolumeInUse { user },
             Cause::Busy { .. } | Cause::Kept(_) | Cause::External(_) | Cause::NotEmpty(_) => {

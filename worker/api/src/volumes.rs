@@ -2,6 +2,7 @@
 
 mod archives;
 pub mod pause;
+mod project;
 
 use background::blocking;
 use selection::volume::Candidate;
@@ -22,6 +23,7 @@ pub struct Volumes {
     parts: Option<ContainerParts>,
     /// Running exports, which unpause their containers even if the client disconnects.
     exports: TaskTracker,
+    turns: project::Turns,
 }
 
 impl Volumes {
@@ -30,6 +32,7 @@ impl Volumes {
             store: parts.volumes.clone(),
             parts: parts.containers.clone(),
             exports: TaskTracker::new(),
+            turns: project::Turns::default(),
         }
     }
 

@@ -235,6 +235,9 @@ impl VolumeStore {
             let data = local::volume_data(&volume.name, &volume.options).await?;
             return Ok(request.mount(data, &volume.options, copy));
         }
+        if let Some(dir) = self.project_dir(&volume.name).await? {
+            return Ok(request.mount(VolumeData::Directory(dir), &Labels::new(), copy));
+        }
         let data = self.shared.directory.data(&volume);
         if !options.subpath.is_empty() {
             // No `begin_copy`: after a crash, it would discard files outside the subpath too.
@@ -308,6 +311,7 @@ impl VolumeStore {
     /// Releases the volumes of a task whose container was removed, and removes its anonymous
     /// volumes. Blocks.
     pub fn release(&self, task: TaskId) -> Result<(), Error> {
+        self.leave_files(task);
         self.unmount(task);
         let _writing = self.shared.begin_write();
         let is_own = |volume: &Volume| volume.task == Some(task);

@@ -6,6 +6,7 @@
 mod imports;
 mod moves;
 mod owners;
+mod project;
 
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
@@ -35,6 +36,7 @@ const IMPORTS: &str = ".imports";
 /// Contains `TASK/NAME` for each anonymous volume, which is removed with its task.
 const TASKS: &str = ".tasks";
 const SHADOWS: &str = ".shadows";
+const WAITING: &str = ".waiting";
 const TRASH: &str = ".trash";
 
 /// Makes the names in [`TRASH`] unique.
@@ -54,6 +56,7 @@ impl Directory {
         }
         directory.discard(&directory.root.join(NEW))?;
         directory.discard(&directory.root.join(IMPORTS))?;
+        directory.discard_expired_files()?;
         directory.empty_trash();
         Ok(directory)
     }

@@ -75,13 +75,20 @@ pub enum Error {
     )]
     Undetermined { volume: String, driver: String, source: Box<Self> },
     #[error(transparent)]
+    ProjectFiles(#[from] project_files::Error),
+    #[error(transparent)]
     File(#[from] files::FileError),
 }
 
 impl Error {
     /// Whether the operation can succeed later without a change.
     pub fn is_temporary(&self) -> bool {
-        matches!(self, Self::Busy { .. } | Self::Undetermined { .. })
+        matches!(
+            self,
+            Self::Busy { .. }
+                | Self::Undetermined { .. }
+                | Self::ProjectFiles(project_files::Error::NotReceived)
+        )
     }
 
     pub fn is_disk_full(&self) -> bool {

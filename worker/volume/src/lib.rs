@@ -10,6 +10,7 @@
 //! .tasks/TASK/NAME/      volumes that are removed with their task
 //! .imports/NAME/         temporary: files from an archive, or the `Shadow` (copy) for an export
 //! .shadows/NAME/         the `Shadow` that scheduled backups keep between their runs
+//! .waiting/NAME/         files of a project for a volume that no task has created yet
 //! .trash/                removed volumes whose files still exist
 //! ```
 //!
@@ -27,6 +28,7 @@ mod owner_record;
 mod owners;
 mod plugin;
 mod plugin_users;
+mod project;
 mod reservation;
 mod shadow;
 mod store;
@@ -38,6 +40,7 @@ pub use directory::size as directory_size;
 pub use error::Error;
 pub use moves::{Incoming, Outgoing};
 pub use plugin::{ManagedPlugin, PluginOptions, PluginState};
+pub use project_files::{Comparison, Error as ProjectFilesError, Owner};
 pub use shadow::{Lifetime, Shadow};
 pub use store::VolumeStore;
 pub use volume::{NewVolume, Volume, VolumeSummary};

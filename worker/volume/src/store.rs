@@ -45,6 +45,9 @@ pub(crate) struct Shared {
     state: Mutex<State>,
     /// Held while files are changed. Lock it before `state`, which is never held for long.
     writing: Mutex<()>,
+    /// Held while the files of a project are compared or written, but not while they arrive. Lock
+    /// it before `state`.
+    pub(crate) receiving: Mutex<()>,
     /// Requests to plugins that continue in the background.
     pub(crate) background: TaskTracker,
     changed: watch::Sender<()>,
@@ -235,6 +238,7 @@ impl VolumeStore {
                 directory,
                 state: Mutex::new(state),
                 writing: Mutex::default(),
+                receiving: Mutex::default(),
                 background: TaskTracker::new(),
                 changed: watch::Sender::default(),
             }),

@@ -6,4 +6,5 @@
 mod archives;
 mod moves;
 mod owners;
+mod project;
 mod store;

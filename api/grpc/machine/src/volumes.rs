@@ -1,6 +1,7 @@
 //! Service for the volumes of this node.
 
 mod archives;
+mod project;
 
 use proto::daemon as wire;
 use proto::daemon::volumes_server::Volumes as Rpc;
@@ -9,6 +10,7 @@ use types::volume::DriverConfig;
 use types::volume_owner::Ownership;
 use worker_api::volumes::{NewVolume, VolumeSummary, Volumes};
 
+use self::project::{compare_files, stage_files};
 use crate::service::{Reply, service};
 use crate::status;
 
@@ -26,6 +28,10 @@ service! {
         update(wire::UpdateVolumeRequest) -> wire::UpdateVolumeResponse;
         remove(wire::RemoveVolumeRequest) -> wire::RemoveVolumeResponse;
         prune(wire::PruneVolumesRequest) -> wire::PruneVolumesResponse;
+    }
+    requests with metadata {
+        compare_files(Streaming<wire::ProjectFilesRequest>) -> wire::CompareFilesResponse;
+        stage_files(Streaming<wire::ProjectFilesRequest>) -> wire::StageFilesResponse;
     }
 }
 

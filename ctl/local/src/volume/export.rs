@@ -6,10 +6,9 @@ use clap::Args;
 use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
 use ctl_client::output::archive::ArchiveOutput;
+use ctl_client::output::progress::Progress;
 use proto::Reason;
 use proto::daemon::ExportVolumeRequest;
-
-use super::progress::Progress;
 
 /// Export the files of a volume as a tar archive
 #[derive(Args, Debug)]
@@ -74,7 +73,7 @@ impl Export {
             }
             response => response?,
         };
-        let progress = Progress::new();
+        let progress = Progress::default();
         let activity = format!("exporting volume {}", self.name);
         let next_chunk = async || -> Result<Option<Vec<u8>>, Error> {
             let chunk = chunks.message().await?.map(|message| message.chunk);

@@ -9,13 +9,12 @@ use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::flags::node;
 use ctl_client::output;
+use ctl_client::output::progress::Progress;
 use ctl_client::upload::Upload;
 use proto::control::GetNodeRequest;
 use proto::daemon::ImportVolumeRequest;
 use types::Node;
 use types::node::NodeState;
-
-use super::progress::Progress;
 
 /// Time limit for listing the nodes, to find other volumes with the same name.
 const NODE_LIST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -44,7 +43,7 @@ impl Import {
         let upload = Upload::open(&self.file).await?;
         let connection = host.connect().await?;
         let volumes = connection.volumes()?;
-        let progress = Progress::new();
+        let progress = Progress::default();
         let activity = format!("importing volume {}", self.name);
         let to_request = |chunk: Option<Bytes>| match chunk {
             // `Upload::run` passes `None` for the first request, which names the volume.

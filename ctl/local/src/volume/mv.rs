@@ -6,14 +6,13 @@ use std::time::Duration;
 use clap::Args;
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
+use ctl_client::output::progress::Progress;
 use ctl_client::output::{self, human};
 use proto::control::{GetVolumeMoveRequest, ListNeededVolumesRequest, MoveVolumeRequest};
 use proto::convert::MoveView;
 use tokio::time::Instant;
 use types::volume::old_copy_name;
 use types::volume_move::{MovePhase, MoveStep};
-
-use super::progress::Progress;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(40);
 /// How long requests for the progress may fail, for example during an election.
@@ -142,7 +141,7 @@ async fn move_volume(
 #[boxed::local_future]
 pub async fn wait(connection: &Connection, id: u64) -> Result<MoveView, Error> {
     let control = connection.control();
-    let progress = Progress::new();
+    let progress = Progress::default();
     let mut answered_at = Instant::now();
     let mut snapshot = (String::new(), types::Timestamp::default());
     loop {

@@ -70,6 +70,8 @@ impl Resource for Volumes {
 
     /// Unmounts the volumes of plugins, so that other nodes can mount them.
     async fn disconnect(&self, shared: &Arc<Shared>, task: TaskId) -> Result<(), Error> {
+        let store = shared.volumes.clone();
+        blocking(move || store.leave_files(task)).await;
         shared.volumes.unmount(task);
         Ok(())
     }

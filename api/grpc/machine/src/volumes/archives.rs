@@ -1,8 +1,9 @@
 //! Archives of volumes in streams of messages.
 
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 
 use bytes::Bytes;
+use futures::stream::BoxStream;
 use futures::{StreamExt as _, stream};
 use proto::daemon::{ExportVolumeRequest, ExportVolumeResponse, ImportVolumeRequest};
 use proto::rpc::{Responses, Streaming};
@@ -50,32 +51,35 @@ pub(super) async fn import(
         || Status::invalid_argument("the first message of an import must contain its name");
     let ImportVolumeRequest { name, replace, chunk: first_chunk } =
         messages.message().await?.ok_or_else(missing)?;
-    let (feed, archive) = chunk_channel();
+    let chunks = messages.map(|message| message.map(|message| message.chunk)).boxed();
+    with_reader(first_chunk, chunks, |archive| volumes.import(name, replace, archive)).await
+}
+
+/// Runs `work` with a reader for the chunks of a request. A failure of the stream becomes a read
+/// error, so that the partial data of a disconnected client is not accepted.
+pub(super) async fn with_reader<T, F: Future<Output = Result<T, worker_api::Error>>>(
+    first_chunk: Vec<u8>,
+    mut chunks: BoxStream<'static, Result<Vec<u8>, Status>>,
+    work: impl FnOnce(Box<dyn Read + Send>) -> F,
+) -> Result<T, Status> {
+    let (feed, reader) = chunk_channel();
     let feeding = async move {
+        let to_error = |status: Status| io::Error::other(status.message().to_owned());
         let mut next = Some(Ok(Bytes::from(first_chunk)));
-        // A failed send means that the import has ended.
+        // A failed send means that the work has ended.
         while let Some(chunk) = next
             && feed.send(chunk).await.is_ok()
         {
-            next = next_chunk(&mut messages).await;
+            next = chunks.next().await.map(|chunk| chunk.map(Bytes::from).map_err(to_error));
         }
-        // Closing the channel marks the end of the archive.
+        // Closing the channel marks the end of the data.
         drop(feed);
-        // Only the import may end the `select!`, which then does not wait for more input.
+        // Only the work may end the `select!`, which then does not wait for more input.
         std::future::pending::<std::convert::Infallible>().await
     };
     tokio::select! {
-        imported = volumes.import(name, replace, archive) => imported.map_err(status::of),
+        result = work(Box::new(reader)) => result.map_err(status::of),
         never = feeding => match never {},
-    }
-}
-
-/// The next chunk of an archive; `None` at its end. A failure of the stream becomes a read error,
-/// so that the partial archive of a disconnected client is not accepted.
-async fn next_chunk(messages: &mut Streaming<ImportVolumeRequest>) -> Option<io::Result<Bytes>> {
-    match messages.message().await {
-        Ok(message) => Some(Ok(message?.chunk.into())),
-        Err(status) => Some(Err(io::Error::other(status.message().to_owned()))),
     }
 }
 

@@ -4,23 +4,24 @@ use std::cell::Cell;
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use ctl_client::output::{self, Stream, human};
 use tokio::time::Instant;
+
+use crate::output::{self, Stream, human};
 
 /// Minimum time before each line that counts bytes, so that a short transfer shows none.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 const WIDTH_UNLIMITED: usize = usize::MAX;
 
 /// A progress line, shown only if standard error is a terminal. Dropping it erases the line.
-pub(super) struct Progress {
+pub struct Progress {
     is_terminal: bool,
     drawn_lines: Cell<usize>,
     bytes: Cell<u64>,
     next_draw_at: Cell<Instant>,
 }
 
-impl Progress {
-    pub(super) fn new() -> Self {
+impl Default for Progress {
+    fn default() -> Self {
         Self {
             is_terminal: std::io::stderr().is_terminal(),
             drawn_lines: Cell::new(0),
@@ -28,9 +29,11 @@ impl Progress {
             next_draw_at: Cell::new(Instant::now() + REDRAW_INTERVAL),
         }
     }
+}
 
+impl Progress {
     /// Adds transferred bytes, and shows their sum after `activity`.
-    pub(super) fn count(&self, activity: &str, bytes: usize) {
+    pub fn count(&self, activity: &str, bytes: usize) {
         self.bytes.set(self.bytes.get() + bytes as u64);
         if self.next_draw_at.get() <= Instant::now() {
             self.next_draw_at.set(Instant::now() + REDRAW_INTERVAL);
@@ -38,7 +41,7 @@ impl Progress {
         }
     }
 
-    pub(super) fn show(&self, line: String) {
+    pub fn show(&self, line: String) {
         if self.is_terminal {
             let size = terminal_size::terminal_size_of(std::io::stderr());
             let width = size.map_or(WIDTH_UNLIMITED, |(width, _)| width.0.into());

@@ -1,0 +1,120 @@
+//! Reads the mounted paths on the user's machine.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, ErrorKind, Read as _, Write};
+use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use files::failed_to;
+use rustix::fs::{Mode, OFlags};
+
+use crate::listing::{Content, Entry, PERMISSIONS};
+use crate::path::RawText;
+use crate::{Error, FilePath, Offer};
+
+/// The local files for one volume.
+#[derive(Clone, Debug, Default)]
+pub struct Source {
+    pub offer: Offer,
+    /// Sockets, pipes and devices, which are left out.
+    pub special: Vec<FilePath>,
+    /// The local path, without links, of each outermost mounted path that exists.
+    pub roots: BTreeMap<FilePath, PathBuf>,
+    /// A file with each content.
+    holders: BTreeMap<Content, PathBuf>,
+}
+
+impl Source {
+    /// Lists `local` as `path` of the volume, if it exists. Add a directory before the paths in it.
+    ///
+    /// Returns the path to mount. It is another one if `local` leads through a link in a directory
+    /// that was added before, because that link stays a link.
+    pub fn add(&mut self, local: &Path, path: &FilePath) -> Result<FilePath, Error> {
+        let real = match local.canonicalize() {
+            Ok(real) => real,
+            // A link without a target is an error: an empty directory would hide the mistake.
+            Err(error) if error.kind() == ErrorKind::NotFound && !local.is_symlink() => {
+                return Ok(path.clone());
+            }
+            Err(error) => return Err(failed_to("read", local)(error).into()),
+        };
+        if !real.is_dir() && !real.is_file() {
+            let problem = "it is a socket, a pipe or a device: mount an absolute path of the node";
+            return Err(Error::Invalid(problem.to_owned()));
+        }
+        if let Some((root, dir)) = path.ancestors().find_map(|dir| self.roots.get_key_value(&dir)) {
+            let inside = real.strip_prefix(dir).map_err(|_| {
+                let problem = "a link leads out of the mounted directory that contains it";
+                Error::Invalid(format!("{problem}: mount the target of the link instead"))
+            })?;
+            return root.join(inside.as_os_str().as_bytes());
+        }
+        if path.is_top() && !real.is_dir() {
+            let problem = "it is a file, but was deployed as a directory: remove its volume first";
+            return Err(Error::Invalid(problem.to_owned()));
+        }
+        self.list(real.clone(), path.clone())?;
+        self.roots.insert(path.clone(), real);
+        Ok(path.clone())
+    }
+
+    fn list(&mut self, local: PathBuf, path: FilePath) -> Result<(), Error> {
+        let mut pending = vec![(local, path)];
+        while let Some((local, path)) = pending.pop() {
+            let Some(entry) = describe(&local).map_err(failed_to("read", &local))? else {
+                self.special.push(path);
+                continue;
+            };
+            if entry.is_directory() {
+                for child in local.read_dir().map_err(failed_to("read", &local))? {
+                    let name = child.map_err(failed_to("read", &local))?.file_name();
+                    pending.push((local.join(&name), path.join(name.as_bytes())?));
+                }
+            }
+            if let Some(content) = entry.content() {
+                self.holders.insert(content, local);
+            }
+            self.offer.listing.0.insert(path, entry);
+            self.offer.listing.check_length()?;
+        }
+        Ok(())
+    }
+
+    /// Writes the offer and its attached contents. After an error, the node refuses what it got.
+    pub fn write(&self, output: &mut dyn Write) -> Result<(), Error> {
+        self.offer.write(output).map_err(Error::Transfer)?;
+        let is_attached = |(content, _): &(&Content, _)| self.offer.attached.contains(*content);
+        for (content, local) in self.holders.iter().filter(is_attached) {
+            let mut file = open(local).map_err(failed_to("read", local))?.take(content.size);
+            if Content::copy(&mut file, output).map_err(failed_to("send", local))? != *content {
+                let error = io::Error::other("it has changed during the deployment: try again");
+                return Err(failed_to("send", local)(error).into());
+            }
+        }
+        output.flush().map_err(Error::Transfer)
+    }
+}
+
+/// `None` for a socket, a pipe or a device.
+fn describe(local: &Path) -> io::Result<Option<Entry>> {
+    let metadata = local.symlink_metadata()?;
+    let mode = metadata.mode() & PERMISSIONS;
+    Ok(if metadata.is_dir() {
+        Some(Entry::Directory { mode })
+    } else if metadata.is_symlink() {
+        Some(Entry::Link { target: RawText(local.read_link()?.into_os_string().into_vec()) })
+    } else if metadata.is_file() {
+        let content = Content::copy(&mut open(local)?.take(metadata.len()), &mut io::sink())?;
+        Some(Entry::File { mode, content })
+    } else {
+        None
+    })
+}
+
+/// Neither follows a link nor waits for a pipe that has replaced the file in the meantime.
+fn open(local: &Path) -> io::Result<File> {
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    Ok(rustix::fs::open(local, flags, Mode::empty())?.into())
+}

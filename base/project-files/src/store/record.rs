@@ -1,0 +1,96 @@
+//! What a volume remembers about the files that it has received.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use oci::Digest;
+use serde::{Deserialize, Serialize};
+use types::deployment::DEPLOYMENTS_MAX;
+use types::{ServiceId, TaskId};
+
+use super::Owner;
+use crate::listing::Entry;
+use crate::{FilePath, Version};
+
+/// A task that mounts a volume.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mounter {
+    pub task: TaskId,
+    pub service: ServiceId,
+    pub service_name: String,
+    /// `None` if the project has none of the paths that it mounts.
+    pub version: Option<Version>,
+    /// The user of its container, who gets new files.
+    pub owner: Owner,
+}
+
+impl Mounter {
+    pub(super) fn expects_same(&self, other: &Self) -> bool {
+        self.service == other.service && self.version == other.version
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Record {
+    /// Each path as it was when the volume last received it.
+    pub(super) received: BTreeMap<FilePath, Entry>,
+    /// The directories that have ever received a file.
+    pub(super) seeded: BTreeSet<FilePath>,
+    /// The directories that containers had filled before that.
+    pub(super) filled: BTreeSet<FilePath>,
+    /// The conflicts that the user has decided, with the entry that wins; `None` removes the path.
+    pub(super) overwrites: BTreeMap<FilePath, Option<Entry>>,
+    /// The listing that is being applied. It is finished after a crash.
+    pub(super) applying: Option<(Digest, Owner)>,
+    pub(super) services: BTreeMap<String, History>,
+    /// The tasks that have not ended, the latest one last.
+    pub(super) tasks: Vec<Mounter>,
+}
+
+/// The listings of a service. Refused deployments only stage theirs, so they cannot displace one
+/// that a rollback needs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct History {
+    pub(super) staged: Recent,
+    pub(super) applied: Recent,
+    /// The latest task whose version was applied.
+    pub(super) current: Option<Mounter>,
+}
+
+/// As many listings as rollbacks can reach, the latest one first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Recent(pub(super) Vec<Digest>);
+
+impl Recent {
+    pub(super) fn add(&mut self, listing: Digest) {
+        self.0.retain(|other| *other != listing);
+        self.0.truncate(DEPLOYMENTS_MAX);
+        self.0.insert(0, listing);
+    }
+}
+
+impl Record {
+    pub(super) fn current(&self, service: &str) -> Option<&Mounter> {
+        self.services.get(service)?.current.as_ref()
+    }
+
+    /// The listings that tasks may still name.
+    pub(super) fn listings(&self) -> BTreeSet<Digest> {
+        let lists = self.services.values().flat_map(|history| [&history.staged, &history.applied]);
+        lists.flat_map(|recent| &recent.0).copied().collect()
+    }
+
+    /// Notes that a path has received an entry, or its removal.
+    pub(super) fn note(&mut self, path: &FilePath, entry: Option<&Entry>) {
+        self.overwrites.remove(path);
+        let Some(entry) = entry else {
+            self.received.remove(path);
+            return;
+        };
+        if !entry.is_directory() && !path.is_placeholder() {
+            self.seeded.extend(path.ancestors().skip(1));
+        }
+        self.received.insert(path.clone(), entry.clone());
+    }
+}

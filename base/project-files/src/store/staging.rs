@@ -1,0 +1,172 @@
+//! Answers offers, and stores their files until tasks need them. No mounted file changes here.
+
+use std::collections::BTreeSet;
+use std::io::{self, ErrorKind, Read, Write as _};
+use std::path::{Path, PathBuf};
+
+use files::{RemoveOnDrop, failed_to};
+use oci::Digest;
+
+use super::dir::Dir;
+use super::plan::{self, Action};
+use super::record::Record;
+use super::{FileStore, State};
+use crate::listing::Content;
+use crate::{Comparison, Error, IfChanged, Offer};
+
+/// An offer whose contents have all arrived. Dropping it removes them.
+pub struct Delivery {
+    offer: Offer,
+    dir: RemoveOnDrop,
+}
+
+impl Delivery {
+    /// Reads the attached contents into the new directory `dir`, on the file system of the volume.
+    pub fn receive(offer: Offer, input: &mut dyn Read, dir: PathBuf) -> Result<Self, Error> {
+        let dir = RemoveOnDrop::new(dir);
+        receive_objects(&offer, input, dir.path()).map_err(Error::Transfer)?;
+        Ok(Self { offer, dir })
+    }
+}
+
+fn receive_objects(offer: &Offer, input: &mut dyn Read, path: &Path) -> io::Result<()> {
+    files::create_private_dir(path)?;
+    let dir = Dir::open(path)?;
+    for content in &offer.attached {
+        let mut file = dir.create(content.digest.hex().as_bytes())?;
+        if Content::copy(&mut Read::take(&mut *input, content.size), &mut file)? != *content {
+            let problem = "a file is incomplete, or differs from its digest";
+            return Err(io::Error::new(ErrorKind::InvalidData, problem));
+        }
+    }
+    if input.read(&mut [0])? != 0 {
+        return Err(io::Error::new(ErrorKind::InvalidData, "data follows the last file"));
+    }
+    for (json, _services) in offer.listings() {
+        let name = Digest::of(&json).hex().into_bytes();
+        // Services with different mounts can have the same listing.
+        if dir.metadata(&name)?.is_none() {
+            dir.create(&name)?.write_all(&json)?;
+        }
+    }
+    dir.sync_file_system()
+}
+
+impl FileStore {
+    /// Tells what the files of an offer would change.
+    pub fn compare(&self, offer: Offer) -> Result<Comparison, Error> {
+        Ok(self.comparison(offer).map_err(failed_to("compare the files in", &self.volume))?)
+    }
+
+    fn comparison(&self, mut offer: Offer) -> io::Result<Comparison> {
+        let top = self.top()?;
+        let state = self.state()?;
+        let empty = Record::default();
+        let record = state.as_ref().map_or(&empty, |state| &state.record);
+        let mut comparison = match &top {
+            Some(top) => {
+                plan::withhold(&offer, record, &plan::filled(top, record, &offer.listing)?)
+            }
+            None => Comparison::default(),
+        };
+        offer.listing.remove(&comparison.withheld);
+        for step in plan::steps(top.as_ref(), record, &offer.listing)? {
+            comparison.changes.extend(step.change(record).map(|change| (step.path, change)));
+        }
+        let Some(state) = &state else {
+            return Ok(Comparison { missing: offer.listing.contents().collect(), ..comparison });
+        };
+        comparison.missing = state.missing(&offer)?;
+        let digests = offer.digests();
+        for (service, digest) in &digests {
+            let started = record.current(service).and_then(|current| current.version);
+            let mut mounts = offer.mounts.get(service).into_iter().flatten();
+            if started.is_some_and(|version| version.listing == *digest)
+                && mounts.any(|mount| mount.subtree(&comparison.changes).next().is_some())
+            {
+                comparison.outdated.insert(service.clone());
+            }
+        }
+        comparison.is_staged = comparison.changes.is_empty()
+            && comparison.missing.is_empty()
+            && digests.iter().all(|(service, digest)| {
+                let history = record.services.get(service);
+                history.and_then(|history| history.staged.0.first()) == Some(digest)
+            });
+        for digest in digests.into_values().collect::<BTreeSet<_>>() {
+            comparison.is_staged &= state.listing(digest)?.is_some();
+        }
+        Ok(comparison)
+    }
+
+    /// Keeps the files of a delivery for tasks, and removes those that no rollback can reach.
+    pub fn stage(&self, delivery: &Delivery) -> Result<(), Error> {
+        Ok(self.keep(delivery).map_err(failed_to("store the files for", &self.volume))?)
+    }
+
+    fn keep(&self, Delivery { offer, dir }: &Delivery) -> io::Result<()> {
+        let mut state = self.ensure_state()?;
+        let record = &mut state.record;
+        record.overwrites.clear();
+        if let Some(top) = self.top()? {
+            let filled = plan::filled(&top, record, &offer.listing)?;
+            record.filled.extend(filled);
+            for step in plan::steps(Some(&top), record, &offer.listing)? {
+                match (step.action, offer.if_changed) {
+                    (Action::Conflict, IfChanged::Overwrite) => {
+                        record.overwrites.insert(step.path, step.wanted.cloned());
+                    }
+                    // The user may have taken a long time to confirm the comparison.
+                    (Action::Conflict | Action::Blocked, _) => {
+                        let problem = format!("{} has changed on the node: try again", step.path);
+                        return Err(io::Error::other(problem));
+                    }
+                    (Action::Note | Action::SetMode | Action::Write, _) => {}
+                }
+            }
+        }
+        if !state.missing(offer)?.is_subset(&offer.attached) {
+            return Err(io::Error::other("the volume has changed in the meantime: try again"));
+        }
+        let arrived = Dir::open(dir.path())?;
+        for name in arrived.names()?.collect::<io::Result<Vec<_>>>()? {
+            arrived.rename(&name, &state.objects, &name)?;
+        }
+        state.objects.0.sync_all()?;
+        for (service, digest) in offer.digests() {
+            state.record.services.entry(service).or_default().staged.add(digest);
+        }
+        state.save()?;
+        state.remove_unused()
+    }
+}
+
+impl State {
+    fn missing(&self, offer: &Offer) -> io::Result<BTreeSet<Content>> {
+        let mut missing = BTreeSet::new();
+        for content in offer.listing.contents() {
+            let stored = self.objects.metadata(content.digest.hex().as_bytes())?;
+            if stored.is_none_or(|metadata| metadata.len() != content.size) {
+                missing.insert(content);
+            }
+        }
+        Ok(missing)
+    }
+
+    fn remove_unused(&self) -> io::Result<()> {
+        let mut used = BTreeSet::new();
+        for digest in self.record.listings() {
+            if let Some(listing) = self.listing(digest)? {
+                used.insert(digest);
+                used.extend(listing.contents().map(|content| content.digest));
+            }
+        }
+        for name in self.objects.names()?.collect::<io::Result<Vec<_>>>()? {
+            let digest = str::from_utf8(&name).ok().and_then(Digest::from_hex);
+            if digest.is_none_or(|digest| !used.contains(&digest)) {
+                self.objects.remove_tree(&name)?;
+            }
+        }
+        Ok(())
+    }
+}

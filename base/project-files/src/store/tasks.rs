@@ -1,0 +1,166 @@
+//! Gives tasks the files that their specs name.
+//!
+//! Services can share a path, and are updated one after the other. A listing is therefore only
+//! applied when a service *changes* its version. If `web` already has the new files, and the old
+//! `worker` restarts, the new files stay. If `web` rolls back, the old ones return.
+
+use std::fs::Metadata;
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+
+use files::failed_to;
+use oci::Digest;
+use types::TaskId;
+
+use super::dir::{DIRECTORY_MODE, Dir};
+use super::plan::{self, Action};
+use super::write::Writer;
+use super::{FILES, FileStore, Mounter, Owner, State};
+use crate::path::INCOMING;
+use crate::{Error, FilePath, Listing};
+
+impl FileStore {
+    /// Prepares the existing volume for a task that mounts `paths`, and returns the directory that
+    /// contains them. `is_active` tells whether an earlier task may still run.
+    pub fn start(
+        &self,
+        mounter: &Mounter,
+        paths: &[FilePath],
+        is_active: &dyn Fn(TaskId) -> bool,
+    ) -> Result<PathBuf, Error> {
+        let failed = || failed_to("write the files of the project to", &self.volume);
+        let mut state = self.ensure_state().map_err(failed())?;
+        let is_current = state.is_current(mounter);
+        let listing = if is_current { None } else { state.listing_of(mounter).map_err(failed())? };
+        if mounter.version.is_some() && !is_current && listing.is_none() {
+            // A volume from a backup or an import can be older than the spec. Its files then serve
+            // until the next deployment, because a failover must not need the user's machine.
+            if !self.has_files(&state, paths).map_err(failed())? {
+                return Err(Error::NotReceived);
+            }
+            let volume = self.volume.display();
+            tracing::warn!(%volume, "a task starts with other files than those of its deployment");
+        }
+        state.record.tasks.retain(|other| other.task != mounter.task && is_active(other.task));
+        state.record.tasks.push(mounter.clone());
+        let top = self.switch(&mut state, mounter, listing.as_ref()).map_err(failed())?;
+        for path in paths {
+            // A file or a link at the path is left to the runtime, which mounts or refuses it.
+            if let Err(error) = top.ensure_path(path, mounter.owner)
+                && error.kind() != ErrorKind::NotADirectory
+            {
+                return Err(failed()(error).into());
+            }
+        }
+        match state.save() {
+            // A full disk must not keep a program from restarting with the files that it has.
+            Err(error) if is_current => tracing::warn!(%error, "failed to record a volume's task"),
+            saved => saved.map_err(failed())?,
+        }
+        Ok(self.volume.join(FILES))
+    }
+
+    /// Notes the end of a task. If it was the last one with its version, and its service still runs
+    /// with another, those files return: the rollback of a `start-first` update starts no task.
+    pub fn end(&self, task: TaskId, is_active: &dyn Fn(TaskId) -> bool) -> Result<(), Error> {
+        let end = || -> io::Result<()> {
+            let Some(mut state) = self.state()? else { return Ok(()) };
+            let tasks = &mut state.record.tasks;
+            let Some(index) = tasks.iter().position(|other| other.task == task) else {
+                return Ok(());
+            };
+            let service = tasks.remove(index).service;
+            let mut others = tasks.clone();
+            others.retain(|other| other.service == service && is_active(other.task));
+            if let Some(latest) = others.last()
+                && !others.iter().any(|other| state.is_current(other))
+            {
+                let listing = state.listing_of(latest)?;
+                self.switch(&mut state, latest, listing.as_ref())?;
+            }
+            state.save()
+        };
+        Ok(end().map_err(failed_to("return the earlier files to", &self.volume))?)
+    }
+
+    /// Whether the paths have received or imported files, and none could be a missing file.
+    fn has_files(&self, state: &State, paths: &[FilePath]) -> io::Result<bool> {
+        let Some(top) = self.top()? else { return Ok(false) };
+        let is_file = |_: &FilePath, metadata: &Metadata| !metadata.is_dir();
+        let mut has_files = false;
+        for path in paths {
+            let Some(metadata) = top.find(path)? else { return Ok(false) };
+            has_files |= !metadata.is_dir()
+                || state.record.received.contains_key(path)
+                || top.contains(path, &is_file)?;
+        }
+        Ok(has_files)
+    }
+
+    /// Makes the version of a task that of its service, and returns the mounted directory. The
+    /// caller saves the record.
+    fn switch(
+        &self,
+        state: &mut State,
+        mounter: &Mounter,
+        listing: Option<&Listing>,
+    ) -> io::Result<Dir> {
+        let mode = listing.and_then(|listing| listing.0.get(&FilePath::default())?.mode());
+        let top = self.ensure_top(&state.dir, mounter.owner, mode.unwrap_or(DIRECTORY_MODE))?;
+        // The files of an interrupted change would otherwise look like those of a container.
+        if let Some((digest, owner)) = state.record.applying.take()
+            && let Some(interrupted) = state.listing(digest)?
+        {
+            state.apply(&top, digest, &interrupted, owner)?;
+        }
+        if let (Some(version), Some(listing)) = (mounter.version, listing) {
+            // If this is interrupted, the next task applies its listing, even the earlier one.
+            state.record.services.entry(mounter.service_name.clone()).or_default().current = None;
+            state.apply(&top, version.listing, listing, mounter.owner)?;
+        }
+        let history = state.record.services.entry(mounter.service_name.clone()).or_default();
+        history.current = Some(mounter.clone());
+        if let Some(version) = mounter.version {
+            history.applied.add(version.listing);
+        }
+        Ok(top)
+    }
+}
+
+impl State {
+    fn is_current(&self, mounter: &Mounter) -> bool {
+        self.record.current(&mounter.service_name).is_some_and(|other| other.expects_same(mounter))
+    }
+
+    fn listing_of(&self, mounter: &Mounter) -> io::Result<Option<Listing>> {
+        mounter.version.map_or(Ok(None), |version| self.listing(version.listing))
+    }
+
+    fn apply(
+        &mut self,
+        top: &Dir,
+        digest: Digest,
+        listing: &Listing,
+        owner: Owner,
+    ) -> io::Result<()> {
+        top.remove_tree(INCOMING)?;
+        let mut steps = plan::steps(Some(top), &self.record, listing)?;
+        if steps.is_empty() {
+            return Ok(());
+        }
+        for step in steps.iter_mut().filter(|step| step.action == Action::Conflict) {
+            if self.record.overwrites.get(&step.path).map(Option::as_ref) == Some(step.wanted) {
+                step.action = Action::Write;
+            }
+        }
+        let objects = Dir(self.objects.0.try_clone()?);
+        let writer = Writer { top, objects: &objects, owner, steps: &steps };
+        let written = writer.prepare(&self.record).and_then(|incoming| {
+            self.record.applying = Some((digest, owner));
+            self.save()?;
+            writer.commit(&incoming, &mut self.record)
+        });
+        self.record.applying = None;
+        written.and(top.remove_tree(INCOMING))
+    }
+}

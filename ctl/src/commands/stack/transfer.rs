@@ -1,0 +1,219 @@
+//! Sends the mounted paths of a project to the nodes of their volumes.
+//!
+//! A deployment lists the files, learns the nodes from a dry run, compares the files with theirs,
+//! asks the user, and sends what is missing. The crate `project_files` describes the protocol.
+
+mod upload;
+mod volume;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use compose::Project;
+use ctl_client::connection::connect::Connection;
+use ctl_client::error::Error;
+use ctl_client::flags::node;
+use ctl_client::output::human;
+use ctl_client::output::progress::Progress;
+use project_files::Change;
+pub(super) use project_files::IfChanged;
+use serde::Serialize;
+use types::node::NodeState;
+use types::{StackSpec, TaskSpec};
+
+use self::volume::VolumeFiles;
+
+/// A larger transfer is probably a mistake, such as the data of a local trial.
+const UNASKED_BYTES_MAX: u64 = 100 << 20;
+/// Maximum number of paths that a message names.
+const NAMED_MAX: usize = 10;
+
+/// The files of one deployment.
+#[derive(Default)]
+pub(super) struct Transfer {
+    volumes: Vec<VolumeFiles>,
+}
+
+/// A line of a plan.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct FileChange {
+    pub(super) path: String,
+    pub(super) action: &'static str,
+}
+
+impl fmt::Display for FileChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "file {}: {}", self.path, self.action)
+    }
+}
+
+impl Transfer {
+    /// Reads the mounted paths, and labels the services in `spec` with their digests.
+    pub(super) async fn list(
+        connection: &Connection,
+        project: &Project,
+        spec: &mut StackSpec,
+    ) -> Result<Self, Error> {
+        let mut by_volume = BTreeMap::<&str, Vec<_>>::new();
+        for mounted in project.mounted_paths() {
+            by_volume.entry(mounted.volume.as_str()).or_default().push(mounted);
+        }
+        if by_volume.is_empty() {
+            return Ok(Self::default());
+        }
+        let views = super::all_services(connection, &spec.name).await?;
+        let deployed: BTreeMap<&str, &TaskSpec> = views
+            .iter()
+            .map(|view| (view.service.spec.name.as_str(), &*view.service.spec.task))
+            .collect();
+        let directory = project
+            .directory
+            .canonicalize()
+            .map_err(|source| Error::File { path: project.directory.clone(), source })?;
+        let mut tasks = tasks_of(spec);
+        let mut volumes = vec![];
+        for (name, paths) in by_volume {
+            let mut volume = VolumeFiles::new(name);
+            for mounted in paths {
+                volume.add(mounted, &directory, &mut tasks)?;
+            }
+            volume.note_deployed(&deployed);
+            volume.label(&mut tasks);
+            // The node creates missing paths by itself.
+            if !volume.source.roots.is_empty() {
+                volumes.push(volume);
+            }
+        }
+        Ok(Self { volumes })
+    }
+
+    /// Asks the nodes, whose IDs `volume_nodes` has, what would change. Returns whether their
+    /// answers have changed labels in `spec`.
+    pub(super) async fn compare(
+        &mut self,
+        connection: &Connection,
+        volume_nodes: &BTreeMap<String, String>,
+        if_changed: IfChanged,
+        spec: &mut StackSpec,
+    ) -> Result<bool, Error> {
+        if self.volumes.is_empty() {
+            return Ok(false);
+        }
+        let nodes = node::nodes(connection).await?;
+        let mut tasks = tasks_of(spec);
+        let mut has_new_labels = false;
+        for volume in &mut self.volumes {
+            let id = volume_nodes.get(&volume.name).map(String::as_str);
+            let obstacle = match nodes.iter().find(|node| Some(node.id.as_str()) == id) {
+                Some(node) if node.status.state != NodeState::Down => {
+                    volume.compare(connection, node, if_changed).await?;
+                    has_new_labels |= volume.label(&mut tasks);
+                    continue;
+                }
+                Some(node) => format!("node {}, which has that volume, is down", node.hostname()),
+                None => "no available node has that volume, or suits its services".to_owned(),
+            };
+            if volume.differs_from_deployed() {
+                let name = &volume.name;
+                return Err(Error::Failed(format!(
+                    "cannot send the changed files of volume {name}: {obstacle} (see `swarmctl \
+                     doctor`); nothing was deployed"
+                )));
+            }
+        }
+        self.refuse(
+            Change::Blocked,
+            "the node has files of its own in the place of",
+            "remove them in the container",
+        )?;
+        if if_changed == IfChanged::Refuse {
+            self.refuse(
+                Change::Conflict,
+                "these files have changed both here and on the node:",
+                "fetch them with `swarmctl cp`, or replace the node's with --overwrite-files",
+            )?;
+        }
+        Ok(has_new_labels)
+    }
+
+    fn refuse(&self, refused: Change, problem: &str, remedy: &str) -> Result<(), Error> {
+        let changes = self.volumes.iter().flat_map(VolumeFiles::changes);
+        let paths = changes.filter(|(_, change)| *change == refused).map(|(path, _)| path);
+        enumeration(paths).map_or(Ok(()), |paths| {
+            Err(Error::Failed(format!("{problem} {paths}; nothing was deployed: {remedy}")))
+        })
+    }
+
+    pub(super) fn changes(&self) -> Vec<FileChange> {
+        let to_line = |(path, change)| {
+            let action = match change {
+                Change::Add => "added",
+                Change::Update => "replaced",
+                Change::Remove => "removed",
+                Change::Conflict | Change::Blocked => "overwritten",
+            };
+            FileChange { path, action }
+        };
+        self.volumes.iter().flat_map(VolumeFiles::changes).map(to_line).collect()
+    }
+
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let filled = enumeration(self.volumes.iter().flat_map(VolumeFiles::filled)).map(|paths| {
+            format!("the files in {paths} are not sent, because the node has its own data there")
+        });
+        let special = enumeration(self.volumes.iter().flat_map(VolumeFiles::special))
+            .map(|paths| format!("sockets, pipes and devices are not sent: {paths}"));
+        filled.into_iter().chain(special).collect()
+    }
+
+    /// What the user has to confirm, also in a first deployment.
+    pub(super) fn risks(&self) -> Vec<String> {
+        let mut risks: Vec<String> = self
+            .volumes
+            .iter()
+            .flat_map(VolumeFiles::sent_from_outside)
+            .map(|path| format!("{path} is outside the project, and is sent to the node"))
+            .collect();
+        let bytes_of = |volume: &VolumeFiles| volume.source.offer.attached_bytes();
+        let bytes: u64 = self.volumes.iter().map(bytes_of).sum();
+        if bytes > UNASKED_BYTES_MAX
+            && let Some(largest) = self.volumes.iter().max_by_key(|volume| bytes_of(volume))
+            && let Some(paths) = enumeration(largest.roots())
+        {
+            risks.push(format!(
+                "the files to send have {}, which is more than {} MiB; most are in {paths}",
+                human::size(bytes),
+                UNASKED_BYTES_MAX >> 20
+            ));
+        }
+        risks
+    }
+
+    /// Stages the files on their nodes. Containers only see them after the deployment.
+    pub(super) async fn send(&self, connection: &Connection) -> Result<(), Error> {
+        let progress = Progress::default();
+        for volume in &self.volumes {
+            volume.send(connection, &progress).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The specs of tasks by the names of their services.
+type Tasks<'a> = BTreeMap<&'a str, &'a mut TaskSpec>;
+
+fn tasks_of(spec: &mut StackSpec) -> Tasks<'_> {
+    let services = spec.services.iter_mut();
+    services.map(|service| (service.name.as_str(), Arc::make_mut(&mut service.task))).collect()
+}
+
+/// The first paths and the number of the others; `None` if there are none.
+fn enumeration(mut paths: impl Iterator<Item = String>) -> Option<String> {
+    let named: Vec<String> = paths.by_ref().take(NAMED_MAX).collect();
+    match paths.count() {
+        0 => (!named.is_empty()).then(|| named.join(", ")),
+        others => Some(format!("{} and {others} more", named.join(", "))),
+    }
+}

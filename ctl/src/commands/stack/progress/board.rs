@@ -207,12 +207,14 @@ impl<'b, 's> ServiceLine<'b, 's> {
     }
 }
 
-/// The state of a task that is on its way to running, without an obstacle.
+/// The state of a task that is on its way to running. The error of a preparing task is an obstacle,
+/// whereas that of a starting one is only the latest result of its health check.
 fn starting_state(progress: &Progress) -> Option<TaskState> {
-    let unhindered = progress.slots.iter().filter(|slot| slot.reason.is_empty());
-    unhindered
-        .map(|slot| slot.state)
-        .find(|state| matches!(state, TaskState::Preparing | TaskState::Starting))
+    let starting = progress.slots.iter().find(|slot| match slot.state {
+        TaskState::Preparing => slot.reason.is_empty(),
+        state => state == TaskState::Starting,
+    });
+    starting.map(|slot| slot.state)
 }
 
 impl ProgressDisplay for ServiceLine<'_, '_> {

@@ -204,6 +204,17 @@ fn directory_that_a_container_has_filled_receives_nothing() {
 }
 
 #[test]
+fn data_of_an_inner_mount_does_not_fill_the_outer_one() {
+    let mut world = World::new(&["", "db"]);
+    world.deploy();
+    world.write("node/files/db/1", "real");
+    world.write("laptop/db/2", "trial");
+    world.write("laptop/conf", "1");
+    world.deploy();
+    assert_eq!(world.read("conf db/1 db/2"), "1 real -");
+}
+
+#[test]
 fn checkout_without_a_directory_removes_nothing() {
     let mut world = World::new(&[""]);
     world.write("laptop/photo", "1");

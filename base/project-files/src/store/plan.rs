@@ -143,20 +143,21 @@ fn examine(
     Ok(Found::Entry(Entry::File { mode, content: Content::copy(&mut file, &mut io::sink())? }))
 }
 
-/// The directories above new entries of a listing that were empty until a container filled them.
-pub(super) fn filled(
-    top: &Dir,
-    record: &Record,
-    listing: &Listing,
-) -> io::Result<BTreeSet<FilePath>> {
-    let new = listing.0.keys().filter(|path| !record.received.contains_key(*path));
-    let mut dirs = BTreeSet::new();
-    dirs.extend(new.flat_map(|path| path.ancestors().skip(1)));
-    let is_data = |path: &FilePath, metadata: &Metadata| {
-        !metadata.is_dir() && !record.received.contains_key(path)
-    };
+/// The directories above new entries of an offer that were empty until a container filled them.
+pub(super) fn filled(top: &Dir, record: &Record, offer: &Offer) -> io::Result<BTreeSet<FilePath>> {
+    let mounts: BTreeSet<&FilePath> = offer.mounts.values().flatten().collect();
+    let new = offer.listing.0.keys().filter(|path| !record.received.contains_key(*path));
+    let parents: BTreeSet<FilePath> = new.filter_map(FilePath::parent).collect();
+    let dirs: BTreeSet<FilePath> = parents.iter().flat_map(FilePath::ancestors).collect();
     let mut filled = BTreeSet::new();
     for dir in dirs {
+        // A database in `./app/data` can start before `./app` receives its first file.
+        let is_data = |path: &FilePath, metadata: &Metadata| {
+            let mut way = path.ancestors().take_while(|inner| *inner != dir);
+            !metadata.is_dir()
+                && !record.received.contains_key(path)
+                && !way.any(|inner| mounts.contains(&inner))
+        };
         if (record.filled.contains(&dir) || !record.seeded.contains(&dir))
             && top.find(&dir)?.is_some_and(|metadata| metadata.is_dir())
             && top.contains(&dir, &is_data)?

@@ -64,9 +64,7 @@ impl FileStore {
         let empty = Record::default();
         let record = state.as_ref().map_or(&empty, |state| &state.record);
         let mut comparison = match &top {
-            Some(top) => {
-                plan::withhold(&offer, record, &plan::filled(top, record, &offer.listing)?)
-            }
+            Some(top) => plan::withhold(&offer, record, &plan::filled(top, record, &offer)?),
             None => Comparison::default(),
         };
         offer.listing.remove(&comparison.withheld);
@@ -109,7 +107,7 @@ impl FileStore {
         let record = &mut state.record;
         record.overwrites.clear();
         if let Some(top) = self.top()? {
-            let filled = plan::filled(&top, record, &offer.listing)?;
+            let filled = plan::filled(&top, record, offer)?;
             record.filled.extend(filled);
             for step in plan::steps(Some(&top), record, &offer.listing)? {
                 match (step.action, offer.if_changed) {

@@ -7,6 +7,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use oci::{Digest, Hasher};
 use serde::{Deserialize, Serialize};
 use types::Labels;
+use types::stack::volumes::FILES_LABEL_PREFIX;
 
 use crate::Error;
 use crate::path::{FilePath, PATH_BYTES_MAX, RawText};
@@ -44,7 +45,7 @@ impl Content {
     }
 }
 
-/// What a path is. Owners and times are left out, because they differ between checkouts.
+/// The state of a path. Owners and times are left out, because they differ between checkouts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Entry {
@@ -157,7 +158,7 @@ impl Version {
     /// The key of the containers' label.
     #[must_use]
     pub fn label(volume: &str) -> String {
-        format!("swarm.files.{volume}")
+        format!("{FILES_LABEL_PREFIX}{volume}")
     }
 
     /// `None` if the label is absent, or is not one that a deployment has written.

@@ -13,7 +13,7 @@ const OFFER_BYTES_MAX: u64 = 64 << 20;
 /// Limit for the entries in all different listings of an offer's services.
 const SELECTED_MAX: usize = 5 * ENTRIES_MAX;
 
-/// What happens to a file that has changed both in the project and on the node.
+/// The treatment of a file that has changed both in the project and on the node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum IfChanged {

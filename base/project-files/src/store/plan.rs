@@ -18,7 +18,7 @@ enum Found {
     Entry(Entry),
     /// A special file, or a regular one whose size shows that it is neither wanted nor received.
     Other,
-    /// A parent is no directory, or a directory with the node's own files is in place of a file.
+    /// A parent is a file or link, or a directory with the node's own files is in place of a file.
     Obstacle,
 }
 

@@ -1,4 +1,4 @@
-//! What a volume remembers about the files that it has received.
+//! The record of the files that a volume has received.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -74,7 +74,9 @@ impl Transfer {
             .map_err(|source| Error::File { path: project.directory.clone(), source })?;
         let mut tasks = tasks_of(spec);
         let mut volumes = vec![];
-        for (name, paths) in by_volume {
+        for (name, mut paths) in by_volume {
+            // A directory must come first, even if it is written as `..` and its child as `./a`.
+            paths.sort_by_key(|mounted| mounted.subpath.len());
             let mut volume = VolumeFiles::new(name);
             for mounted in paths {
                 volume.add(mounted, &directory, &mut tasks)?;
@@ -168,7 +170,7 @@ impl Transfer {
         filled.into_iter().chain(special).collect()
     }
 
-    /// What the user has to confirm, also in a first deployment.
+    /// The risks that the user has to confirm, also in a first deployment.
     pub(super) fn risks(&self) -> Vec<String> {
         let mut risks: Vec<String> = self
             .volumes

@@ -59,7 +59,6 @@ impl VolumeFiles {
             }
             self.source.offer.mounts.entry(service.clone()).or_default().insert(path.clone());
         }
-        // If the project is the home directory, `~/.ssh` is in it, and still deserves the question.
         if let Some(real) = self.source.roots.get(&written)
             && (mounted.is_outside || !real.starts_with(project))
         {

@@ -30,8 +30,6 @@ pub struct MountedPath {
     pub services: BTreeSet<String>,
     /// Whether it is outside the directory of the project. Links are not resolved.
     pub is_outside: bool,
-    /// Whether no other mounted path contains it.
-    pub is_outermost: bool,
 }
 
 impl Project {
@@ -126,7 +124,6 @@ pub(crate) fn assign_volumes(context: &Context, project: &mut Project) {
         }
         project.paths.push(MountedPath {
             is_outside: !local.starts_with(&context.directory),
-            is_outermost: outer == path,
             local,
             path: path.clone(),
             volume,

@@ -58,12 +58,13 @@ fn paths_of_included_files_are_listed_with_those_of_the_project() {
     let included = "services: {b: {image: x, volumes: ['.:/d', './e:/e', '../../f:/f']}}";
     let project =
         FakeSource::new(main).with_file("db/c.yaml", included).load(COMPOSE_STACK).unwrap();
-    let listed = project.mounted_paths().iter().map(|path| {
-        (path.local.to_str().unwrap(), path.services.len(), path.is_outermost, path.is_outside)
-    });
+    let listed = project
+        .mounted_paths()
+        .iter()
+        .map(|path| (path.local.to_str().unwrap(), path.services.len(), path.is_outside));
     assert_eq!(
         listed.collect::<Vec<_>>(),
-        [("/app/db", 2, true, false), ("/app/db/e", 1, false, false), ("/f", 1, true, true)]
+        [("/app/db", 2, false), ("/app/db/e", 1, false), ("/f", 1, true)]
     );
 }
 

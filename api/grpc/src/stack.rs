@@ -99,5 +99,6 @@ fn problem_to_wire(problem: ObjectProblem) -> wire::ObjectProblem {
         field: problem.field,
         value: problem.value,
         problem: problem.problem,
+        advice: problem.advice,
     }
 }

@@ -115,6 +115,13 @@ pub struct ContainerSpec {
 }
 
 impl ContainerSpec {
+    /// The mount at exactly this path of the container.
+    #[must_use]
+    pub fn mount_at(&self, target: &str) -> Option<&Mount> {
+        let path = clean_path(target);
+        self.mounts.iter().find(|mount| clean_path(&mount.target) == path)
+    }
+
     pub fn stop_grace(&self) -> Duration {
         self.stop_grace_period.unwrap_or(STOP_GRACE_DEFAULT)
     }

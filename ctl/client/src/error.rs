@@ -41,6 +41,9 @@ pub enum Error {
     /// The operation failed.
     #[error("{0}")]
     Failed(String),
+    /// Lines that follow other errors, and show how to solve them.
+    #[error("{0}")]
+    Advice(String),
     /// Several errors, printed one per line. Without any, the command fails without a message.
     #[error("{}", lines(.0))]
     Several(Vec<Error>),
@@ -75,6 +78,7 @@ impl Error {
             | Self::Response(_)
             | Self::File { .. }
             | Self::Failed(_)
+            | Self::Advice(_)
             | Self::Output(_) => 1,
         }
     }
@@ -85,7 +89,7 @@ impl Error {
             Self::Several(errors) => errors.iter().for_each(Self::print),
             Self::Output(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {}
             Self::Program { reason, .. } if reason.is_empty() => {}
-            Self::Interrupted(text) => output::note_text(text),
+            Self::Interrupted(text) | Self::Advice(text) => output::note_text(text),
             Self::Usage(_)
             | Self::Template(_)
             | Self::Connect(_)

@@ -41,6 +41,8 @@ const KEYS: &[(&str, &str)] = &[
     ("ContainerSpec.Hosts", "extra_hosts"),
     ("ContainerSpec.Mounts", "volumes"),
     ("ContainerSpec.OpenStdin", "stdin_open"),
+    ("Compose.Privileged", "privileged"),
+    ("Compose.HostPid", "pid"),
     ("ContainerSpec.Privileges", "security_opt"),
     ("EndpointSpec.Mode", "deploy.endpoint_mode"),
     ("EndpointSpec.Ports.PublishedPort", "ports.published"),

@@ -122,6 +122,8 @@ pub struct ObjectProblem {
     /// The invalid part of the field, such as a port; empty if the whole field is invalid.
     pub value: String,
     pub problem: String,
+    /// Lines that show how to solve it.
+    pub advice: Option<String>,
 }
 
 fn one_per_line(problems: &[ObjectProblem]) -> String {

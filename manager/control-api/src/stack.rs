@@ -35,7 +35,6 @@ use crate::{ControlApi, Error};
 use draft::{Changes, Draft};
 use inputs::Inputs;
 pub use rules::StackRules;
-pub(crate) use rules::keep_rules;
 use write::{Recording, Transactions};
 
 /// A deployment of a stack.

@@ -160,6 +160,19 @@ mod tests {
     }
 
     #[test]
+    fn record_of_a_removed_stack_stays_with_its_data() {
+        for (source, is_kept) in [("/srv/db", true), ("shop.dir.pruned", false)] {
+            let mut fixture = fixture(None);
+            let node = fixture.state.nodes().next().map(|node| node.id);
+            let stored = Stack::clone(fixture.state.stacks().next().unwrap());
+            let sources = [(source.to_owned(), node)].into();
+            let record = Stack { sources, leaving: vec![], ..stored };
+            fixture.apply(at(1), vec![Action::Update(record.into())]);
+            assert_eq!(fixture.actions_of(StackReaper::default()).is_empty(), is_kept, "{source}");
+        }
+    }
+
+    #[test]
     fn networks_are_removed_after_their_last_user() {
         for (previous, expected_rounds) in [
             // Without previous objects and a deployment, the stack counts as removed.

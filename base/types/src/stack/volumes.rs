@@ -106,14 +106,6 @@ impl ProjectPath {
     pub fn file_subpath(&self) -> String {
         format!("{}/{}", self.base.word(), self.parts.join("/"))
     }
-
-    /// The inverse of [`Self::file_subpath`].
-    #[must_use]
-    pub fn from_file_subpath(subpath: &str) -> Option<Self> {
-        let (base, rest) = subpath.split_once('/')?;
-        let parts = rest.split('/').map(str::to_owned).collect();
-        Some(Self { base: Base::from_word(base)?, parts })
-    }
 }
 
 impl fmt::Display for ProjectPath {
@@ -145,7 +137,7 @@ pub fn unnamed_volume(stack: &str, service: &str, target: &str) -> String {
     format!("{stack}.own.{service}.{}--{}.{{{{.Task.Slot}}}}", hint(last), hash(&target))
 }
 
-/// What a volume with a derived name holds.
+/// The content of a volume with a derived name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Derived {
     Directory,

@@ -175,13 +175,15 @@ pub(super) fn plan_or_problems(
 ) -> Result<ChangePlan, Error> {
     if !response.problems.is_empty() {
         let to_error = |problem: &ObjectProblem| Error::Failed(with_position(project, problem));
-        return Err(Error::Several(response.problems.iter().map(to_error).collect()));
+        let errors = response.problems.iter().map(to_error);
+        let advice = response.problems.iter().filter_map(|problem| problem.advice.clone());
+        return Err(Error::Several(errors.chain(advice.map(Error::Advice)).collect()));
     }
     Ok(response.into_plan()?)
 }
 
 fn with_position(project: &Project, reported: &ObjectProblem) -> String {
-    let ObjectProblem { kind, name, field, value, problem } = reported;
+    let ObjectProblem { kind, name, field, value, problem, advice: _ } = reported;
     let problem = report::changes::with_key(problem);
     match Object::named(kind).and_then(|object| project.origin(object, name, field, value)) {
         Some(origin) => format!("{origin}: {problem}"),

@@ -61,7 +61,7 @@ impl<'a> AllowList<'a> {
         let (kind, name) = self.object.clone();
         let problem = format!("a deployer cannot use {what}");
         let [field, value] = [field, value].map(str::to_owned);
-        self.problems.push(ObjectProblem { kind, name, field, value, problem });
+        self.problems.push(ObjectProblem { kind, name, field, value, problem, advice: None });
     }
 
     fn require(&mut self, is_allowed: bool, field: &str, what: &str) {

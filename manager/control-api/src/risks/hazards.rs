@@ -271,8 +271,15 @@ fn unkept_volume(service: &Service, path: &str) -> Hazard {
     if let Some(above) = mount_above(service, path) {
         problem += &format!(", whose files are not in {}", describe(above));
     }
+    let has_docker_rules =
+        service.spec.labels.contains_key(STACK_LABEL) && service.spec.task.compose.is_none();
+    let hint = if has_docker_rules { "; `swarmctl deploy --rules compose` keeps them" } else { "" };
     let remedy = per_task_mount(service, path).map_or_else(
-        || format!("mount a named volume at exactly {path}, or a tmpfs if its files may be lost"),
+        || {
+            format!(
+                "mount a named volume at exactly {path}, or a tmpfs if its files may be lost{hint}"
+            )
+        },
         |mount| format!("give {} a name without .Task.ID and .Task.Name", describe(mount)),
     );
     Hazard {

@@ -3,13 +3,16 @@
 //! While a spec is being deployed, the service remembers the last one that has worked, its
 //! "fallback", to which a failed update returns. A "trial" is a canary or blue-green deployment.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use store::{Action, Object, State};
+use types::container_spec::MountKind;
 use types::deployment::{Outcome, Rollout, Working};
 use types::feature_level::required_level;
 use types::service::ServiceMode::Replicated;
 use types::service::labels::AUTOSCALE;
+use types::stack::Rules;
 use types::{Service, ServiceId, ServiceSpec, Task, TaskState, Timestamp, Version};
 
 use super::{ServiceChanged, dependencies, settings};
@@ -113,7 +116,7 @@ impl ControlApi {
             }
         };
         let mut spec = ServiceSpec::clone(spec);
-        crate::stack::keep_rules(&stored.spec, &mut spec)?;
+        keep_rules(&stored.spec, &mut spec)?;
         // This call only reports errors before the slow query of the registry.
         self.with_new_spec(&state, stored, spec.clone())?;
         self.check_feature_level(required_level(&spec))?;
@@ -176,6 +179,32 @@ impl ControlApi {
         changed.job_status = stored.updated_job(&changed.spec, self.system.now());
         Ok(changed)
     }
+}
+
+/// Gives the update of a single service the stored rules, which most clients do not know.
+fn keep_rules(stored: &ServiceSpec, spec: &mut ServiceSpec) -> Result<(), Error> {
+    let old = &stored.task;
+    // `docker stack deploy` sends the paths of the laptop as bind mounts.
+    let mut paths = old.container.mounts.iter().filter(|mount| old.is_project_path(mount));
+    let replaced = paths.find(|mount| {
+        spec.task.rules() == Rules::Docker
+            && spec
+                .task
+                .container
+                .mount_at(&mount.target)
+                .is_some_and(|new| new.kind == MountKind::Bind)
+    });
+    if let Some(mount) = replaced {
+        return Err(Error::Precondition(format!(
+            "service {} has the rules compose, and a bind mount would replace its volume {}: \
+             deploy its stack with `swarmctl deploy`",
+            stored.name, mount.source
+        )));
+    }
+    if spec.task.compose != old.compose {
+        Arc::make_mut(&mut spec.task).compose = old.compose;
+    }
+    Ok(())
 }
 
 /// Describes the effect on a canary or blue-green deployment in progress. Scaling has none.

@@ -202,14 +202,14 @@ fn port_problem(state: &State, spec: &ServiceSpec) -> Option<ObjectProblem> {
             only_this_port.name.clone_from(&spec.name);
             only_this_port.labels.clone_from(&spec.labels);
         }
-        let (_refusal, mut message) = state
+        let (_refusal, message) = state
             .check_service(id, &only_this_port)
             .and_then(|()| state.check_route_conflicts(id, &only_this_port))
             .err()?;
-        message.extend(advice.map(|advice| format!("\n{advice}")));
         let field = format!("EndpointSpec.Ports[{index}]");
         Some(ObjectProblem {
             value: port.published_port.to_string(),
+            advice,
             ..problem_of(Kind::Service, &spec.name, &field, &message)
         })
     })

@@ -160,7 +160,7 @@ fn unique_positions(request: &DeployStack) -> Result<Positions, Error> {
 /// A problem with a whole field of an object, so that it has no `value`.
 pub(super) fn problem_of(kind: Kind, name: &str, field: &str, problem: &str) -> ObjectProblem {
     let [name, field, problem] = [name, field, problem].map(str::to_owned);
-    ObjectProblem { kind, name, field, value: String::new(), problem }
+    ObjectProblem { kind, name, field, value: String::new(), problem, advice: None }
 }
 
 /// Sorts the services stably by the depth of their dependencies within the stack. Fails for cycles,

@@ -4,10 +4,9 @@
 //! conversion also returns to the earlier rules. After `stack rm`, the stack's record keeps them.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use store::{Kind, State};
-use types::container_spec::{Mount, MountKind, clean_path};
+use types::container_spec::{Mount, MountKind};
 use types::feature_level::COMPOSE_LEVEL;
 use types::network::{Protocol, PublishedPort};
 use types::stack::volumes::Derived;
@@ -20,7 +19,7 @@ use super::inputs::{Inputs, problem_of};
 use super::sources::MOUNTS_FIELD;
 use crate::{ControlApi, Error, Invalid, ObjectProblem};
 
-/// What a client must know about a stack before it reads the files.
+/// The facts about a stack that a client needs before it reads the files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StackRules {
     /// `None` if the stack has neither services nor data.
@@ -115,7 +114,7 @@ fn replaced_data(
     let tasks = || state.tasks_of_service(old.id).map(|task| &**task);
     let has_run = |task: &&Task| task.status.container_status.is_some();
     let is_new = |name: &String| volumes.copies(name).is_empty();
-    let (data, volume, task) = match mount_at(&old.spec.task, mount) {
+    let (data, volume, task) = match old.spec.task.container.mount_at(&mount.target) {
         Some(bind) if bind.kind == MountKind::Bind => {
             let last = tasks().filter(has_run).max_by_key(|task| task.meta.created_at);
             // If no task has got a container, the nodes probably lack the path.
@@ -150,7 +149,9 @@ fn replaced_data(
 
 /// The problem if Docker's rules would leave behind the volume that a service has by Compose's.
 fn left_volume(volumes: &Volumes<'_>, new: &TaskSpec, mount: &Mount) -> Option<String> {
-    let has_named_volume = mount_at(new, mount)
+    let has_named_volume = new
+        .container
+        .mount_at(&mount.target)
         .is_some_and(|other| other.kind == MountKind::Volume && !other.source.is_empty());
     (!has_named_volume && volumes.may_have_data(&mount.source, None)).then(|| {
         format!(
@@ -159,34 +160,6 @@ fn left_volume(volumes: &Volumes<'_>, new: &TaskSpec, mount: &Mount) -> Option<S
             mount.target, mount.source
         )
     })
-}
-
-/// The mount of a spec that has the same target as `mount`.
-fn mount_at<'a>(spec: &'a TaskSpec, mount: &Mount) -> Option<&'a Mount> {
-    let target = clean_path(&mount.target);
-    spec.container.mounts.iter().find(|other| clean_path(&other.target) == target)
-}
-
-/// Gives the update of a single service the stored rules, which most clients do not know.
-pub(crate) fn keep_rules(stored: &ServiceSpec, spec: &mut ServiceSpec) -> Result<(), Error> {
-    let old = &stored.task;
-    // `docker stack deploy` sends the paths of the laptop as bind mounts.
-    let mut paths = old.container.mounts.iter().filter(|mount| old.is_project_path(mount));
-    let replaced = paths.find(|mount| {
-        spec.task.rules() == Rules::Docker
-            && mount_at(&spec.task, mount).is_some_and(|new| new.kind == MountKind::Bind)
-    });
-    if let Some(mount) = replaced {
-        return Err(Error::Precondition(format!(
-            "service {} has the rules compose, and a bind mount would replace its volume {}: \
-             deploy its stack with `swarmctl deploy`",
-            stored.name, mount.source
-        )));
-    }
-    if spec.task.compose != old.compose {
-        Arc::make_mut(&mut spec.task).compose = old.compose;
-    }
-    Ok(())
 }
 
 /// The lines of an override file that replace a port which is taken, if it is one for the web.

@@ -7,12 +7,11 @@
 use std::collections::BTreeSet;
 
 use store::State;
-use types::backup::{RestoreKind, RestoredVolume};
+use types::backup::{RestoreKind, RestoredVolume, Subject};
 use types::constraint::all_match;
 use types::{NodeId, Service, ServiceId};
 use volumes::{Volumes, hostname};
 
-use super::RestoreRequest;
 use crate::backups::is_ready;
 
 /// The surroundings of a restored service.
@@ -81,17 +80,14 @@ impl<'s> Application<'s> {
     }
 
     /// The settings of other services that were lost with the source, and that the newest snapshot
-    /// has. A failover leaves them alone, because no lease has stopped these services.
+    /// has.
     pub(super) fn lost_settings(
         &self,
-        request: &RestoreRequest<'_>,
+        subject: Subject,
         source: Option<NodeId>,
         target: NodeId,
     ) -> Vec<RestoredVolume> {
-        let applies = !self.members.is_empty()
-            && request.snapshot.is_empty()
-            && request.kind != RestoreKind::Failover;
-        let record = self.state.backup_record(request.subject).filter(|_| applies);
+        let record = self.state.backup_record(subject).filter(|_| !self.members.is_empty());
         let Some((record, node)) = record.zip(self.state.node(target)) else { return vec![] };
         let lost = self.model.settings_of_stack(self.service).into_iter().filter(|mount| {
             let name = &mount.source;

@@ -80,8 +80,11 @@ pub fn plan_restore(
     check_room(state)?;
     let required = application.required_node(&names, source, to)?;
     let target = select_target(state, service, &names, source, required)?;
-    let settings = application.lost_settings(request, source, target).into_iter();
-    volumes.extend(settings.filter(|volume| names.insert(volume.name.clone())));
+    // In a failover, no lease has stopped the other services of these settings.
+    if snapshot.is_empty() && kind != RestoreKind::Failover {
+        let settings = application.lost_settings(subject, source, target).into_iter();
+        volumes.extend(settings.filter(|volume| names.insert(volume.name.clone())));
+    }
     let service_name = service.spec.name.clone();
     Ok(VolumeMove {
         id,

@@ -12,8 +12,8 @@ use types::container_spec::{
 };
 use types::deployer::{CONFINED_LABEL, PENDING_BUILD_LABEL};
 use types::secret::{ConfigReference, FileTarget, ReferenceTarget, SecretReference};
-use types::stack::STACK_LABEL;
 use types::stack::volumes::{Derived, FILES_LABEL_PREFIX, FROM_IMAGE_LABEL};
+use types::stack::{Rules, STACK_LABEL};
 use types::volume::{DriverConfig, ImageOptions, VolumeOptions, WRITERS_LABEL};
 use types::{ConfigId, ContainerSpec, Labels, SecretId};
 
@@ -26,7 +26,7 @@ const REFERENCES_MAX: usize = 50;
 const STOP_TIME_MAX: Duration = Duration::from_mins(10);
 
 impl AllowList<'_> {
-    pub(super) fn check_container(&mut self, container: &ContainerSpec) {
+    pub(super) fn check_container(&mut self, container: &ContainerSpec, rules: Rules) {
         let ContainerSpec {
             image: _,
             labels,
@@ -63,7 +63,7 @@ impl AllowList<'_> {
         self.check_container_labels(labels);
         let stops_soon = stop_grace_period.max(stop_delay).is_none_or(|time| time <= STOP_TIME_MAX);
         self.require(stops_soon, "ContainerSpec.StopGracePeriod", "more than 10 minutes to stop");
-        mounts.iter().for_each(|mount| self.check_mount(mount));
+        mounts.iter().for_each(|mount| self.check_mount(mount, rules));
         for name in
             capability_add.iter().filter(|name| !name.value().is_ok_and(|cap| cap.is_default()))
         {
@@ -115,7 +115,7 @@ impl AllowList<'_> {
         self.require(is_default, "ContainerSpec.Privileges", what);
     }
 
-    fn check_mount(&mut self, mount: &Mount) {
+    fn check_mount(&mut self, mount: &Mount, rules: Rules) {
         const FIELD: &str = "ContainerSpec.Mounts";
         let Mount {
             kind,
@@ -132,8 +132,6 @@ impl AllowList<'_> {
         } = mount;
         let DriverConfig { name: _, options } = driver_config;
         self.check_labels(FIELD, labels, &[CONFINED_LABEL, WRITERS_LABEL, FROM_IMAGE_LABEL]);
-        let is_own_name = self.suffix(source).is_some()
-            || Derived::of(source).is_some_and(|(stack, _)| stack == self.stack);
         let has_other_options = *image != ImageOptions::default()
             || *bind != BindOptions::default()
             || !tmpfs_options.is_empty();
@@ -149,7 +147,7 @@ impl AllowList<'_> {
             {
                 "volumes with a driver or driver_opts".to_owned()
             }
-            MountKind::Volume if !source.is_empty() && !is_own_name => {
+            MountKind::Volume if !source.is_empty() && !self.is_own_volume(source, rules) => {
                 format!("volume {source}, whose name does not start with {}_", self.stack)
             }
             MountKind::Volume if source.replace("{{.Task.Slot}}", "").contains('{') => {
@@ -167,6 +165,18 @@ impl AllowList<'_> {
             MountKind::Tmpfs | MountKind::Volume => return,
         };
         self.refuse(FIELD, target, &what);
+    }
+
+    /// Beside its files, the volume of a path has a record that the node trusts. The node only hides
+    /// it from tasks with Compose's rules that name the volume without a placeholder.
+    fn is_own_volume(&self, source: &str, rules: Rules) -> bool {
+        match Derived::of(source).filter(|(stack, _)| *stack == self.stack) {
+            None => self.suffix(source).is_some(),
+            Some((_, Derived::Unnamed)) => true,
+            Some((_, Derived::Directory | Derived::Files)) => {
+                rules == Rules::Compose && !source.contains('{')
+            }
+        }
     }
 
     /// Nodes protect the volumes that exist. This keeps `shop` from creating those of `shop_x`.

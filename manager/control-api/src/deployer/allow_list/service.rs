@@ -184,7 +184,7 @@ impl AllowList<'_> {
             self.require(!privileged, "Compose.Privileged", "privileged");
             self.require(!host_pid, "Compose.HostPid", "pid: host");
         }
-        self.check_container(container);
+        self.check_container(container, task.rules());
         self.check_resources(resources);
         let is_placed = self.deployer.has("managers") || constraints.contains(&WORKERS_ONLY.into());
         let what = "managers: the grant managers would allow it";

@@ -229,5 +229,7 @@ async fn taken_port_of_the_web_comes_with_the_lines_for_a_route() {
         vec![port(443, 8443), port(80, 8080), port(25, 25)];
     let lines = "ports: !override [\"25:25/tcp\"]\n    deploy:\n      labels:\n        swarm.route: \
                  app.example.com,port=8080";
-    refuse(&fixture, application, lines).await;
+    let problems = rejected_problems(&fixture, application.spec).await;
+    let mut advice = problems.iter().flat_map(|problem| &problem.advice);
+    assert!(advice.any(|text| text.ends_with(lines)), "{problems:?}");
 }

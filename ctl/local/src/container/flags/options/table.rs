@@ -15,6 +15,7 @@ pub(super) const OF_SERVICES: &[&str] = &[
     "task.placement.",
     "task.networks:",
     "task.force_update:",
+    "task.compose:",
     "stdin_once:",
     "shell:",
     "console_size:",

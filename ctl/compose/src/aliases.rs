@@ -9,28 +9,10 @@ use std::collections::BTreeMap;
 use types::ServiceSpec;
 
 use crate::context::Context;
-use crate::fields::{Fields, Item};
 use crate::names::is_alias;
-use crate::origin::{self, Origin};
+use crate::origin;
 use crate::project::Project;
-
-/// An entry of `links` in a stack.
-#[derive(Clone, Debug)]
-pub(crate) struct Link {
-    pub(crate) service: String,
-    alias: String,
-    origin: Origin,
-}
-
-pub(crate) fn read_links(fields: &mut Fields) -> Vec<Link> {
-    let Some(list) = fields.get_unless_ignored("links") else { return vec![] };
-    let read = |item: &Item| {
-        let text = item.text()?;
-        let (service, alias) = text.split_once(':').unwrap_or((text, text));
-        Some(Link { service: service.to_owned(), alias: alias.to_owned(), origin: item.origin() })
-    };
-    list.items_or_text().iter().filter_map(read).collect()
-}
+use crate::references::Link;
 
 /// Adds the alias of each link to its target, or warns why that is not possible.
 pub(crate) fn apply_links(context: &Context, project: &mut Project) {

@@ -10,8 +10,7 @@ use types::text_file::decode;
 
 use crate::dotenv;
 use crate::node::Map;
-use crate::origin::Origin;
-use crate::problem::{NO_KEY_PATH, Position, Problems};
+use crate::problem::{NO_KEY_PATH, Origin, Position, Problems};
 use crate::source::{Input, Source, Target};
 use crate::yaml::Budget;
 

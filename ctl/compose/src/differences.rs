@@ -2,19 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use types::ServiceSpec;
-use types::constraint::Constraint;
-use types::container_spec::MountKind;
 use types::network::NetworkDriver;
 
 use crate::context::Context;
-use crate::deploy::is_single;
-use crate::fields::Fields;
 use crate::project::Project;
-use crate::{files, mounts, origin};
-
-/// The command that follows Docker Compose, also for a stack that exists.
-pub(crate) const DEPLOY: &str = "\"swarmctl deploy --rules compose\"";
+use crate::unsupported::DEPLOY;
+use crate::{files, origin};
 
 pub(crate) fn warn_of_project(context: &Context, project: &Project) {
     let input = context.input;
@@ -52,34 +45,4 @@ fn warn_of_bridges(context: &Context, project: &Project) {
             context.warning_at(&origin, message);
         }
     }
-}
-
-/// Warns of the mounts whose data a service can lose.
-pub(crate) fn warn_of_mounts(fields: &mut Fields, spec: &ServiceSpec) {
-    let is_tied = spec.task.placement.constraints.iter().any(selects_node);
-    // The mounts have the order of the items, unless an item is invalid, which ends the command.
-    for (item, mount) in fields.list("volumes").iter().zip(&spec.task.container.mounts) {
-        match mount.kind {
-            MountKind::Volume if mount.source.is_empty() && is_single(spec) => {
-                item.warning(format_args!(
-                    "each update deletes the data of a volume without a name: name the volume, \
-                     or use {DEPLOY}"
-                ));
-            }
-            MountKind::Bind if !is_tied && !mounts::has_absolute_source(item.node) => {
-                item.warning(format_args!(
-                    "this bind mount has other data on each node, and no files are sent: add a \
-                     constraint that selects a node, or use {DEPLOY}"
-                ));
-            }
-            MountKind::Volume | MountKind::Bind | MountKind::Tmpfs | MountKind::Image => {}
-        }
-    }
-}
-
-/// Whether a constraint selects a node by its identity or by a label that the user has given to it.
-fn selects_node(constraint: &Constraint) -> bool {
-    let Some((key, _)) = constraint.split_once("==") else { return false };
-    let key = key.trim().to_lowercase();
-    matches!(key.as_str(), "node.id" | "node.hostname" | "node.ip") || key.contains(".labels.")
 }

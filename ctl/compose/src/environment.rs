@@ -1,8 +1,8 @@
 //! Variables and labels of a container, from files and from the keys of its service.
 
-use crate::differences::DEPLOY;
 use crate::dotenv;
 use crate::fields::{Fields, Item, join_pair, split_pair};
+use crate::unsupported::DEPLOY;
 
 /// The variables of a container as sorted `NAME=value`. `environment` overrides `env_file`.
 pub(crate) fn environment(fields: &mut Fields) -> Vec<String> {

@@ -13,7 +13,7 @@ use types::text::Value as TextValue;
 
 use crate::context::Context;
 use crate::node::{Map, Node, Value};
-use crate::origin::Origin;
+use crate::problem::Origin;
 
 /// Longer values are truncated in messages.
 const QUOTED_BYTES_MAX: usize = 100;

@@ -12,7 +12,7 @@ use crate::merge::merge;
 use crate::node::{Map, Node, Tag, Value};
 use crate::problem::{NO_KEY_PATH, SourceFile};
 use crate::source::Input;
-use crate::{paths, yaml};
+use crate::{user_path, yaml};
 
 /// Names of the file that describes the project of a directory, the preferred one first.
 const MAIN_NAMES: [&str; 4] =
@@ -264,7 +264,7 @@ fn replace_in_node(
                 Ok(replaced) if context.is_compose_stack() && is_mount_source(path) => {
                     let directory = &position.file.directory;
                     let relative =
-                        paths::without_user_directory(context, directory, text, &replaced);
+                        user_path::without_user_directory(context, directory, text, &replaced);
                     *text = relative.unwrap_or(replaced);
                 }
                 Ok(replaced) => *text = replaced,

@@ -4,7 +4,7 @@
 //!
 //! 1. `yaml` parses it to a tree of values with positions, and limits its size and depth.
 //! 2. `files` replaces variables, adds included and extended files, and merges all of them.
-//! 3. `project` reads the typed values: `container` those of any container, `local` those that only
+//! 3. `loading` reads the typed values: `container` those of any container, `local` those that only
 //!    apply without a swarm. `fields` reports values of the wrong type, and unknown keys.
 //! 4. In a stack, `compose_rules` applies Compose's rules, or `differences` warns of Docker's.
 //! 5. `stack` converts the project to objects of a cluster, `containers` to those of one machine.
@@ -28,6 +28,7 @@ mod files;
 mod hooks;
 mod interpolate;
 mod limits;
+mod loading;
 mod local;
 mod merge;
 mod mounts;
@@ -42,10 +43,13 @@ mod ports;
 mod print;
 mod problem;
 mod project;
+mod references;
 mod service;
+mod service_rules;
 mod source;
 mod stack;
 mod unsupported;
+mod user_path;
 mod yaml;
 
 pub use build::Build;
@@ -55,13 +59,14 @@ pub use containers::{
 pub use develop::{Reaction, WatchRule};
 pub use dotenv::literal_variables;
 pub use hooks::{Hook, Hooks, InitContainer};
-pub use origin::{Object, Origin};
-pub use paths::MountedPath;
-pub use problem::{Errors, Position, Problem};
-pub use project::{Project, has_files, load, project_name};
+pub use loading::{has_files, load, project_name};
+pub use origin::Object;
+pub use problem::{Errors, Origin, Position, Problem};
+pub use project::Project;
 pub use service::{Pull, Service};
 pub use source::{Deployed, Input, Source, Target};
 pub use types::local::PROJECT_LABEL;
+pub use user_path::MountedPath;
 
 #[cfg(test)]
 mod tests;

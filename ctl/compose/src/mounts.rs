@@ -4,7 +4,7 @@ use types::container_spec::{BindRecursive, Mount, MountKind, Propagation, Relabe
 
 use crate::fields::{Fields, Item};
 use crate::node::Node;
-use crate::paths;
+use crate::user_path;
 
 /// All mounts of a service. The source of a volume is its key in the top-level `volumes`.
 pub(crate) fn mounts(fields: &mut Fields) -> Vec<Mount> {
@@ -103,7 +103,7 @@ pub(crate) fn host_path(item: &Item, path: &str) -> String {
     let absolute = item.resolve_path(path);
     if context.is_compose_stack() {
         if !path.starts_with('/') {
-            return paths::source(item, path);
+            return user_path::source(item, path);
         }
         if absolute.starts_with(&context.directory) && context.directory.parent().is_some() {
             item.warning(

@@ -13,7 +13,7 @@ use types::{Labels, NetworkSpec, SecretBytes};
 
 use crate::context::PROJECT_NAME;
 use crate::fields::{Fields, Item, parse_flag, parse_ip};
-use crate::{mounts, paths};
+use crate::{mounts, user_path};
 
 /// The driver option with which older files set `enable_ipv6`.
 const IPV6_OPTION: &str = "com.docker.network.enable_ipv6";
@@ -310,7 +310,7 @@ fn read_content(fields: &mut Fields, bytes_max: usize, driver: Option<Driver>) -
         && data.as_ref().is_none_or(Vec::is_empty);
     let mount_source = file.as_ref().filter(|_| needs_mount).and_then(|item| {
         item.warning("it is empty, large or a directory, so it is sent and mounted like a path");
-        Some(paths::source(item, item.text()?))
+        Some(user_path::source(item, item.text()?))
     });
     if !context.is_local() && mount_source.is_none() && data.as_ref().is_some_and(Vec::is_empty) {
         fields.item.error("the content is empty");

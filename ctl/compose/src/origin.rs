@@ -1,10 +1,8 @@
 //! Finds the position in the compose files to which an error refers, such as one from the managers.
 
-use std::fmt;
-
 use crate::node::{Node, Value};
 use crate::objects;
-use crate::problem::Position;
+use crate::problem::Origin;
 use crate::project::Project;
 
 /// The kind of an object in a cluster.
@@ -27,19 +25,6 @@ impl Object {
             "service" => Some(Self::Service),
             _ => None,
         }
-    }
-}
-
-/// The position of a value in the files, and the keys that lead to it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Origin {
-    pub position: Position,
-    pub path: String,
-}
-
-impl fmt::Display for Origin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.position, self.path)
     }
 }
 

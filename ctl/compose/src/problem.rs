@@ -52,6 +52,19 @@ impl Display for Position {
     }
 }
 
+/// The position of a value in the files, and the keys that lead to it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Origin {
+    pub position: Position,
+    pub path: String,
+}
+
+impl Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.position, self.path)
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
     pub position: Position,

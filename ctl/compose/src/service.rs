@@ -9,16 +9,15 @@ use types::dependency::{Dependency, DependencyCondition};
 use types::service::ServiceMode;
 use types::{ServiceSpec, TaskSpec};
 
-use crate::aliases::{self, Link};
 use crate::attachments::{self, Attachment, ContentUse};
 use crate::build::{self, Build};
-use crate::compose_rules::{self, MountsOf};
 use crate::context::PROJECT_NAME;
 use crate::develop::{self, WatchRule};
 use crate::fields::{Fields, Item};
 use crate::hooks::{self, Hooks};
 use crate::local::{self, Local};
-use crate::{container, deploy, differences, names, ports, unsupported};
+use crate::references::{self, Link, MountsOf};
+use crate::{container, deploy, names, ports, service_rules, unsupported};
 
 #[derive(Clone, Debug)]
 pub struct Service {
@@ -144,15 +143,15 @@ pub(crate) fn read(name: &str, item: &Item) -> Option<Service> {
         networks,
         secrets: attachments::read_content_uses(&mut fields, "secrets"),
         configs: attachments::read_content_uses(&mut fields, "configs"),
-        links: if is_stack { aliases::read_links(&mut fields) } else { vec![] },
+        links: if is_stack { references::read_links(&mut fields) } else { vec![] },
         mounts_of: vec![],
         spec,
         local,
     };
     if item.context.is_compose_stack() {
-        compose_rules::adapt_service(&mut fields, &mut service);
+        service_rules::adapt(&mut fields, &mut service);
     } else if is_stack {
-        differences::warn_of_mounts(&mut fields, &service.spec);
+        service_rules::warn_of_mounts(&mut fields, &service.spec);
     }
     if !is_stack && let Err(problem) = service.check_scale(service.scale()) {
         fields.item.error(problem);

@@ -57,7 +57,7 @@ pub struct Input {
     pub watches: bool,
 }
 
-/// What a swarm already has of a stack, so that a deployment can preserve it.
+/// The parts of a stack that a swarm already has, and that a deployment must preserve.
 #[derive(Clone, Debug, Default)]
 pub struct Deployed {
     pub services: Vec<ServiceSpec>,
@@ -65,7 +65,7 @@ pub struct Deployed {
     pub volumes: BTreeSet<String>,
 }
 
-/// What the files are converted to.
+/// The objects to which the files are converted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
     /// Services of a swarm.

@@ -44,6 +44,9 @@ const UNSUPPORTED_BY_DOCKER_RULES: &[Key] = &[
     ("volumes_from", &[], "mount the same volume in both services"),
 ];
 
+/// The command that follows Docker Compose, also for a stack that exists.
+pub(crate) const DEPLOY: &str = "\"swarmctl deploy --rules compose\"";
+
 /// The advice for an application that a swarm cannot run.
 pub(crate) const ON_ONE_NODE: &str = "run \"swarmctl compose up\" on a node";
 

@@ -1,0 +1,135 @@
+//! The effects of a stack's rules on one service: Compose's rules adapt it, and Docker's rules warn.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use types::ServiceSpec;
+use types::constraint::Constraint;
+use types::container_spec::MountKind;
+use types::dependency::Dependency;
+use types::local::NetworkMode;
+use types::network::PublishedPort;
+use types::stack::ComposeOptions;
+
+use crate::deploy::is_single;
+use crate::fields::{Fields, Item, parse_flag};
+use crate::mounts;
+use crate::references::read_mounts_of;
+use crate::service::Service;
+use crate::unsupported::DEPLOY;
+
+/// Gives a service the meaning that it has in Docker Compose.
+pub(crate) fn adapt(fields: &mut Fields, service: &mut Service) {
+    let task = Arc::make_mut(&mut service.spec.task);
+    task.compose = Some(read_options(fields));
+    task.container.env.iter_mut().for_each(escape_braces);
+    // Unset variables leave parts of `${UID}:${GID}` empty, which Docker reads as the defaults.
+    task.container.user = match task.container.user.trim_end_matches(':') {
+        group if group.starts_with(':') => format!("0{group}"),
+        user => user.to_owned(),
+    };
+    // Without a memory limit, swap is unlimited anyway, and managers refuse the setting.
+    if task.resources.limits.memory_bytes == 0 {
+        task.resources.swap_bytes = None;
+    }
+    if let Some(item) = fields.get_if_enabled("ports") {
+        let ports = std::mem::take(&mut service.spec.endpoint.ports);
+        if matches!(service.local.spec.network_mode, NetworkMode::Host | NetworkMode::None) {
+            item.warn_ineffective("it has no effect with this \"network_mode\"");
+        } else {
+            service.spec.endpoint.ports = merge_addresses(&item, ports);
+        }
+    }
+    if let Some(list) = fields.get_unless_ignored("volumes_from") {
+        let items = list.items_or_text();
+        service.mounts_of = items.iter().filter_map(read_mounts_of).collect();
+    }
+    let linked = service.links.iter().map(|link| &link.service);
+    for name in linked.chain(service.mounts_of.iter().map(|other| &other.service)) {
+        let dependencies = &mut service.spec.depends_on;
+        if dependencies.iter().all(|dependency| dependency.service != *name) {
+            dependencies.push(Dependency { service: name.clone(), ..Dependency::default() });
+        }
+    }
+}
+
+fn read_options(fields: &mut Fields) -> ComposeOptions {
+    let mut options = ComposeOptions::default();
+    if let Some(item) = fields.get_unless_ignored("privileged")
+        && item.parse(parse_flag) == Some(true)
+    {
+        item.warning("the service can control its node");
+        options.privileged = true;
+    }
+    if let Some(item) = fields.get_unless_ignored("pid")
+        && item.node.text() == Some("host")
+    {
+        item.warning("the service sees all processes of its node");
+        options.host_pid = true;
+    }
+    options
+}
+
+/// Nodes expand `{{…}}` in variables, but programs have templates with the same syntax. A value
+/// therefore stays literal, unless all of its placeholders are those of a swarm.
+fn escape_braces(variable: &mut String) {
+    let Some((name, value)) = variable.split_once('=') else { return };
+    let is_of_swarm = |rest: &str| {
+        let field = rest.trim_start().trim_start_matches("index ");
+        [".Service.", ".Task.", ".Node."].iter().any(|prefix| field.starts_with(prefix))
+    };
+    if !value.split("{{").skip(1).all(is_of_swarm) {
+        *variable = format!("{name}={}", value.replace("{{", "{{\"{{\"}}"));
+    }
+}
+
+/// Merges entries that only differ in their address, because a service publishes a port once.
+fn merge_addresses(item: &Item, ports: Vec<PublishedPort>) -> Vec<PublishedPort> {
+    let is_any = |address: Option<IpAddr>| address.is_none_or(|ip| ip.is_unspecified());
+    let mut indexes = BTreeMap::new();
+    let mut merged: Vec<PublishedPort> = vec![];
+    for port in ports {
+        let key = (port.protocol, port.published_port, port.target_port);
+        let index = *indexes.entry(key).or_insert(merged.len());
+        match merged.get_mut(index).filter(|_| port.published_port != 0) {
+            None => merged.push(port),
+            Some(first) if is_any(first.host_ip) && is_any(port.host_ip) => first.host_ip = None,
+            Some(_) => item.warning(format_args!(
+                "port {} is only published at its first address",
+                port.published_port
+            )),
+        }
+    }
+    merged
+}
+
+/// Warns of the mounts whose data a service can lose under Docker's rules.
+pub(crate) fn warn_of_mounts(fields: &mut Fields, spec: &ServiceSpec) {
+    let is_tied = spec.task.placement.constraints.iter().any(selects_node);
+    // The mounts have the order of the items, unless an item is invalid, which ends the command.
+    for (item, mount) in fields.list("volumes").iter().zip(&spec.task.container.mounts) {
+        match mount.kind {
+            MountKind::Volume if mount.source.is_empty() && is_single(spec) => {
+                item.warning(format_args!(
+                    "each update deletes the data of a volume without a name: name the volume, \
+                     or use {DEPLOY}"
+                ));
+            }
+            MountKind::Bind if !is_tied && !mounts::has_absolute_source(item.node) => {
+                item.warning(format_args!(
+                    "this bind mount has other data on each node, and no files are sent: add a \
+                     constraint that selects a node, or use {DEPLOY}"
+                ));
+            }
+            MountKind::Volume | MountKind::Bind | MountKind::Tmpfs | MountKind::Image => {}
+        }
+    }
+}
+
+/// Whether a constraint selects a node by its identity or by a label that the user has given to it.
+fn selects_node(constraint: &Constraint) -> bool {
+    let Some((key, _)) = constraint.split_once("==") else { return false };
+    let key = key.trim().to_lowercase();
+    matches!(key.as_str(), "node.id" | "node.hostname" | "node.ip") || key.contains(".labels.")
+}

@@ -151,7 +151,7 @@ impl<'f> Deployment<'f> {
         flags.unless_detached(certificates, progress_command).await
     }
 
-    /// What the deployment would change. The warnings of the plan include those about its files.
+    /// The plan of the deployment. Its warnings include those about its files.
     pub(super) async fn preview(&mut self) -> Result<(ChangePlan, Transfer), Error> {
         let mut transfer = Transfer::list(&self.connection, &self.project, &mut self.spec).await?;
         let mut plan = self.dry_run().await?;

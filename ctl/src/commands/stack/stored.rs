@@ -1,4 +1,4 @@
-//! What the managers know about a stack, which decides how its files are read.
+//! The stored state of a stack, which decides how its files are read.
 
 use clap::ValueEnum;
 use compose::Deployed;

@@ -15,6 +15,7 @@ mod follow;
 mod foreground;
 mod hooks;
 mod images;
+mod init_container;
 mod interrupts;
 mod labels;
 mod lifecycle;

@@ -8,7 +8,9 @@ use std::fs::{File, TryLockError};
 use std::time::Duration;
 
 use clap::Args;
-use compose::{NUMBER_LABEL, ONE_OFF_LABEL, PROJECT_LABEL, Project, Pull, SERVICE_LABEL, Service};
+use compose::{
+    Hooks, NUMBER_LABEL, ONE_OFF_LABEL, PROJECT_LABEL, Project, Pull, SERVICE_LABEL, Service,
+};
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::output;
@@ -136,8 +138,12 @@ impl Application {
         self.connection.local_containers()?.restart(request).await?;
         output::note(format_args!("Container {} restarted", container.name));
         let commands =
-            hooks::of(&self.project, container).map_or(&[][..], |hooks| &hooks.post_start);
+            hooks_of(&self.project, container).map_or(&[][..], |hooks| &hooks.post_start);
         hooks::post_start(&self.connection, commands, &container.id, &container.name).await
+    }
+
+    pub(super) async fn pre_stop(&self, container: &local::Container) {
+        hooks::pre_stop(&self.connection, hooks_of(&self.project, container), container).await;
     }
 
     pub(super) async fn rename(&self, id: &str, name: &str) -> Result<(), Error> {
@@ -220,6 +226,15 @@ pub(super) fn warn_of_orphan(container: &local::Container) {
 pub(super) fn service_of(container: &local::Container) -> Option<&str> {
     let service = container.labels.get(SERVICE_LABEL)?;
     (!is_one_off(container)).then_some(service)
+}
+
+/// The hooks of a container; `None` if it belongs to no service of the project.
+pub(super) fn hooks_of<'p>(
+    project: &'p Project,
+    container: &local::Container,
+) -> Option<&'p Hooks> {
+    let name = service_of(container)?;
+    project.services.iter().find(|service| service.name == name).map(|service| &service.hooks)
 }
 
 /// Whether `compose run` has created a container. Docker Compose writes the value with a capital.

@@ -11,7 +11,7 @@ use proto::local::Container;
 use tokio::task::JoinSet;
 
 use super::application::{
-    AnonymousVolumes, Timeout, is_one_off, project_containers, remove, service_of, stop,
+    AnonymousVolumes, Timeout, hooks_of, is_one_off, project_containers, remove, service_of, stop,
     warn_of_orphan,
 };
 use super::existing::take_in_start_order;
@@ -120,7 +120,7 @@ impl Down {
         let anonymous = AnonymousVolumes::of_flag(self.volumes);
         for group in groups {
             for container in &group {
-                let of_service = project.and_then(|project| hooks::of(project, container));
+                let of_service = project.and_then(|project| hooks_of(project, container));
                 hooks::pre_stop(connection, of_service, container).await;
             }
             remove_all(connection, group, anonymous, self.timeout).await?;

@@ -7,13 +7,9 @@
 //! pre_stop     in the container, before each stop; a failure is a warning
 //! ```
 
-use std::sync::Arc;
-
-use compose::{
-    Hook, Hooks, InitContainer, ONE_OFF_LABEL, PROJECT_LABEL, Project, Pull, SERVICE_LABEL, Service,
-};
+use compose::{Hook, Hooks, InitContainer};
 use ctl_client::connection::connect::Connection;
-use ctl_client::connection::session::{SessionEnd, SessionOptions, message};
+use ctl_client::connection::session::message;
 use ctl_client::error::Error;
 use ctl_client::output::{self, Stream};
 use proto::containers::StartExec;
@@ -21,19 +17,8 @@ use proto::containers::exec_request::Request;
 use proto::containers::exec_response::Response;
 use proto::local::Container;
 use serde_json::json;
-use types::local::{LocalSpec, NetworkEndpoint};
-use types::{ContainerSpec, TaskSpec};
 
-use super::application::{AnonymousVolumes, Application, remove_silently, service_of};
-use super::interrupts::Interrupts;
-use super::project::find_service;
-use crate::container::foreground;
 use crate::container::ls::is_running;
-
-/// The hooks of a container; `None` if it belongs to no service of the project.
-pub(super) fn of<'p>(project: &'p Project, container: &Container) -> Option<&'p Hooks> {
-    Some(&find_service(project, service_of(container)?).ok()?.hooks)
-}
 
 /// A digest of the hooks that run at a start, if there are any. As a label, it makes `up` replace
 /// the containers after a change of these hooks.
@@ -46,85 +31,6 @@ pub(super) fn digest(hooks: &Hooks) -> Option<String> {
     let all: Vec<_> =
         hooks.pre_start.iter().map(container).chain(hooks.post_start.iter().map(process)).collect();
     (!all.is_empty()).then(|| oci::Digest::of(json!(all).to_string().as_bytes()).hex())
-}
-
-impl Application {
-    /// Runs an entry of `pre_start` for the container `id`, and removes its own container.
-    pub(super) async fn pre_start(
-        &self,
-        service: &Service,
-        init: &InitContainer,
-        id: &str,
-        interrupts: &mut Interrupts,
-    ) -> Result<(), Error> {
-        let name = init.image.as_deref().unwrap_or(service.image());
-        // The plan has already downloaded or built the image of the service.
-        let pull = if name == service.image() { Pull::Never } else { service.pull };
-        let is_quiet = true;
-        let image = self.named_image(name, pull, is_quiet)?;
-        interrupts.cancellable(image.pull_by_policy()).await?;
-        let spec = init_spec(self.project.container(service, 1).spec, &init.hook, name, id);
-        // The daemon selects a name.
-        let container = compose::Container { name: String::new(), spec, files: vec![] };
-        let created = Box::pin(self.create(&image, container)).await?;
-        let options = SessionOptions {
-            has_input: false,
-            has_terminal: false,
-            detach_keys: "ctrl-p,ctrl-q".parse().expect("these are valid keys"),
-            forwards_signals: false,
-        };
-        let running = foreground::run(&self.connection, &created.id, options, vec![], None);
-        let result = interrupts.cancellable(running).await.and_then(SessionEnd::into_exit);
-        // The volumes of the container `id` are in use, and therefore stay.
-        remove_silently(&self.connection, &created.id, AnonymousVolumes::Remove).await?;
-        result.map_err(|error| match error {
-            Error::Program { code, reason } => {
-                exit_error(&format!("pre_start of service {}", service.name), code, &reason)
-            }
-            other => other,
-        })
-    }
-
-    pub(super) async fn pre_stop(&self, container: &Container) {
-        pre_stop(&self.connection, of(&self.project, container), container).await;
-    }
-}
-
-/// The container for a hook. It has the mounts of the container `id`, and the variables and
-/// networks of its service, but neither its names nor its ports.
-fn init_spec(of_service: LocalSpec, hook: &Hook, image: &str, id: &str) -> LocalSpec {
-    let main = &of_service.task.container;
-    let mut labels = main.labels.clone();
-    labels.retain(|name, _| [PROJECT_LABEL, SERVICE_LABEL].contains(&name.as_str()));
-    labels.insert(ONE_OFF_LABEL.to_owned(), "True".to_owned());
-    let container = ContainerSpec {
-        image: image.into(),
-        labels,
-        args: hook.command.clone(),
-        env: main.env.iter().chain(&hook.environment).cloned().collect(),
-        user: if hook.user.is_empty() { main.user.clone() } else { hook.user.clone() },
-        dir: if hook.directory.is_empty() {
-            main.dir.clone()
-        } else {
-            hook.directory.as_str().into()
-        },
-        dns: main.dns.clone(),
-        hosts: main.hosts.clone(),
-        ..ContainerSpec::default()
-    };
-    let without_names = |endpoint: NetworkEndpoint| NetworkEndpoint {
-        network: endpoint.network,
-        ..NetworkEndpoint::default()
-    };
-    LocalSpec {
-        task: Arc::new(TaskSpec { container, ..TaskSpec::default() }),
-        network_mode: of_service.network_mode,
-        networks: of_service.networks.into_iter().map(without_names).collect(),
-        userns_mode: of_service.userns_mode,
-        privileged: hook.is_privileged,
-        volumes_from: vec![id.to_owned()],
-        ..LocalSpec::default()
-    }
 }
 
 pub(super) async fn post_start(
@@ -186,7 +92,7 @@ pub(super) async fn exec(
     Err(Error::Connect("the daemon has closed the connection to the command".to_owned()))
 }
 
-fn exit_error(command: &str, code: impl std::fmt::Display, reason: &str) -> Error {
+pub(super) fn exit_error(command: &str, code: impl std::fmt::Display, reason: &str) -> Error {
     Error::Failed(format!("{command} exited with code {code} {reason}").trim_end().to_owned())
 }
 

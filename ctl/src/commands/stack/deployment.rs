@@ -7,8 +7,7 @@
 //! 4. Send the files, which wait beside their volumes.
 //! 5. Let the managers store the deployment. Only this step changes the stack.
 //!
-//! Steps 2 to 4 are skipped if there is nothing to ask or to send, and step 5 if the preview shows
-//! no change. Each request resolves the images, so that saves a round of requests to registries.
+//! Steps 2 to 4 are skipped if there is nothing to ask or to send.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
@@ -112,7 +111,7 @@ impl<'f> Deployment<'f> {
         }
         let asks_about_plan = question == Question::AboutRisks && !self.is_first;
         let mut shown_warnings = vec![];
-        let mut unchanged = None;
+        let mut is_unchanged = false;
         if asks_about_plan || !self.project.mounted_paths().is_empty() {
             let (plan, transfer) = Box::pin(self.preview()).await?;
             for warning in &plan.warnings {
@@ -124,19 +123,17 @@ impl<'f> Deployment<'f> {
                 confirm()?;
             }
             Box::pin(transfer.send(&self.connection)).await?;
-            shown_warnings.clone_from(&plan.warnings);
-            // The managers must learn where the files of a volume wait that does not exist yet.
-            let is_needed = self.changes_rules || !self.volume_nodes.is_empty();
-            unchanged = (!report::has_changes(&plan) && !is_needed).then_some(plan);
+            is_unchanged = !report::has_changes(&plan);
+            shown_warnings = plan.warnings;
         }
-        let mut changes = match unchanged {
-            Some(plan) => plan,
-            None => {
-                let request = self.request().await?;
-                let response = self.connection.control().deploy_stack(request).await?;
-                plan_or_problems(&self.project, response)?
-            }
-        };
+        // Even without a changed object, the managers may have to store another node for a volume.
+        let mut request = self.request().await?;
+        if is_unchanged && request.resolve_images() == ResolveImages::Always {
+            // The preview has just found the stored digests in the registries.
+            request.set_resolve_images(ResolveImages::Changed);
+        }
+        let response = self.connection.control().deploy_stack(request).await?;
+        let mut changes = plan_or_problems(&self.project, response)?;
         changes.warnings.retain(|warning| !shown_warnings.contains(warning));
         report::print_changes(&self.connection, &self.project.name, &changes).await?;
         Ok(changes)

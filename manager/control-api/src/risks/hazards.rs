@@ -146,9 +146,11 @@ fn overlap(service: &Service, mount: &Mount) -> Option<Hazard> {
 
 /// Several tasks mount one name. They share the files on one node, and not on different nodes.
 fn replicas(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Option<Hazard> {
-    // Under Compose's rules, replicas share their files on purpose.
-    if task_count(service) < 2 || runs_on_one_node(&service.spec) {
+    if task_count(service) < 2 {
         return None;
+    }
+    if runs_on_one_node(&service.spec) {
+        return replicas_on_one_node(service, mount);
     }
     if volumes::has_slot_in_name(mount) {
         return shared_slot_volume(survey, service, mount);
@@ -177,6 +179,21 @@ fn replicas(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Option<Haz
     let remedy = "if they need the same files, add a constraint for one node, or use an NFS volume";
     let risk = risk(SplitVolume, service, volume, problem, remedy);
     Some(Hazard { cause: Cause::Replicas, risk, lasts: is_split })
+}
+
+/// Under Compose's rules, replicas share their files, which suits workers but no database. A path
+/// has no labels with which a user could accept that, so it is only named when replicas are added.
+fn replicas_on_one_node(service: &Service, mount: &Mount) -> Option<Hazard> {
+    (has_one_writer(mount) && !volumes::has_slot_in_name(mount)).then(|| {
+        let problem = format!(
+            "replicas of service {} can write to {} at the same time",
+            service.spec.name,
+            describe(mount)
+        );
+        let remedy = "unless its program is made for that, run one replica, or mount it read-only";
+        let risk = risk(SecondWriter, service, &mount.source, problem, remedy);
+        Hazard { cause: Cause::Replicas, risk, lasts: false }
+    })
 }
 
 /// Replicas belong to no group, so nothing keeps one beside another service that mounts its volume.

@@ -161,7 +161,7 @@ async fn commands_for_one_service_neither_select_nor_lose_the_rules() {
 #[tokio::test]
 async fn ordinary_application_has_no_risks_and_keeps_its_volumes() {
     let fixture = swarm().await;
-    let services = ["db:1 =/cache", "/srv/photos=/p", "twice s.dir.app=/a", "s.dir.app=/a"];
+    let services = ["db:1 =/cache", "/srv/photos=/p", "s.dir.app=/b", "s.dir.app=/a"];
     assert_eq!(accept(&fixture, request(Compose, &services)).await.risks, []);
     let mounts = || stored_service(&fixture, "s_1").spec.task.container.mounts.clone();
     let before = mounts();
@@ -175,6 +175,18 @@ async fn ordinary_application_has_no_risks_and_keeps_its_volumes() {
     update.spec.services.iter_mut().for_each(|spec| container(spec).image = "unknown:2".into());
     assert_eq!(accept(&fixture, update).await.risks, []);
     assert_eq!(mounts(), before);
+}
+
+#[tokio::test]
+async fn replicas_on_a_path_are_only_a_risk_when_they_are_added() {
+    let fixture = swarm().await;
+    for (words, count) in [("s.dir=/d", 0), ("twice s.dir=/d", 1), ("twice web:2 s.dir=/d", 0)] {
+        assert_eq!(
+            accept(&fixture, request(Compose, &[words])).await.risks.len(),
+            count,
+            "{words}"
+        );
+    }
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use identity::{Identity, NodeFiles};
 use proto::control::control_client::ControlClient;
 use proto::control::{
     CreateServiceRequest, GetClusterRequest, GetNodeRequest, GetServiceRequest, ListNodesRequest,
-    ListTasksRequest, NodeView, UpdateNodeRequest, UpdateServiceRequest,
+    ListTasksRequest, NodeView, UpdateClusterRequest, UpdateNodeRequest, UpdateServiceRequest,
 };
 use proto::objects;
 use swarmd::{
@@ -128,6 +128,27 @@ impl Cluster {
             NodeRole::Worker => cluster.worker_token,
             NodeRole::Manager => cluster.manager_token,
         })
+    }
+
+    /// Gives absent nodes as much time as the test waits for them. With the default grace period,
+    /// the speed of the machine would decide whether a restarted daemon still has its tasks.
+    pub async fn extend_grace_period(&self) -> Result<()> {
+        eventually("the grace period to change", async || {
+            let control = self.any_manager().await?.control().await?;
+            let response = control.get_cluster(GetClusterRequest {}).await?;
+            let view = response.cluster.context("no cluster")?;
+            let stored = ClusterSpec::try_from(view.spec.context("no spec")?)?;
+            let spec =
+                ClusterSpec { disconnect_grace: TIMEOUT, replace_after: Some(TIMEOUT), ..stored };
+            let request = UpdateClusterRequest {
+                version: view.meta.context("no version")?.version,
+                spec: Some((&spec).into()),
+                ..UpdateClusterRequest::default()
+            };
+            control.update_cluster(request).await?;
+            Ok(())
+        })
+        .await
     }
 
     /// Waits until exactly `count` nodes are ready.

@@ -10,6 +10,7 @@ use types::node::NodeState;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_continue_after_leader_stops() {
     let mut cluster = Cluster::new().managers(3).workers(1).start().await.unwrap();
+    cluster.extend_grace_period().await.unwrap();
     cluster.machines[0].create_service("before", 4).await.unwrap();
     cluster.wait_for_tasks("before", 4).await.unwrap();
     let leader = cluster.wait_for_leader().await.unwrap();

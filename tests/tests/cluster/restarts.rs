@@ -13,6 +13,7 @@ fn node_ids(cluster: &Cluster) -> Vec<NodeId> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarted_swarm_keeps_its_state() {
     let mut cluster = Cluster::new().managers(3).workers(1).start().await.unwrap();
+    cluster.extend_grace_period().await.unwrap();
     cluster.machines[0].create_service("web", 8).await.unwrap();
     cluster.wait_for_tasks("web", 8).await.unwrap();
     let containers: Vec<_> =

@@ -19,6 +19,7 @@ async fn promotion_and_demotion_keep_tasks_running() {
     let manager = &cluster.machines[0];
     let promoted = &cluster.machines[3];
     let node = promoted.node_id().unwrap();
+    cluster.extend_grace_period().await.unwrap();
     manager.create_service("web", 8).await.unwrap();
     cluster.wait_for_tasks("web", 8).await.unwrap();
     let containers = promoted.executor.running();

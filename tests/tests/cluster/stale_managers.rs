@@ -42,6 +42,7 @@ async fn node_survives_renewal_through_a_lagging_manager() {
     // The third manager misses this join.
     let worker = cluster.join("w1", NodeRole::Worker).await.unwrap();
     cluster.ready(3).await.unwrap();
+    cluster.extend_grace_period().await.unwrap();
     cluster.machines[0].create_service("web", 3).await.unwrap();
     cluster.wait_for_tasks("web", 3).await.unwrap();
     let node_id = cluster.machines[worker].node_id().unwrap();

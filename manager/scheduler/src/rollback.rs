@@ -61,6 +61,7 @@ pub fn rollback_obstacle(
         return Some(match placement {
             Some(placement) => waiting::explain(
                 state,
+                &volumes,
                 &successor,
                 &placement,
                 &requirements,

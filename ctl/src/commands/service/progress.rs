@@ -9,7 +9,6 @@ use proto::control::{ServiceProgress, TaskProgress};
 use proto::convert::ServiceView;
 use types::service::ServiceMode;
 use types::stack::Rules;
-use types::stack::Rules;
 use types::trial::TrialState;
 use types::update::{UpdateConfig, UpdateState};
 use types::{Service, TaskState};

@@ -127,14 +127,7 @@ impl Restore {
                  need them, and run 'swarmctl service restore --lost'."
             ))?;
         }
-        if !restored.local_volumes.is_empty() {
-            output::note(format!(
-                "warning: a task can start on an empty or outdated copy of a volume that was created, \
-                 moved or restored after the backup. Before clients write, compare `swarmctl volume \
-                 ls --all-nodes` with what you expect for: {}",
-                restored.local_volumes.join(", ")
-            ));
-        }
+        warn_of_volumes(&restored.local_volumes);
         Ok(())
     }
 
@@ -179,5 +172,16 @@ impl Restore {
             output::human::ago(types::Timestamp::now(), saved_at).to_lowercase()
         ));
         Ok(content)
+    }
+}
+
+fn warn_of_volumes(names: &[String]) {
+    if !names.is_empty() {
+        output::note(format!(
+            "warning: a task can start on an empty or outdated copy of a volume that was created, \
+             moved or restored after the backup. Before clients write, compare `swarmctl volume \
+             ls --all-nodes` with what you expect for: {}",
+            names.join(", ")
+        ));
     }
 }

@@ -71,6 +71,14 @@ impl Command {
     }
 }
 
+/// Runs slow work on another thread. This one must answer the pings of a remote manager, which
+/// otherwise closes the connection after six seconds.
+async fn off_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Error> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| Error::Failed(error.to_string()))
+}
+
 async fn all_services(connection: &Connection, stack: &str) -> Result<Vec<ServiceView>, Error> {
     matching_services(connection, stack, vec![]).await
 }

@@ -120,7 +120,7 @@ impl<'f> Deployment<'f> {
             if (asks_about_plan && !plan.risks.is_empty())
                 || (question != Question::Never && !transfer.risks().is_empty())
             {
-                confirm()?;
+                super::off_thread(confirm).await??;
             }
             Box::pin(transfer.send(&self.connection)).await?;
             is_unchanged = !report::has_changes(&plan);

@@ -79,10 +79,10 @@ impl Transfer {
             paths.sort_by_key(|mounted| mounted.subpath.len());
             let mut volume = VolumeFiles::new(name);
             for mounted in paths {
-                volume.add(mounted, &directory, &mut tasks)?;
+                volume.add(mounted, &directory, &mut tasks).await?;
             }
             volume.note_deployed(&deployed);
-            volume.label(&mut tasks);
+            volume.label(&mut tasks).await?;
             // The node creates missing paths by itself.
             if !volume.source.roots.is_empty() {
                 volumes.push(volume);
@@ -111,13 +111,13 @@ impl Transfer {
             let obstacle = match nodes.iter().find(|node| Some(node.id.as_str()) == id) {
                 Some(node) if node.status.state != NodeState::Down => {
                     volume.compare(connection, node, if_changed).await?;
-                    has_new_labels |= volume.label(&mut tasks);
+                    has_new_labels |= volume.label(&mut tasks).await?;
                     continue;
                 }
                 Some(node) => format!("node {}, which has that volume, is down", node.hostname()),
                 None => "no available node has that volume, or suits its services".to_owned(),
             };
-            if volume.differs_from_deployed() {
+            if volume.differs_from_deployed().await? {
                 let name = &volume.name;
                 return Err(Error::Failed(format!(
                     "cannot send the changed files of volume {name}: {obstacle} (see `swarmctl \

@@ -13,6 +13,7 @@ use types::{Node, NodeId, TaskSpec};
 
 use super::Tasks;
 use super::upload::upload;
+use crate::commands::stack::off_thread;
 
 #[derive(Default)]
 pub(super) struct VolumeFiles {
@@ -34,8 +35,19 @@ impl VolumeFiles {
         Self { name: name.to_owned(), ..Self::default() }
     }
 
+    /// Lends the source to another thread, for work that grows with the files.
+    async fn with_source<T: Send + 'static>(
+        &mut self,
+        work: impl FnOnce(&mut Source) -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        let mut lent = std::mem::take(&mut self.source);
+        let (result, source) = off_thread(move || (work(&mut lent), lent)).await?;
+        self.source = source;
+        Ok(result)
+    }
+
     /// Reads a mounted path. `project` is the directory of the project, without links.
-    pub(super) fn add(
+    pub(super) async fn add(
         &mut self,
         mounted: &MountedPath,
         project: &Path,
@@ -46,7 +58,10 @@ impl VolumeFiles {
             Error::Failed(format!("cannot send {name}: {}", chain(&error)))
         };
         let written = FilePath::new(mounted.subpath.as_bytes()).map_err(failed)?;
-        let path = self.source.add(&mounted.local, &written).map_err(failed)?;
+        let local = mounted.local.clone();
+        let listed = written.clone();
+        let path =
+            self.with_source(move |source| source.add(&local, &listed)).await?.map_err(failed)?;
         let subpath = str::from_utf8(path.as_bytes()).map_err(|_| {
             Error::Failed(format!("cannot mount {name}: it leads to a name that is not UTF-8"))
         })?;
@@ -77,26 +92,27 @@ impl VolumeFiles {
     }
 
     /// The version for each service that mounts an existing path.
-    fn versions(&self) -> BTreeMap<String, Version> {
+    async fn versions(&mut self) -> Result<BTreeMap<String, Version>, Error> {
         let mut versions = BTreeMap::new();
-        for (service, listing) in self.source.offer.digests() {
+        let digests = self.with_source(|source| source.offer.digests()).await?;
+        for (service, listing) in digests {
             let same = self.deployed.get(&service).filter(|version| version.listing == listing);
             // Only a changed label starts the task that applies the listing again.
             let step = u32::from(self.comparison.outdated.contains(&service));
             let repeat = same.map_or(0, |version| version.repeat).wrapping_add(step);
             versions.insert(service, Version { listing, repeat });
         }
-        versions
+        Ok(versions)
     }
 
-    pub(super) fn differs_from_deployed(&self) -> bool {
-        self.versions() != self.deployed
+    pub(super) async fn differs_from_deployed(&mut self) -> Result<bool, Error> {
+        Ok(self.versions().await? != self.deployed)
     }
 
     /// Writes the versions to the labels of containers. Returns whether one has changed.
-    pub(super) fn label(&self, tasks: &mut Tasks<'_>) -> bool {
+    pub(super) async fn label(&mut self, tasks: &mut Tasks<'_>) -> Result<bool, Error> {
         let key = Version::label(&self.name);
-        let versions = self.versions();
+        let versions = self.versions().await?;
         let mut has_changed = false;
         for service in self.source.offer.mounts.keys() {
             let Some(task) = tasks.get_mut(service.as_str()) else { continue };
@@ -104,7 +120,7 @@ impl VolumeFiles {
             has_changed |= task.container.labels.remove(&key) != value;
             task.container.labels.extend(value.map(|value| (key.clone(), value)));
         }
-        has_changed
+        Ok(has_changed)
     }
 
     pub(super) async fn compare(
@@ -179,5 +195,21 @@ impl VolumeFiles {
     pub(super) fn sent_from_outside(&self) -> impl Iterator<Item = String> {
         let sent = self.outside.iter().filter(|path| self.source.offer.attaches_from(path));
         sent.map(|path| self.show(path))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn work_on_files_leaves_the_thread_of_the_connection_free() {
+        let mut volume = VolumeFiles::new("shop.files");
+        let work = |source: &mut Source| {
+            source.special.push(FilePath::default());
+            std::thread::current().id()
+        };
+        assert_ne!(volume.with_source(work).await.unwrap(), std::thread::current().id());
+        assert_eq!(volume.source.special.len(), 1);
     }
 }

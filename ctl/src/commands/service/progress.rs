@@ -7,6 +7,7 @@ use std::time::Duration;
 use ctl_client::error::Error;
 use proto::control::{ServiceProgress, TaskProgress};
 use proto::convert::ServiceView;
+use types::deployment::Outcome;
 use types::service::ServiceMode;
 use types::stack::Rules;
 use types::trial::TrialState;
@@ -148,12 +149,12 @@ impl Progress {
                 Some(_) | None => Convergence::Ended,
             };
         }
-        let continues_after_failures = self.service.spec.task.rules() == Rules::Compose;
+        // Under Compose's rules, an update ignores failures by default. It then completes without
+        // monitoring, and even if its task has crashed.
+        let is_unproven = self.service.spec.task.rules() == Rules::Compose
+            && (self.service.rollout().outcome != Outcome::Succeeded || !self.failed.is_empty());
         match state {
-            // Such an update also completes if its task has crashed, so its successor is unproven.
-            Some(UpdateState::Completed) if continues_after_failures && !self.failed.is_empty() => {
-                Convergence::Stable
-            }
+            Some(UpdateState::Completed) if is_unproven => Convergence::Stable,
             // The managers already monitored the tasks.
             Some(UpdateState::Completed) => Convergence::Converged,
             Some(UpdateState::RollbackCompleted) => Convergence::RolledBack,

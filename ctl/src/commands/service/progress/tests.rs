@@ -129,3 +129,14 @@ fn service_without_tasks_does_not_converge_immediately() {
     assert_eq!(period(1), Duration::ZERO);
     assert_eq!(period(0), UpdateConfig::default().monitor);
 }
+
+#[test]
+fn completed_update_under_composes_rules_is_monitored_until_it_has_succeeded() {
+    let mut progress = progress_of(1, Some(UpdateState::Completed), vec![running(1)]);
+    std::sync::Arc::make_mut(&mut progress.service.spec.task).compose = Some(Default::default());
+    let unfinished = types::deployment::Rollout::default();
+    progress.service.rollout = Some(unfinished);
+    assert_eq!(progress.convergence(), Convergence::Stable);
+    progress.service.rollout = Some(unfinished.succeeded());
+    assert_eq!(progress.convergence(), Convergence::Converged);
+}

@@ -102,7 +102,7 @@ fn introduced(
 ) -> Vec<Risk> {
     let before = Survey::new(write.before, declared, deployer).with_leftovers(write.leftovers);
     let after = Survey::new(write.after, declared, deployer).with_leftovers(write.leftovers);
-    let mut risks = vec![];
+    let mut risks = losses::of_returning_stack(&before, &after, write.services);
     for id in write.services {
         match (before.service(*id), after.service(*id)) {
             (None, Some(new)) => {

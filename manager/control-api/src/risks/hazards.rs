@@ -73,13 +73,7 @@ pub(super) fn of_working_spec(after: &Survey<'_>, old: &Service, new: &Service) 
 /// The services of a stack may share a volume. But a new one that runs the same program on the same
 /// mount as an existing one is probably a copied block of a Compose file.
 pub(super) fn of_twins<'s>(before: &Survey<'s>, after: &Survey<'s>, new: &'s Service) -> Vec<Risk> {
-    let ours = &new.spec.task.container;
-    let is_twin = |other: &Service| {
-        let theirs = &other.spec.task.container;
-        task_count(other) > 0
-            && (&ours.image, &ours.command, &ours.args)
-                == (&theirs.image, &theirs.command, &theirs.args)
-    };
+    let is_twin = |other: &Service| task_count(other) > 0 && runs_same_program(new, other);
     let written = mounts(new)
         .iter()
         .filter(|mount| has_one_writer(mount) && after.is_local_volume(new, mount));
@@ -96,6 +90,28 @@ pub(super) fn of_twins<'s>(before: &Survey<'s>, after: &Survey<'s>, new: &'s Ser
         )
     });
     risks.collect()
+}
+
+/// Whether two services seem to differ only in the tag of their image and the options of their program.
+fn runs_same_program(left: &Service, right: &Service) -> bool {
+    let both = [left, right].map(|service| &service.spec.task.container);
+    let [one, other] = both;
+    let repositories = both.map(|spec| spec.image.reference().map(|name| name.familiar_name()));
+    let has_same_image = one.image == other.image
+        || (repositories[0].is_some() && repositories[0] == repositories[1]);
+    let [ours, theirs] = both.map(|spec| without_options(&spec.args));
+    // The command of an image is unknown here. To add options to it, users repeat its one word.
+    let adds_options = ours.len() + theirs.len() == 1 && one.args.len() + other.args.len() > 1;
+    has_same_image && one.command == other.command && (ours == theirs || adds_options)
+}
+
+/// The words before the first option. A shell keeps all, because its option has the real command.
+fn without_options(args: &[String]) -> &[String] {
+    let program = args.first().and_then(|path| path.rsplit('/').next());
+    if matches!(program, Some("sh" | "ash" | "bash" | "busybox")) {
+        return args;
+    }
+    args.split(|word| word.starts_with('-')).next().unwrap_or(args)
 }
 
 fn second_writer(

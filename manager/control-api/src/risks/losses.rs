@@ -1,11 +1,15 @@
 //! The data that a service has before a write, and no longer reaches after it.
 
-use types::Service;
+use std::collections::BTreeSet;
+
 use types::container_spec::{Mount, MountKind};
 use types::risk::Risk;
 use types::risk::RiskKind::{LeftData, SplitVolume, UnkeptData};
+use types::stack::STACK_LABEL;
+use types::stack::volumes::Derived;
 use types::volume::can_name;
 use types::volume_view::VolumeState;
+use types::{Node, Service, ServiceId};
 
 use super::survey::{
     Survey, admits, describe, holds_data, is_tmpfs_volume, mounts, per_task_mount, source_in,
@@ -20,6 +24,7 @@ pub(super) fn of_creation(after: &Survey<'_>, new: &Service) -> Vec<Risk> {
         mounts(new).iter().filter(|mount| holds_data(mount) && after.is_local_volume(new, mount))
     {
         found.extend(changed_copies(after, new, mount));
+        found.extend(narrowed_directory(after, new, mount));
         found.extend(passed_over_copy(after, new, mount));
         found.extend(unreported_volume(after, new, mount));
         found.extend(excluded_volume(after, new, new, mount));
@@ -136,34 +141,78 @@ fn excluded_volume(
     })
 }
 
-/// The service mounts a volume that is new or a tmpfs, instead of its earlier one.
+/// Whether a mount may lack earlier data: it is a new volume, a tmpfs or a path of the node.
+fn may_be_empty(after: &Survey<'_>, new: &Service, mount: &Mount) -> bool {
+    is_tmpfs_volume(mount)
+        || (mount.kind == MountKind::Bind && holds_data(mount))
+        || (after.is_local_volume(new, mount) && after.reports_of(new, mount).is_empty())
+}
+
+/// The service mounts something empty, or nothing, instead of its earlier volume.
 fn left_volumes(after: &Survey<'_>, new: &Service) -> Vec<Risk> {
-    let is_empty = |mount: &&Mount| {
-        is_tmpfs_volume(mount)
-            || (after.is_local_volume(new, mount) && after.reports_of(new, mount).is_empty())
-    };
-    let Some(empty) = mounts(new).iter().find(is_empty) else { return vec![] };
-    let renamed = mounts(new)
-        .iter()
-        .filter(is_empty)
-        .filter(|mount| holds_data(mount))
-        .filter_map(|mount| after.namesakes(new, mount));
+    let empty: Vec<_> =
+        mounts(new).iter().filter(|mount| may_be_empty(after, new, mount)).collect();
+    if empty.is_empty() && mounts(new).iter().any(holds_data) {
+        return vec![];
+    }
+    let written = empty.into_iter().filter(|mount| holds_data(mount));
+    let renamed = written.filter_map(|mount| after.namesakes(new, mount));
     let earlier = after.last_used_by(new).into_iter().chain(renamed.flatten());
-    let left = earlier
-        .filter(|(_, volume)| !mounts(new).iter().any(|mount| mount.source == volume.name))
-        .filter(|(node, volume)| after.volumes.services_of(&volume.name, node.id).is_empty());
-    let risks = left.map(|(node, volume)| {
+    earlier.filter_map(|(node, volume)| left_volume(after, new, node, &volume.name)).collect()
+}
+
+fn left_volume(after: &Survey<'_>, new: &Service, node: &Node, name: &str) -> Option<Risk> {
+    after.volumes.services_of(name, node.id).is_empty().then(|| {
         let problem = format!(
-            "service {} starts with the empty {}, but its earlier data is in volume {} on node {}",
+            "service {} starts without volume {name} on node {}, which may have its earlier data",
             new.spec.name,
-            describe(empty),
-            volume.name,
             node.hostname()
         );
         let remedy = "if it needs the data, mount that volume before you prune volumes";
-        risk(LeftData, new, &volume.name, problem, remedy)
+        risk(LeftData, new, name, problem, remedy)
+    })
+}
+
+/// A removed stack returns with new names for both a service and its volume. `written` are the
+/// services of one write, which all belong to the same stack.
+pub(super) fn of_returning_stack(
+    before: &Survey<'_>,
+    after: &Survey<'_>,
+    written: &BTreeSet<ServiceId>,
+) -> Vec<Risk> {
+    let found = written.iter().filter_map(|id| after.service(*id)).find_map(|new| {
+        let stack = new.spec.labels.get(STACK_LABEL)?;
+        let starts_empty = before.state.services_of_stack(stack).next().is_none()
+            && mounts(new).iter().any(|mount| holds_data(mount) && may_be_empty(after, new, mount));
+        starts_empty.then_some((new, stack))
     });
-    risks.collect()
+    let Some((new, stack)) = found else { return vec![] };
+    let left = after.left_by_stack(stack).into_iter();
+    left.filter_map(|(node, volume)| left_volume(after, new, node, &volume.name)).collect()
+}
+
+/// The volume of a project's directory exists, but its stack now only mounts a path below it.
+fn narrowed_directory(after: &Survey<'_>, new: &Service, mount: &Mount) -> Option<Risk> {
+    let is_whole = |other: &Mount| other.source == mount.source && other.volume.subpath.is_empty();
+    let is_narrowed = matches!(Derived::of(&mount.source), Some((_, Derived::Directory)))
+        && !mounts(new).iter().any(is_whole)
+        && !after.is_mounted_by_others(new, mount, is_whole)
+        && !after.reports_of(new, mount).is_empty();
+    is_narrowed.then(|| {
+        let problem = format!(
+            "service {} only gets the part {} of the existing {}",
+            new.spec.name,
+            mount.volume.subpath,
+            describe(mount)
+        );
+        risk(
+            LeftData,
+            new,
+            &mount.source,
+            problem,
+            "if it needs the rest, mount the whole directory",
+        )
+    })
 }
 
 pub(super) fn of_update(before: &Survey<'_>, old: &Service, new: &Service) -> Vec<Risk> {

@@ -155,12 +155,24 @@ impl<'s> Survey<'s> {
         }))
     }
 
+    /// The volumes whose last services had the prefix of a stack, and no longer exist.
+    pub(super) fn left_by_stack(&self, stack: &str) -> Vec<Report<'s>> {
+        let is_gone = |service: &str| {
+            let own_name = service.strip_prefix(stack).and_then(|rest| rest.strip_prefix('_'));
+            // `shop_x_db` can belong to the stack `shop_x`, which a deployer of `shop` must not see.
+            own_name.is_some_and(|name| self.deployer.is_none() || !name.contains('_'))
+                && self.state.service_by_name(service).is_none()
+        };
+        let all = self.state.nodes().flat_map(|node| reports_on(node));
+        all.filter(|(_, volume)| {
+            !volume.slots.is_empty() && volume.slots.iter().all(|slot| is_gone(&slot.service))
+        })
+        .collect()
+    }
+
     /// The matching volumes of the nodes that have this key.
     fn reports(&self, key: VolumeKey, is_match: impl Fn(&NodeVolume) -> bool) -> Vec<Report<'s>> {
-        let all = self.state.nodes_with_volume(key).flat_map(|node| {
-            let listed = node.description.iter().flat_map(|description| &description.volumes);
-            listed.map(move |volume| (node, volume))
-        });
+        let all = self.state.nodes_with_volume(key).flat_map(reports_on);
         all.filter(|(_, volume)| is_match(volume)).collect()
     }
 
@@ -281,6 +293,11 @@ impl<'s> Survey<'s> {
             .or_else(|| self.image_volumes.get_or_init(on_nodes).get(key.as_str()).copied())
             .unwrap_or(&[])
     }
+}
+
+fn reports_on(node: &Node) -> impl Iterator<Item = Report<'_>> {
+    let listed = node.description.iter().flat_map(|description| &description.volumes);
+    listed.map(move |volume| (node, volume))
 }
 
 pub(super) fn mounts(service: &Service) -> &[Mount] {

@@ -26,6 +26,8 @@ fn spec(name: &str, words: &str) -> ServiceSpec {
             "label" => _ = spec.labels.insert("team".into(), "a".into()),
             "force" => task.force_update += 1,
             "postgres" => task.container.image = "postgres:17".into(),
+            "tuned" => task.container.args = vec!["postgres".into(), "-N9".into()],
+            "worker" => task.container.args = vec!["worker".into()],
             "global" => spec.mode = Global {},
             "0" | "2" | "3" => spec.mode = Replicated { replicas: word.parse().unwrap() },
             "n1" | "n2" => task.placement.constraints.push(format!("node.hostname=={word}").into()),
@@ -226,6 +228,8 @@ async fn service_outside_of_a_stack_is_a_second_writer() {
 async fn service_that_returns_with_other_settings_names_its_earlier_data() {
     for (words, expected) in [
         ("new:/d", "LeftData old"),
+        ("/srv:/d n1", "LeftData old"),
+        ("", "LeftData old"),
         ("new:/d memory", "LeftData old"),
         ("old:/d memory", "UnkeptData old"),
         ("old:/d new:/e", ""),
@@ -282,6 +286,8 @@ async fn deployment_has_the_risks_of_its_plan_and_none_if_repeated() {
     for (services, prune, expected) in [
         (&[("s_db", "d:/d"), ("s_cron", "d:/e")][..], false, ""),
         (&[("s_db", "d:/d"), ("s_copy", "d:/d")], false, "SecondWriter d"),
+        (&[("s_db", "d:/d"), ("s_copy", "d:/d tuned")], false, "SecondWriter d"),
+        (&[("s_db", "d:/d"), ("s_jobs", "d:/d worker")], false, ""),
         (&[("s_db", "d:/d start-first")], false, "SecondWriter d"),
         (&[("s_db", "e:/d")], false, "LeftData d"),
         (&[("s_renamed", "d:/d")], false, "SecondWriter d"),
@@ -316,6 +322,14 @@ async fn renamed_stack_names_its_earlier_data() {
         let plan = api.deploy_stack(stack(&[(name, words)])).await.unwrap();
         assert_eq!(summary(&plan.risks), expected, "{name} {words} {is_owned}");
     }
+}
+
+#[tokio::test]
+async fn stack_that_returns_with_other_names_names_its_earlier_data() {
+    let mut request = stack(&[("my_shop_pg", "my_shop_rows:/d")]);
+    request.spec.name = "my_shop".into();
+    let plan = swarm().await.api.deploy_stack(request).await.unwrap();
+    assert_eq!(summary(&plan.risks), "LeftData my_shop_data");
 }
 
 #[tokio::test]

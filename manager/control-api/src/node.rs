@@ -18,8 +18,8 @@ use types::{
 use crate::{ControlApi, Error, deployer, key, validate};
 
 /// Maximum number of tasks that the transaction which removes their node marks as orphaned. The
-/// removal of the node and the revocation of its certificate are two more actions.
-const ORPHANS_MAX: usize = TRANSACTION_ACTIONS_MAX - 2;
+/// removal of the node, the revocation of its certificate and the heir of its volumes are three more.
+const ORPHANS_MAX: usize = TRANSACTION_ACTIONS_MAX - 3;
 
 /// Maximum time to wait until a demoted node has left the Raft group.
 const RAFT_LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -173,6 +173,10 @@ impl ControlApi {
             return Ok((orphan(&live[..ORPHANS_MAX], now), false));
         }
         let mut actions = vec![revoke(cluster, id, now)];
+        if force {
+            let names = self.volumes_abandoned_with(id.as_str());
+            actions.extend(lost_volumes::inheritance(&state, id, &names));
+        }
         actions.extend(orphan(&live, now));
         actions.push(Action::Remove { id: ObjectId::Node(id), version: Some(node.meta.version) });
         Ok((actions, true))

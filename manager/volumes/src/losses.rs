@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use types::backup::RestoreKind;
+use types::node::SlotName;
 use types::volume_move::VolumeMove;
 use types::{Cluster, Node, NodeId};
 
@@ -34,6 +35,27 @@ impl Volumes<'_> {
     #[must_use]
     pub fn abandonable_on(&self, node: NodeId) -> BTreeSet<String> {
         self.affected(node, Event::Abandon, Effect::Forget)
+    }
+
+    /// The node as which the machine of `former` has joined again, with the slots of these volumes
+    /// noted on its copies. If it is stored when they are given up, no slot takes a spare copy.
+    #[must_use]
+    pub fn heir_of(&self, former: NodeId, names: &[String]) -> Option<Node> {
+        let mut views = self.views();
+        views.retain(|view| names.contains(&view.name));
+        let id = views.iter().find(|view| view.former_node == Some(former))?.node?;
+        let mut heir = Node::clone(self.state.node(id)?);
+        let listed = heir.description.iter_mut().flat_map(|description| &mut description.volumes);
+        for volume in listed {
+            let awaited =
+                views.iter().filter(|view| view.node == Some(former) && view.name == volume.name);
+            for owner in awaited.flat_map(|view| &view.owners) {
+                let name =
+                    |slot: &u64| SlotName { slot: *slot, service: owner.service_name.clone() };
+                volume.slots.extend(owner.slots.iter().map(name));
+            }
+        }
+        Some(heir)
     }
 
     fn affected(&self, node: NodeId, event: Event, effect: Effect) -> BTreeSet<String> {

@@ -129,7 +129,11 @@ fn machine_that_has_joined_again_gets_its_slot_back() {
     world.describe(3, &["db"], Occasion::Registration);
     let views = world.volumes().views();
     assert_eq!(Vec::from_iter(views.iter().map(|view| view.former_node)), [None, Some(id(2))]);
+    world.describe(1, &["db"], Occasion::Change); // A spare copy.
+    let heir = world.volumes().heir_of(id(2), &["db".to_owned()]).unwrap();
+    world.apply(Action::Update(heir.into()));
     world.remove(ObjectId::Node(id(2)));
+    world.describe(3, &["db"], Occasion::Change);
     let next = world.add_task(1, None);
     assert_eq!(world.volumes().placement(&next).unwrap().nodes, [id(3)].into());
 }

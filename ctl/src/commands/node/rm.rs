@@ -61,7 +61,8 @@ impl Rm {
                 let command = abandon_command(*node, &[name]);
                 output::note(format!(
                     "warning: tasks keep waiting for volume {name} of node {hostname}: to start \
-                     them without its data, run `{command}`"
+                     them without its data, run `{command}`; if the machine has joined again with \
+                     the volume, they then get that copy"
                 ));
             }
             Ok(())

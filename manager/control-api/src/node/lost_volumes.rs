@@ -58,23 +58,32 @@ impl ControlApi {
             return self.propose(actions).await.map(drop);
         }
         // The key selects no existing node with missing volumes, but it may select a removed one.
-        self.change_cluster(|cluster| {
-            let id = removed_node(cluster, key)?.ok_or_else(|| self.no_lost_volumes_error(key))?;
+        self.propose_with_retries(|| {
+            let cluster = self.stored_cluster()?;
+            let id = removed_node(&cluster, key)?.ok_or_else(|| self.no_lost_volumes_error(key))?;
             check_all_lost(key, names, &self.abandonable_on(id))?;
-            abandon_lost(cluster, id, names);
-            Ok(())
+            Ok((self.abandonment(&cluster, id, names), ()))
         })
         .await
     }
 
     /// Abandons all volumes of a removed node, and returns its ID.
     pub(super) async fn abandon_all_volumes(&self, key: &str) -> Result<NodeId, Error> {
-        self.change_cluster(|cluster| {
-            let id = removed_node(cluster, key)?.ok_or_else(|| key::not_found(Kind::Node, key))?;
-            abandon_lost(cluster, id, &self.abandonable_on(id));
-            Ok(id)
+        self.propose_with_retries(|| {
+            let cluster = self.stored_cluster()?;
+            let id = removed_node(&cluster, key)?.ok_or_else(|| key::not_found(Kind::Node, key))?;
+            Ok((self.abandonment(&cluster, id, &self.abandonable_on(id)), id))
         })
         .await
+    }
+
+    /// The transaction that abandons volumes of a removed node.
+    fn abandonment(&self, stored: &Cluster, node: NodeId, names: &[String]) -> Vec<Action> {
+        let mut cluster = stored.clone();
+        abandon_lost(&mut cluster, node, names);
+        let mut actions = vec![Action::Update(cluster.into())];
+        actions.extend(inheritance(&self.state(), node, names));
+        actions
     }
 
     fn abandonable_on(&self, node: NodeId) -> Vec<String> {
@@ -94,6 +103,11 @@ impl ControlApi {
             )
         })
     }
+}
+
+/// Leads the slots of abandoned volumes to the copies that their machine has brought back.
+pub(super) fn inheritance(state: &State, node: NodeId, names: &[String]) -> Option<Action> {
+    Volumes::new(state).heir_of(node, names).map(|heir| Action::Update(heir.into()))
 }
 
 /// Fails if one of `names` is not in `lost_names`. `node_key` is only for the message.

@@ -200,10 +200,13 @@ impl<'s> Volumes<'s> {
         if rivals.len() <= waiting_count.max(1) {
             return Ok(free);
         }
+        let mut used = rivals.clone();
+        used.retain(|copy| copy.last_slots().iter().any(|last| last.service == task.service_name));
         let import = self.latest_import(&free, task.meta.created_at);
         import.map(|copy| vec![copy]).ok_or_else(|| Obstacle::RivalCopies {
             volume: claim.name.clone(),
             nodes: self.hostnames(&rivals),
+            last_used: self.hostnames(&used),
         })
     }
 

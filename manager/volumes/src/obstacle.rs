@@ -37,6 +37,8 @@ pub enum Obstacle {
     RivalCopies {
         volume: String,
         nodes: Vec<String>,
+        /// The nodes whose copies a service with this name has used last.
+        last_used: Vec<String>,
     },
     /// The node with the data of a bind mount takes no tasks.
     BindMount {
@@ -80,16 +82,18 @@ impl fmt::Display for Obstacle {
                      --node {source} {volume}`"
                 )
             }
-            Self::RivalCopies { volume, nodes } => format!(
-                "volume {volume}, which has different copies on {} since an import: remove the \
-                 outdated ones with `swarmctl volume rm --node NODE {volume}`, or select one with \
-                 a constraint",
-                nodes.join(", ")
-            ),
-            Self::BindMount { source, node } => format!(
-                "node {node}, which has the data of bind mount {source}: to start without it, add \
-                 a constraint that selects one other node"
-            ),
+            Self::RivalCopies { volume, nodes, last_used } => {
+                let mut text = format!(
+                    "volume {volume}, which has different copies on {} since an import: remove the \
+                     outdated ones with `swarmctl volume rm --node NODE {volume}`, or select one \
+                     with a constraint",
+                    nodes.join(", ")
+                );
+                if let [node] = &last_used[..] {
+                    text += &format!("; the service has last used the copy on {node}");
+                }
+                text
+            }
             Self::InUse { volume, task } => format!("{task} to leave volume {volume}"),
         };
         write!(formatter, "waiting for {awaited}")

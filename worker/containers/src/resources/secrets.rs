@@ -110,6 +110,9 @@ fn gather(
     // Files below `SECRETS_DIR` are mounted as one directory. All other files get numbers as names
     // in a second mount, and are mounted one by one on their targets.
     let secrets_prefix = format!("{SECRETS_DIR}/");
+    // The directory would hide a volume or a bind mount below it.
+    let mut targets = task.spec.container.mounts.iter().map(|mount| plain_path(&mount.target));
+    let has_mount_below = targets.any(|target| target.starts_with(&secrets_prefix));
     let mut in_secrets_dir = vec![];
     let mut elsewhere = vec![];
     let mut elsewhere_targets = vec![];
@@ -117,7 +120,7 @@ fn gather(
         let uid = parse_owner(content_use, "uid", &target.uid)?;
         let gid = parse_owner(content_use, "gid", &target.gid)?;
         let mode = target.mode;
-        if let Some(name) = path.strip_prefix(&secrets_prefix) {
+        if let Some(name) = path.strip_prefix(&secrets_prefix).filter(|_| !has_mount_below) {
             in_secrets_dir.push(ContentFile { path: name.to_owned(), uid, gid, mode, data });
         } else {
             let number = elsewhere_targets.len().to_string();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use executor::{Content, Contents, Data, Error, Executor as _};
 use seal::Plain;
+use types::container_spec::{Mount, MountKind};
 use types::secret::{
     ConfigReference, ContentId, ContentKey, FileTarget, ReferenceTarget, SecretReference,
 };
@@ -108,6 +109,24 @@ async fn secrets_and_configs_reach_the_container_but_not_the_disk() {
     // The secret is nowhere on disk, except in the logs, to which the script has printed it.
     found.retain(|path| !path.to_string_lossy().contains("/log/"));
     assert_eq!(found, Vec::<PathBuf>::new());
+}
+
+#[tokio::test]
+async fn secrets_hide_no_mount_in_their_directory() {
+    let Some(machine) = Machine::new() else { return };
+    let contents = Contents::new();
+    send_contents(&contents);
+    machine.executor().set_contents(contents);
+    let task =
+        with_spec(task_with_contents("ls /run/secrets; cat /run/secrets/db; echo"), |spec| {
+            let target = "/run/secrets/other".into();
+            spec.container.mounts.push(Mount {
+                kind: MountKind::Tmpfs,
+                target,
+                ..Mount::default()
+            });
+        });
+    assert_eq!(output(&machine, task).await, "db\nother\nhunter2");
 }
 
 #[tokio::test]

@@ -23,7 +23,8 @@ mod path;
 mod source;
 #[cfg(target_os = "linux")]
 mod store;
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests;
 
 pub use listing::{Listing, Version};

@@ -72,7 +72,10 @@ fn describe_nodes(
             .push(format!("{name}, which was removed: to start without its data, run `{command}`"));
     }
     match reasons.as_slice() {
-        [] => format!("no node has all of the {volumes}"),
+        [] => format!(
+            "no node has all of the {volumes}: find them with `swarmctl volume ls --all-nodes`, and \
+             bring them together with `swarmctl volume move VOLUME --to NODE`"
+        ),
         reasons => format!("waiting for {volumes} on node {}", reasons.join("; or node ")),
     }
 }

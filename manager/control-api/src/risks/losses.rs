@@ -1,8 +1,8 @@
 //! The data that a service has before a write, and no longer reaches after it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use types::container_spec::{Mount, MountKind};
+use types::container_spec::{Mount, MountKind, clean_path};
 use types::risk::Risk;
 use types::risk::RiskKind::{LeftData, SplitVolume, UnkeptData};
 use types::stack::STACK_LABEL;
@@ -12,8 +12,8 @@ use types::volume_view::VolumeState;
 use types::{Node, Service, ServiceId};
 
 use super::survey::{
-    Survey, admits, describe, holds_data, is_tmpfs_volume, mounts, per_task_mount, source_in,
-    target_of,
+    Survey, admits, describe, holds_data, is_tmpfs_volume, mount_above, mounts, per_task_mount,
+    source_in, target_of,
 };
 use super::{abbreviated, risk, task_count};
 
@@ -229,7 +229,9 @@ pub(super) fn of_update(before: &Survey<'_>, old: &Service, new: &Service) -> Ve
             outer.iter().all(|slot| identity(new, other, *slot) == identity(old, mount, *slot))
         };
         found.extend(if mounts(new).iter().any(is_same) {
-            left_node(before, old, new, mount).or_else(|| left_replicas(before, old, new, mount))
+            left_node(before, old, new, mount)
+                .or_else(|| left_replicas(before, old, new, mount))
+                .or_else(|| left_path(before, old, new, mount))
         } else {
             left_mount(before, old, new, mount)
         });
@@ -278,6 +280,43 @@ fn left_mount(before: &Survey<'_>, old: &Service, new: &Service, mount: &Mount) 
         "if it needs the data, return to the previous mount before you prune volumes"
     };
     Some(risk(LeftData, old, &mount.source, problem, remedy))
+}
+
+/// The mount stays, but a new one hides a part of it, or the program looks for its data elsewhere.
+fn left_path(before: &Survey<'_>, old: &Service, new: &Service, mount: &Mount) -> Option<Risk> {
+    let hiding = mounts(new).iter().find(|added| {
+        let target = target_of(added);
+        !added.read_only
+            && mounts(old).iter().all(|other| target_of(other) != target)
+            && mount_above(old, &target) == Some(mount)
+    });
+    let cause = match hiding {
+        Some(added) => format!("a new mount hides {}", added.target),
+        None => format!("the variable {} changes", moved_variable(old, new, mount)?),
+    };
+    let data = describe_data(before, old, mount)?;
+    let problem =
+        format!("service {} may no longer find the data of {data}, because {cause}", old.spec.name);
+    let remedy = "if it needs these files, undo the change, or first move them to the new place";
+    Some(risk(LeftData, old, &mount.source, problem, remedy))
+}
+
+/// A variable that has led the program into a mount, and gets another value.
+fn moved_variable<'a>(old: &'a Service, new: &'a Service, mount: &Mount) -> Option<&'a str> {
+    let [earlier, later] = [old, new].map(|service| {
+        let entries =
+            service.spec.task.container.env.iter().filter_map(|entry| entry.split_once('='));
+        let paths = entries.filter(|(_, value)| value.starts_with('/'));
+        BTreeMap::from_iter(paths.map(|(name, value)| (name, clean_path(value))))
+    });
+    earlier.keys().chain(later.keys()).copied().find(|name| match earlier.get(name) {
+        Some(path) => mount_above(old, path) == Some(mount) && later.get(name) != Some(path),
+        // The value in the image is unknown here, so only a name such as PGDATA shows its purpose.
+        None => {
+            ["DATA", "DATADIR", "DATA_DIR", "DATA_PATH"].iter().any(|end| name.ends_with(*end))
+                && mounts(old).iter().all(|other| later.get(name) != Some(&target_of(other)))
+        }
+    })
 }
 
 /// New constraints drive a task away from its bind mount, or let it wait for its volume.

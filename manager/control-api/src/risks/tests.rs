@@ -42,6 +42,7 @@ fn spec(name: &str, words: &str) -> ServiceSpec {
             "many" | "several" => {
                 _ = mount.unwrap().volume.labels.insert(WRITERS_LABEL.into(), word.into())
             }
+            _ if word.contains('=') => task.container.env.push(word.to_owned()),
             _ => {
                 let (source, target) = word.split_once(':').unwrap();
                 let kind =
@@ -179,6 +180,10 @@ async fn update_only_has_the_risks_that_it_adds_or_sets_off() {
         ("old:/d 0", "e:/d", "LeftData old"),
         ("d:/d", "d:/d n2", "LeftData d"),
         ("d:/d", "d:/d memory", "LeftData d"),
+        ("d:/d", "d:/d e:/d/base", "LeftData d"),
+        ("d:/d", "d:/d PGDATA=/18", "LeftData d"),
+        ("d:/d", "d:/d PGDATA=/d/ HOME=/root", ""),
+        ("d:/d STORE=/d/a", "d:/d STORE=/d/b", "LeftData d"),
         ("d:/d", "d:/e", "LeftData d"),
         ("d:/d", "d:/d subpath", "LeftData d"),
         ("nfs:/d", "", "LeftData nfs"),

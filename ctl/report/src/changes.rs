@@ -8,6 +8,7 @@ use syntax::human;
 use types::change_plan::{FieldChange, ObjectEffect, ObjectPlan, differences};
 use types::deployment::DeploymentView;
 use types::id::SHORT_ID_LEN;
+use types::stack::volumes::FILES_LABEL_PREFIX;
 use types::{Event, Network, ServiceSpec};
 
 use crate::events::user_name;
@@ -28,6 +29,7 @@ const KEYS: &[(&str, &str)] = &[
     ("Labels.com.docker.stack", ""),
     ("Placement.Platforms", ""),
     ("Name", ""),
+    ("ContainerSpec.Labels.swarm.files", "files"),
     ("ContainerSpec.Args", "command"),
     ("ContainerSpec.CapabilityAdd", "cap_add"),
     ("ContainerSpec.CapabilityDrop", "cap_drop"),
@@ -114,6 +116,13 @@ fn translate(kind: &str, fields: &[FieldChange]) -> Vec<Change> {
     let mut changes: Vec<Change> = vec![];
     for field in fields {
         let Some(key) = key(kind, &field.field) else { continue };
+        // A service that gets Compose's rules also gets the options that are off.
+        if field.field.starts_with("TaskTemplate.Compose.")
+            && field.old.is_none()
+            && field.new.as_deref() == Some("false")
+        {
+            continue;
+        }
         let format = |text: &Option<String>| Some(value(&field.field, text.as_deref()?));
         let mut change = Change { old: format(&field.old), new: format(&field.new), key };
         if let ("image", Some(old), Some(new)) = (&*change.key, &field.old, &field.new) {
@@ -186,6 +195,9 @@ fn value(path: &str, text: &str) -> String {
     let name = path.rsplit('.').next().unwrap_or(path);
     let is_users_text = ["Labels.", "Options.", "Sysctls."].iter().any(|map| path.contains(map));
     match (name, text.parse::<u64>()) {
+        _ if path.contains(FILES_LABEL_PREFIX) => {
+            text.trim_start_matches("sha256:").chars().take(SHORT_ID_LEN).collect()
+        }
         _ if is_users_text => text.to_owned(),
         _ if text == "0ns" => "0s".to_owned(),
         ("Image", _) => without_digest(text).to_owned(),

@@ -79,6 +79,18 @@ fn stack_commands_find_the_name_that_compose_derives() {
 }
 
 #[test]
+fn conflict_with_a_former_name_has_its_own_remedy() {
+    let shop = Shop::new("ports: ['8080:80']");
+    ok(&shop.daemon, "network create --ingress -d overlay ingress");
+    shop.exits(0, "deploy -d");
+    assert!(shop.exits(FAILURE, "deploy copy").contains("`swarmctl deploy shop`"));
+    assert!(shop.exits(FAILURE, "deploy compose.yaml").contains("`-c compose.yaml`"));
+    shop.write("compose.yaml", "services: {site: {image: 'web:1', ports: ['8080:80']}}");
+    assert!(shop.exits(FAILURE, "deploy").contains("with --prune"));
+    shop.exits(0, "deploy -d --prune");
+}
+
+#[test]
 fn risk_needs_consent_except_in_a_first_deployment() {
     let shop = Shop::new("volumes: ['${VOLUME:-old}:/data']");
     ok(&shop.daemon, "service create -d --name writer --mount source=shop_old,target=/d web:1");

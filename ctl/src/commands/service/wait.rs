@@ -376,6 +376,11 @@ impl ProgressOutput {
         Self { kind, drawn: 0, printed: vec![], explained: None, has_noted_failure: false }
     }
 
+    /// Whether lines stay in the output after they are outdated.
+    pub(crate) fn is_log(&self) -> bool {
+        self.kind == DisplayKind::Plain
+    }
+
     /// Replaces the lines on a terminal, and prints only new ones otherwise.
     pub(crate) fn show_lines(&mut self, lines: Vec<String>) {
         match self.kind {

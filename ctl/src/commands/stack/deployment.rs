@@ -17,9 +17,11 @@ use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::output;
 use ctl_local::build::project::{BuiltServices, build, needs_build};
-use proto::control::{DeployStackRequest, ObjectProblem, ResolveImages};
+use proto::control::{
+    DeployStackRequest, DeployStackResponse, ListServicesRequest, ObjectProblem, ResolveImages,
+};
 use types::access::ClientRole;
-use types::stack::Rules;
+use types::stack::{Rules, STACK_LABEL};
 use types::{ChangePlan, StackSpec};
 
 use super::progress::WaitFlags;
@@ -112,6 +114,7 @@ impl<'f> Deployment<'f> {
         let asks_about_plan = question == Question::AboutRisks && !self.is_first;
         let mut shown_warnings = vec![];
         let mut is_unchanged = false;
+        let mut sent_files = None;
         if asks_about_plan || !self.project.mounted_paths().is_empty() {
             let (plan, transfer) = Box::pin(self.preview()).await?;
             for warning in &plan.warnings {
@@ -124,6 +127,7 @@ impl<'f> Deployment<'f> {
             }
             Box::pin(transfer.send(&self.connection)).await?;
             is_unchanged = !report::has_changes(&plan);
+            sent_files = transfer.summary().filter(|_| !is_unchanged);
             shown_warnings = plan.warnings;
         }
         // Even without a changed object, the managers may have to store another node for a volume.
@@ -133,7 +137,10 @@ impl<'f> Deployment<'f> {
             request.set_resolve_images(ResolveImages::Changed);
         }
         let response = self.connection.control().deploy_stack(request).await?;
-        let mut changes = plan_or_problems(&self.project, response)?;
+        let mut changes = self.plan_of(response).await?;
+        if let Some(line) = sent_files {
+            output::line(line)?;
+        }
         changes.warnings.retain(|warning| !shown_warnings.contains(warning));
         report::print_changes(&self.connection, &self.project.name, &changes).await?;
         Ok(changes)
@@ -179,12 +186,51 @@ impl<'f> Deployment<'f> {
         if self.volume_nodes.is_empty() {
             self.volume_nodes = std::mem::take(&mut response.volume_nodes);
         }
-        let mut plan = plan_or_problems(&self.project, response)?;
+        let mut plan = self.plan_of(response).await?;
         if lacks_images {
             let warning = "tags are not resolved to digests, because some images are not built yet";
             plan.warnings.push(warning.to_owned());
         }
         Ok(plan)
+    }
+
+    /// The plan of a response, or its problems.
+    async fn plan_of(&self, response: DeployStackResponse) -> Result<ChangePlan, Error> {
+        let concerns_ports =
+            response.problems.iter().any(|problem| problem.field.contains("EndpointSpec.Ports"));
+        let advice = if concerns_ports { self.advice_for_rename().await } else { None };
+        plan_or_problems(&self.project, response).map_err(|error| match advice {
+            Some(advice) => Error::Several(vec![error, Error::Advice(advice)]),
+            None => error,
+        })
+    }
+
+    /// A renamed directory or service conflicts with its former self. Another port would then start
+    /// a second copy. Errors are ignored, because this only adds to a message.
+    async fn advice_for_rename(&self) -> Option<String> {
+        let listed = self.connection.control().list_services(ListServicesRequest::default()).await;
+        listed.ok()?.into_views().ok()?.iter().find_map(|view| {
+            let old = &view.service.spec;
+            let stack = old.labels.get(STACK_LABEL)?;
+            let ports = &old.endpoint.ports;
+            let new = self.spec.services.iter().find(|new| {
+                new.endpoint
+                    .ports
+                    .iter()
+                    .any(|port| port.published_port > 0 && ports.contains(port))
+            })?;
+            if *stack == self.spec.name {
+                let is_left_over = self.spec.services.iter().all(|other| other.name != old.name);
+                return is_left_over.then(|| {
+                    format!("If {} replaces {}, deploy with --prune.", new.name, old.name)
+                });
+            }
+            let has_same_key = old.name.strip_prefix(stack.as_str())?
+                == new.name.strip_prefix(self.spec.name.as_str())?;
+            (self.is_first && has_same_key).then(|| {
+                format!("If these files belong to stack {stack}, run `swarmctl deploy {stack}`.")
+            })
+        })
     }
 
     fn is_about_unbuilt_image(&self, problem: &ObjectProblem) -> bool {

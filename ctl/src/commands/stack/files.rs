@@ -31,6 +31,13 @@ pub(crate) struct FileFlags {
 impl FileFlags {
     /// Without `name`, the application is named by the files or else by the directory.
     pub(super) fn files(&self, name: Option<String>, choice: Choice) -> Result<Files, Error> {
+        if let Some(file) =
+            name.as_ref().filter(|name| name.ends_with(".yaml") || name.ends_with(".yml"))
+        {
+            return Err(Error::Failed(format!(
+                "{file:?} is not a valid name of a stack: select a file with `-c {file}`"
+            )));
+        }
         let input = Input {
             files: self.compose_file.clone(),
             directory: current_directory()?,

@@ -161,6 +161,12 @@ impl Transfer {
         self.volumes.iter().flat_map(VolumeFiles::changes).map(to_line).collect()
     }
 
+    /// A line that names the files that have changed, if any.
+    pub(super) fn summary(&self) -> Option<String> {
+        let paths = self.volumes.iter().flat_map(VolumeFiles::changes).map(|(path, _)| path);
+        enumeration(paths).map(|paths| format!("Deploying files {paths}"))
+    }
+
     pub(super) fn warnings(&self) -> Vec<String> {
         let filled = enumeration(self.volumes.iter().flat_map(VolumeFiles::filled)).map(|paths| {
             format!("the files in {paths} are not sent, because the node has its own data there")

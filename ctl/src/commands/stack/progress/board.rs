@@ -135,6 +135,7 @@ impl<'s> Board<'s> {
             .lines
             .values()
             .chain(self.awaiting_promotion.values())
+            .filter(|line| !line.is_empty())
             .take(SERVICES_SHOWN_MAX)
             .map(|line| format!("  {line}"));
         self.output.show_lines(std::iter::once(headline).chain(lines).collect());
@@ -230,7 +231,10 @@ impl ProgressDisplay for ServiceLine<'_, '_> {
             let has_restarted = progress.running() == progress.desired;
             line += &format!(", {}{reason}", if has_restarted { "restarted after: " } else { "" });
         } else if progress.service.spec.task.rules() == Rules::Compose {
-            if progress.has_completed() {
+            if self.board.borrow().output.is_log() {
+                // A log only gets the headline and obstacles, and not each step of each service.
+                line.clear();
+            } else if progress.has_completed() {
                 line = format!("{name}: completed");
             } else if let Some(state) = starting_state(progress) {
                 line += &format!(", {}", state.as_str());

@@ -94,6 +94,10 @@ impl fmt::Display for Obstacle {
                 }
                 text
             }
+            Self::BindMount { source, node } => format!(
+                "node {node}, which has the data of bind mount {source}: to start without it, add \
+                 a constraint that selects one other node"
+            ),
             Self::InUse { volume, task } => format!("{task} to leave volume {volume}"),
         };
         write!(formatter, "waiting for {awaited}")

@@ -57,6 +57,16 @@ impl Offer {
         })
     }
 
+    /// Whether each path of a service is missing or an empty directory.
+    #[must_use]
+    pub fn is_empty_for(&self, service: &str) -> bool {
+        self.mounts.get(service).into_iter().flatten().all(|mount| {
+            mount
+                .subtree(&self.listing.0)
+                .all(|(path, entry)| path == mount && entry.is_directory())
+        })
+    }
+
     /// Leaves out what the node does not take, and attaches the contents that it lacks.
     pub fn adapt(&mut self, comparison: &Comparison) {
         self.listing.remove(&comparison.withheld);
@@ -145,6 +155,8 @@ pub struct Comparison {
     pub filled: BTreeSet<FilePath>,
     /// The entries that are left out for this reason.
     pub(crate) withheld: BTreeSet<FilePath>,
+    /// The outermost paths that the project has removed, and that stay among the data of containers.
+    pub kept: BTreeSet<FilePath>,
     pub(crate) missing: BTreeSet<Content>,
     /// Services that have already started with the offered listing, and yet have other files.
     pub outdated: BTreeSet<String>,

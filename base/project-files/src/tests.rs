@@ -126,14 +126,14 @@ fn edit_arrives_with_its_task_and_leaves_with_a_rollback() {
     }
     let first = world.deploy();
     assert!(world.compare().1.is_staged);
-    world.write("node/files/dir/own", "own");
+    world.write("node/files/own", "own");
     for name in ["edited", "touched", "added"] {
         world.write(&format!("laptop/{name}"), "2");
     }
     world.remove("laptop/dir");
     let second = world.stage().unwrap();
     assert_eq!(first["1"], second["1"], "a service without an edited file keeps its label");
-    let names = "edited touched added dir/removed dir/own";
+    let names = "edited touched added dir/removed own";
     assert_eq!(world.read(names), "1 1 - 1 own");
     world.start(0, &second).unwrap();
     assert_eq!(world.read(names), "2 2 2 - own");
@@ -212,6 +212,34 @@ fn data_of_an_inner_mount_does_not_fill_the_outer_one() {
     world.write("laptop/conf", "1");
     world.deploy();
     assert_eq!(world.read("conf db/1 db/2"), "1 real -");
+}
+
+#[test]
+fn sent_data_that_containers_use_survives_a_fresh_checkout_and_rollbacks() {
+    for (mount, written, left) in [
+        ("db", "db/global/control", "db/.gitkeep"),
+        ("db", "db/global/control", "db/README"),
+        ("db", "db/upload", "db/.gitkeep"),
+        ("", "db/upload", "conf"),
+    ] {
+        let mut world = World::new(&[mount]);
+        world.if_changed = IfChanged::Overwrite;
+        for name in ["version", "global/control", "base/table", "log"] {
+            world.write(&format!("laptop/db/{name}"), "seed");
+        }
+        let seeded = world.deploy();
+        world.write(&format!("node/files/{written}"), "live");
+        world.remove("node/files/db/log");
+        world.remove("laptop/db");
+        world.write(&format!("laptop/{left}"), "");
+        assert!(!world.compare().1.kept.is_empty());
+        let emptied = world.stage().unwrap();
+        for versions in [&emptied, &seeded, &emptied] {
+            world.start(0, versions).unwrap();
+            let found = world.read(&format!("db/version db/base/table db/log {written}"));
+            assert_eq!(found, "seed seed - live", "{written} {left}");
+        }
+    }
 }
 
 #[test]

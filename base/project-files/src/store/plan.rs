@@ -31,6 +31,8 @@ pub(super) enum Action {
     Write,
     Conflict,
     Blocked,
+    /// The project lacks the path, but it is part of the data of containers. The record keeps it.
+    Keep,
 }
 
 /// Decides about a path that the project has changed, so that `wanted` differs from `received`.
@@ -68,7 +70,7 @@ pub(super) struct Step<'a> {
 impl Step<'_> {
     pub(super) fn change(&self, record: &Record) -> Option<Change> {
         Some(match self.action {
-            Action::Note => return None,
+            Action::Note | Action::Keep => return None,
             Action::Conflict => Change::Conflict,
             Action::Blocked => Change::Blocked,
             Action::Write if self.wanted.is_none() => Change::Remove,
@@ -108,7 +110,57 @@ pub(super) fn steps<'a>(
         }
         steps.push(Step { path: path.clone(), wanted, action });
     }
+    if let Some(top) = top {
+        keep_data(top, record, listing, &mut steps)?;
+    }
     Ok(steps)
+}
+
+/// Cancels the removals in directories that containers use for data. A database that was sent once
+/// needs all of its files, even those that it never changes, and a fresh checkout has none of them.
+fn keep_data(
+    top: &Dir,
+    record: &Record,
+    listing: &Listing,
+    steps: &mut [Step<'_>],
+) -> io::Result<()> {
+    let files =
+        listing.0.iter().filter(|(path, entry)| !entry.is_directory() && !path.is_placeholder());
+    let parents: BTreeSet<FilePath> = files.filter_map(|(path, _)| path.parent()).collect();
+    let populated: BTreeSet<FilePath> = parents.iter().flat_map(FilePath::ancestors).collect();
+    let roots: BTreeSet<&FilePath> = listing.roots().collect();
+    let mut with_data = BTreeSet::new();
+    let mut emptied = BTreeSet::new();
+    for step in steps.iter().filter(|step| step.wanted.is_none()) {
+        for dir in step.path.ancestors().skip(1) {
+            let is_last = populated.contains(&dir) || roots.contains(&dir);
+            // A changed file also protects its neighbors if the project still has, say, a README.
+            if step.action == Action::Conflict {
+                with_data.insert(dir);
+            } else if !populated.contains(&dir) {
+                emptied.insert(dir);
+            }
+            if is_last {
+                break;
+            }
+        }
+    }
+    let is_added = |path: &FilePath, metadata: &Metadata| {
+        !metadata.is_dir() && !record.received.contains_key(path)
+    };
+    for dir in emptied {
+        if top.find(&dir)?.is_some_and(|metadata| metadata.is_dir())
+            && top.contains(&dir, &is_added)?
+        {
+            with_data.insert(dir);
+        }
+    }
+    for step in steps.iter_mut().filter(|step| step.wanted.is_none()) {
+        if step.path.ancestors().any(|dir| with_data.contains(&dir)) {
+            step.action = Action::Keep;
+        }
+    }
+    Ok(())
 }
 
 fn examine(

@@ -69,6 +69,10 @@ impl FileStore {
         };
         offer.listing.remove(&comparison.withheld);
         for step in plan::steps(top.as_ref(), record, &offer.listing)? {
+            let is_named = step.path.ancestors().any(|dir| comparison.kept.contains(&dir));
+            if step.action == Action::Keep && !is_named {
+                comparison.kept.insert(step.path.clone());
+            }
             comparison.changes.extend(step.change(record).map(|change| (step.path, change)));
         }
         let Some(state) = &state else {
@@ -119,7 +123,7 @@ impl FileStore {
                         let problem = format!("{} has changed on the node: try again", step.path);
                         return Err(io::Error::other(problem));
                     }
-                    (Action::Note | Action::SetMode | Action::Write, _) => {}
+                    (Action::Keep | Action::Note | Action::SetMode | Action::Write, _) => {}
                 }
             }
         }

@@ -75,7 +75,7 @@ impl Writer<'_> {
     fn carry_out(&self, step: &Step<'_>, incoming: &Dir, number: usize) -> io::Result<bool> {
         let name = step.path.name();
         match (step.action, step.wanted) {
-            (Action::Conflict | Action::Blocked, _) => return Ok(false),
+            (Action::Conflict | Action::Blocked | Action::Keep, _) => return Ok(false),
             (Action::Note, _) => {}
             (Action::SetMode, wanted) => {
                 if let Some(mode) = wanted.and_then(Entry::mode) {

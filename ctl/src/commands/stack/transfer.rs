@@ -3,6 +3,7 @@
 //! A deployment lists the files, learns the nodes from a dry run, compares the files with theirs,
 //! asks the user, and sends what is missing. The crate `project_files` describes the protocol.
 
+mod missing;
 mod upload;
 mod volume;
 
@@ -22,6 +23,7 @@ use serde::Serialize;
 use types::node::NodeState;
 use types::{StackSpec, TaskSpec};
 
+use self::missing::Missing;
 use self::volume::VolumeFiles;
 
 /// A larger transfer is probably a mistake, such as the data of a local trial.
@@ -33,6 +35,8 @@ const NAMED_MAX: usize = 10;
 #[derive(Default)]
 pub(super) struct Transfer {
     volumes: Vec<VolumeFiles>,
+    /// The missing paths that the user should know about.
+    missing: Vec<(String, Missing)>,
 }
 
 /// A line of a plan.
@@ -74,12 +78,25 @@ impl Transfer {
             .map_err(|source| Error::File { path: project.directory.clone(), source })?;
         let mut tasks = tasks_of(spec);
         let mut volumes = vec![];
+        let mut missing = vec![];
         for (name, mut paths) in by_volume {
             // A directory must come first, even if it is written as `..` and its child as `./a`.
             paths.sort_by_key(|mounted| mounted.subpath.len());
             let mut volume = VolumeFiles::new(name);
             for mounted in paths {
                 volume.add(mounted, &directory, &mut tasks).await?;
+                // A path inside a sent directory is listed among the changes of that directory.
+                if !mounted.local.exists() && !volume.is_listed(&mounted.subpath) {
+                    let effects =
+                        mounted.services.iter().map(String::as_str).filter_map(|service| {
+                            Missing::of(
+                                mounted,
+                                tasks.get(service)?,
+                                deployed.get(service).copied(),
+                            )
+                        });
+                    missing.extend(effects.max().map(|effect| (mounted.path.to_string(), effect)));
+                }
             }
             volume.note_deployed(&deployed);
             volume.label(&mut tasks).await?;
@@ -88,7 +105,7 @@ impl Transfer {
                 volumes.push(volume);
             }
         }
-        Ok(Self { volumes })
+        Ok(Self { volumes, missing })
     }
 
     /// Asks the nodes, whose IDs `volume_nodes` has, what would change. Returns whether their
@@ -134,16 +151,21 @@ impl Transfer {
             self.refuse(
                 Change::Conflict,
                 "these files have changed both here and on the node:",
-                "fetch them with `swarmctl cp`, or replace the node's with --overwrite-files",
+                "if they are data, move their directory out of the project, and the node keeps its \
+                 own; otherwise fetch them with `swarmctl cp`, or use --overwrite-files, which \
+                 destroys what the application has written to them",
             )?;
         }
         Ok(has_new_labels)
     }
 
-    fn refuse(&self, refused: Change, problem: &str, remedy: &str) -> Result<(), Error> {
+    fn paths_with(&self, selected: Change) -> Option<String> {
         let changes = self.volumes.iter().flat_map(VolumeFiles::changes);
-        let paths = changes.filter(|(_, change)| *change == refused).map(|(path, _)| path);
-        enumeration(paths).map_or(Ok(()), |paths| {
+        enumeration(changes.filter(|(_, change)| *change == selected).map(|(path, _)| path))
+    }
+
+    fn refuse(&self, refused: Change, problem: &str, remedy: &str) -> Result<(), Error> {
+        self.paths_with(refused).map_or(Ok(()), |paths| {
             Err(Error::Failed(format!("{problem} {paths}; nothing was deployed: {remedy}")))
         })
     }
@@ -173,7 +195,24 @@ impl Transfer {
         });
         let special = enumeration(self.volumes.iter().flat_map(VolumeFiles::special))
             .map(|paths| format!("sockets, pipes and devices are not sent: {paths}"));
-        filled.into_iter().chain(special).collect()
+        let kept = enumeration(self.volumes.iter().flat_map(VolumeFiles::kept)).map(|paths| {
+            format!(
+                "the project no longer has {paths}, but the node removes nothing there, because \
+                 containers have written to that directory"
+            )
+        });
+        let overwritten = self.paths_with(Change::Conflict).map(|paths| {
+            format!("--overwrite-files destroys what containers have written to {paths}")
+        });
+        let missing = [Missing::Stays, Missing::Empty]
+            .into_iter()
+            .flat_map(|effect| self.missing_with(effect));
+        [filled, special, kept, overwritten].into_iter().flatten().chain(missing).collect()
+    }
+
+    fn missing_with(&self, effect: Missing) -> impl Iterator<Item = String> {
+        let paths = self.missing.iter().filter(move |(_, other)| *other == effect);
+        paths.map(move |(path, _)| effect.describe(path))
     }
 
     /// The risks that the user has to confirm, also in a first deployment.
@@ -184,6 +223,7 @@ impl Transfer {
             .flat_map(VolumeFiles::sent_from_outside)
             .map(|path| format!("{path} is outside the project, and is sent to the node"))
             .collect();
+        risks.extend(self.missing_with(Missing::ReplacesFile));
         let bytes_of = |volume: &VolumeFiles| volume.source.offer.attached_bytes();
         let bytes: u64 = self.volumes.iter().map(bytes_of).sum();
         if bytes > UNASKED_BYTES_MAX

@@ -1,12 +1,14 @@
 //! The files of a deployment for one volume.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::IsTerminal as _;
 use std::path::Path;
 
 use compose::MountedPath;
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::output::progress::Progress;
+use ctl_client::output::{self, human};
 use failure::chain;
 use project_files::{Change, Comparison, FilePath, IfChanged, Source, Version};
 use types::{Node, NodeId, TaskSpec};
@@ -14,6 +16,9 @@ use types::{Node, NodeId, TaskSpec};
 use super::Tasks;
 use super::upload::upload;
 use crate::commands::stack::off_thread;
+
+/// A larger transfer takes long enough to need a line in the log of a pipeline.
+const SILENT_BYTES_MAX: u64 = 10 << 20;
 
 #[derive(Default)]
 pub(super) struct VolumeFiles {
@@ -25,6 +30,8 @@ pub(super) struct VolumeFiles {
     outside: Vec<FilePath>,
     /// The version that each service has now.
     deployed: BTreeMap<String, Version>,
+    /// The services that already mount the volume, without a version.
+    without_files: BTreeSet<String>,
     /// The ID and the hostname of the node that has answered with `comparison`.
     node: Option<(NodeId, String)>,
     comparison: Comparison,
@@ -87,15 +94,22 @@ impl VolumeFiles {
         for service in self.source.offer.mounts.keys() {
             let task = deployed.get(service.as_str());
             let version = task.and_then(|task| Version::of(&task.container.labels, &self.name));
+            let mut mounts = task.into_iter().flat_map(|task| &task.container.mounts);
+            if version.is_none() && mounts.any(|mount| mount.source == self.name) {
+                self.without_files.insert(service.clone());
+            }
             self.deployed.extend(version.map(|version| (service.clone(), version)));
         }
     }
 
-    /// The version for each service that mounts an existing path.
+    /// The version for each service. Paths that go missing, or appear empty, restart no task.
     async fn versions(&mut self) -> Result<BTreeMap<String, Version>, Error> {
-        let mut versions = BTreeMap::new();
+        let mut versions = self.deployed.clone();
         let digests = self.with_source(|source| source.offer.digests()).await?;
         for (service, listing) in digests {
+            if self.without_files.contains(&service) && self.source.offer.is_empty_for(&service) {
+                continue;
+            }
             let same = self.deployed.get(&service).filter(|version| version.listing == listing);
             // Only a changed label starts the task that applies the listing again.
             let step = u32::from(self.comparison.outdated.contains(&service));
@@ -153,6 +167,10 @@ impl VolumeFiles {
         };
         let volumes = connection.on_node(id.as_str()).volumes()?;
         let call = async |requests| volumes.stage_files(requests).await;
+        let size = self.source.offer.attached_bytes();
+        if size > SILENT_BYTES_MAX && !std::io::stderr().is_terminal() {
+            output::note(format!("Sending {} to node {hostname}", human::size(size)));
+        }
         let count = |bytes| progress.count("sending files", bytes);
         let staged = upload(&self.name, &self.source, count, call).await;
         staged.map(drop).map_err(|error| self.failed(hostname, &error))
@@ -181,6 +199,16 @@ impl VolumeFiles {
 
     pub(super) fn filled(&self) -> impl Iterator<Item = String> {
         self.comparison.filled.iter().map(|path| self.show(path))
+    }
+
+    pub(super) fn kept(&self) -> impl Iterator<Item = String> {
+        self.comparison.kept.iter().map(|path| self.show(path))
+    }
+
+    /// Whether a subpath is, or is in, a path that was read.
+    pub(super) fn is_listed(&self, subpath: &str) -> bool {
+        FilePath::new(subpath.as_bytes())
+            .is_ok_and(|path| path.ancestors().any(|dir| self.source.roots.contains_key(&dir)))
     }
 
     pub(super) fn special(&self) -> impl Iterator<Item = String> {

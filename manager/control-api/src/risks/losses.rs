@@ -25,6 +25,7 @@ pub(super) fn of_creation(after: &Survey<'_>, new: &Service) -> Vec<Risk> {
     {
         found.extend(changed_copies(after, new, mount));
         found.extend(narrowed_directory(after, new, mount));
+        found.extend(hidden_part(after, new, mount));
         found.extend(passed_over_copy(after, new, mount));
         found.extend(unreported_volume(after, new, mount));
         found.extend(excluded_volume(after, new, new, mount));
@@ -189,6 +190,29 @@ pub(super) fn of_returning_stack(
     let Some((new, stack)) = found else { return vec![] };
     let left = after.left_by_stack(stack).into_iter();
     left.filter_map(|(node, volume)| left_volume(after, new, node, &volume.name)).collect()
+}
+
+/// A new volume lies within an existing one. Under Compose's rules, the `VOLUME` of an image becomes
+/// such a volume when the mount of the data moves to a parent directory.
+fn hidden_part(after: &Survey<'_>, new: &Service, mount: &Mount) -> Option<Risk> {
+    let prefix = target_of(mount) + "/";
+    let inner = mounts(new).iter().find(|other| {
+        target_of(other).starts_with(&prefix)
+            && holds_data(other)
+            && after.is_local_volume(new, other)
+            && after.reports_of(new, other).is_empty()
+    })?;
+    let was_used = after.reports_of(new, mount).iter().any(|(_, volume)| !volume.slots.is_empty());
+    was_used.then(|| {
+        let problem = format!(
+            "service {} gets a new volume at {}, without the data of the existing {}",
+            new.spec.name,
+            inner.target,
+            describe(mount)
+        );
+        let remedy = "if it needs the data there, mount the existing volume at exactly that path";
+        risk(LeftData, new, &mount.source, problem, remedy)
+    })
 }
 
 /// The volume of a project's directory exists, but its stack now only mounts a path below it.

@@ -238,6 +238,7 @@ async fn service_that_returns_with_other_settings_names_its_earlier_data() {
         ("new:/d memory", "LeftData old"),
         ("old:/d memory", "UnkeptData old"),
         ("old:/d new:/e", ""),
+        ("old:/d new:/d/data", "LeftData old"),
         ("old:/d global", "SplitVolume old"),
         ("old:/d n2", "LeftData old"),
     ] {

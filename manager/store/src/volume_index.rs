@@ -6,7 +6,7 @@ use imbl::OrdSet;
 use types::node::NodeVolume;
 use types::{Node, NodeId};
 
-use crate::{Object, State};
+use crate::Object;
 
 /// A property by which the nodes with a volume can be found.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +35,11 @@ pub(crate) struct VolumeIndex {
 }
 
 impl VolumeIndex {
+    pub(crate) fn nodes(&self, key: VolumeKey) -> impl Iterator<Item = NodeId> {
+        let range = (key.clone(), NodeId::MIN)..=(key, NodeId::MAX);
+        self.entries.range(range).map(|(_, id)| *id)
+    }
+
     pub(crate) fn track_change(&mut self, old: Option<&Object>, new: Option<&Object>) {
         let Some(Object::Node(node)) = old.or(new) else { return };
         let [before, after] = [old, new].map(|object| match object {
@@ -81,21 +86,12 @@ impl<'n> Lists<'n> {
     }
 }
 
-impl State {
-    /// The nodes that have a volume with this property, ordered by ID.
-    pub fn nodes_with_volume(&self, key: VolumeKey) -> impl Iterator<Item = &Node> {
-        let range = (key.clone(), NodeId::MIN)..=(key, NodeId::MAX);
-        let entries = self.volume_index.entries.range(range);
-        entries.filter_map(|(_, id)| self.node(*id)).map(|node| &**node)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use types::node::SlotName;
 
     use super::*;
-    use crate::ObjectId;
+    use crate::{ObjectId, State};
 
     #[test]
     fn index_follows_the_reports_and_forgets_a_removed_node() {

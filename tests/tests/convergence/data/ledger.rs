@@ -155,7 +155,7 @@ impl Ledger {
                 )?;
             }
         }
-        // The user was told that the database may not get the very copy with the confirmed rows.
+        // The user was warned that the database may not get the very copy with the confirmed rows.
         for (volume, claim) in self.claims.clone() {
             let node = volumes::hostname(after, claim.node);
             if risks.iter().any(|risk| {

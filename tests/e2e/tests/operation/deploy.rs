@@ -168,6 +168,9 @@ fn check_link_of_a_container(shop: &Shop) {
     shop.shell("web", &format!("rm -r /site/news; ln -s {} /site/news", outside.display()));
     shop.laptop.write("site/news/today", "two\n");
     shop.laptop.refuses(DEPLOY, "site/news");
+    // The link is the container's own, so no option removes it.
+    shop.laptop.refuses(&format!("{DEPLOY} --overwrite-files"), "remove them in the container");
+    shop.shell("web", "rm /site/news");
     shop.laptop.run(&format!("{DEPLOY} --overwrite-files"));
     assert_eq!(shop.shell("web", "cat /site/news/today"), "two\n");
     assert_eq!(fs::read_dir(outside).unwrap().count(), 0);

@@ -159,9 +159,15 @@ impl Transfer {
         Ok(has_new_labels)
     }
 
+    /// The paths with a change, and the volume of each. Every volume is named, however many there are.
     fn paths_with(&self, selected: Change) -> Option<String> {
-        let changes = self.volumes.iter().flat_map(VolumeFiles::changes);
-        enumeration(changes.filter(|(_, change)| *change == selected).map(|(path, _)| path))
+        let of_volume = |volume: &VolumeFiles| {
+            let changes = volume.changes().filter(|(_, change)| *change == selected);
+            let paths = enumeration(changes.map(|(path, _)| path))?;
+            Some(format!("{paths} (volume {})", volume.name))
+        };
+        let lists: Vec<String> = self.volumes.iter().filter_map(of_volume).collect();
+        (!lists.is_empty()).then(|| lists.join(", "))
     }
 
     fn refuse(&self, refused: Change, problem: &str, remedy: &str) -> Result<(), Error> {

@@ -66,21 +66,21 @@ pub async fn each<T>(
 }
 
 /// Prompts the user for confirmation. Without a terminal, it fails and recommends `--force`.
-pub fn confirm(warning: &str) -> Result<bool, Error> {
-    confirm_or_recommend(warning, "--force")
+pub async fn confirm(warning: &str) -> Result<bool, Error> {
+    confirm_or_recommend(warning, "--force").await
 }
 
 /// Like [`confirm`], but recommends `flag`, which skips the prompt in this command.
-pub fn confirm_or_recommend(warning: &str, flag: &str) -> Result<bool, Error> {
+pub async fn confirm_or_recommend(warning: &str, flag: &str) -> Result<bool, Error> {
     if !io::stdin().is_terminal() {
         let problem = format!("cannot prompt for confirmation: use {flag}");
         return Err(Error::Usage(problem));
     }
     note(format!("{warning} Continue? [y/N]"));
-    let mut response = String::new();
+    // This thread must keep answering the pings of a remote manager, or the connection closes.
+    let response = tokio::task::spawn_blocking(|| io::stdin().lock().lines().next()).await;
     // A read error counts as no.
-    let _ = io::stdin().lock().read_line(&mut response);
-    Ok(matches!(response.trim(), "y" | "Y" | "yes"))
+    Ok(matches!(response, Ok(Some(Ok(line))) if matches!(line.trim(), "y" | "Y" | "yes")))
 }
 
 /// Replaces the last `drawn_lines` lines on a terminal of this width. The escape sequences move the

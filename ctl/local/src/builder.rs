@@ -109,7 +109,7 @@ impl Prune {
             // The aliases are separate flags in buildx, so there can be several. 0 is no limit.
             kept_bytes: self.keep_storage.iter().copied().max().filter(|bytes| *bytes > 0),
         };
-        if !self.flags.confirm("This will remove the build cache.")? {
+        if !self.flags.confirm("This will remove the build cache.").await? {
             return Ok(());
         }
         let cache = self.node.connect(host).await?.build_cache()?;

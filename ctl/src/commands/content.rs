@@ -84,7 +84,7 @@ impl RestartFlags {
             output::note(warning);
             return Ok(true);
         }
-        output::confirm(&warning)
+        output::confirm(&warning).await
     }
 }
 

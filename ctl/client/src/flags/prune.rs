@@ -29,8 +29,8 @@ impl PruneFlags {
     }
 
     /// Prompts the user for confirmation, unless `--force` is set.
-    pub fn confirm(&self, warning: &str) -> Result<bool, Error> {
-        Ok(self.force || output::confirm(warning)?)
+    pub async fn confirm(&self, warning: &str) -> Result<bool, Error> {
+        Ok(self.force || output::confirm(warning).await?)
     }
 }
 

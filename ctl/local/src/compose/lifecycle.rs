@@ -146,7 +146,7 @@ impl Rm {
         }
         let names: Vec<&str> = to_remove.iter().map(|container| container.name.as_str()).collect();
         let question = format!("This will remove {}.", names.join(", "));
-        if !self.force && !output::confirm(&question)? {
+        if !self.force && !output::confirm(&question).await? {
             return Ok(());
         }
         if self.stop {

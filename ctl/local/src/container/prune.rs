@@ -24,7 +24,7 @@ impl Prune {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         // Reject invalid filters before the prompt. The daemon applies them.
         self.flags.filters(selection::prune::KEYS)?;
-        if !self.flags.confirm("This will remove all stopped containers.")? {
+        if !self.flags.confirm("This will remove all stopped containers.").await? {
             return Ok(());
         }
         let containers = self.node.connect(host).await?.local_containers()?;

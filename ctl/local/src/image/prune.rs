@@ -37,7 +37,7 @@ impl Prune {
         let all = selects_all(self.all, &filters, "dangling", dangling_value_for_all)?;
         let description =
             if all { "all images that no task uses" } else { "all images without a name" };
-        if !self.flags.confirm(&format!("This will remove {description}."))? {
+        if !self.flags.confirm(&format!("This will remove {description}.")).await? {
             return Ok(());
         }
         let client = self.node.connect(host).await?.images()?;

@@ -35,7 +35,7 @@ impl Prune {
             Some(node) => format!("This will remove all unused local networks of node {node}."),
             None => "This will remove all unused networks.".to_owned(),
         };
-        if !self.flags.confirm(&warning)? {
+        if !self.flags.confirm(&warning).await? {
             return Ok(());
         }
         if self.node.key().is_some() {

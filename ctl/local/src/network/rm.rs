@@ -61,7 +61,7 @@ async fn remove(scopes: &Scopes, key: &str) -> Result<Outcome, Error> {
             let spec = response.network.and_then(|view| view.network?.spec);
             let is_ingress = spec.is_some_and(|spec| spec.ingress);
             let warning = format!("This will remove {key}, which published ports need.");
-            if is_ingress && io::stdin().is_terminal() && !output::confirm(&warning)? {
+            if is_ingress && io::stdin().is_terminal() && !output::confirm(&warning).await? {
                 return Ok(Outcome::Declined);
             }
             let request = RemoveNetworkRequest { key: unique_key };

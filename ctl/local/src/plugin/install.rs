@@ -49,7 +49,7 @@ impl Install {
         let privileges_request =
             GetPluginPrivilegesRequest { remote: remote.clone(), credentials: credentials.clone() };
         let privileges = plugins.get_privileges(privileges_request).await?.privileges;
-        self.confirm(&privileges)?;
+        self.confirm(&privileges).await?;
         let install_request = InstallPluginRequest {
             remote,
             alias: self.alias.unwrap_or_default(),
@@ -71,7 +71,7 @@ impl Install {
         Ok(output::line(format!("Installed plugin {name}"))?)
     }
 
-    fn confirm(&self, privileges: &[PluginPrivilege]) -> Result<(), Error> {
+    async fn confirm(&self, privileges: &[PluginPrivilege]) -> Result<(), Error> {
         if self.grant_all_permissions || privileges.is_empty() {
             return Ok(());
         }
@@ -80,7 +80,7 @@ impl Install {
             output::note(format!(" - {name}: [{}]", values.join(" ")));
         }
         let warning = "They can give it full control of the node.";
-        if output::confirm_or_recommend(warning, "--grant-all-permissions")? {
+        if output::confirm_or_recommend(warning, "--grant-all-permissions").await? {
             Ok(())
         } else {
             Err(Error::Failed("canceled".to_owned()))

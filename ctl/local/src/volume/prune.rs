@@ -42,7 +42,7 @@ impl Prune {
         if all && !self.flags.force && !names.is_empty() {
             output::note(format_args!("Unused volumes: {}", names.join(", ")));
         }
-        if !self.flags.confirm(warning)? {
+        if !self.flags.confirm(warning).await? {
             return Ok(());
         }
         let request = PruneVolumesRequest { names };

@@ -77,7 +77,9 @@ pub(super) async fn run(
     }
     let warning =
         "This deletes swarm with all its containers, images and volumes on these machines.";
-    if confirmation == Confirmation::Needed && !output::confirm_or_recommend(warning, "--yes")? {
+    if confirmation == Confirmation::Needed
+        && !output::confirm_or_recommend(warning, "--yes").await?
+    {
         return Err(Error::Interrupted("canceled".to_owned()));
     }
     for Removal { machine, node, .. } in &removals {

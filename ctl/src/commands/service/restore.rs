@@ -105,7 +105,8 @@ impl Restore {
                 let confirmed = output::confirm_or_recommend(
                     &warning,
                     &format!("--yes if node {node} is switched off"),
-                )?;
+                )
+                .await?;
                 if !confirmed {
                     return Err(Error::Failed(format!("{} was not restored", request.key)));
                 }

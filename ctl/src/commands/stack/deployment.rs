@@ -123,7 +123,7 @@ impl<'f> Deployment<'f> {
             if (asks_about_plan && !plan.risks.is_empty())
                 || (question != Question::Never && !transfer.risks().is_empty())
             {
-                super::off_thread(confirm).await??;
+                confirm().await?;
             }
             Box::pin(transfer.send(&self.connection)).await?;
             is_unchanged = !report::has_changes(&plan);
@@ -274,9 +274,9 @@ impl<'f> Deployment<'f> {
 }
 
 /// Fails unless the user accepts the risks that were just printed.
-fn confirm() -> Result<(), Error> {
+async fn confirm() -> Result<(), Error> {
     if std::io::stdin().is_terminal()
-        && output::confirm_or_recommend("The warnings above name a risk.", "--yes")?
+        && output::confirm_or_recommend("The warnings above name a risk.", "--yes").await?
     {
         return Ok(());
     }

@@ -17,7 +17,8 @@ pub(super) async fn run(
     let dry_run_request = ForceNewClusterRequest { dry_run: true, ..request.clone() };
     let consequences = daemon.force_new_cluster(dry_run_request).await?;
     output::note_text(describe(&consequences, Timestamp::now()));
-    if !is_confirmed && !output::confirm_or_recommend("Replace the lost managers.", "--yes")? {
+    if !is_confirmed && !output::confirm_or_recommend("Replace the lost managers.", "--yes").await?
+    {
         return Ok(output::line("canceled")?);
     }
     let recovered = daemon.force_new_cluster(request).await?;

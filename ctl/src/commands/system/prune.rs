@@ -68,7 +68,7 @@ impl Prune {
             let unused = Unused::select(&self, &selection, &objects);
             let Some(text) = unused.describe(self.node.key()) else { return print_reclaimed(0) };
             output::note_text(text);
-            if !output::confirm("This cannot be undone.")? {
+            if !output::confirm("This cannot be undone.").await? {
                 return Ok(());
             }
         }

@@ -107,6 +107,7 @@ fn introduced(
         match (before.service(*id), after.service(*id)) {
             (None, Some(new)) => {
                 risks.extend(losses::of_creation(&after, new));
+                risks.extend(losses::of_succession(&before, &after, new));
                 risks.extend(hazards::of_twins(&before, &after, new));
                 risks.extend(hazards::of(&after, new).into_iter().map(|hazard| hazard.risk));
             }

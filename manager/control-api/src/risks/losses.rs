@@ -26,6 +26,7 @@ pub(super) fn of_creation(after: &Survey<'_>, new: &Service) -> Vec<Risk> {
         found.extend(changed_copies(after, new, mount));
         found.extend(narrowed_directory(after, new, mount));
         found.extend(hidden_part(after, new, mount));
+        found.extend(outside_variable(after, new, mount));
         found.extend(passed_over_copy(after, new, mount));
         found.extend(unreported_volume(after, new, mount));
         found.extend(excluded_volume(after, new, new, mount));
@@ -306,41 +307,80 @@ fn left_mount(before: &Survey<'_>, old: &Service, new: &Service, mount: &Mount) 
     Some(risk(LeftData, old, &mount.source, problem, remedy))
 }
 
-/// The mount stays, but a new one hides a part of it, or the program looks for its data elsewhere.
+/// The mount stays, but the program may look elsewhere: a variable changes, or a new mount lies within
+/// it or around it. The latter happens when the `VOLUME` of an image moves to a parent directory.
 fn left_path(before: &Survey<'_>, old: &Service, new: &Service, mount: &Mount) -> Option<Risk> {
     let hiding = mounts(new).iter().find(|added| {
         let target = target_of(added);
         !added.read_only
             && mounts(old).iter().all(|other| target_of(other) != target)
-            && mount_above(old, &target) == Some(mount)
+            && (mount_above(old, &target) == Some(mount)
+                || target_of(mount).starts_with(&format!("{target}/")))
     });
     let cause = match hiding {
-        Some(added) => format!("a new mount hides {}", added.target),
+        Some(added) => format!("it gets a new mount at {}", added.target),
         None => format!("the variable {} changes", moved_variable(old, new, mount)?),
     };
     let data = describe_data(before, old, mount)?;
     let problem =
         format!("service {} may no longer find the data of {data}, because {cause}", old.spec.name);
     let remedy = "if it needs these files, undo the change, or first move them to the new place";
-    Some(risk(LeftData, old, &mount.source, problem, remedy))
+    Some(risk(LeftData, new, &mount.source, problem, remedy))
 }
 
 /// A variable that has led the program into a mount, and gets another value.
 fn moved_variable<'a>(old: &'a Service, new: &'a Service, mount: &Mount) -> Option<&'a str> {
-    let [earlier, later] = [old, new].map(|service| {
-        let entries =
-            service.spec.task.container.env.iter().filter_map(|entry| entry.split_once('='));
-        let paths = entries.filter(|(_, value)| value.starts_with('/'));
-        BTreeMap::from_iter(paths.map(|(name, value)| (name, clean_path(value))))
-    });
+    let [earlier, later] = [old, new].map(path_variables);
     earlier.keys().chain(later.keys()).copied().find(|name| match earlier.get(name) {
-        Some(path) => mount_above(old, path) == Some(mount) && later.get(name) != Some(path),
-        // The value in the image is unknown here, so only a name such as PGDATA shows its purpose.
+        Some(path) => {
+            later.get(name) != Some(path)
+                && mount_above(old, path).map_or(names_data(name), |above| above == mount)
+        }
         None => {
-            ["DATA", "DATADIR", "DATA_DIR", "DATA_PATH"].iter().any(|end| name.ends_with(*end))
+            names_data(name)
                 && mounts(old).iter().all(|other| later.get(name) != Some(&target_of(other)))
         }
     })
+}
+
+/// The variables whose values are absolute paths.
+fn path_variables(service: &Service) -> BTreeMap<&str, String> {
+    let entries = service.spec.task.container.env.iter().filter_map(|entry| entry.split_once('='));
+    let paths = entries.filter(|(_, value)| value.starts_with('/'));
+    paths.map(|(name, value)| (name, clean_path(value))).collect()
+}
+
+/// The variables of an image are unknown here, so only a name such as PGDATA shows a purpose.
+fn names_data(variable: &str) -> bool {
+    ["DATA", "DATADIR", "DATA_DIR", "DATA_PATH"].iter().any(|end| variable.ends_with(*end))
+}
+
+/// A new service mounts an existing volume, but is told to keep its data outside of all mounts.
+fn outside_variable(after: &Survey<'_>, new: &Service, mount: &Mount) -> Option<Risk> {
+    let mut variables = path_variables(new).into_iter();
+    let (name, _) =
+        variables.find(|(name, path)| names_data(name) && mount_above(new, path).is_none())?;
+    (!after.reports_of(new, mount).is_empty()).then(|| {
+        let problem = format!(
+            "service {} may not find the data of {}, because {name} names a path outside of it",
+            new.spec.name,
+            describe(mount)
+        );
+        risk(LeftData, new, &mount.source, problem, "set the variable to a path in the mount")
+    })
+}
+
+/// The risks of a new service that takes over a mount of a removed one, as after a rename.
+pub(super) fn of_succession<'s>(
+    before: &Survey<'s>,
+    after: &Survey<'s>,
+    new: &'s Service,
+) -> Vec<Risk> {
+    let risks = mounts(new).iter().filter(|mount| holds_data(mount)).filter_map(|mount| {
+        let mut earlier = before.siblings_with(new, mount).into_iter();
+        left_path(before, earlier.find(|old| after.service(old.id).is_none())?, new, mount)
+    });
+    risks.collect()
 }
 
 /// New constraints drive a task away from its bind mount, or let it wait for its volume.

@@ -88,7 +88,7 @@ fn order(state: &State, backups: &Backups, task: &Task) -> Option<BackupOrder> {
     }
     let model = Volumes::new(state);
     let node = task.node_id?;
-    let settings = model.settings_of_stack(service).into_iter().map(|mount| mount.source.clone());
+    let settings = model.settings_of_stack(service).into_iter().map(|mount| mount.source);
     volumes.extend(settings.filter(|name| model.state(name, node) == VolumeState::Present));
     // The records are sorted by slot.
     let siblings =

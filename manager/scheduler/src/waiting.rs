@@ -54,7 +54,11 @@ fn describe_nodes(
     requirements: &Requirements<'_>,
     candidates: &[PlannedNode<'_>],
 ) -> String {
-    let volumes = match placement.volumes.as_slice() {
+    // A task mounts the volume of single files once for each of them.
+    let mut names = placement.volumes.clone();
+    let mut seen = std::collections::BTreeSet::new();
+    names.retain(|name| seen.insert(name.clone()));
+    let volumes = match names.as_slice() {
         [only] => format!("volume {only}"),
         several => format!("volumes {}", several.join(", ")),
     };

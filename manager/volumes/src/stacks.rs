@@ -8,12 +8,14 @@ use std::collections::BTreeSet;
 
 use types::constraint::all_match;
 use types::container_spec::Mount;
+use types::dependency::DependencyCondition;
 use types::node::{Availability, NodeState};
 use types::stack::volumes::Derived;
 use types::stack::{Rules, STACK_LABEL};
 use types::volume::can_name;
 use types::{NodeId, Service, Task};
 
+use crate::mounts::{fixed_name, future_task, saved_mounts};
 use crate::slots::may_have_written;
 use crate::{Obstacle, Placement, Volumes, hostname, runs_on_one_node, written_binds};
 
@@ -78,9 +80,10 @@ impl<'s> Volumes<'s> {
     }
 
     /// The mounts of a service's stack for settings: single files, and directories that no service
-    /// writes. Each backup in the stack includes them, because their services rarely have one.
+    /// writes. Each backup in the stack includes them, because their services rarely have one. The
+    /// unnamed volumes of migrations count too: only a task that keeps running can have a backup.
     #[must_use]
-    pub fn settings_of_stack(&self, service: &Service) -> Vec<&'s Mount> {
+    pub fn settings_of_stack(&self, service: &Service) -> Vec<Mount> {
         let mut mounts: Vec<&'s Mount> = vec![];
         for sibling in self.compose_services_beside(service) {
             let spec = &sibling.spec.task;
@@ -91,7 +94,34 @@ impl<'s> Volumes<'s> {
         };
         let written = mounts.iter().copied().filter(|mount| is_data(mount));
         let mut excluded: BTreeSet<_> = written.map(|mount| &mount.source).collect();
-        mounts.into_iter().filter(|&mount| excluded.insert(&mount.source)).collect()
+        let paths = mounts.into_iter().filter(|&mount| excluded.insert(&mount.source));
+        paths.cloned().chain(self.unnamed_volumes_of_migrations(service)).collect()
+    }
+
+    /// A migration mostly has the image of its application, and thus its own copy of each `VOLUME`.
+    /// The sources of the returned mounts have no placeholders.
+    fn unnamed_volumes_of_migrations(&self, service: &Service) -> Vec<Mount> {
+        let awaited: BTreeSet<&str> = self
+            .compose_services_beside(service)
+            .flat_map(|sibling| &sibling.spec.depends_on)
+            .filter(|dependency| dependency.condition == DependencyCondition::Completed)
+            .map(|dependency| dependency.service.as_str())
+            .collect();
+        let migrations = self.compose_services_beside(service).filter(|sibling| {
+            sibling.spec.mode.is_job() || awaited.contains(sibling.spec.name.as_str())
+        });
+        let mut mounts = vec![];
+        for migration in migrations {
+            let task = future_task(migration, 1);
+            for mount in saved_mounts(&migration.spec.task) {
+                if let Some(source) = fixed_name(mount, &task)
+                    && matches!(Derived::of(&source), Some((_, Derived::Unnamed)))
+                {
+                    mounts.push(Mount { source, ..mount.clone() });
+                }
+            }
+        }
+        mounts
     }
 
     /// The services with Compose's rules in the stack of one that has them, including that one.

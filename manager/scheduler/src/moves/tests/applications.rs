@@ -2,6 +2,7 @@
 //! from 2, and run on node 1.
 
 use types::backup::{BackupRecord, BackupResult, Backups, RestoreKind};
+use types::dependency::{Dependency, DependencyCondition};
 use types::stack::{ComposeOptions, STACK_LABEL};
 
 use super::*;
@@ -95,4 +96,20 @@ fn restores_bring_a_group_to_one_node_and_each_volume_once() {
     assert_eq!((&*names(&second), second.to), ("uploads", NodeId::from_number(3)));
     let error = restore(&world, 3, Some(2)).unwrap_err();
     assert!(error.contains("of its group are on node n3"), "{error}");
+}
+
+#[test]
+fn backups_include_the_unnamed_volumes_of_migrations() {
+    let mut world = application(&["db", "named s.own.migrate.a.{{.Task.Slot}}", "s.own.web.a.1"]);
+    let service = |number| world.state.service(ServiceId::from_number(number)).unwrap();
+    let mut dependent = types::Service::clone(service(2));
+    dependent.spec.depends_on.push(Dependency {
+        service: service(3).spec.name.clone(),
+        condition: DependencyCondition::Completed,
+        ..Dependency::default()
+    });
+    world.apply(vec![Action::Update(dependent.clone().into())]);
+    let settings = volumes::Volumes::new(&world.state).settings_of_stack(&dependent);
+    let sources: Vec<_> = settings.into_iter().map(|mount| mount.source).collect();
+    assert_eq!(sources, ["s.own.migrate.a.1"]);
 }

@@ -12,8 +12,7 @@ use types::volume_view::VolumeState;
 use types::{Node, Service, ServiceId};
 
 use super::survey::{
-    Survey, admits, describe, holds_data, is_tmpfs_volume, mount_above, mounts, per_task_mount,
-    source_in, target_of,
+    Survey, admits, describe, holds_data, mount_above, mounts, per_task_mount, source_in, target_of,
 };
 use super::{abbreviated, risk, task_count};
 
@@ -143,21 +142,16 @@ fn excluded_volume(
     })
 }
 
-/// Whether a mount may lack earlier data: it is a new volume, a tmpfs or a path of the node.
+/// Whether a mount may lack earlier data: it is a new volume, or a path of the node.
 fn may_be_empty(after: &Survey<'_>, new: &Service, mount: &Mount) -> bool {
-    is_tmpfs_volume(mount)
-        || (mount.kind == MountKind::Bind && holds_data(mount))
+    mount.kind == MountKind::Bind
         || (after.is_local_volume(new, mount) && after.reports_of(new, mount).is_empty())
 }
 
-/// The service mounts something empty, or nothing, instead of its earlier volume.
+/// The service does not mount a volume that it has used before.
 fn left_volumes(after: &Survey<'_>, new: &Service) -> Vec<Risk> {
-    let empty: Vec<_> =
-        mounts(new).iter().filter(|mount| may_be_empty(after, new, mount)).collect();
-    if empty.is_empty() && mounts(new).iter().any(holds_data) {
-        return vec![];
-    }
-    let written = empty.into_iter().filter(|mount| holds_data(mount));
+    let written =
+        mounts(new).iter().filter(|mount| holds_data(mount) && may_be_empty(after, new, mount));
     let renamed = written.filter_map(|mount| after.namesakes(new, mount));
     let earlier = after.last_used_by(new).into_iter().chain(renamed.flatten());
     earlier.filter_map(|(node, volume)| left_volume(after, new, node, &volume.name)).collect()
@@ -269,9 +263,11 @@ pub(super) fn of_update(before: &Survey<'_>, old: &Service, new: &Service) -> Ve
 
 /// The risks of a service that a deployment or a rollback removes from its stack.
 pub(super) fn of_removal(before: &Survey<'_>, after: &Survey<'_>, old: &Service) -> Vec<Risk> {
-    let left = mounts(old)
-        .iter()
-        .filter(|mount| holds_data(mount) && !after.is_mounted_by_others(old, mount, holds_data));
+    let left = mounts(old).iter().filter(|mount| {
+        // A writer with another target, such as a backup job, does not continue the service's work.
+        let continues = |other: &Mount| holds_data(other) && target_of(other) == target_of(mount);
+        holds_data(mount) && !after.is_mounted_by_others(old, mount, continues)
+    });
     let risks = left.filter_map(|mount| {
         let data = describe_data(before, old, mount)?;
         let problem = format!("service {} is removed, and leaves {data}", old.spec.name);
@@ -323,7 +319,7 @@ fn left_path(before: &Survey<'_>, old: &Service, new: &Service, mount: &Mount) -
     };
     let data = describe_data(before, old, mount)?;
     let problem =
-        format!("service {} may no longer find the data of {data}, because {cause}", old.spec.name);
+        format!("service {} may no longer find the data of {data}, because {cause}", new.spec.name);
     let remedy = "if it needs these files, undo the change, or first move them to the new place";
     Some(risk(LeftData, new, &mount.source, problem, remedy))
 }

@@ -242,6 +242,7 @@ async fn service_that_returns_with_other_settings_names_its_earlier_data() {
         ("old:/d new:/e", ""),
         ("old:/d new:/d/data", "LeftData old"),
         ("old:/d PGDATA=/18", "LeftData old"),
+        ("nfs:/d", "LeftData old"),
         ("old:/d global", "SplitVolume old"),
         ("old:/d n2", "LeftData old"),
     ] {
@@ -302,6 +303,7 @@ async fn deployment_has_the_risks_of_its_plan_and_none_if_repeated() {
         (&[("s_renamed", "d:/d")], false, "SecondWriter d"),
         (&[("s_renamed", "d:/d")], true, ""),
         (&[("s_renamed", "d:/d PGDATA=/d/pg")], true, "LeftData d"),
+        (&[("s_renamed", "e:/d"), ("s_dump", "d:/src")], true, "LeftData d"),
         (&[("s_renamed", "e:/d")], true, "LeftData d"),
         (&[("s_renamed", "e:/d"), ("s_dump", "d:/d ro")], true, "LeftData d"),
         (&[("s_db", "d:/d n1"), ("s_cron", "d:/e n2")], false, "SplitVolume d"),

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use types::container_spec::{Mount, MountKind, clean_path};
+use types::node::NodeVolume;
 use types::risk::Risk;
 use types::risk::RiskKind::{LeftData, SplitVolume, UnkeptData};
 use types::stack::STACK_LABEL;
@@ -154,11 +155,21 @@ fn left_volumes(after: &Survey<'_>, new: &Service) -> Vec<Risk> {
         mounts(new).iter().filter(|mount| holds_data(mount) && may_be_empty(after, new, mount));
     let renamed = written.filter_map(|mount| after.namesakes(new, mount));
     let earlier = after.last_used_by(new).into_iter().chain(renamed.flatten());
-    earlier.filter_map(|(node, volume)| left_volume(after, new, node, &volume.name)).collect()
+    earlier.filter_map(|(node, volume)| left_volume(after, new, node, volume)).collect()
 }
 
-fn left_volume(after: &Survey<'_>, new: &Service, node: &Node, name: &str) -> Option<Risk> {
-    after.volumes.services_of(name, node.id).is_empty().then(|| {
+fn left_volume(
+    after: &Survey<'_>,
+    new: &Service,
+    node: &Node,
+    volume: &NodeVolume,
+) -> Option<Risk> {
+    let name = &volume.name;
+    let owners = after.volumes.services_of(name, node.id);
+    // Another owner, such as a backup job, does not give the service its own data back.
+    let was_own = volume.slots.iter().any(|slot| slot.service == new.spec.name);
+    let is_left = owners.is_empty() || (was_own && owners.iter().all(|owner| owner.id != new.id));
+    is_left.then(|| {
         let problem = format!(
             "service {} starts without volume {name} on node {}, which may have its earlier data",
             new.spec.name,
@@ -184,7 +195,7 @@ pub(super) fn of_returning_stack(
     });
     let Some((new, stack)) = found else { return vec![] };
     let left = after.left_by_stack(stack).into_iter();
-    left.filter_map(|(node, volume)| left_volume(after, new, node, &volume.name)).collect()
+    left.filter_map(|(node, volume)| left_volume(after, new, node, volume)).collect()
 }
 
 /// A new volume lies within an existing one. Under Compose's rules, the `VOLUME` of an image becomes

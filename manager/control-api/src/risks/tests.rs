@@ -285,6 +285,14 @@ async fn removal_names_the_local_data_that_loses_its_last_owner() {
     assert_eq!(api.volumes_released_by_stack("s"), ["busy", "old"]);
 }
 
+#[tokio::test]
+async fn earlier_data_is_named_although_another_service_mounts_it() {
+    let api = swarm().await.api;
+    api.create_service(spec("dump", "old:/src ro")).await.unwrap();
+    let created = api.create_service(spec("removed", "new:/d")).await.unwrap();
+    assert_eq!(summary(&created.risks), "LeftData old");
+}
+
 fn stack(services: &[(&str, &str)]) -> DeployStack {
     let services = services.iter().map(|(name, words)| spec(name, words)).collect();
     let spec = StackSpec { name: "s".into(), services, ..StackSpec::default() };

@@ -94,7 +94,7 @@ fn link_named_docker_accepts_dockers_commands() {
         stdout_of(&output)
     };
     // 28 is the major version of Docker that is emulated.
-    assert!(docker("-v").starts_with("Docker version 28."));
+    assert!(docker("-v").starts_with("Docker version 29."));
     assert!(docker("version -f {{.Server.Version}}").starts_with("29."));
     assert_eq!(docker("-l error node ls -q"), ok(&daemon, "node ls -q"));
     // Scripts for CI set up a builder first, so these commands are accepted.

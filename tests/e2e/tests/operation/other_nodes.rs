@@ -124,5 +124,5 @@ pub(super) fn check_lost_node(lab: &mut Lab) {
         "{states}"
     );
     let removed = manager.finish("node rm --force n4", "");
-    assert!(removed.errors.contains("the data of volume data"), "{removed:#?}");
+    assert!(removed.errors.contains("volume data of this node is given up"), "{removed:#?}");
 }

@@ -46,11 +46,11 @@ fn rare_sequences_of_longer_runs_keep_the_data() {
     };
     use command::Edit::{Backup, RenameDatabase, RenameVolume, Share, VolumePerSlot};
     use command::FAILOVER;
-    use command::Fault::{LoseDisk, PowerOff};
+    use command::Fault::{LoseDisk, PowerOff, Reboot, StopDaemon};
     use command::NodeChoice::{Data, Node};
 
     #[rustfmt::skip]
-    let sequences: [&[Command]; 13] = [
+    let sequences: [&[Command]; 14] = [
         // The node with a volume that the backup lacks connects last.
         &[Deploy, SaveManagers, Wait(4), RestoreManagers(Data)],
         // A service is created again while a task that the backup lacks is stopping.
@@ -81,6 +81,9 @@ fn rare_sequences_of_longer_runs_keep_the_data() {
         &[Edit(Share), Deploy, Scale(2), Wait(8), Scale(1), Wait(1), Edit(RenameDatabase)],
         // The copy of a slot without tasks is missing, and another service has its own.
         &[Edit(Share), Deploy, Scale(3), Wait(1), Deploy, Wait(4), Scale(0), Fail(LoseDisk, Data), Wait(3)],
+        // Both the backup and the source of a move have missed its switch, so the restore must warn.
+        &[Deploy, Wait(2), Move(Node(4)), Fail(Reboot, Data), SaveManagers, Wait(2), Fail(StopDaemon, Data), Wait(150),
+            RestoreManagers(Data)],
     ];
     for commands in sequences {
         assert_eq!(run(commands), Ok(()), "{commands:?}");

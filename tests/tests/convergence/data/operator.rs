@@ -372,7 +372,15 @@ impl Operator {
             let may_be_confused = self.site.switched.contains(&volume)
                 && self.site.ledger.replicated.contains(&volume);
             let is_known = listed.any(|listed| listed.name == volume) && !may_be_confused;
-            if !is_known && !self.site.reports_sole_copy(&volume) {
+            // They cancel a move whose switch they have missed, which unlocks the copy of its source.
+            let revives_source = backup.volume_moves().iter().any(|moving| {
+                let source = self.site.machines.get(&moving.from);
+                let fence = source.and_then(|machine| machine.disk.fence(&volume));
+                !moving.phase.is_decided()
+                    && moving.from != claim.node
+                    && fence.is_some_and(|fence| fence.move_id() == moving.id)
+            });
+            if !is_known && (revives_source || !self.site.reports_sole_copy(&volume)) {
                 let is_named = named.iter().any(|source| stack::names(source, &volume));
                 ensure(
                     is_named || !is_mounted(&backup, &volume),

@@ -362,7 +362,7 @@ fn names_data(variable: &str) -> bool {
     ["DATA", "DATADIR", "DATA_DIR", "DATA_PATH"].iter().any(|end| variable.ends_with(*end))
 }
 
-/// A new service mounts an existing volume, but is seen to keep its data outside of all mounts.
+/// A new service mounts an existing volume, but is set to keep its data outside of all mounts.
 fn outside_variable(after: &Survey<'_>, new: &Service, mount: &Mount) -> Option<Risk> {
     let mut variables = path_variables(new).into_iter();
     let (name, _) =

@@ -148,7 +148,7 @@ impl<'s> Volumes<'s> {
 
     /// The result of a move that the managers have missed: the only copy, if it was not imported.
     /// Without a trace of that move on the source, the copy can be that of another replica.
-    fn find_moved(
+    pub(crate) fn find_moved(
         &self,
         name: &str,
         source: NodeId,

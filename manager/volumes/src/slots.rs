@@ -140,6 +140,12 @@ impl<'s> Volumes<'s> {
         mut copies: Vec<VolumeCopy<'s>>,
     ) -> Vec<VolumeCopy<'s>> {
         let task = claim.task;
+        // A copy is not awaited if a move that restored managers have forgotten has taken it away.
+        let all = copies.clone();
+        copies.retain(|copy| {
+            copy.state != VolumeState::Missing
+                || self.find_moved(&claim.name, copy.node, &all).is_err()
+        });
         let classify = |last: &SlotName| {
             let service = self.state.service_by_name(&last.service);
             let is_member = service.is_some_and(|service| {

@@ -45,12 +45,12 @@ fn rare_sequences_of_longer_runs_keep_the_data() {
         SaveManagers, Scale, Wait,
     };
     use command::Edit::{Backup, RenameDatabase, RenameVolume, Share, VolumePerSlot};
-    use command::FAILOVER;
     use command::Fault::{LoseDisk, PowerOff, Reboot, StopDaemon};
     use command::NodeChoice::{Data, Node};
+    use command::{BACKUP, FAILOVER};
 
     #[rustfmt::skip]
-    let sequences: [&[Command]; 14] = [
+    let sequences: [&[Command]; 15] = [
         // The node with a volume that the backup lacks connects last.
         &[Deploy, SaveManagers, Wait(4), RestoreManagers(Data)],
         // A service is created again while a task that the backup lacks is stopping.
@@ -84,6 +84,9 @@ fn rare_sequences_of_longer_runs_keep_the_data() {
         // Both the backup and the source of a move have missed its switch, so the restore must warn.
         &[Deploy, Wait(2), Move(Node(4)), Fail(Reboot, Data), SaveManagers, Wait(2), Fail(StopDaemon, Data), Wait(150),
             RestoreManagers(Data)],
+        // A renamed database is restored after a move that the managers have forgotten.
+        &[Edit(Backup(BACKUP)), Deploy, Wait(2), SaveManagers, Edit(RenameDatabase), Deploy, Wait(4), Move(Node(2)),
+            Wait(4), RestoreManagers(Data), Wait(8), Deploy, Restore(None)],
     ];
     for commands in sequences {
         assert_eq!(run(commands), Ok(()), "{commands:?}");

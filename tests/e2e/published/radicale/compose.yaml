@@ -32,6 +32,11 @@ services:
       - proxy
     volumes:
       - ./config:/config:ro
+    # Traefik lists the containers before it watches their events, so it can miss one that starts
+    # together with it. The event of the first health check makes it look again.
+    healthcheck:
+      test: ["CMD", "python3", "-c", "import socket; socket.create_connection(('127.0.0.1', 5232))"]
+      interval: 15s
     labels:
       - traefik.enable=true
       - traefik.http.routers.calendar.rule=Host(`calendar.test`)

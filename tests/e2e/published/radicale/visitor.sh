@@ -13,7 +13,7 @@ upload)
         request -X PUT -H 'Content-Type: text/calendar' --data-binary @- "$calendar/$2.ics"
     ;;
 download)
-    event=$(request "$calendar/$2.ics")
+    event=$(request "$calendar/$2.ics") || { echo "$event"; exit 1; }
     echo "$event" | sed -n 's/^SUMMARY://p' | tr -d '\r\n'
     ;;
 esac

@@ -243,6 +243,28 @@ fn sent_data_that_containers_use_survives_a_fresh_checkout_and_rollbacks() {
 }
 
 #[test]
+fn data_that_was_copied_back_to_the_project_survives_a_rollback() {
+    let mut world = World::new(&[""]);
+    world.write("laptop/table", "seed");
+    world.write("laptop/log", "seed");
+    let seeded = world.deploy();
+    for side in ["node/files", "laptop"] {
+        world.write(&format!("{side}/table"), "live");
+        world.write(&format!("{side}/new"), "live");
+        world.remove(&format!("{side}/log"));
+    }
+    world.deploy();
+    world.start(0, &seeded).unwrap();
+    assert_eq!(world.read("table new log"), "live live -");
+    world.write("laptop/table", "seed");
+    assert_eq!(world.compare().1.changes, BTreeMap::from([(path("table"), Change::Conflict)]));
+    world.if_changed = IfChanged::Overwrite;
+    world.deploy();
+    world.write("laptop/table", "edit");
+    assert_eq!(world.compare().1.changes, BTreeMap::from([(path("table"), Change::Update)]));
+}
+
+#[test]
 fn checkout_without_a_directory_removes_nothing() {
     let mut world = World::new(&[""]);
     world.write("laptop/photo", "1");

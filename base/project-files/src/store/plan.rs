@@ -102,7 +102,10 @@ pub(super) fn steps<'a>(
             Some(top) if !is_in_new_dir => examine(top, record, path, wanted)?,
             Some(_) | None => Found::Nothing,
         };
-        let action = decide(wanted, received, &found);
+        let action = match decide(wanted, received, &found) {
+            Action::Write if record.copied_back.contains(path) => Action::Conflict,
+            action => action,
+        };
         if wanted.is_some_and(Entry::is_directory)
             && matches!(action, Action::Write | Action::Conflict)
         {

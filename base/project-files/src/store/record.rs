@@ -34,6 +34,9 @@ impl Mounter {
 pub(super) struct Record {
     /// Each path as it was when the volume last received it.
     pub(super) received: BTreeMap<FilePath, Entry>,
+    /// The files that a container has written or removed, and that the project has only copied.
+    /// They equal their record, and still count as changed on the node.
+    pub(super) copied_back: BTreeSet<FilePath>,
     /// The directories that have ever received a file.
     pub(super) seeded: BTreeSet<FilePath>,
     /// The directories that containers had filled before that.
@@ -81,8 +84,26 @@ impl Record {
         lists.flat_map(|recent| &recent.0).copied().collect()
     }
 
+    /// Like [`Self::note`], for a path that was written or removed for the project.
+    pub(super) fn note_written(&mut self, path: &FilePath, entry: Option<&Entry>) {
+        self.copied_back.remove(path);
+        self.note(path, entry);
+    }
+
+    /// Like [`Self::note`], for a path whose content needed no change.
+    pub(super) fn note_found(&mut self, path: &FilePath, entry: Option<&Entry>) {
+        let is_of_container = match (self.received.get(path), entry) {
+            (Some(old), Some(new)) => !old.is_like(new),
+            (old, new) => old.or(new).is_some_and(|only| !only.is_directory()),
+        };
+        if is_of_container {
+            self.copied_back.insert(path.clone());
+        }
+        self.note(path, entry);
+    }
+
     /// Notes that a path has received an entry, or its removal.
-    pub(super) fn note(&mut self, path: &FilePath, entry: Option<&Entry>) {
+    fn note(&mut self, path: &FilePath, entry: Option<&Entry>) {
         self.overwrites.remove(path);
         let Some(entry) = entry else {
             self.received.remove(path);

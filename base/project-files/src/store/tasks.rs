@@ -110,10 +110,13 @@ impl FileStore {
         // The files of an interrupted change would otherwise look like those of a container.
         if let Some((digest, owner)) = state.record.applying.take()
             && let Some(interrupted) = state.listing(digest)?
-            && let Err(error) = state.apply(&top, digest, &interrupted, owner)
         {
-            // A lasting cause must not stop all tasks. A deployment reports the files as conflicts.
-            tracing::warn!(%error, "failed to finish an interrupted change of a volume's files");
+            let earlier = state.record.copied_back.clone();
+            if let Err(error) = state.apply(&top, digest, &interrupted, owner) {
+                // A lasting cause must not stop all tasks. A deployment reports the conflicts.
+                tracing::warn!(%error, "failed to finish an interrupted change of a volume's files");
+            }
+            state.record.copied_back.retain(|path| earlier.contains(path));
         }
         if let (Some(version), Some(listing)) = (mounter.version, listing) {
             // If this is interrupted, the next task applies its listing, even the earlier one.

@@ -60,7 +60,10 @@ impl Writer<'_> {
         let removals = numbered().rev().filter(|(_, step)| step.wanted.is_none());
         for (number, step) in removals.chain(numbered().filter(|(_, step)| step.wanted.is_some())) {
             match self.carry_out(step, incoming, number) {
-                Ok(true) => record.note(&step.path, step.wanted),
+                Ok(true) if step.action == Action::Write => {
+                    record.note_written(&step.path, step.wanted)
+                }
+                Ok(true) => record.note_found(&step.path, step.wanted),
                 Err(error) if error.kind() != ErrorKind::NotADirectory => return Err(error),
                 // The next deployment reports the conflict to its user.
                 Ok(false) | Err(_) => {

@@ -50,7 +50,7 @@ fn rare_sequences_of_longer_runs_keep_the_data() {
     use command::{BACKUP, FAILOVER};
 
     #[rustfmt::skip]
-    let sequences: [&[Command]; 15] = [
+    let sequences: [&[Command]; 16] = [
         // The node with a volume that the backup lacks connects last.
         &[Deploy, SaveManagers, Wait(4), RestoreManagers(Data)],
         // A service is created again while a task that the backup lacks is stopping.
@@ -72,6 +72,8 @@ fn rare_sequences_of_longer_runs_keep_the_data() {
         // A second restore begins while the node that the first one has replaced is still down.
         &[Edit(Backup(FAILOVER)), Deploy, Wait(2), SaveManagers, RemoveNode(Data), RestoreManagers(Data),
             Restore(Some(Node(3))), Wait(8), Restore(None)],
+        // The failover of a second replica ends after that replica was removed.
+        &[Edit(Backup(FAILOVER)), Deploy, Scale(2), Wait(8), Fail(LoseDisk, Node(2)), Wait(0)],
         // A service is created again during its failover.
         &[Edit(Backup(FAILOVER)), Deploy, Wait(2), Fail(LoseDisk, Data), Wait(0), RemoveStack, Deploy],
         // A replica that is added during a paused update gets the previous volume.

@@ -174,6 +174,20 @@ impl Site {
         MoveStep::Verified
     }
 
+    /// Whether a restore has outlasted its replica, whose copy did not have the confirmed rows.
+    fn restores_removed_replica(&self, world: &World, order: &MoveOrder, name: &str) -> bool {
+        let has_slot = order.restore.as_ref().is_some_and(|restore| {
+            world
+                .state()
+                .tasks()
+                .any(|task| task.is_runnable() && task.backup_subject() == restore.subject)
+        });
+        let claim = self.ledger.claims.get(name);
+        !has_slot
+            && self.ledger.replicated.contains(name)
+            && claim.is_some_and(|claim| ![order.from, order.to].contains(&claim.node))
+    }
+
     /// Applies the decision of the managers. `None` while a container is in the way.
     fn settle(&mut self, world: &World, node: NodeId, order: &MoveOrder) -> Option<MoveStep> {
         let machine = self.machine(node);
@@ -187,7 +201,9 @@ impl Site {
         if order.phase == MovePhase::Switched {
             self.switched.insert(name.clone());
         }
-        if let Some(row) = restored_row.filter(|_| order.phase == MovePhase::Switched) {
+        if let Some(row) = restored_row.filter(|_| order.phase == MovePhase::Switched)
+            && !self.restores_removed_replica(world, order, name)
+        {
             self.ledger.fall_back(world.state(), name, row, node);
         }
         Some(MoveStep::Finished)

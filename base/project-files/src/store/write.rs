@@ -61,7 +61,7 @@ impl Writer<'_> {
         for (number, step) in removals.chain(numbered().filter(|(_, step)| step.wanted.is_some())) {
             match self.carry_out(step, incoming, number) {
                 Ok(true) if step.action == Action::Write => {
-                    record.note_written(&step.path, step.wanted)
+                    record.note_written(&step.path, step.wanted);
                 }
                 Ok(true) => record.note_found(&step.path, step.wanted),
                 Err(error) if error.kind() != ErrorKind::NotADirectory => return Err(error),

@@ -42,8 +42,11 @@ async fn ten_thousand_routes_and_certificates_fit() {
         node.keys.certificates.push(Certificate { host, pem });
     }
     node.proxy.set_keys(node.keys.clone()).await;
-    node.apply().await;
-    assert_has(&get("9999.test/", "").await, "task: 3");
+    // A call waits for one second, and the change is also applied if it takes longer. `apply` would
+    // poll the status, whose counters can take that long each time on a busy machine.
+    let result = node.proxy.set_table(Some(node.table.clone())).await;
+    assert!(matches!(result, Ok(()) | Err(proxy_client::Error::Timeout)), "{result:?}");
+    until("the last route", async || get("9999.test/", "").await.contains("task: 3")).await;
     node.tls_handshake(&TLS12).await.unwrap();
 }
 

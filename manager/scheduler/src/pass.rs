@@ -168,12 +168,28 @@ impl<'a> Pass<'a> {
         let nodes = placement.as_ref().map(|placement| &placement.nodes);
         let own = requirements.within(nodes);
         let preferred = match self.nodes_of_groups(oldest, &own) {
-            Ok(preferred) => preferred,
+            Ok(preferred) => preferred.or_else(|| self.vacant_nodes(oldest, &own)),
             Err(awaited) => return Some(self.explain(oldest, Some(&awaited), &requirements)),
         };
         let narrowed = requirements.within(preferred.as_ref().or(nodes));
         let has_unplaced_task = self.spread(batch, oldest, &narrowed);
         has_unplaced_task.then(|| self.explain(oldest, placement.as_ref(), &own))
+    }
+
+    /// The suitable ones of [`Volumes::vacant_nodes`]; `None` if there are none.
+    fn vacant_nodes(
+        &self,
+        task: &Task,
+        requirements: &Requirements<'_>,
+    ) -> Option<BTreeSet<NodeId>> {
+        let mut nodes = self.volumes.vacant_nodes(task);
+        nodes.retain(|id| self.is_suitable(*id, requirements));
+        (!nodes.is_empty()).then_some(nodes)
+    }
+
+    fn is_suitable(&self, id: NodeId, requirements: &Requirements<'_>) -> bool {
+        let planned = self.state.node(id).map(|node| PlannedNode::new(node, self.loads));
+        planned.is_some_and(|planned| requirements.check(planned).is_ok())
     }
 
     /// Those of the suitable nodes that the groups of a task prefer; `None` if they prefer none.
@@ -197,13 +213,11 @@ impl<'a> Pass<'a> {
             };
             for mut nodes in preferences {
                 nodes.retain(|id| {
-                    let planned =
-                        self.state.node(*id).map(|node| PlannedNode::new(node, self.loads));
                     // Only data is worth a node on which the service keeps failing.
                     let is_failing =
                         self.failures.penalty(*id, task.service_id, task.spec_version) > 0;
                     selected.as_ref().is_none_or(|selected| selected.contains(id))
-                        && planned.is_some_and(|planned| requirements.check(planned).is_ok())
+                        && self.is_suitable(*id, requirements)
                         && (bond == Bond::Volumes || is_bound || !is_failing)
                 });
                 if !nodes.is_empty() {

@@ -51,6 +51,11 @@ impl<'s> VolumeCopy<'s> {
     pub fn last_slots(self) -> &'s [SlotName] {
         self.report.map_or(&[], |report| &report.slots)
     }
+
+    /// The numbers of those [`Self::last_slots`] that belong to the service with this name.
+    pub(crate) fn slots_of(self, service: &str) -> impl Iterator<Item = u64> {
+        self.last_slots().iter().filter(move |last| last.service == service).map(|last| last.slot)
+    }
 }
 
 impl<'s> Volumes<'s> {

@@ -38,7 +38,7 @@ impl<'s> Volumes<'s> {
         let tasks = self.state.tasks_in_slot(task.service_id, task.slot);
         let created = tasks.map(|task| task.meta.created_at);
         let waits_since = created.filter(|time| *time > earlier.meta.created_at).min();
-        let import = self.latest_import(free, waits_since.unwrap_or(task.meta.created_at));
+        let import = self.latest_import(claim, free, waits_since.unwrap_or(task.meta.created_at));
         if self.has_left_since_backup(claim, earlier, copy) {
             return import.map_or_else(|| self.find_moved(&claim.name, copy.node, free), Ok);
         }
@@ -50,9 +50,10 @@ impl<'s> Volumes<'s> {
     }
 
     /// The latest import, if it happened while the task was already waiting. An earlier import, such
-    /// as a test of a backup, has old data.
+    /// as a test of a backup, has old data. So has a copy that was imported or restored for another slot.
     fn latest_import(
         &self,
+        claim: &Claim<'_>,
         copies: &[VolumeCopy<'s>],
         waits_since: Timestamp,
     ) -> Option<VolumeCopy<'s>> {
@@ -62,7 +63,11 @@ impl<'s> Volumes<'s> {
         let recovered_at = self.recovered_at().filter(has_caused_wait);
         let since = recovered_at.map_or(waits_since, |time| time.min(waits_since));
         let imports = copies.iter().copied().filter(|copy| copy.imported_at() > Some(since));
-        imports.max_by_key(|copy| copy.imported_at())
+        let is_for_slot = |copy: &VolumeCopy<'_>| {
+            let slots = Vec::from_iter(copy.slots_of(&claim.task.service_name));
+            slots.is_empty() || slots.contains(&claim.task.slot) || !self.has_rival_slots(claim)
+        };
+        imports.filter(is_for_slot).max_by_key(|copy| copy.imported_at())
     }
 
     /// Whether a node is down, or is drained and has stopped its task of the slot.
@@ -161,7 +166,7 @@ impl<'s> Volumes<'s> {
         let listed: Vec<_> = free.iter().copied().filter(|copy| copy.is_listed()).collect();
         let has_moved = are_reports_current && self.may_have_moved_unseen(name, source);
         match listed[..] {
-            [only] if has_moved && only.imported_at().is_none() => Ok(only),
+            [only] if has_moved && only.node != source && only.imported_at().is_none() => Ok(only),
             _ => Err(Obstacle::LeftSinceBackup {
                 volume: name.to_owned(),
                 source: hostname(self.state, source),
@@ -202,7 +207,7 @@ impl<'s> Volumes<'s> {
         }
         let mut used = rivals.clone();
         used.retain(|copy| copy.last_slots().iter().any(|last| last.service == task.service_name));
-        let import = self.latest_import(&free, task.meta.created_at);
+        let import = self.latest_import(claim, &free, task.meta.created_at);
         import.map(|copy| vec![copy]).ok_or_else(|| Obstacle::RivalCopies {
             volume: claim.name.clone(),
             nodes: self.hostnames(&rivals),

@@ -11,14 +11,14 @@ use std::collections::BTreeSet;
 
 use store::{Action, State};
 use types::node::{NODE_VOLUMES_MAX, NodeDescription, NodeVolume, SlotName};
-use types::volume_move::{MovePhase, MoveReport, MoveStep};
+use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
 use types::volume_view::VolumeState;
 use types::{Node, NodeId, Task, TaskState, TaskStatus, Timestamp};
 
 use crate::copies::may_be_truncated;
 use crate::mounts::{is_directory, lasting_volumes};
 use crate::placement::missing_obstacle;
-use crate::slots::Claim;
+use crate::slots::{Claim, is_waiting};
 use crate::{Effect, Event, Volumes};
 
 /// Maximum number of slots that are stored with a volume.
@@ -66,11 +66,15 @@ fn note_slots(volumes: &Volumes<'_>, stored: &Node, new: &mut NodeDescription) {
         let tasks = users.get(&volume.name).into_iter().flatten();
         let present =
             tasks.map(|task| SlotName { slot: task.slot, service: task.service_name.clone() });
-        let earlier = volumes.copy(&volume.name, stored.id).last_slots().iter().cloned();
-        let mut slots = Vec::from_iter(present.collect::<BTreeSet<_>>());
-        for slot in earlier {
-            if !slots.contains(&slot) {
-                slots.push(slot);
+        let restored = volumes.restored_slot(&volume.name, stored.id);
+        let mut slots = Vec::from_iter(present.chain(restored).collect::<BTreeSet<_>>());
+        let copy = volumes.copy(&volume.name, stored.id);
+        let is_new_import = volume.imported_at > copy.imported_at().unwrap_or_default();
+        for slot in copy.last_slots() {
+            // An import over the spare copy of a former slot is meant for the task that waits.
+            let is_replaced = is_new_import && volumes.has_waiting_task(&slot.service);
+            if !is_replaced && !slots.contains(slot) {
+                slots.push(slot.clone());
             }
         }
         slots.retain(|slot| !volumes.uses_other_copy(slot, &volume.name, stored.id));
@@ -92,6 +96,7 @@ impl Volumes<'_> {
             let is_back = |report: &NodeVolume| {
                 report.imported_at.is_set()
                     || (is_registration && !copy.is_listed())
+                    || self.has_moved_back(name, node.id)
                     || (copy.state == VolumeState::Missing && !is_needed(name))
             };
             let is_removed = || new.removed_volumes.iter().any(|removed| removed == name);
@@ -117,6 +122,34 @@ impl Volumes<'_> {
             missing.truncate(NODE_VOLUMES_MAX);
         }
         missing
+    }
+
+    /// Whether a move has brought a volume to a node that only misses it because of an earlier move,
+    /// which restored managers have forgotten.
+    fn has_moved_back(&self, name: &str, node: NodeId) -> bool {
+        self.arrival(name, node).is_some() && self.may_have_moved_unseen(name, node)
+    }
+
+    /// The move or restore that has switched to this node, until the node has confirmed it.
+    fn arrival(&self, name: &str, node: NodeId) -> Option<&VolumeMove> {
+        self.open_moves_of(name, node)
+            .find(|moving| moving.to == node && moving.phase == MovePhase::Switched)
+    }
+
+    /// The slot whose snapshot has just become this copy. The slot may have been removed meanwhile.
+    fn restored_slot(&self, name: &str, node: NodeId) -> Option<SlotName> {
+        let restore = self.arrival(name, node)?.restore.as_ref()?;
+        let service = &restore.service_name;
+        // A restore can also bring the volumes of other services.
+        let is_own = self.state.service_by_name(service).is_none()
+            || self.services_of(name, node).iter().any(|owner| owner.spec.name == *service);
+        is_own.then(|| SlotName { slot: restore.subject.slot, service: service.clone() })
+    }
+
+    fn has_waiting_task(&self, service_name: &str) -> bool {
+        self.state.service_by_name(service_name).is_some_and(|service| {
+            self.state.tasks_of_service(service.id).any(|task| is_waiting(task))
+        })
     }
 
     /// Whether a node still takes part in a move of the volume. It does not list the volume while

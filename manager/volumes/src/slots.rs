@@ -19,7 +19,9 @@ use types::volume_view::VolumeState;
 use types::{ClusterSpec, NodeId, Service, ServiceId, Task, TaskState, Timestamp};
 
 use crate::copies::{may_be_truncated, reports};
-use crate::mounts::{future_task, has_slot_in_name, has_task_in_name, lasting_volumes};
+use crate::mounts::{
+    future_task, has_slot_in_name, has_task_in_name, is_directory, lasting_volumes,
+};
 use crate::{
     Obstacle, VolumeCopy, Volumes, fixed_name, is_single, named_volumes, runs_on_one_node,
     saved_mounts,
@@ -69,7 +71,12 @@ impl<'s> Volumes<'s> {
         let free: Vec<_> = all.into_iter().filter(|copy| !self.is_taken(claim, *copy)).collect();
         let found = match self.last_use(claim) {
             Some((earlier, copy)) => vec![self.copy_or_import(claim, earlier, copy, &free)?],
-            None => self.most_familiar(claim, self.without_rival_imports(claim, free)?),
+            None => {
+                let mut copies = self.without_rival_imports(claim, free)?;
+                let reserved = self.reserved_node(claim);
+                copies.retain(|copy| Some(copy.node) != reserved);
+                self.most_familiar(claim, copies)
+            }
         };
         let found = self.without_empty_start(claim, found)?;
         if found.is_empty() && !has_task_in_name(claim.mount) {
@@ -119,11 +126,8 @@ impl<'s> Volumes<'s> {
     /// Whether another slot of the service uses a copy, or is about to return to it.
     fn is_taken(&self, claim: &Claim<'_>, copy: VolumeCopy<'_>) -> bool {
         let task = claim.task;
-        let of_service = copy.last_slots().iter().filter(|last| last.service == task.service_name);
-        let first_user = of_service.map(|last| last.slot).min();
-        let shares_copy = task.spec.compose.is_some()
-            && self.state.service(task.service_id).is_some_and(|own| runs_on_one_node(&own.spec));
-        if shares_copy || has_slot_in_name(claim.mount) || first_user == Some(task.slot) {
+        let first_user = copy.slots_of(&task.service_name).min();
+        if !self.has_rival_slots(claim) || first_user == Some(task.slot) {
             return false;
         }
         let is_returning = first_user.is_some_and(|slot| {
@@ -131,6 +135,49 @@ impl<'s> Volumes<'s> {
         });
         let slots = self.slots_by_node(task.service_id);
         is_returning || slots.get(&copy.node).into_iter().flatten().any(|slot| *slot != task.slot)
+    }
+
+    /// Whether the slots of a service are meant to have different copies under this name.
+    pub(crate) fn has_rival_slots(&self, claim: &Claim<'_>) -> bool {
+        let task = claim.task;
+        let shares_copy = task.spec.compose.is_some()
+            && self.state.service(task.service_id).is_some_and(|own| runs_on_one_node(&own.spec));
+        !shares_copy && !has_slot_in_name(claim.mount)
+    }
+
+    /// The node of the copy that the first slot of the service is about to take, as when an update
+    /// gives it an existing volume. A later slot would leave that data when the service scales down.
+    fn reserved_node(&self, claim: &Claim<'_>) -> Option<NodeId> {
+        let Claim { task, mount, .. } = claim;
+        if !is_directory(mount) || !self.has_rival_slots(claim) {
+            return None;
+        }
+        let slot = (1..task.slot).find(|slot| {
+            let mut tasks = self.state.tasks_in_slot(task.service_id, *slot);
+            tasks.any(|other| other.desired_state < TaskState::Remove)
+        })?;
+        let first = self.next_task(self.state.service(task.service_id)?, slot);
+        if self.predecessor(&first, mount).is_some() {
+            return None;
+        }
+        let copies = self.locate(&Claim::new(&first, mount)).ok()?;
+        let [only] = copies[..] else { return None };
+        let is_own = only.slots_of(&task.service_name).min() == Some(task.slot);
+        (only.is_listed() && !is_own).then_some(only.node)
+    }
+
+    /// The nodes that a task should prefer, so that it does not mount a copy before the slot for
+    /// which it is reserved. Empty if there is no such copy.
+    #[must_use]
+    pub fn vacant_nodes(&self, task: &Task) -> BTreeSet<NodeId> {
+        let claims = lasting_volumes(&task.spec).map(|mount| Claim::new(task, mount));
+        let reserved: Vec<_> = claims.filter_map(|claim| self.reserved_node(&claim)).collect();
+        if reserved.is_empty() {
+            return BTreeSet::new();
+        }
+        let used = self.slots_by_node(task.service_id);
+        let all = self.state.nodes().map(|node| node.id);
+        all.filter(|node| !reserved.contains(node) && !used.contains_key(node)).collect()
     }
 
     /// Those of several copies that most likely have the data of a slot without earlier tasks.

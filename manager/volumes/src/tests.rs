@@ -223,6 +223,41 @@ fn slot_finds_its_own_copy_after_its_tasks_are_gone() {
 }
 
 #[test]
+fn only_copy_is_reserved_for_the_first_slot() {
+    let mut world = World::new(mounting("db"));
+    world.describe(2, &["db"], Occasion::Change);
+    let [second, first] = [2, 1].map(|slot| world.add_task(slot, None));
+    assert_eq!(world.volumes().placement(&first).unwrap().nodes, [id(2)].into());
+    assert_eq!(world.volumes().placement(&second), None);
+    assert_eq!(world.volumes().vacant_nodes(&second), [id(1), id(3)].into());
+}
+
+#[test]
+fn import_of_a_removed_slot_only_replaces_a_copy_if_it_is_repeated() {
+    let import = |world: &mut World| {
+        let mut node = Node::clone(world.state.node(id(2)).unwrap());
+        let mut description = node.description.clone().unwrap();
+        let imported_at = Timestamp::from_secs(world.state.version().index + 1);
+        description.volumes =
+            vec![NodeVolume { name: "db".to_owned(), imported_at, ..NodeVolume::default() }];
+        note_description(&world.state, &node, &mut description, Occasion::Change);
+        node.description = Some(description);
+        world.apply(Action::Update(node.into()));
+    };
+    let mut world = World::new(mounting("db"));
+    world.add_task(1, Some(1));
+    world.describe(1, &["db"], Occasion::Change);
+    world.describe(1, &[], Occasion::Registration);
+    let waiting = world.add_task(1, None);
+    let second = world.add_task(2, Some(2));
+    import(&mut world);
+    world.remove(ObjectId::Task(second.id));
+    assert!(world.volumes().placement(&waiting).unwrap().nodes.is_empty());
+    import(&mut world);
+    assert_eq!(world.volumes().placement(&waiting).unwrap().nodes, [id(2)].into());
+}
+
+#[test]
 fn slots_are_ordered_by_the_age_of_their_data() {
     // The slots of the stored tasks, oldest first. Five tasks reach the limit of the history.
     let table: [(&[u64], [u64; 2]); 4] = [

@@ -1,0 +1,67 @@
+//! Rare sequences that longer runs have found.
+
+use super::command::Command::{
+    self, Deploy, Drain, Edit, Fail, Move, Prune, RemoveNode, RemoveStack, Restore,
+    RestoreManagers, SaveManagers, Scale, Wait,
+};
+use super::command::Edit::{Backup, RenameDatabase, RenameVolume, Share, VolumePerSlot};
+use super::command::Fault::{LoseDisk, PowerOff, Reboot, StopDaemon};
+use super::command::NodeChoice::{Data, Node};
+use super::command::{BACKUP, FAILOVER};
+
+#[rustfmt::skip]
+const SEQUENCES: &[&[Command]] = &[
+    // The node with a volume that the backup lacks connects last.
+    &[Deploy, SaveManagers, Wait(4), RestoreManagers(Data)],
+    // A service is created again while a task that the backup lacks is stopping.
+    &[SaveManagers, Deploy, Wait(0), RestoreManagers(Data)],
+    // The only remaining copy is that of a second replica.
+    &[Deploy, Wait(2), SaveManagers, Scale(2), Wait(3), RestoreManagers(Data), Fail(LoseDisk, Data)],
+    // The same, and the service has no earlier task.
+    &[Deploy, Wait(2), SaveManagers, Scale(2), Wait(4), Fail(LoseDisk, Data), RestoreManagers(Data), RemoveStack],
+    // The managers forget a move that has fenced both copies, and then the last task.
+    &[Deploy, Wait(2), SaveManagers, Move(Node(3)), Wait(2), RestoreManagers(Data), RemoveStack, Wait(8),
+        Drain(Data), Deploy, Wait(2)],
+    // One deployment scales down and renames the volume, while the first replica waits.
+    &[Deploy, Wait(2), Scale(2), Fail(PowerOff, Data), Wait(2), Edit(RenameVolume), Deploy],
+    // A volume is renamed while its task waits for the user to select one of two copies.
+    &[Edit(Backup(FAILOVER)), Deploy, Scale(2), Wait(2), Scale(1), Wait(1), Restore(None), RemoveStack, Wait(4),
+        Deploy, Edit(RenameVolume)],
+    // Another service mounts the new volume of one of several replicas.
+    &[Edit(Share), Edit(VolumePerSlot), Deploy, Scale(2), Wait(4)],
+    // A second restore begins while the node that the first one has replaced is still down.
+    &[Edit(Backup(FAILOVER)), Deploy, Wait(2), SaveManagers, RemoveNode(Data), RestoreManagers(Data),
+        Restore(Some(Node(3))), Wait(8), Restore(None)],
+    // The failover of a second replica ends after that replica was removed.
+    &[Edit(Backup(FAILOVER)), Deploy, Scale(2), Wait(8), Fail(LoseDisk, Node(2)), Wait(0)],
+    // A service is created again during its failover.
+    &[Edit(Backup(FAILOVER)), Deploy, Wait(2), Fail(LoseDisk, Data), Wait(0), RemoveStack, Deploy],
+    // A replica that is added during a paused update gets the previous volume.
+    &[Deploy, RemoveNode(Node(1)), Wait(1), Move(Node(4)), Wait(8), Edit(RenameVolume), Deploy, Wait(0),
+        Fail(LoseDisk, Node(2)), Scale(2)],
+    // The database is renamed while another service has its own copy of their volume.
+    &[Edit(Share), Deploy, Scale(2), Wait(8), Scale(1), Wait(1), Edit(RenameDatabase)],
+    // The copy of a slot without tasks is missing, and another service has its own.
+    &[Edit(Share), Deploy, Scale(3), Wait(1), Deploy, Wait(4), Scale(0), Fail(LoseDisk, Data), Wait(3)],
+    // Both the backup and the source of a move have missed its switch, so the restore must warn.
+    &[Deploy, Wait(2), Move(Node(4)), Fail(Reboot, Data), SaveManagers, Wait(2), Fail(StopDaemon, Data), Wait(150),
+        RestoreManagers(Data)],
+    // A renamed database is restored after a move that the managers have forgotten.
+    &[Edit(Backup(BACKUP)), Deploy, Wait(2), SaveManagers, Edit(RenameDatabase), Deploy, Wait(4), Move(Node(2)),
+        Wait(4), RestoreManagers(Data), Wait(8), Deploy, Restore(None)],
+    // A volume returns to the source of a move that the managers have forgotten.
+    &[Deploy, Wait(2), SaveManagers, Move(Node(3)), Wait(4), RestoreManagers(Data), Move(Node(1)), RemoveStack],
+    // A second replica is restored and removed, while the first one waits for its node.
+    &[Edit(Backup(FAILOVER)), Deploy, Wait(3), Fail(PowerOff, Data), Scale(2), Wait(8), Fail(LoseDisk, Node(2)), Wait(1),
+        Scale(1), Wait(3)],
+    // A replica is added while an update gives the first one a volume whose users are unknown.
+    &[Deploy, Wait(2), SaveManagers, Edit(RenameVolume), RemoveStack, Wait(4), Prune, Deploy, Wait(2),
+        RestoreManagers(Node(2)), Deploy, Scale(2), Wait(8)],
+];
+
+#[test]
+fn rare_sequences_of_longer_runs_keep_the_data() {
+    for commands in SEQUENCES {
+        assert_eq!(super::run(commands), Ok(()), "{commands:?}");
+    }
+}

@@ -69,6 +69,7 @@ pub mod trial;
 pub mod trust;
 pub mod update;
 pub mod volume;
+pub mod volume_layout;
 pub mod volume_move;
 pub mod volume_owner;
 pub mod volume_view;

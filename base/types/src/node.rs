@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::image_tag::{NodeTag, Visibility};
 use crate::resources::Resources;
+use crate::volume_layout::Layout;
 use crate::volume_move::MoveReport;
 use crate::{Labels, Meta, NodeId, Platform, Timestamp};
 
@@ -273,6 +274,9 @@ pub struct NodeVolume {
     /// The slots that have last used it. The leader sets them, and they outlast their tasks.
     #[serde(skip)]
     pub slots: Vec<SlotName>,
+    /// How the services of these slots have last mounted it for writing. The leader sets this, too.
+    #[serde(skip)]
+    pub layouts: Vec<Layout>,
 }
 
 /// A slot such as `db.1`. It stays the same when its service is removed and created again.
@@ -306,6 +310,9 @@ pub struct NodeImage {
     /// The paths that it declares with `VOLUME`. Older daemons do not report or store them.
     #[serde(skip)]
     pub volumes: Vec<String>,
+    /// See [`crate::volume_layout::data_variables`]. Older daemons do not report or store them.
+    #[serde(skip)]
+    pub data_variables: Vec<String>,
 }
 
 impl NodeImage {

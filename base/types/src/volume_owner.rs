@@ -42,6 +42,9 @@ pub enum Ownership {
     #[default]
     Unknown,
     Known(Vec<VolumeOwner>),
+    /// A service owned the volume when the machine left its swarm, and may still wait for it there.
+    /// No task can write to it, so local containers may.
+    Former,
 }
 
 impl Ownership {
@@ -51,7 +54,7 @@ impl Ownership {
     /// The owners, as far as they are known.
     pub fn owners(&self) -> &[VolumeOwner] {
         match self {
-            Self::Unknown => &[],
+            Self::Unknown | Self::Former => &[],
             Self::Known(owners) => owners,
         }
     }
@@ -62,15 +65,17 @@ impl Ownership {
             // Only local containers and users create volumes with this label.
             Self::Unknown => !labels.contains_key(ANONYMOUS_LABEL),
             Self::Known(owners) => !owners.is_empty(),
+            Self::Former => true,
         }
     }
 
     /// Names the owners of a volume with these labels, such as `service shop_db`. While they are
     /// unknown, the stack that has created the volume stands for them.
     pub fn holder(&self, labels: &Labels) -> Option<String> {
-        let Self::Known(owners) = self else {
+        if *self == Self::Unknown {
             return labels.get(STACK_LABEL).map(|stack| format!("stack {stack}"));
-        };
+        }
+        let owners = self.owners();
         let first: Vec<&str> = owners.iter().take(NAMES_MAX).map(|owner| &*owner.service).collect();
         let names = first.join(", ");
         match owners.len() {
@@ -132,6 +137,7 @@ mod tests {
         for (ownership, label, is_kept, holder) in [
             (Ownership::NONE, STACK_LABEL, false, None),
             (Ownership::Unknown, "team", true, None),
+            (Ownership::Former, STACK_LABEL, true, None),
             (Ownership::Unknown, STACK_LABEL, true, Some("stack shop")),
             (Ownership::Unknown, ANONYMOUS_LABEL, false, None),
             (owned_by(&["db"]), ANONYMOUS_LABEL, true, Some("service db")),

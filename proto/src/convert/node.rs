@@ -6,6 +6,7 @@ use types::node::{
     NodeState, NodeStatus, NodeVolume, SlotName, TlsInfo,
 };
 use types::resources::Resources;
+use types::volume_layout::{DataPaths, Layout};
 use types::{Node, NodeRole, NodeSpec, Platform};
 
 use super::message::{enums, messages, plain_messages};
@@ -37,13 +38,15 @@ messages! {
         data_path, wireguard_keys, machine_subnets, proxy_problem, public_addresses, addresses,
     }
     default NodeImage = objects::NodeImage {
-        names, digests, id, signatures, tags, created, visibility, volumes,
+        names, digests, id, signatures, tags, created, visibility, volumes, data_variables,
     }
     default NodeTag = objects::NodeTag { position, origin, tagged_at }
     default ImageTag = objects::ImageTag { digest, origin, platforms, tagged_at }
     default NodeVolume = objects::NodeVolume {
-        name, is_shared, is_tmpfs, imported_at, slots, has_local_writer
+        name, is_shared, is_tmpfs, imported_at, slots, has_local_writer, layouts,
     }
+    default Layout = objects::VolumeLayout { service, target, subpath, spec, image }
+    default DataPaths = objects::DataPaths { mounts, settings }
     default SlotName = objects::SlotName { service, slot }
     default TlsInfo = objects::TlsInfo {
         trust_root_digest, cert_issuer_subject, cert_issuer_public_key,

@@ -54,6 +54,8 @@ impl daemon::Volume {
     pub fn ownership(&self) -> Ownership {
         if self.has_unknown_owners {
             Ownership::Unknown
+        } else if self.has_former_owners {
+            Ownership::Former
         } else {
             Ownership::Known(decode_owners(&self.owners))
         }

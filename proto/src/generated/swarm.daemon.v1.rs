@@ -699,6 +699,9 @@ pub struct Volume {
     /// The node has not learned the owners yet.
     #[prost(bool, tag = "11")]
     pub has_unknown_owners: bool,
+    /// A service owned it when the machine left its swarm.
+    #[prost(bool, tag = "12")]
+    pub has_former_owners: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateVolumeRequest {

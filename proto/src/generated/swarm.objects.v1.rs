@@ -870,6 +870,34 @@ pub struct NodeVolume {
     /// Whether its files end with each container. It then also counts as shared.
     #[prost(bool, tag = "6")]
     pub is_tmpfs: bool,
+    /// How the services of its slots have last mounted it for writing. Only the leader sets them.
+    #[prost(message, repeated, tag = "7")]
+    pub layouts: ::prost::alloc::vec::Vec<VolumeLayout>,
+}
+/// Mirrors `Layout` in `base/types/src/volume_layout.rs`, which describes the fields.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct VolumeLayout {
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub target: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub subpath: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "4")]
+    pub spec: ::core::option::Option<DataPaths>,
+    #[prost(message, optional, tag = "5")]
+    pub image: ::core::option::Option<DataPaths>,
+}
+/// What a spec or an image says about the places of data in a container.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DataPaths {
+    #[prost(string, repeated, tag = "1")]
+    pub mounts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub settings: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// A slot of the service with this name.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -902,6 +930,9 @@ pub struct NodeImage {
     /// The paths that it declares with VOLUME.
     #[prost(string, repeated, tag = "8")]
     pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The entries of its ENV that select directories of data, such as PGDATA=/db.
+    #[prost(string, repeated, tag = "9")]
+    pub data_variables: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeTag {

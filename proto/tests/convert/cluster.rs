@@ -11,10 +11,21 @@ use types::node::{
     NodeStatus, NodeVolume, TlsInfo,
 };
 use types::trust::TrustedKey;
+use types::volume_layout::{DataPaths, Layout};
 use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
 use types::{Cluster, ClusterId, ClusterSpec, Node, NodeRole, NodeSpec};
 
 use super::*;
+
+fn layout() -> Layout {
+    Layout {
+        service: "db".into(),
+        target: "/db".into(),
+        subpath: "/17".into(),
+        spec: DataPaths { mounts: ["/db".to_owned()].into(), settings: labels() },
+        image: Some(DataPaths::default()),
+    }
+}
 
 #[test]
 fn node_roundtrips() {
@@ -60,6 +71,7 @@ fn node_roundtrips() {
                 imported_at: Timestamp(4),
                 has_local_writer: true,
                 slots: vec![types::node::SlotName { service: "db".into(), slot: 2 }],
+                layouts: vec![layout()],
             }],
             network: Default::default(),
             tls: Some(TlsInfo {

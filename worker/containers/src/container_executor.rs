@@ -404,10 +404,12 @@ fn node_images(store: &ImageStore) -> Vec<NodeImage> {
     let mut free_bytes = VOLUME_PATH_BYTES_MAX;
     let described = images.into_iter().take(NODE_IMAGES_MAX).map(|image| {
         let mut described = node_image(&image);
-        let bytes: usize = image.volumes.iter().map(|path| FRAMING_BYTES + path.len()).sum();
+        let paths = image.volumes.iter().chain(&image.data_variables);
+        let bytes: usize = paths.map(|path| FRAMING_BYTES + path.len()).sum();
         if bytes <= free_bytes {
             free_bytes -= bytes;
             described.volumes = image.volumes;
+            described.data_variables = image.data_variables;
         }
         described
     });

@@ -23,6 +23,8 @@ pub struct ImageSummary {
     pub signatures: usize,
     /// The paths that it declares with `VOLUME`.
     pub volumes: Vec<String>,
+    /// The entries of its `ENV` that select directories of data.
+    pub data_variables: Vec<String>,
     /// Creation time; zero if unknown.
     pub created: Timestamp,
     /// Total size of its files in bytes. Includes layers shared with other images.

@@ -16,6 +16,9 @@ pub(crate) struct ImageRecord {
     /// The paths that it declares with `VOLUME`. Opening the store reads them from its configuration.
     #[serde(skip)]
     pub(crate) volumes: Vec<String>,
+    /// The entries of its `ENV` that select directories of data. They are read in the same way.
+    #[serde(skip)]
+    pub(crate) data_variables: Vec<String>,
     /// Digests of the uncompressed layers, starting with the lowest one.
     pub(crate) layers: Vec<Digest>,
     /// Digests of the indexes and manifests that refer to the image, outermost first. Their content

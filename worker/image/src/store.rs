@@ -207,6 +207,7 @@ impl ImageStore {
                 repo_digests: image.repo_digests().cloned().collect(),
                 signatures: image.signatures.len(),
                 volumes: image.volumes.clone(),
+                data_variables: image.data_variables.clone(),
                 created: image.created,
                 size_bytes: database.bytes_of(image),
             })

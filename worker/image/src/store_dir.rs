@@ -13,6 +13,7 @@ use oci::{Digest, ImageId};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use types::image_tag::TagOrigin;
+use types::volume_layout::data_variables;
 
 use crate::Error;
 use crate::config::ConfigDocument;
@@ -72,7 +73,10 @@ impl StoreDir {
         store.sweep()?;
         for (id, image) in &mut store.state().database.images {
             match store.read_config(*id) {
-                Ok(document) => image.volumes = document.config.volumes,
+                Ok(document) => {
+                    image.data_variables = data_variables(&document.config.env);
+                    image.volumes = document.config.volumes;
+                }
                 // One damaged image must not make the others unusable.
                 Err(error) => tracing::warn!(image = %id, %error, "cannot read the image"),
             }
@@ -387,6 +391,7 @@ fn add_image(database: &mut Database, image: &mut NewImage) {
     let record = ImageRecord {
         created: image.document.created_at(),
         volumes: image.document.config.volumes.clone(),
+        data_variables: data_variables(&image.document.config.env),
         layers: image.diff_ids().to_vec(),
         digests: digests.collect(),
         rebuilt_config: None,

@@ -287,6 +287,7 @@ impl VolumeStore {
         let to_node_volume = |volume: &Volume| NodeVolume {
             name: volume.name.clone(),
             slots: vec![],
+            layouts: vec![],
             is_shared: volume.is_shared,
             is_tmpfs: volume.driver_config().is_tmpfs(),
             imported_at: Timestamp(volume.imported_at.unwrap_or_default()),

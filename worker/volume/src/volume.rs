@@ -106,6 +106,7 @@ impl Volume {
     pub fn may_have_slots(&self) -> bool {
         match self.ownership() {
             Ownership::Unknown => true,
+            Ownership::Former => false,
             Ownership::Known(owners) => owners.iter().any(|owner| !owner.slots.is_empty()),
         }
     }

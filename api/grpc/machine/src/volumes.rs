@@ -122,6 +122,7 @@ fn volume_message(summary: VolumeSummary) -> wire::Volume {
     wire::Volume {
         owners: volume.ownership().owners().iter().map(Into::into).collect(),
         has_unknown_owners: *volume.ownership() == Ownership::Unknown,
+        has_former_owners: *volume.ownership() == Ownership::Former,
         name: volume.name,
         driver: volume.driver,
         options: volume.options,

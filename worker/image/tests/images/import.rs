@@ -127,7 +127,10 @@ fn declared_volumes_are_listed_also_after_a_restart() {
     let fixture = Fixture::new();
     let mut changes = ImportChanges::default();
     changes.config.apply("VOLUME /data").unwrap();
+    changes.config.apply("ENV PGDATA=/data/17 PASSWORD=/x").unwrap();
     fixture.store.import(&rootfs()[..], None, changes, &mut ignore_progress).unwrap();
-    assert_eq!(fixture.store.list()[0].volumes, ["/data"]);
-    assert_eq!(fixture.restart().store.list()[0].volumes, ["/data"]);
+    for images in [fixture.store.list(), fixture.restart().store.list()] {
+        assert_eq!(images[0].volumes, ["/data"]);
+        assert_eq!(images[0].data_variables, ["PGDATA=/data/17"]);
+    }
 }

@@ -406,7 +406,7 @@ fn no_progress() -> OnProgress {
     Arc::new(|_progress| {})
 }
 
-/// Describes an image for the managers, without its volumes.
+/// Describes an image for the managers, without the paths of its data.
 #[must_use]
 pub fn node_image(image: &ImageSummary) -> NodeImage {
     NodeImage {
@@ -418,6 +418,7 @@ pub fn node_image(image: &ImageSummary) -> NodeImage {
         created: image.created,
         visibility: image.visibility,
         volumes: vec![],
+        data_variables: vec![],
     }
 }
 

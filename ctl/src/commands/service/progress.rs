@@ -94,7 +94,21 @@ impl Progress {
             let node = if task.slot == 0 { task.node_id.clone() } else { String::new() };
             tasks.entry((task.slot, node)).or_default().push(Task::read(task));
         }
-        let slots: Vec<Slot> = tasks.into_values().map(|tasks| summarize_slot(&tasks)).collect();
+        // An update also replaces ended tasks, but it can wait long, as for a dependency. Without a
+        // state, it has not begun yet.
+        let replaces_old_tasks = !service.spec.mode.is_job()
+            && matches!(
+                service.update_state(),
+                None | Some(UpdateState::Updating | UpdateState::RollbackStarted)
+            );
+        let to_slot = |tasks: Vec<Task>| {
+            if replaces_old_tasks && tasks.iter().all(|task| !task.runnable && !task.current) {
+                Slot { stage: SlotStage::Progressing, state: TaskState::New, reason: String::new() }
+            } else {
+                summarize_slot(&tasks)
+            }
+        };
+        let slots: Vec<Slot> = tasks.into_values().map(to_slot).collect();
         let desired = match service.spec.mode {
             ServiceMode::ReplicatedJob { total_completions, .. } => {
                 usize::try_from(total_completions).unwrap_or(usize::MAX)
@@ -142,7 +156,10 @@ impl Progress {
             let is_migration =
                 self.service.spec.task.rules() == Rules::Compose && self.completed_successfully();
             return match state {
-                Some(UpdateState::Updating | UpdateState::RollbackStarted) if is_migration => {
+                // A failed task can be that of an earlier attempt, which this update repeats.
+                Some(UpdateState::Updating | UpdateState::RollbackStarted)
+                    if is_migration || !self.completed_successfully() =>
+                {
                     Convergence::Progressing
                 }
                 Some(UpdateState::RollbackCompleted) if is_migration => Convergence::RolledBack,

@@ -73,6 +73,11 @@ fn convergence_depends_on_tasks_and_update() {
         ("rolled back", 1, Some(RollbackCompleted), vec![running(1)], RolledBack),
         ("rollback paused", 1, Some(RollbackPaused), vec![], Paused),
         ("ended", 1, None, vec![complete(1)], Ended),
+        ("failed", 1, Some(Completed), vec![failed(1)], Ended),
+        ("failed before the update", 1, None, vec![with_old_spec(failed(1))], Progressing),
+        ("ended before the update", 1, None, vec![with_old_spec(complete(1))], Progressing),
+        ("update waits", 1, Some(Updating), vec![with_old_spec(failed(1))], Progressing),
+        ("update is tried again", 1, Some(Updating), vec![failed(1)], Progressing),
         ("ended, to be replaced", 1, None, vec![task(1, Failed, Running)], Progressing),
         ("one ended, one starts", 2, None, vec![complete(1), preparing(2)], Progressing),
     ] {

@@ -3,8 +3,9 @@
 use control_api::{ControlApi, DeployStack, Error, Invalid, ObjectProblem, ResolveImages};
 use proto::control as wire;
 use proto::control::list_deployments_request::Of;
+use types::risk::Risk;
 
-use crate::convert::{object, required};
+use crate::convert::{malformed, object, required};
 
 pub(crate) async fn deploy(
     api: &ControlApi,
@@ -23,6 +24,9 @@ pub(crate) async fn deploy(
             }
         }
     });
+    let accepted_risks = request.accepted_risks.map(|accepted| {
+        accepted.risks.into_iter().map(Risk::try_from).collect::<Result<Vec<_>, _>>()
+    });
     let deployment = DeployStack {
         spec: object("spec", request.spec)?,
         prune: request.prune,
@@ -32,6 +36,7 @@ pub(crate) async fn deploy(
         store_credentials: request.store_credentials,
         changes_rules: request.changes_rules,
         volume_nodes: volume_nodes.collect::<Result<_, Invalid>>()?,
+        accepted_risks: accepted_risks.transpose().map_err(malformed)?,
     };
     match api.deploy_stack(deployment).await {
         Ok(plan) => Ok(wire::DeployStackResponse {

@@ -22,10 +22,11 @@ mod target;
 mod unnamed;
 mod write;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use store::{Action, ObjectId, State};
 use types::change_plan::{ChangePlan, ObjectEffect, ObjectPlan};
+use types::risk::{Risk, RiskKind};
 use types::{NodeId, StackSpec};
 
 use crate::api::STALE_RETRIES_MAX;
@@ -55,6 +56,9 @@ pub struct DeployStack {
     pub changes_rules: bool,
     /// The nodes to which the client has sent files, as a dry run has selected them.
     pub volume_nodes: BTreeMap<String, NodeId>,
+    /// The risks that the user has seen in a dry run. Any other one refuses the deployment. With
+    /// `None`, all risks are warnings.
+    pub accepted_risks: Option<Vec<Risk>>,
 }
 
 /// Which images are pinned to the digest that their tag has now.
@@ -77,6 +81,7 @@ impl ControlApi {
         self.confine_request(&mut request.spec)?;
         let name = request.spec.name.clone();
         let dry_run = request.dry_run;
+        let accepted_risks = request.accepted_risks.take();
         let cluster_has_key = !self.stored_cluster()?.content_key.is_empty();
         let mut inputs = Inputs::read(self, request).await?;
         // The vault, which encrypts for the store, only has a key if the stack needs one.
@@ -89,7 +94,10 @@ impl ControlApi {
             draft.finish()?;
             inputs.vault = Vault::new(Some(self.store_key().await?));
         }
-        let fill_draft = |draft: &mut Draft<'_>| deploy::plan(draft, &inputs);
+        let fill_draft = |draft: &mut Draft<'_>| {
+            draft.accepted_risks.clone_from(&accepted_risks);
+            deploy::plan(draft, &inputs)
+        };
         let (plan, _ids) =
             self.change_stack(&name, dry_run, Recording::WithServices, fill_draft).await?;
         Ok(ChangePlan { warnings: [inputs.warnings, plan.warnings].concat(), ..plan })
@@ -156,6 +164,9 @@ impl ControlApi {
             if draft.problems.is_empty() && draft.keeps_rollback_data {
                 self.check_planned_stack(&draft.before, &draft.state, name)?;
                 draft.changes.risks = draft.risks();
+                if let Some(accepted) = &draft.accepted_risks {
+                    check_accepted(&draft.changes.risks, accepted)?;
+                }
             }
             let before = draft.before.clone();
             let (mut changes, actions) = draft.finish()?;
@@ -209,6 +220,24 @@ impl ControlApi {
         }
         Ok(ChangePlan { tasks: simulated.tasks, kept_tasks: simulated.kept_tasks, ..plan })
     }
+}
+
+/// Fails if a risk has arisen since the dry run in which the user saw the `accepted` ones.
+fn check_accepted(risks: &[Risk], accepted: &[Risk]) -> Result<(), Error> {
+    let known: BTreeSet<_> =
+        accepted.iter().map(|risk| (risk.kind, &risk.service, &risk.subject)).collect();
+    // An older client returns a kind that it does not know as `Other`.
+    let new = risks.iter().find(|risk| {
+        let is_known_as = |kind| known.contains(&(kind, &risk.service, &risk.subject));
+        !is_known_as(risk.kind) && !is_known_as(RiskKind::Other)
+    });
+    new.map_or(Ok(()), |risk| {
+        Err(Error::Precondition(format!(
+            "nothing was deployed, because a risk has arisen in the meantime ({}): deploy again to \
+             review it",
+            risk.problem
+        )))
+    })
 }
 
 #[cfg(test)]

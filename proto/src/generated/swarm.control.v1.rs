@@ -874,6 +874,15 @@ pub struct DeployStackRequest {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// If present, any other risk refuses the deployment. Otherwise, all risks are warnings.
+    #[prost(message, optional, tag = "9")]
+    pub accepted_risks: ::core::option::Option<AcceptedRisks>,
+}
+/// The risks of a dry run. Their texts are ignored.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AcceptedRisks {
+    #[prost(message, repeated, tag = "1")]
+    pub risks: ::prost::alloc::vec::Vec<Risk>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeployStackResponse {

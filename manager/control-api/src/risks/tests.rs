@@ -328,6 +328,26 @@ async fn deployment_has_the_risks_of_its_plan_and_none_if_repeated() {
 }
 
 #[tokio::test]
+async fn risk_that_arises_after_the_plan_refuses_the_deployment() {
+    let fixture = swarm().await;
+    let api = &fixture.api;
+    api.deploy_stack(stack(&[("s_db", "d:/d")])).await.unwrap();
+    start(&fixture, "s_db").await;
+    let request = || stack(&[("s_db", "e:/d")]);
+    let reviewed = async || {
+        let plan = api.deploy_stack(DeployStack { dry_run: true, ..request() }).await.unwrap();
+        DeployStack { accepted_risks: Some(plan.risks), ..request() }
+    };
+    let outdated = reviewed().await;
+    api.create_service(spec("writer", "e:/d")).await.unwrap();
+    let version = fixture.store.state().version();
+    let refusal = api.deploy_stack(outdated).await.unwrap_err().to_string();
+    assert!(refusal.contains("has arisen") && refusal.contains("volume e"), "{refusal}");
+    assert_eq!(fixture.store.state().version(), version);
+    api.deploy_stack(reviewed().await).await.unwrap();
+}
+
+#[tokio::test]
 async fn renamed_stack_names_its_earlier_data() {
     for (name, words, is_owned, expected) in [
         ("s_db", "s_data:/d", false, "LeftData my_shop_data"),

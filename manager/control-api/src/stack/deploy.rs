@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use store::{Kind, Object, State};
+use store::{Kind, Object};
 use types::change_plan::FieldChange;
+use types::network::PublishedPort;
+use types::stack::STACK_LABEL;
 use types::{ConfigId, Network, NetworkSpec, SecretId, Service, ServiceId, ServiceSpec};
 
 use super::draft::Draft;
@@ -101,9 +103,9 @@ fn deploy_services(draft: &mut Draft<'_>, inputs: &Inputs) {
             _ => false,
         };
         let problem = if uses_invalid_object {
-            port_problem(&draft.state, &service.spec)
+            port_problem(draft, inputs, &service.spec)
         } else {
-            Some(service_problem(&draft.state, &service.spec, &error))
+            Some(service_problem(draft, inputs, &service.spec, &error))
         };
         draft.problems.extend(problem);
     }
@@ -169,7 +171,12 @@ pub(super) fn has_paused_update(service: &Service) -> bool {
 }
 
 /// The problem of a service, with the field that causes it.
-fn service_problem(state: &State, spec: &ServiceSpec, error: &Error) -> ObjectProblem {
+fn service_problem(
+    draft: &Draft<'_>,
+    inputs: &Inputs,
+    spec: &ServiceSpec,
+    error: &Error,
+) -> ObjectProblem {
     let text = error.to_string();
     let in_field = |field: &str, value: &str| ObjectProblem {
         value: value.to_owned(),
@@ -184,13 +191,14 @@ fn service_problem(state: &State, spec: &ServiceSpec, error: &Error) -> ObjectPr
             in_field("Networks", key)
         }
         Error::NotFound { key, .. } => in_field(UNKNOWN_FIELD, key),
-        _ => port_problem(state, spec)
+        _ => port_problem(draft, inputs, spec)
             .unwrap_or_else(|| problem_of(Kind::Service, &spec.name, UNKNOWN_FIELD, &text)),
     }
 }
 
 /// The first port that cannot be published.
-fn port_problem(state: &State, spec: &ServiceSpec) -> Option<ObjectProblem> {
+fn port_problem(draft: &Draft<'_>, inputs: &Inputs, spec: &ServiceSpec) -> Option<ObjectProblem> {
+    let state = &draft.state;
     // A service does not conflict with its own ports. A new one gets an ID that no service has.
     let id = state.service_by_name(&spec.name).map_or(ServiceId::MIN, |stored| stored.id);
     spec.endpoint.ports.iter().enumerate().find_map(|(index, port)| {
@@ -207,10 +215,39 @@ fn port_problem(state: &State, spec: &ServiceSpec) -> Option<ObjectProblem> {
             .and_then(|()| state.check_route_conflicts(id, &only_this_port))
             .err()?;
         let field = format!("EndpointSpec.Ports[{index}]");
+        let remedies = rename_advice(draft, inputs, spec, port).into_iter().chain(advice);
         Some(ObjectProblem {
             value: port.published_port.to_string(),
-            advice,
+            advice: remedies.reduce(|first, second| format!("{first}\n{second}")),
             ..problem_of(Kind::Service, &spec.name, &field, &message)
+        })
+    })
+}
+
+/// A renamed directory or service conflicts with its former self. Another port would then start a
+/// second copy.
+fn rename_advice(
+    draft: &Draft<'_>,
+    inputs: &Inputs,
+    new: &ServiceSpec,
+    port: &PublishedPort,
+) -> Option<String> {
+    let state = &draft.before;
+    let mut holders = state.allocations().port_holders(port.protocol, port.published_port);
+    holders.find_map(|(id, _mode)| {
+        let old = &state.service(id)?.spec;
+        let stack = old.labels.get(STACK_LABEL)?;
+        if *stack == draft.stack {
+            let is_listed =
+                inputs.positions.contains_key(&(Kind::Service, old.name.to_lowercase()));
+            return (!is_listed && !inputs.prune)
+                .then(|| format!("If {} replaces {}, deploy with --prune.", new.name, old.name));
+        }
+        let is_first = state.services_of_stack(&draft.stack).next().is_none();
+        let has_same_key = old.name.strip_prefix(stack.as_str())?
+            == new.name.strip_prefix(draft.stack.as_str())?;
+        (is_first && has_same_key && draft.api.check_own_stack(stack).is_ok()).then(|| {
+            format!("If these files belong to stack {stack}, run `swarmctl deploy {stack}`.")
         })
     })
 }

@@ -71,6 +71,8 @@ pub(super) struct Draft<'a> {
     pub(super) now: Timestamp,
     /// The name of the stack.
     pub(super) stack: String,
+    /// If present, the only risks that the changes may have.
+    pub(super) accepted_risks: Option<Vec<Risk>>,
     /// The state on which the draft is based.
     pub(super) before: Arc<State>,
     /// The state after the changes so far.
@@ -109,6 +111,7 @@ impl<'a> Draft<'a> {
             leaving_networks: stored.map_or_else(Vec::new, |stored| stored.leaving.clone()),
             restored_deployment: None,
             keeps_rollback_data: true,
+            accepted_risks: None,
             before,
         }
     }

@@ -27,7 +27,7 @@ pub(crate) struct Deploy {
     deploy: DeployFlags,
     #[command(flatten)]
     wait: WaitFlags,
-    /// Do not ask before sending large files, or files from outside of the project
+    /// Do not ask about the risks of sending files
     #[arg(short, long)]
     yes: bool,
 }

@@ -5,7 +5,8 @@
 //!    paths. These nodes tell which files differ.
 //! 3. Ask the user about the risks.
 //! 4. Send the files, which wait beside their volumes.
-//! 5. Let the managers store the deployment. Only this step changes the stack.
+//! 5. Let the managers store the deployment. Only this step changes the stack. They refuse it if a
+//!    risk has arisen since step 2.
 //!
 //! Steps 2 to 4 are skipped if there is nothing to ask or to send.
 
@@ -17,12 +18,11 @@ use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::output;
 use ctl_local::build::project::{BuiltServices, build, needs_build};
-use proto::control::{
-    DeployStackRequest, DeployStackResponse, ListServicesRequest, ObjectProblem, ResolveImages,
-};
+use proto::control::{AcceptedRisks, DeployStackRequest, ObjectProblem, ResolveImages};
 use types::access::ClientRole;
-use types::stack::{Rules, STACK_LABEL};
-use types::{ChangePlan, StackSpec};
+use types::risk::{Risk, RiskKind};
+use types::stack::Rules;
+use types::{ChangePlan, ServiceSpec, StackSpec};
 
 use super::progress::WaitFlags;
 use super::report;
@@ -38,7 +38,7 @@ pub(super) enum Question {
     Never,
     /// Those of sending files.
     AboutFiles,
-    /// Also those that the managers find, except in a first deployment.
+    /// Also those that the managers find. A first deployment only asks about them on a terminal.
     AboutRisks,
 }
 
@@ -52,7 +52,8 @@ pub(super) struct Deployment<'f> {
     /// The images that a plan has not built, by the name of their service.
     pub(super) unbuilt_images: BTreeMap<String, String>,
     changes_rules: bool,
-    is_first: bool,
+    /// The services that the stack had when the files were read.
+    deployed: Vec<ServiceSpec>,
     /// The ID of the node for each volume with mounted paths, as the preview has selected it.
     volume_nodes: BTreeMap<String, String>,
 }
@@ -88,7 +89,7 @@ impl<'f> Deployment<'f> {
             return Err(Error::Failed(problem.to_owned()));
         }
         let changes_rules = stored.rules.is_some_and(|present| present != rules);
-        let is_first = stored.deployed.services.is_empty();
+        let deployed = stored.deployed.services.clone();
         let mut project = files.load(stored)?;
         if host.role()? == Some(ClientRole::Deployer) {
             flags.rename_for_deployer(&mut project);
@@ -101,7 +102,7 @@ impl<'f> Deployment<'f> {
             rules,
             unbuilt_images: BTreeMap::new(),
             changes_rules,
-            is_first,
+            deployed,
             volume_nodes: BTreeMap::new(),
         })
     }
@@ -111,39 +112,55 @@ impl<'f> Deployment<'f> {
         if !self.flags.no_build {
             self.build_images().await?;
         }
-        let asks_about_plan = question == Question::AboutRisks && !self.is_first;
-        let mut shown_warnings = vec![];
-        let mut is_unchanged = false;
-        let mut sent_files = None;
-        if asks_about_plan || !self.project.mounted_paths().is_empty() {
-            let (plan, transfer) = Box::pin(self.preview()).await?;
-            for warning in &plan.warnings {
-                output::note(format!("warning: {warning}"));
-            }
-            if (asks_about_plan && !plan.risks.is_empty())
-                || (question != Question::Never && !transfer.risks().is_empty())
-            {
-                confirm().await?;
-            }
-            Box::pin(transfer.send(&self.connection)).await?;
-            is_unchanged = !report::has_changes(&plan);
-            sent_files = transfer.summary().filter(|_| !is_unchanged);
-            shown_warnings = plan.warnings;
+        let asks_about_plan = question == Question::AboutRisks
+            && (!self.is_first() || std::io::stdin().is_terminal());
+        if !asks_about_plan && self.project.mounted_paths().is_empty() {
+            let changes = self.store(self.request().await?).await?;
+            report::print_changes(&self.connection, &self.project.name, &changes).await?;
+            return Ok(changes);
         }
+        let (plan, transfer) = Box::pin(self.preview()).await?;
+        for warning in &plan.warnings {
+            output::note(format!("warning: {warning}"));
+        }
+        if (asks_about_plan && plan.risks.iter().any(|risk| self.needs_consent(risk)))
+            || (question != Question::Never && !transfer.risks().is_empty())
+        {
+            confirm().await?;
+        }
+        Box::pin(transfer.send(&self.connection)).await?;
+
         // Even without a changed object, the managers may have to store another node for a volume.
         let mut request = self.request().await?;
-        if is_unchanged && request.resolve_images() == ResolveImages::Always {
+        request.accepted_risks = asks_about_plan
+            .then(|| AcceptedRisks { risks: plan.risks.iter().map(Into::into).collect() });
+        if !report::has_changes(&plan) && request.resolve_images() == ResolveImages::Always {
             // The preview has just found the stored digests in the registries.
             request.set_resolve_images(ResolveImages::Changed);
         }
-        let response = self.connection.control().deploy_stack(request).await?;
-        let mut changes = self.plan_of(response).await?;
-        if let Some(line) = sent_files {
-            output::line(line)?;
+        let mut changes = self.store(request).await?;
+        if report::has_changes(&changes) {
+            for line in transfer.summary() {
+                output::line(line)?;
+            }
         }
-        changes.warnings.retain(|warning| !shown_warnings.contains(warning));
+        changes.warnings.retain(|warning| !plan.warnings.contains(warning));
         report::print_changes(&self.connection, &self.project.name, &changes).await?;
         Ok(changes)
+    }
+
+    fn is_first(&self) -> bool {
+        self.deployed.is_empty()
+    }
+
+    /// A first deployment can only harm data that exists already, such as that of another stack.
+    fn needs_consent(&self, risk: &Risk) -> bool {
+        !self.is_first() || !matches!(risk.kind, RiskKind::UnkeptData | RiskKind::SplitVolume)
+    }
+
+    async fn store(&self, request: DeployStackRequest) -> Result<ChangePlan, Error> {
+        let response = self.connection.control().deploy_stack(request).await?;
+        plan_or_problems(&self.project, response)
     }
 
     pub(super) async fn wait(&self, flags: WaitFlags, changes: &ChangePlan) -> Result<(), Error> {
@@ -157,7 +174,7 @@ impl<'f> Deployment<'f> {
 
     /// The plan of the deployment. Its warnings include those about its files.
     pub(super) async fn preview(&mut self) -> Result<(ChangePlan, Transfer), Error> {
-        let mut transfer = Transfer::list(&self.connection, &self.project, &mut self.spec).await?;
+        let mut transfer = Transfer::list(&self.project, &self.deployed, &mut self.spec).await?;
         let mut plan = self.dry_run().await?;
         let if_changed =
             if self.flags.overwrite_files { IfChanged::Overwrite } else { IfChanged::Refuse };
@@ -186,51 +203,12 @@ impl<'f> Deployment<'f> {
         if self.volume_nodes.is_empty() {
             self.volume_nodes = std::mem::take(&mut response.volume_nodes);
         }
-        let mut plan = self.plan_of(response).await?;
+        let mut plan = plan_or_problems(&self.project, response)?;
         if lacks_images {
             let warning = "tags are not resolved to digests, because some images are not built yet";
             plan.warnings.push(warning.to_owned());
         }
         Ok(plan)
-    }
-
-    /// The plan of a response, or its problems.
-    async fn plan_of(&self, response: DeployStackResponse) -> Result<ChangePlan, Error> {
-        let concerns_ports =
-            response.problems.iter().any(|problem| problem.field.contains("EndpointSpec.Ports"));
-        let advice = if concerns_ports { self.advice_for_rename().await } else { None };
-        plan_or_problems(&self.project, response).map_err(|error| match advice {
-            Some(advice) => Error::Several(vec![error, Error::Advice(advice)]),
-            None => error,
-        })
-    }
-
-    /// A renamed directory or service conflicts with its former self. Another port would then start
-    /// a second copy. Errors are ignored, because this only adds to a message.
-    async fn advice_for_rename(&self) -> Option<String> {
-        let listed = self.connection.control().list_services(ListServicesRequest::default()).await;
-        listed.ok()?.into_views().ok()?.iter().find_map(|view| {
-            let old = &view.service.spec;
-            let stack = old.labels.get(STACK_LABEL)?;
-            let ports = &old.endpoint.ports;
-            let new = self.spec.services.iter().find(|new| {
-                new.endpoint
-                    .ports
-                    .iter()
-                    .any(|port| port.published_port > 0 && ports.contains(port))
-            })?;
-            if *stack == self.spec.name {
-                let is_left_over = self.spec.services.iter().all(|other| other.name != old.name);
-                return is_left_over.then(|| {
-                    format!("If {} replaces {}, deploy with --prune.", new.name, old.name)
-                });
-            }
-            let has_same_key = old.name.strip_prefix(stack.as_str())?
-                == new.name.strip_prefix(self.spec.name.as_str())?;
-            (self.is_first && has_same_key).then(|| {
-                format!("If these files belong to stack {stack}, run `swarmctl deploy {stack}`.")
-            })
-        })
     }
 
     fn is_about_unbuilt_image(&self, problem: &ObjectProblem) -> bool {

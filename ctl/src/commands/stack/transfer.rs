@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use compose::Project;
+use compose::{MountedPath, Project};
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::flags::node;
@@ -21,7 +21,7 @@ use project_files::Change;
 pub(super) use project_files::IfChanged;
 use serde::Serialize;
 use types::node::NodeState;
-use types::{StackSpec, TaskSpec};
+use types::{ServiceSpec, StackSpec, TaskSpec};
 
 use self::missing::Missing;
 use self::volume::VolumeFiles;
@@ -34,9 +34,27 @@ const NAMED_MAX: usize = 10;
 /// The files of one deployment.
 #[derive(Default)]
 pub(super) struct Transfer {
+    /// By the name of the volume. This includes the volumes that receive no files.
+    places: BTreeMap<String, Place>,
     volumes: Vec<VolumeFiles>,
     /// The missing paths that the user should know about.
     missing: Vec<(String, Missing)>,
+}
+
+/// Where the swarm keeps mounted paths.
+struct Place {
+    /// The directory that the volume holds, or else its single files.
+    paths: String,
+    hostname: Option<String>,
+}
+
+impl Place {
+    /// `mounted` has the paths of one volume, with the outermost one first.
+    fn of(mounted: &[&MountedPath]) -> Option<Self> {
+        let count = if mounted.first()?.subpath.is_empty() { 1 } else { mounted.len() };
+        let names = mounted.iter().take(count).map(|mounted| mounted.path.to_string());
+        Some(Self { paths: enumeration(names)?, hostname: None })
+    }
 }
 
 /// A line of a plan.
@@ -54,10 +72,11 @@ impl fmt::Display for FileChange {
 }
 
 impl Transfer {
-    /// Reads the mounted paths, and labels the services in `spec` with their digests.
+    /// Reads the mounted paths, and labels the services in `spec` with their digests. `services`
+    /// are those that the stack has now.
     pub(super) async fn list(
-        connection: &Connection,
         project: &Project,
+        services: &[ServiceSpec],
         spec: &mut StackSpec,
     ) -> Result<Self, Error> {
         let mut by_volume = BTreeMap::<&str, Vec<_>>::new();
@@ -67,26 +86,26 @@ impl Transfer {
         if by_volume.is_empty() {
             return Ok(Self::default());
         }
-        let views = super::all_services(connection, &spec.name).await?;
-        let deployed: BTreeMap<&str, &TaskSpec> = views
-            .iter()
-            .map(|view| (view.service.spec.name.as_str(), &*view.service.spec.task))
-            .collect();
+        let deployed: BTreeMap<&str, &TaskSpec> =
+            services.iter().map(|service| (service.name.as_str(), &*service.task)).collect();
         let directory = project
             .directory
             .canonicalize()
             .map_err(|source| Error::File { path: project.directory.clone(), source })?;
         let mut tasks = tasks_of(spec);
+        let mut places = BTreeMap::new();
         let mut volumes = vec![];
         let mut missing = vec![];
         for (name, mut paths) in by_volume {
             // A directory must come first, even if it is written as `..` and its child as `./a`.
             paths.sort_by_key(|mounted| mounted.subpath.len());
+            places.extend(Place::of(&paths).map(|place| (name.to_owned(), place)));
             let mut volume = VolumeFiles::new(name);
             for mounted in paths {
                 volume.add(mounted, &directory, &mut tasks).await?;
-                // A path inside a sent directory is listed among the changes of that directory.
-                if !mounted.local.exists() && !volume.is_listed(&mounted.subpath) {
+                // `add` fails for a path that it cannot read, so an unlisted one does not exist. A
+                // missing path inside a sent directory is among the changes of that directory.
+                if !volume.is_listed(&mounted.subpath) {
                     let effects =
                         mounted.services.iter().map(String::as_str).filter_map(|service| {
                             Missing::of(
@@ -105,7 +124,7 @@ impl Transfer {
                 volumes.push(volume);
             }
         }
-        Ok(Self { volumes, missing })
+        Ok(Self { places, volumes, missing })
     }
 
     /// Asks the nodes, whose IDs `volume_nodes` has, what would change. Returns whether their
@@ -117,15 +136,21 @@ impl Transfer {
         if_changed: IfChanged,
         spec: &mut StackSpec,
     ) -> Result<bool, Error> {
-        if self.volumes.is_empty() {
+        if self.places.is_empty() {
             return Ok(false);
         }
         let nodes = node::nodes(connection).await?;
+        let node_of = |volume: &str| {
+            let id = volume_nodes.get(volume)?;
+            nodes.iter().find(|node| node.id.as_str() == id.as_str())
+        };
+        for (volume, place) in &mut self.places {
+            place.hostname = node_of(volume).map(|node| node.hostname().to_owned());
+        }
         let mut tasks = tasks_of(spec);
         let mut has_new_labels = false;
         for volume in &mut self.volumes {
-            let id = volume_nodes.get(&volume.name).map(String::as_str);
-            let obstacle = match nodes.iter().find(|node| Some(node.id.as_str()) == id) {
+            let obstacle = match node_of(&volume.name) {
                 Some(node) if node.status.state != NodeState::Down => {
                     volume.compare(connection, node, if_changed).await?;
                     has_new_labels |= volume.label(&mut tasks).await?;
@@ -189,10 +214,14 @@ impl Transfer {
         self.volumes.iter().flat_map(VolumeFiles::changes).map(to_line).collect()
     }
 
-    /// A line that names the files that have changed, if any.
-    pub(super) fn summary(&self) -> Option<String> {
-        let paths = self.volumes.iter().flat_map(VolumeFiles::changes).map(|(path, _)| path);
-        enumeration(paths).map(|paths| format!("Deploying files {paths}"))
+    /// The lines that tell where the mounted paths are, and which files have changed.
+    pub(super) fn summary(&self) -> Vec<String> {
+        let places = self.places.iter().map(|(volume, Place { paths, hostname })| match hostname {
+            Some(hostname) => format!("Keeping {paths} in volume {volume} on node {hostname}"),
+            None => format!("Keeping {paths} in volume {volume}"),
+        });
+        let changed = self.volumes.iter().flat_map(VolumeFiles::changes).map(|(path, _)| path);
+        places.chain(enumeration(changed).map(|paths| format!("Deploying files {paths}"))).collect()
     }
 
     pub(super) fn warnings(&self) -> Vec<String> {
@@ -207,13 +236,10 @@ impl Transfer {
                  containers have written to that directory"
             )
         });
-        let overwritten = self.paths_with(Change::Conflict).map(|paths| {
-            format!("--overwrite-files destroys what containers have written to {paths}")
-        });
         let missing = [Missing::Stays, Missing::Empty]
             .into_iter()
             .flat_map(|effect| self.missing_with(effect));
-        [filled, special, kept, overwritten].into_iter().flatten().chain(missing).collect()
+        [filled, special, kept].into_iter().flatten().chain(missing).collect()
     }
 
     fn missing_with(&self, effect: Missing) -> impl Iterator<Item = String> {
@@ -230,6 +256,12 @@ impl Transfer {
             .map(|path| format!("{path} is outside the project, and is sent to the node"))
             .collect();
         risks.extend(self.missing_with(Missing::ReplacesFile));
+        risks.extend(self.paths_with(Change::Conflict).map(|paths| {
+            format!(
+                "--overwrite-files destroys what containers have written to {paths}: if that is \
+                 data, move its directory out of the project, and the node keeps its own"
+            )
+        }));
         let bytes_of = |volume: &VolumeFiles| volume.source.offer.attached_bytes();
         let bytes: u64 = self.volumes.iter().map(bytes_of).sum();
         if bytes > UNASKED_BYTES_MAX

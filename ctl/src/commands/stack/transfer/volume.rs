@@ -143,7 +143,6 @@ impl VolumeFiles {
         node: &Node,
         if_changed: IfChanged,
     ) -> Result<(), Error> {
-        self.source.offer.if_changed = if_changed;
         let hostname = node.hostname().to_owned();
         let volumes = connection.on_node(node.id.as_str()).volumes()?;
         let call = async |requests| volumes.compare_files(requests).await;
@@ -153,6 +152,10 @@ impl VolumeFiles {
         self.comparison = Comparison::from_json(&response.comparison)
             .map_err(|error| Error::Failed(chain(&error)))?;
         self.source.offer.adapt(&self.comparison);
+        // The user only agrees to overwrite files in the volumes that the question names.
+        let has_conflict =
+            self.comparison.changes.values().any(|change| *change == Change::Conflict);
+        self.source.offer.if_changed = if has_conflict { if_changed } else { IfChanged::Refuse };
         self.node = Some((node.id, hostname));
         Ok(())
     }

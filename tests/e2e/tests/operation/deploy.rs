@@ -7,7 +7,9 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 
 use anyhow::ensure;
+use harness::authority::self_signed;
 use harness::image::ImageRecipe;
+use harness::site::Site;
 use harness::{Lab, Node, wait_ok};
 
 use super::laptop::Laptop;
@@ -25,6 +27,14 @@ services:
     <<: *common
     user: '1000'
     volumes: ['./db.conf:/db.conf:ro', './data:/data']
+";
+
+const WITH_HTTPS: &str = "
+services:
+  web:
+    entrypoint: busybox httpd -f -p 8080 -h /site
+    deploy: {labels: {swarm.route: 'shop.test,port=8080,tls=secret:shop_own'}}
+secrets: {own: {file: own.pem}}
 ";
 
 const DEPLOY: &str = "deploy --wait-timeout 3m";
@@ -99,7 +109,9 @@ fn files_follow_the_deployments_and_data_stays() {
     check_conflict(&shop);
     check_move(&shop);
     check_link_of_a_container(&shop);
+    check_rollback_of_copied_data(&shop);
     check_return_after_removal(&shop);
+    check_https_through_ssh(&shop);
 }
 
 fn check_first_deployment(shop: &Shop) {
@@ -110,7 +122,9 @@ fn check_first_deployment(shop: &Shop) {
     }
     fs::set_permissions(laptop.dir.join("db.conf"), fs::Permissions::from_mode(0o700)).unwrap();
     symlink("../private", laptop.dir.join("site/link")).unwrap();
-    laptop.run(DEPLOY);
+    let output = laptop.run(DEPLOY);
+    let place = format!("./data in volume shop.dir.data on node {}\n", shop.running().node);
+    assert!(output.contains(&place), "{output}");
     assert_eq!(shop.shell("db", "stat -c '%u %a' /db.conf"), "1000 700\n");
     assert_eq!(shop.shell("db", "ls -A /data; echo rows > /data/table"), "");
     assert_eq!(shop.shell("web", "test ! -e /site/link; readlink /site/link"), "../private\n");
@@ -145,9 +159,10 @@ fn check_conflict(shop: &Shop) {
     shop.shell("web", "echo node > /site/index");
     laptop.write("site/index", "laptop\n");
     laptop.refuses(&format!("{DEPLOY} --yes"), "site/index");
+    laptop.refuses(&format!("{DEPLOY} --overwrite-files"), "./site/index (volume shop.dir.site)");
     assert_eq!(shop.shell("web", "cat /web.conf /site/index"), "one\nnode\n");
     assert_eq!(shop.running(), before);
-    laptop.run(&format!("{DEPLOY} --overwrite-files"));
+    laptop.run(&format!("{DEPLOY} --overwrite-files --yes"));
     assert_eq!(shop.shell("web", "cat /web.conf /site/index"), "two\nlaptop\n");
 }
 
@@ -171,9 +186,19 @@ fn check_link_of_a_container(shop: &Shop) {
     // The link is the container's own, so no option removes it.
     shop.laptop.refuses(&format!("{DEPLOY} --overwrite-files"), "remove them in the container");
     shop.shell("web", "rm /site/news");
-    shop.laptop.run(&format!("{DEPLOY} --overwrite-files"));
+    shop.laptop.run(&format!("{DEPLOY} --overwrite-files --yes"));
     assert_eq!(shop.shell("web", "cat /site/news/today"), "two\n");
     assert_eq!(fs::read_dir(outside).unwrap().count(), 0);
+}
+
+/// A container has written to a sent file, and the user has copied that back to the project.
+fn check_rollback_of_copied_data(shop: &Shop) {
+    shop.shell("web", "echo live > /site/news/today");
+    shop.laptop.write("site/news/today", "live\n");
+    shop.laptop.write("web.conf", "three\n");
+    shop.laptop.run(DEPLOY);
+    shop.laptop.run("stack rollback --wait --wait-timeout 3m shop");
+    assert_eq!(shop.shell("web", "cat /web.conf /site/news/today"), "two\nlive\n");
 }
 
 /// Under Docker's rules, the paths would be bind mounts, which a deployer cannot use.
@@ -182,5 +207,18 @@ fn check_return_after_removal(shop: &Shop) {
     shop.laptop.write("db.conf", "two\n");
     shop.laptop.run("stack deploy --wait --wait-timeout 3m");
     assert_eq!(shop.shell("db", "cat /db.conf"), "two\n");
+    shop.assert_data();
+}
+
+/// The server only answers once it has received its page.
+fn check_https_through_ssh(shop: &Shop) {
+    let laptop = &shop.laptop;
+    laptop.use_ssh(&shop.lab);
+    let root = self_signed(&laptop.dir, "own", "DNS:shop.test").unwrap();
+    laptop.write("compose.override.yaml", WITH_HTTPS);
+    laptop.write("site/index.html", "welcome\n");
+    let output = laptop.run(DEPLOY);
+    assert!(output.ends_with("shop_web  https://shop.test\n"), "{output}");
+    Site::https("shop.test", &root).unwrap().wait(&shop.lab, [0]).unwrap();
     shop.assert_data();
 }

@@ -1,10 +1,18 @@
 //! A user outside of the swarm, with a certificate context and a directory for a project.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use harness::{Finished, Lab, words};
+
+/// An `ssh` that skips the options and the host, and runs the command on this machine.
+const SSH: &str = r#"#!/bin/sh
+while [ "$1" != -- ]; do shift; done
+shift 2
+exec /bin/sh -c "$*"
+"#;
 
 pub(super) struct Laptop {
     /// The directory of the project. It has the name of the user.
@@ -36,6 +44,17 @@ impl Laptop {
         laptop
     }
 
+    /// Changes to an SSH context, which has the rights of an operator.
+    pub(super) fn use_ssh(&self, lab: &Lab) {
+        let ssh = self.dir.with_extension("bin").join("ssh");
+        fs::create_dir(ssh.parent().unwrap()).unwrap();
+        fs::write(&ssh, SSH).unwrap();
+        fs::set_permissions(&ssh, fs::Permissions::from_mode(0o755)).unwrap();
+        let socket = lab.node(0).socket();
+        self.run(&format!("context create ssh --host ssh://n1.invalid{}", socket.display()));
+        self.run("context use ssh");
+    }
+
     pub(super) fn write(&self, name: &str, text: &str) {
         let path = self.dir.join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -47,7 +66,8 @@ impl Laptop {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net={}", self.network)).arg(program).env_clear();
         let programs = self.swarmctl.parent().unwrap().display();
-        command.env("PATH", format!("{programs}:/usr/bin:/bin"));
+        let own = self.dir.with_extension("bin");
+        command.env("PATH", format!("{}:{programs}:/usr/bin:/bin", own.display()));
         command.env("HOME", self.dir.with_extension("home")).current_dir(&self.dir);
         command
     }

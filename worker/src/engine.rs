@@ -207,7 +207,7 @@ impl Engine {
     }
 
     /// Removes all containers and networks of the swarm that the node has left. The volumes stay,
-    /// without owners.
+    /// and prunes keep those that services have owned.
     ///
     /// # Errors
     /// If a container cannot be removed. The other containers are still removed.

@@ -18,6 +18,7 @@ use ctl_client::flags::filter::Filters;
 use ctl_client::output;
 use proto::daemon::{ListVolumesRequest, Volume};
 use selection::volume::Candidate;
+use types::volume_owner::Ownership;
 
 /// Names the volumes that have lost their last owner with a service or a stack.
 pub fn note_released(names: &[String]) {
@@ -76,6 +77,9 @@ pub(crate) fn reason_to_keep(volume: &Volume) -> Option<String> {
     let ownership = volume.ownership();
     ownership.keeps(&volume.labels).then(|| match ownership.holder(&volume.labels) {
         Some(holder) => format!("it belongs to {holder}"),
+        None if ownership == Ownership::Former => {
+            "a service owned it when this machine left its swarm".to_owned()
+        }
         None => "the node does not know yet whether a service owns it".to_owned(),
     })
 }

@@ -22,12 +22,23 @@ pub(crate) struct Revision {
 impl OwnerRecord {
     pub(crate) const NONE: Self = Self { ownership: Ownership::NONE, listed_in: None };
 
+    /// The record on a machine that is in no swarm.
+    pub(crate) fn without_swarm(&self) -> Self {
+        if self.ownership == Ownership::Former || !self.ownership.owners().is_empty() {
+            Self { ownership: Ownership::Former, listed_in: None }
+        } else {
+            Self::NONE
+        }
+    }
+
     /// The record after a leader has listed the owners; `None` if it stays.
     pub(crate) fn after_listing(&self, owners: &[VolumeOwner], revision: Revision) -> Option<Self> {
         // Managers that run on an old copy of their state lack services that no one has removed.
         let is_outdated = self.listed_in.is_some_and(|known| revision < known);
         let is_same = self.listed_in.is_some() && self.ownership.owners() == owners;
-        (!is_outdated && !is_same).then(|| Self {
+        // The leader of another swarm does not know whether the former service needs the data.
+        let stays_former = self.ownership == Ownership::Former && owners.is_empty();
+        (!is_outdated && !is_same && !stays_former).then(|| Self {
             ownership: Ownership::Known(owners.to_vec()),
             listed_in: (!owners.is_empty()).then_some(revision),
         })

@@ -8,7 +8,7 @@
 //! its record is missing or damaged                unknown
 //! a task mounts it                                the task's service is added
 //! the leader lists it                             as listed, unless the list is older than the record
-//! the node is in no swarm                         no owners
+//! the node is in no swarm                         former owners if it had any, until it gets new ones
 //! ```
 
 use std::collections::BTreeSet;
@@ -56,11 +56,11 @@ impl VolumeStore {
         }
     }
 
-    /// Ends all ownership, because the node is in no swarm. Blocks.
+    /// Ends all ownership, because the node is in no swarm. Prunes still keep the data. Blocks.
     pub fn clear_owners(&self) {
         let names: Vec<String> = self.shared.lock().volumes.keys().cloned().collect();
         for name in names {
-            self.change_owners(&name, |_record| Some(OwnerRecord::NONE));
+            self.change_owners(&name, |record| Some(record.without_swarm()));
         }
     }
 

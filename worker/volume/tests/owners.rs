@@ -66,7 +66,9 @@ async fn prune_keeps_volumes_that_a_service_may_own() {
         ("then listed", &[RecordRemoved, Unowned(0, 5)], false),
         ("or in no swarm", &[RecordRemoved, LeftSwarm], false),
         ("damaged record", &[RecordDamaged], true),
-        ("swarm left", &[Owned(0, 5), LeftSwarm], false),
+        ("swarm left", &[Owned(0, 5), LeftSwarm, LeftSwarm], true),
+        ("a swarm without the service", &[Owned(0, 5), LeftSwarm, Unowned(0, 1)], true),
+        ("removed there", &[Owned(0, 5), LeftSwarm, Owned(0, 1), Unowned(0, 2)], false),
         ("another swarm", &[Owned(3, 5), LeftSwarm, Owned(0, 1)], true),
     ] {
         let (dir, store) = new_store();

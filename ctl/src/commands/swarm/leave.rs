@@ -43,7 +43,7 @@ impl Leave {
         for volume in volumes.iter().filter(|volume| !volume.is_shared) {
             if let Some(holder) = volume.ownership().holder(&volume.labels) {
                 output::note(format_args!(
-                    "warning: volume {} has the data of {holder}, and a prune no longer keeps it",
+                    "warning: volume {} has the data of {holder}, and stays on this machine",
                     volume.name
                 ));
             }

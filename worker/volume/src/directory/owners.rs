@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 
 use files::{FileError, failed_to};
+use types::volume_owner::Ownership;
 
 use super::Directory;
 use crate::owner_record::OwnerRecord;
@@ -31,7 +32,7 @@ impl Directory {
 pub(super) fn write(dir: &Path, record: &OwnerRecord) -> io::Result<()> {
     let path = dir.join(OWNERS);
     let content = serde_json::to_vec(record)?;
-    if record.ownership.owners().is_empty() {
+    if record.ownership.owners().is_empty() && record.ownership != Ownership::Former {
         std::fs::write(path, content)
     } else {
         files::replace(&path, &content)

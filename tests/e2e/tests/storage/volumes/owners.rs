@@ -138,5 +138,7 @@ fn volume_of_a_service_is_only_taken_by_name() {
     wait_until("the new owner", || Ok(dangling()?.trim() == "s_data"));
     let left = worker.finish("leave", "").text();
     assert!(left.contains("volume renamed has the data of service late"), "{left}");
-    assert_eq!(dangling().unwrap().lines().count(), 2);
+    let pruned = worker.finish("volume prune -af", "").text();
+    assert!(pruned.contains("Volume renamed remains: a service owned it"), "{pruned}");
+    assert_eq!(worker.run("volume ls -q").trim(), "renamed");
 }

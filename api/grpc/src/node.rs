@@ -47,8 +47,10 @@ pub(crate) async fn remove(
     api: &ControlApi,
     request: wire::RemoveNodeRequest,
 ) -> Result<wire::RemoveNodeResponse, Error> {
-    let abandoned_volumes =
-        if request.force { api.volumes_abandoned_with(&request.key) } else { vec![] };
+    let mut abandoned_volumes = api.volumes_forgotten_with(&request.key);
+    if request.force {
+        abandoned_volumes.extend(api.volumes_abandoned_with(&request.key));
+    }
     let id = api.remove_node(&request.key, request.force).await?;
     Ok(wire::RemoveNodeResponse {
         id: id.to_string(),

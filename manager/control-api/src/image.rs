@@ -23,7 +23,7 @@ use types::login::Login;
 use types::node::NodeImage;
 use types::{Platform, Service, ServiceSpec};
 
-pub(crate) use self::declared::{DeclaredVolumes, image_key};
+pub(crate) use self::declared::DeclaredVolumes;
 use self::fallback::{Failure, Verdict, is_from_registry, known_image};
 pub(crate) use self::logins::{forget_unused_logins, store_login};
 use crate::validate::valid;

@@ -6,7 +6,8 @@
 //!
 //! - A *hazard* is a property of one state, such as the order start-first on a local volume
 //!   ([`hazards`]). A write reports the hazards that it adds, and those that it sets off.
-//! - A *loss* only shows in the difference, such as a volume that is no longer mounted ([`losses`]).
+//! - A *loss* only shows in the difference, such as a volume that is no longer mounted ([`losses`]),
+//!   or a program that looks for its files at another path ([`shifts`]).
 //!
 //! For example, setting start-first on a database is a risk. Adding a label afterward is none. A new
 //! image is one again, because it replaces the task. Meanwhile, [`lasting`] shows the hazard to
@@ -14,6 +15,7 @@
 
 mod hazards;
 mod losses;
+mod shifts;
 mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +28,7 @@ use types::volume_view::SwarmVolumes;
 use types::{Service, ServiceId, Version};
 
 use self::hazards::{Cause, Hazard};
-use self::survey::Survey;
+use self::survey::{Survey, mounts};
 use crate::image::DeclaredVolumes;
 use crate::{ControlApi, Error};
 
@@ -107,14 +109,14 @@ fn introduced(
         match (before.service(*id), after.service(*id)) {
             (None, Some(new)) => {
                 risks.extend(losses::of_creation(&after, new));
-                risks.extend(losses::of_succession(&before, &after, new));
-                risks.extend(hazards::of_twins(&before, &after, new));
+                risks.extend(of_added_mounts(&before, &after, new));
                 risks.extend(hazards::of(&after, new).into_iter().map(|hazard| hazard.risk));
             }
             (Some(old), Some(new)) => {
                 risks.extend(hazards_of_update(&before, &after, old, new));
                 risks.extend(hazards::of_working_spec(&after, old, new));
                 risks.extend(losses::of_update(&before, old, new));
+                risks.extend(of_added_mounts(&before, &after, new));
             }
             (Some(old), None) => risks.extend(losses::of_removal(&before, &after, old)),
             (None, None) => {}
@@ -127,6 +129,19 @@ fn introduced(
         split.into_iter().filter(|(key, _)| !known.contains_key(key)).map(|(_, risk)| risk),
     );
     sorted(risks)
+}
+
+/// The risks of the volumes and paths to which a service could not write before.
+fn of_added_mounts<'s>(before: &Survey<'s>, after: &Survey<'s>, new: &'s Service) -> Vec<Risk> {
+    let earlier = before.service(new.id).map_or(&[][..], mounts);
+    let mut risks = vec![];
+    for mount in mounts(new) {
+        if earlier.iter().all(|old| old.read_only || old.source != mount.source) {
+            risks.extend(shifts::of_added_mount(before, after, new, mount));
+            risks.extend(hazards::of_twin(before, after, new, mount));
+        }
+    }
+    risks
 }
 
 /// The hazards that an update adds or sets off.

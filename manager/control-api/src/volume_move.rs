@@ -77,10 +77,11 @@ impl ControlApi {
         .await
     }
 
-    /// The warning for a move after which some tasks will wait for resources.
+    /// The warning for a move after which some tasks will wait.
     #[must_use]
     pub fn volume_move_warning(&self, id: u64) -> Option<String> {
-        scheduler::move_warning(&self.state(), id)
+        let state = self.state();
+        former_node_warning(&state, id).or_else(|| scheduler::move_warning(&state, id))
     }
 
     /// Cancels the move of a volume unless it has switched to the target, and returns its ID.
@@ -144,6 +145,33 @@ impl ControlApi {
     }
 }
 
+/// The warning for a move from a machine that has joined again, while a slot waits for its former node.
+fn former_node_warning(state: &State, id: u64) -> Option<String> {
+    let moving = state.volume_moves().iter().find(|moving| moving.id == id)?;
+    let model = volumes::Volumes::new(state);
+    let hostname = volumes::hostname(state, moving.from);
+    let owners = moving.volumes.iter().flat_map(|name| model.services_of(name, moving.from));
+    let mut awaited = owners.flat_map(|service| model.views_of(service));
+    let view = awaited.find(|view| {
+        let node = view.node.and_then(|id| state.node(id));
+        moving.volumes.contains(&view.name)
+            && view.node.is_some()
+            && node.is_none_or(|node| {
+                node.status.state == NodeState::Down && node.hostname() == hostname
+            })
+    })?;
+    let former = view.node?;
+    let name = &view.name;
+    let mut commands = format!("`{}`", types::cluster::abandon_command(former, &[name]));
+    if state.node(former).is_some() {
+        commands = format!("`swarmctl node rm {former}` and {commands}");
+    }
+    Some(format!(
+        "a task waits for volume {name} of node {former}, and does not follow this move: if the \
+         moved copy has its data, run {commands} afterward"
+    ))
+}
+
 /// A clause for an error message, if the last move of the volume still awaits the confirmation of
 /// the node with the valid copy, and that node is not ready.
 fn waiting_move_hint(state: &State, request: MoveRequest<'_>) -> Option<String> {
@@ -164,29 +192,59 @@ fn waiting_move_hint(state: &State, request: MoveRequest<'_>) -> Option<String> 
 #[cfg(test)]
 mod tests {
     use store::Action;
+    use types::cluster::LostVolume;
+    use types::container_spec::{Mount, MountKind};
     use types::volume_move::MovePhase;
     use types::{Cluster, Timestamp};
 
     use super::*;
-    use crate::testing::Fixture;
+    use crate::testing::{Fixture, service_named};
+
+    fn move_from(source: NodeId, phase: MovePhase) -> VolumeMove {
+        VolumeMove {
+            id: 7,
+            volumes: ["db".to_owned()].into(),
+            from: source,
+            to: NodeId::from_number(3),
+            phase,
+            pending: [source].into(),
+            tasks: BTreeSet::new(),
+            error: String::new(),
+            changed_at: Timestamp::default(),
+            restore: None,
+        }
+    }
+
+    #[tokio::test]
+    async fn move_warns_if_the_task_waits_for_a_removed_node() {
+        let fixture = Fixture::manager_with_workers(2).await;
+        let mut spec = service_named("db");
+        let mount = Mount {
+            kind: MountKind::Volume,
+            source: "db".into(),
+            target: "/db".into(),
+            ..Mount::default()
+        };
+        std::sync::Arc::make_mut(&mut spec.task).container.mounts.push(mount);
+        fixture.api.create_service(spec).await.unwrap();
+        let lost =
+            LostVolume { name: "db".into(), node: NodeId::from_number(9), hostname: "n2".into() };
+        for (lost_volumes, warns) in [(vec![], false), (vec![lost], true)] {
+            let mut cluster = Cluster::clone(fixture.store.state().cluster().unwrap());
+            cluster.volume_moves = vec![move_from(NodeId::from_number(2), MovePhase::Copying)];
+            cluster.lost_volumes = lost_volumes;
+            fixture.commit(Action::Update(cluster.into())).await;
+            let warning = fixture.api.volume_move_warning(7);
+            assert_eq!(warning.is_some_and(|text| text.contains("node abandon")), warns);
+        }
+    }
 
     #[tokio::test]
     async fn refusal_names_the_node_for_which_the_last_move_waits() {
         let fixture = Fixture::manager_with_workers(2).await;
         let source = NodeId::from_number(2);
         let mut cluster = Cluster::clone(fixture.store.state().cluster().unwrap());
-        cluster.volume_moves.push(VolumeMove {
-            id: 7,
-            volumes: ["db".to_owned()].into(),
-            from: source,
-            to: NodeId::from_number(3),
-            phase: MovePhase::Canceled,
-            pending: [source].into(),
-            tasks: BTreeSet::new(),
-            error: String::new(),
-            changed_at: Timestamp::default(),
-            restore: None,
-        });
+        cluster.volume_moves.push(move_from(source, MovePhase::Canceled));
         fixture.commit(Action::Update(cluster.into())).await;
         fixture.set_node_state("n2", NodeState::Down).await;
         let error = fixture.api.move_volume("db", None, Some("n3")).await.unwrap_err();

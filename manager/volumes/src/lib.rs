@@ -12,12 +12,13 @@
 //!
 //! [`TABLE`] has the effect of each event in each state. `reports` and `losses` record the events
 //! that change a state. `owners` and `groups` derive from the specs whose a volume is, and which
-//! services must run together. `stacks` adds what Compose's rules record.
-//! `docs/design/volumes.md` gives the reasons.
+//! services must run together. `stacks` adds what Compose's rules record, and `layouts` has the paths at which
+//! programs expect their files. `docs/design/volumes.md` gives the reasons.
 
 mod copies;
 mod groups;
 mod imports;
+mod layouts;
 mod losses;
 mod mounts;
 mod obstacle;
@@ -38,6 +39,7 @@ use types::{NodeId, ServiceId};
 
 pub use copies::{VolumeCopy, hostname, is_evicted};
 pub use groups::{Bond, Group, is_single, runs_on_one_node};
+pub use layouts::{Shift, image_key, image_paths, keys_of_image, layout, shift, stray_settings};
 pub use losses::{abandon_lost, abandon_missing, note_switch};
 pub use mounts::{
     fixed_name, has_node_in_name, has_slot_in_name, has_task_in_name, has_volumes, is_data_bind,

@@ -1,5 +1,5 @@
 //! Adds to each new description of a node what only the managers know: which volumes it should
-//! have but lacks, and which slots use the others.
+//! have but lacks, and which slots use the others, with which layouts.
 //!
 //! For example, n2 has listed `db`, and returns with an empty list, because its disk is not mounted.
 //! The stored description then names `db` as missing. That ends when n2 returns with the volume,
@@ -7,22 +7,27 @@
 //! count: a local container creates one just by mounting it.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 use store::{Action, State};
-use types::node::{NODE_VOLUMES_MAX, NodeDescription, NodeVolume, SlotName};
+use types::feature_level::COMPOSE_LEVEL;
+use types::node::{NODE_VOLUMES_MAX, NodeDescription, NodeImage, NodeVolume, SlotName};
+use types::volume_layout::Layout;
 use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
 use types::volume_view::VolumeState;
 use types::{Node, NodeId, Task, TaskState, TaskStatus, Timestamp};
 
-use crate::copies::may_be_truncated;
+use crate::copies::{may_be_truncated, reports};
 use crate::mounts::{is_directory, lasting_volumes};
 use crate::placement::missing_obstacle;
 use crate::slots::{Claim, is_waiting};
-use crate::{Effect, Event, Volumes};
+use crate::{Effect, Event, Volumes, image_key, image_paths, keys_of_image, layout, name_on};
 
 /// Maximum number of slots that are stored with a volume.
 const LAST_SLOTS_MAX: usize = 8;
+/// Maximum size of the layouts that are stored with one volume, and with all volumes of a node.
+const VOLUME_LAYOUT_BYTES_MAX: usize = 16 << 10;
+const NODE_LAYOUT_BYTES_MAX: usize = 256 << 10;
 
 /// The occasion on which a node describes itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,10 +67,18 @@ fn note_slots(volumes: &Volumes<'_>, stored: &Node, new: &mut NodeDescription) {
         return;
     }
     let users = volumes.users_on(stored);
+    // An older daemon does not report the paths of its images.
+    let described = if new.feature_level >= COMPOSE_LEVEL { new.images.as_slice() } else { &[] };
+    let images: HashMap<_, _> = described
+        .iter()
+        .flat_map(|image| keys_of_image(image).map(move |key| (key, image)))
+        .collect();
+    let mut free_bytes = NODE_LAYOUT_BYTES_MAX;
     for volume in &mut new.volumes {
-        let tasks = users.get(&volume.name).into_iter().flatten();
-        let present =
-            tasks.map(|task| SlotName { slot: task.slot, service: task.service_name.clone() });
+        let tasks = users.get(&volume.name).map_or(&[][..], Vec::as_slice);
+        let present = tasks
+            .iter()
+            .map(|task| SlotName { slot: task.slot, service: task.service_name.clone() });
         let restored = volumes.restored_slot(&volume.name, stored.id);
         let mut slots = Vec::from_iter(present.chain(restored).collect::<BTreeSet<_>>());
         let copy = volumes.copy(&volume.name, stored.id);
@@ -81,7 +94,58 @@ fn note_slots(volumes: &Volumes<'_>, stored: &Node, new: &mut NodeDescription) {
         slots.truncate(LAST_SLOTS_MAX);
         slots.sort();
         volume.slots = slots;
+        let layouts = last_layouts(stored, volume, tasks, &images);
+        let bytes: usize = layouts.iter().map(stored_bytes).sum();
+        volume.layouts.clear();
+        if !volume.is_shared && bytes <= free_bytes.min(VOLUME_LAYOUT_BYTES_MAX) {
+            free_bytes -= bytes;
+            volume.layouts = layouts;
+        }
     }
+}
+
+/// For each service in the slots of a volume, the layouts of its latest task, or else the stored ones.
+fn last_layouts(
+    stored: &Node,
+    volume: &NodeVolume,
+    tasks: &[&Task],
+    images: &HashMap<&str, &NodeImage>,
+) -> Vec<Layout> {
+    let report = reports(stored).iter().find(|report| report.name == volume.name);
+    let mut layouts = vec![];
+    for service in BTreeSet::from_iter(volume.slots.iter().map(|slot| &slot.service)) {
+        let own = tasks.iter().filter(|task| task.service_name == *service);
+        // The tasks of a removed slot vanish in any order, so an old one can be the last that is left.
+        let latest = own
+            .max_by_key(|task| (task.holds_resources(), task.meta.created_at, task.id))
+            .filter(|task| task.holds_resources() || !has_layout(report, service));
+        let Some(task) = latest else {
+            let earlier = report.into_iter().flat_map(|report| &report.layouts);
+            layouts.extend(earlier.filter(|known| known.service == *service).cloned());
+            continue;
+        };
+        let container = &task.spec.container;
+        let image = image_key(container).and_then(|key| images.get(key.as_str()).copied());
+        let paths = image.map(|image| image_paths(&image.volumes, &image.data_variables));
+        let written = lasting_volumes(&task.spec).filter(|mount| {
+            !mount.read_only && name_on(stored, mount, task).as_ref() == Some(&volume.name)
+        });
+        layouts.extend(written.map(|mount| layout(service, container, mount, paths.as_ref())));
+    }
+    layouts
+}
+
+fn has_layout(report: Option<&NodeVolume>, service: &str) -> bool {
+    report.is_some_and(|report| report.layouts.iter().any(|known| known.service == service))
+}
+
+fn stored_bytes(layout: &Layout) -> usize {
+    const FRAMING_BYTES: usize = 4;
+    let paths = layout.image.iter().chain([&layout.spec]).flat_map(|paths| {
+        paths.mounts.iter().chain(paths.settings.keys()).chain(paths.settings.values())
+    });
+    let texts = paths.chain([&layout.service, &layout.target, &layout.subpath]);
+    texts.map(|text| FRAMING_BYTES + text.len()).sum()
 }
 
 impl Volumes<'_> {

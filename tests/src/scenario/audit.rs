@@ -67,7 +67,10 @@ fn may_update_node(planner: &str, stored: &types::Node, new: &types::Node) -> bo
     let without_slots = |node: &types::Node| {
         let mut node = node.clone();
         let volumes = node.description.iter_mut().flat_map(|description| &mut description.volumes);
-        volumes.for_each(|volume| volume.slots.clear());
+        for volume in volumes {
+            volume.slots.clear();
+            volume.layouts.clear();
+        }
         node
     };
     match planner {

@@ -1,5 +1,5 @@
-//! The paths that images in registries declare with `VOLUME`. Nodes report those of their images,
-//! but the risks of a service must be known before its first download.
+//! The paths that images in registries declare with `VOLUME` and `ENV`. Nodes report those of their
+//! images, but the risks of a service must be known before its first download.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -11,7 +11,9 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use types::ServiceSpec;
 use types::feature_level::{COMPOSE_LEVEL, supports};
-use types::image::{ImageName, Reference};
+use types::image::Reference;
+use types::volume_layout::{DataPaths, data_variables};
+use volumes::{image_key, image_paths, keys_of_image};
 
 use super::{Resolved, invalid_response};
 use crate::ControlApi;
@@ -24,17 +26,14 @@ const PATH_BYTES_MAX: usize = 512;
 
 /// The paths of the images that this manager has looked up last, by digest.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct DeclaredVolumes(VecDeque<Arc<(String, Vec<String>)>>);
+pub(crate) struct DeclaredVolumes(VecDeque<Arc<(String, DataPaths)>>);
 
 impl DeclaredVolumes {
-    pub(crate) fn get(&self, digest: &str) -> Option<&[String]> {
-        self.0.iter().find(|entry| entry.0 == digest).map(|entry| entry.1.as_slice())
+    pub(crate) fn get(&self, digest: &str) -> Option<&DataPaths> {
+        self.0.iter().find(|entry| entry.0 == digest).map(|entry| &entry.1)
     }
 
-    fn insert(&mut self, digest: String, mut paths: Vec<String>) {
-        paths.retain(|path| path.len() <= PATH_BYTES_MAX);
-        paths.truncate(PATHS_MAX);
-        paths.shrink_to_fit();
+    fn insert(&mut self, digest: String, paths: DataPaths) {
         self.0.retain(|entry| entry.0 != digest);
         self.0.push_front(Arc::new((digest, paths)));
         self.0.truncate(IMAGES_MAX);
@@ -51,31 +50,23 @@ struct Configuration {
 struct Defaults {
     #[serde(rename = "Volumes", default, deserialize_with = "null_as_default")]
     volumes: BTreeMap<String, IgnoredAny>,
-}
-
-/// The digest of a service's image, or else its ID or complete name.
-pub(crate) fn image_key(spec: &ServiceSpec) -> Option<String> {
-    Some(match spec.task.container.image.value().ok()? {
-        ImageName::Reference(name) => {
-            name.digest().map_or_else(|| name.clone().with_default_tag().canonical(), str::to_owned)
-        }
-        ImageName::Id(id) => id.clone(),
-    })
+    #[serde(rename = "Env", default, deserialize_with = "null_as_default")]
+    env: Vec<String>,
 }
 
 impl ControlApi {
     /// The paths that the image of a service declares. `None` if its registry has not provided them,
     /// and no node that reports them has the image.
     pub(crate) fn volumes_of_image(&self, spec: &ServiceSpec) -> Option<Vec<String>> {
-        let key = image_key(spec)?;
+        let key = image_key(&spec.task.container)?;
         if let Some(paths) = self.declared_volumes.lock().get(&key) {
-            return Some(paths.to_vec());
+            return Some(paths.mounts.iter().cloned().collect());
         }
         let state = self.store.state();
         let reporting = state.nodes().filter(|node| supports(node, COMPOSE_LEVEL));
-        let copies = reporting.flat_map(|node| node.images()).filter(|image| {
-            image.id == key || image.digests.contains(&key) || image.names.contains(&key)
-        });
+        let copies = reporting
+            .flat_map(|node| node.images())
+            .filter(|image| keys_of_image(image).any(|other| other == key));
         // A node omits the paths if its description has no room for them.
         copies.map(|image| &image.volumes).max_by_key(|paths| paths.len()).cloned()
     }
@@ -121,14 +112,14 @@ async fn read(
     name: &Reference,
     document: &Document,
     credentials: Option<&Credentials>,
-) -> Result<Vec<String>, registry::Error> {
+) -> Result<DataPaths, registry::Error> {
     let config = match document {
         Document::Manifest(manifest) => manifest.config.clone(),
         Document::Index(index) => {
             // The images for all platforms usually come from one Dockerfile.
             let mut images = index.images();
             let Some(image) = images.find(|image| image.platform().os != "windows") else {
-                return Ok(vec![]);
+                return Ok(DataPaths::default());
             };
             let bytes = client.manifest(name, image, credentials).await?;
             match Document::parse(&bytes, &image.media_type, &name.to_string())? {
@@ -142,9 +133,16 @@ async fn read(
     parse(name, &client.document(name, &config, credentials).await?)
 }
 
-fn parse(name: &Reference, configuration: &[u8]) -> Result<Vec<String>, registry::Error> {
+fn parse(name: &Reference, configuration: &[u8]) -> Result<DataPaths, registry::Error> {
     let parsed: Configuration = serde_json::from_slice(configuration).map_err(|error| {
         invalid_response(name, format!("the configuration is malformed: {error}"))
     })?;
-    Ok(parsed.config.volumes.into_keys().collect())
+    let Defaults { volumes, env } = parsed.config;
+    let [paths, variables] =
+        [Vec::from_iter(volumes.into_keys()), data_variables(&env)].map(|texts| {
+            Vec::from_iter(
+                texts.into_iter().filter(|text| text.len() <= PATH_BYTES_MAX).take(PATHS_MAX),
+            )
+        });
+    Ok(image_paths(&paths, &variables))
 }

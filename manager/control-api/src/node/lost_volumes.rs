@@ -32,6 +32,21 @@ impl ControlApi {
         removed.map_or_else(Vec::new, |id| self.abandonable_on(id))
     }
 
+    /// The volumes that services have used on a node, and for which no task waits after its removal.
+    #[must_use]
+    pub fn volumes_forgotten_with(&self, key: &str) -> Vec<String> {
+        let state = self.state();
+        // The removal itself refuses a key that selects no node, or several.
+        let Ok(node) = key::node(&state, key, self.membership.self_id()) else { return vec![] };
+        let volumes = Volumes::new(&state);
+        let needed = volumes.needed_on(node);
+        let mut copies = volumes.copies_on(node.id);
+        copies.retain(|name, copy| {
+            copy.has_local_data() && !copy.last_slots().is_empty() && !needed.contains(*name)
+        });
+        copies.into_keys().map(str::to_owned).collect()
+    }
+
     /// Abandons volumes of a removed node, or volumes that an existing node reports as missing, so
     /// that the tasks which wait for them start. `key` is the ID or hostname of the node.
     ///

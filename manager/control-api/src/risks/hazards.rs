@@ -16,7 +16,7 @@ use volumes::runs_on_one_node;
 
 use super::survey::{
     Survey, admits, describe, has_one_writer, holds_data, is_tmpfs_volume, mount_above, mounts,
-    per_task_mount,
+    per_task_mount, target_of,
 };
 use super::{abbreviated, risk, task_count};
 
@@ -42,6 +42,8 @@ pub(super) enum Cause {
 pub(super) fn of(survey: &Survey<'_>, service: &Service) -> Vec<Hazard> {
     let paths = survey.unkept_paths(service);
     let mut found: Vec<_> = paths.iter().map(|path| unkept_volume(service, path)).collect();
+    let stray = survey.stray_settings(service);
+    found.extend(stray.iter().map(|(name, path)| stray_setting(service, name, path)));
     for mount in mounts(service) {
         found.extend(other_options(survey, service, mount));
         if mount.kind == MountKind::Bind && holds_data(mount) {
@@ -70,26 +72,36 @@ pub(super) fn of_working_spec(after: &Survey<'_>, old: &Service, new: &Service) 
     local.filter_map(|mount| replicas(after, &working, mount)).map(|hazard| hazard.risk).collect()
 }
 
-/// The services of a stack may share a volume. But a new one that runs the same program on the same
-/// mount as an existing one is probably a copied block of a Compose file.
-pub(super) fn of_twins<'s>(before: &Survey<'s>, after: &Survey<'s>, new: &'s Service) -> Vec<Risk> {
-    let is_twin = |other: &Service| task_count(other) > 0 && runs_same_program(new, other);
-    let written = mounts(new)
-        .iter()
-        .filter(|mount| has_one_writer(mount) && after.is_local_volume(new, mount));
-    let risks = written.filter_map(|mount| {
-        let siblings = before.siblings_with(new, mount).into_iter();
-        let twin = siblings.filter_map(|old| after.service(old.id)).find(|other| is_twin(other))?;
-        let writers = format!(
-            "services {} and {}, which run the same program,",
-            new.spec.name, twin.spec.name
-        );
-        Some(
-            second_writer(Cause::OtherService, new, mount, &writers, "give each its own volume")
-                .risk,
-        )
-    });
-    risks.collect()
+/// The services of a stack may share a volume. But one that joins an earlier writer, with the same
+/// program on the same mount, is probably a copied block of a Compose file.
+pub(super) fn of_twin<'s>(
+    before: &Survey<'s>,
+    after: &Survey<'s>,
+    new: &'s Service,
+    mount: &Mount,
+) -> Option<Risk> {
+    if !has_one_writer(mount) || !after.is_local_volume(new, mount) {
+        return None;
+    }
+    let reports = after.reports_of(new, mount);
+    let slots = reports.iter().flat_map(|(_, volume)| &volume.slots);
+    let last_users: BTreeSet<_> = slots.map(|slot| &slot.service).collect();
+    let was_first = |other: &Service| match before.service(other.id) {
+        Some(old) => mounts(old).iter().any(|used| used.source == mount.source),
+        // A removed stack returns, and the two services have not shared the volume in it.
+        None => last_users.contains(&other.spec.name) && !last_users.contains(&new.spec.name),
+    };
+    let (twin, _) = after.siblings_on(new, mount).into_iter().find(|&(other, used)| {
+        was_first(other)
+            && has_one_writer(used)
+            && target_of(used) == target_of(mount)
+            && used.volume.subpath == mount.volume.subpath
+            && task_count(other) > 0
+            && runs_same_program(new, other)
+    })?;
+    let writers =
+        format!("services {} and {}, which run the same program,", new.spec.name, twin.spec.name);
+    Some(second_writer(Cause::OtherService, new, mount, &writers, "give each its own volume").risk)
 }
 
 /// Whether two services seem to differ only in the tag of their image and the options of their program.
@@ -297,13 +309,37 @@ fn other_options(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Optio
     Some(Hazard { cause: Cause::Unkept, risk, lasts: !is_external })
 }
 
+/// A clause with the lasting mounts in which a user may expect the files at `path`, if there are any.
+fn bypassed_mounts(service: &Service, path: &str) -> String {
+    let names: Vec<_> = match mount_above(service, path) {
+        Some(above) => vec![describe(above)],
+        None => mounts(service).iter().filter(|mount| holds_data(mount)).map(describe).collect(),
+    };
+    if names.is_empty() {
+        return String::new();
+    }
+    format!(", whose files are not in {}", abbreviated(&names))
+}
+
+fn stray_setting(service: &Service, name: &str, path: &str) -> Hazard {
+    let problem = format!(
+        "each new task of service {} starts without the earlier data, because {name} names {path}{}",
+        service.spec.name,
+        bypassed_mounts(service, path)
+    );
+    let remedy = format!(
+        "set {name} to a path in a named volume, or mount a tmpfs there if its files may be lost"
+    );
+    let risk = risk(UnkeptData, service, path, problem, &remedy);
+    Hazard { cause: Cause::Unkept, risk, lasts: true }
+}
+
 fn unkept_volume(service: &Service, path: &str) -> Hazard {
     let name = &service.spec.name;
-    let mut problem =
-        format!("each new task of service {name} starts with an empty volume at {path}");
-    if let Some(above) = mount_above(service, path) {
-        problem += &format!(", whose files are not in {}", describe(above));
-    }
+    let problem = format!(
+        "each new task of service {name} starts with an empty volume at {path}{}",
+        bypassed_mounts(service, path)
+    );
     let has_docker_rules =
         service.spec.labels.contains_key(STACK_LABEL) && service.spec.task.compose.is_none();
     let hint = if has_docker_rules { "; `swarmctl deploy --rules compose` keeps them" } else { "" };

@@ -1,21 +1,20 @@
 //! The data that a service has before a write, and no longer reaches after it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use types::container_spec::{Mount, MountKind, clean_path};
+use types::container_spec::{Mount, MountKind};
 use types::node::NodeVolume;
 use types::risk::Risk;
 use types::risk::RiskKind::{LeftData, SplitVolume, UnkeptData};
 use types::stack::STACK_LABEL;
-use types::stack::volumes::Derived;
 use types::volume::can_name;
 use types::volume_view::VolumeState;
 use types::{Node, Service, ServiceId};
 
 use super::survey::{
-    Survey, admits, describe, holds_data, mount_above, mounts, per_task_mount, source_in, target_of,
+    Survey, admits, describe, holds_data, mounts, per_task_mount, source_in, target_of,
 };
-use super::{abbreviated, risk, task_count};
+use super::{abbreviated, risk, shifts, task_count};
 
 /// The risks of a service that is created again, as after `swarmctl stack rm`.
 pub(super) fn of_creation(after: &Survey<'_>, new: &Service) -> Vec<Risk> {
@@ -24,9 +23,6 @@ pub(super) fn of_creation(after: &Survey<'_>, new: &Service) -> Vec<Risk> {
         mounts(new).iter().filter(|mount| holds_data(mount) && after.is_local_volume(new, mount))
     {
         found.extend(changed_copies(after, new, mount));
-        found.extend(narrowed_directory(after, new, mount));
-        found.extend(hidden_part(after, new, mount));
-        found.extend(outside_variable(after, new, mount));
         found.extend(passed_over_copy(after, new, mount));
         found.extend(unreported_volume(after, new, mount));
         found.extend(excluded_volume(after, new, new, mount));
@@ -198,53 +194,6 @@ pub(super) fn of_returning_stack(
     left.filter_map(|(node, volume)| left_volume(after, new, node, volume)).collect()
 }
 
-/// A new volume lies within an existing one. Under Compose's rules, the `VOLUME` of an image becomes
-/// such a volume when the mount of the data moves to a parent directory.
-fn hidden_part(after: &Survey<'_>, new: &Service, mount: &Mount) -> Option<Risk> {
-    let prefix = target_of(mount) + "/";
-    let inner = mounts(new).iter().find(|other| {
-        target_of(other).starts_with(&prefix)
-            && holds_data(other)
-            && after.is_local_volume(new, other)
-            && after.reports_of(new, other).is_empty()
-    })?;
-    let was_used = after.reports_of(new, mount).iter().any(|(_, volume)| !volume.slots.is_empty());
-    was_used.then(|| {
-        let problem = format!(
-            "service {} gets a new volume at {}, without the data of the existing {}",
-            new.spec.name,
-            inner.target,
-            describe(mount)
-        );
-        let remedy = "if it needs the data there, mount the existing volume at exactly that path";
-        risk(LeftData, new, &mount.source, problem, remedy)
-    })
-}
-
-/// The volume of a project's directory exists, but its stack now only mounts a path below it.
-fn narrowed_directory(after: &Survey<'_>, new: &Service, mount: &Mount) -> Option<Risk> {
-    let is_whole = |other: &Mount| other.source == mount.source && other.volume.subpath.is_empty();
-    let is_narrowed = matches!(Derived::of(&mount.source), Some((_, Derived::Directory)))
-        && !mounts(new).iter().any(is_whole)
-        && !after.is_mounted_by_others(new, mount, is_whole)
-        && !after.reports_of(new, mount).is_empty();
-    is_narrowed.then(|| {
-        let problem = format!(
-            "service {} only gets the part {} of the existing {}",
-            new.spec.name,
-            mount.volume.subpath,
-            describe(mount)
-        );
-        risk(
-            LeftData,
-            new,
-            &mount.source,
-            problem,
-            "if it needs the rest, mount the whole directory",
-        )
-    })
-}
-
 pub(super) fn of_update(before: &Survey<'_>, old: &Service, new: &Service) -> Vec<Risk> {
     let mut found = vec![];
     let added = mounts(new)
@@ -255,13 +204,13 @@ pub(super) fn of_update(before: &Survey<'_>, old: &Service, new: &Service) -> Ve
         // A name with the slot in it can equal a fixed name in one slot, but not in two.
         let slots = before.volumes.slots(old);
         let outer = [slots.first(), slots.last()].map(|slot| slot.copied().unwrap_or(1));
-        let is_same = |other: &Mount| {
+        let is_same = |other: &&Mount| {
             outer.iter().all(|slot| identity(new, other, *slot) == identity(old, mount, *slot))
         };
-        found.extend(if mounts(new).iter().any(is_same) {
+        found.extend(if let Some(same) = mounts(new).iter().find(is_same) {
             left_node(before, old, new, mount)
                 .or_else(|| left_replicas(before, old, new, mount))
-                .or_else(|| left_path(before, old, new, mount))
+                .or_else(|| shifts::of_mount(before, (old, mount), (new, same)))
         } else {
             left_mount(before, old, new, mount)
         });
@@ -314,82 +263,6 @@ fn left_mount(before: &Survey<'_>, old: &Service, new: &Service, mount: &Mount) 
     Some(risk(LeftData, old, &mount.source, problem, remedy))
 }
 
-/// The mount stays, but the program may look elsewhere: a variable changes, or a new mount lies within
-/// it or around it. The latter happens when the `VOLUME` of an image moves to a parent directory.
-fn left_path(before: &Survey<'_>, old: &Service, new: &Service, mount: &Mount) -> Option<Risk> {
-    let hiding = mounts(new).iter().find(|added| {
-        let target = target_of(added);
-        !added.read_only
-            && mounts(old).iter().all(|other| target_of(other) != target)
-            && (mount_above(old, &target) == Some(mount)
-                || target_of(mount).starts_with(&format!("{target}/")))
-    });
-    let cause = match hiding {
-        Some(added) => format!("it gets a new mount at {}", added.target),
-        None => format!("the variable {} changes", moved_variable(old, new, mount)?),
-    };
-    let data = describe_data(before, old, mount)?;
-    let problem =
-        format!("service {} may no longer find the data of {data}, because {cause}", new.spec.name);
-    let remedy = "if it needs these files, undo the change, or first move them to the new place";
-    Some(risk(LeftData, new, &mount.source, problem, remedy))
-}
-
-/// A variable that has led the program into a mount, and gets another value.
-fn moved_variable<'a>(old: &'a Service, new: &'a Service, mount: &Mount) -> Option<&'a str> {
-    let [earlier, later] = [old, new].map(path_variables);
-    earlier.keys().chain(later.keys()).copied().find(|name| match earlier.get(name) {
-        Some(path) => {
-            later.get(name) != Some(path)
-                && mount_above(old, path).map_or(names_data(name), |above| above == mount)
-        }
-        None => {
-            names_data(name)
-                && mounts(old).iter().all(|other| later.get(name) != Some(&target_of(other)))
-        }
-    })
-}
-
-/// The variables whose values are absolute paths.
-fn path_variables(service: &Service) -> BTreeMap<&str, String> {
-    let entries = service.spec.task.container.env.iter().filter_map(|entry| entry.split_once('='));
-    let paths = entries.filter(|(_, value)| value.starts_with('/'));
-    paths.map(|(name, value)| (name, clean_path(value))).collect()
-}
-
-/// The variables of an image are unknown here, so only a name such as PGDATA shows a purpose.
-fn names_data(variable: &str) -> bool {
-    ["DATA", "DATADIR", "DATA_DIR", "DATA_PATH"].iter().any(|end| variable.ends_with(*end))
-}
-
-/// A new service mounts an existing volume, but is set to keep its data outside of all mounts.
-fn outside_variable(after: &Survey<'_>, new: &Service, mount: &Mount) -> Option<Risk> {
-    let mut variables = path_variables(new).into_iter();
-    let (name, _) =
-        variables.find(|(name, path)| names_data(name) && mount_above(new, path).is_none())?;
-    (!after.reports_of(new, mount).is_empty()).then(|| {
-        let problem = format!(
-            "service {} may not find the data of {}, because {name} names a path outside of it",
-            new.spec.name,
-            describe(mount)
-        );
-        risk(LeftData, new, &mount.source, problem, "set the variable to a path in the mount")
-    })
-}
-
-/// The risks of a new service that takes over a mount of a removed one, as after a rename.
-pub(super) fn of_succession<'s>(
-    before: &Survey<'s>,
-    after: &Survey<'s>,
-    new: &'s Service,
-) -> Vec<Risk> {
-    let risks = mounts(new).iter().filter(|mount| holds_data(mount)).filter_map(|mount| {
-        let mut earlier = before.siblings_with(new, mount).into_iter();
-        left_path(before, earlier.find(|old| after.service(old.id).is_none())?, new, mount)
-    });
-    risks.collect()
-}
-
 /// New constraints drive a task away from its bind mount, or let it wait for its volume.
 fn left_node(before: &Survey<'_>, old: &Service, new: &Service, mount: &Mount) -> Option<Risk> {
     if old.spec.task.placement.constraints == new.spec.task.placement.constraints
@@ -435,7 +308,7 @@ fn left_replicas(before: &Survey<'_>, old: &Service, new: &Service, mount: &Moun
     })
 }
 
-/// The volumes that end with the present tasks.
+/// The files that end with the present tasks.
 fn deleted_files(before: &Survey<'_>, old: &Service) -> Vec<Risk> {
     if before.placed_tasks(old).is_empty() {
         return vec![];
@@ -460,11 +333,19 @@ fn deleted_files(before: &Survey<'_>, old: &Service) -> Vec<Risk> {
         );
         risk(UnkeptData, old, &path, problem, &remedy)
     });
-    risks.collect()
+    let stray = before.stray_settings(old).into_iter().map(|(name, path)| {
+        let problem = format!(
+            "service {} loses its files in {path}, because {name} names a path outside of all mounts",
+            old.spec.name
+        );
+        let remedy = "`swarmctl cp` can only save them while the old task exists";
+        risk(UnkeptData, old, &path, problem, remedy)
+    });
+    risks.chain(stray).collect()
 }
 
 /// Names the data of a mount, with its nodes if they are known. `None` if there is no data yet.
-fn describe_data(before: &Survey<'_>, old: &Service, mount: &Mount) -> Option<String> {
+pub(super) fn describe_data(before: &Survey<'_>, old: &Service, mount: &Mount) -> Option<String> {
     let copies = copies(before, old, mount);
     if !copies.is_empty() {
         return Some(abbreviated(&copies));

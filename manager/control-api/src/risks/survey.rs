@@ -9,13 +9,15 @@ use std::rc::Rc;
 use store::{State, VolumeKey};
 use types::container_spec::{Mount, MountKind, clean_path};
 use types::deployer::Confinement;
-use types::node::NodeVolume;
+use types::feature_level::{COMPOSE_LEVEL, supports};
+use types::node::{NodeImage, NodeVolume};
 use types::stack::STACK_LABEL;
+use types::volume_layout::DataPaths;
 use types::{Node, NodeId, Service, ServiceId, Task, TaskId};
-use volumes::{Volumes, named_volumes};
+use volumes::{Volumes, image_key, image_paths, keys_of_image, named_volumes};
 
 use super::task_count;
-use crate::image::{DeclaredVolumes, image_key};
+use crate::image::DeclaredVolumes;
 
 /// The number of slots without tasks whose volumes are compared with those of other services.
 const FUTURE_SLOTS_MAX: u64 = 1_000;
@@ -30,8 +32,8 @@ pub(super) struct Survey<'s> {
     users: RefCell<HashMap<String, Rc<Users<'s>>>>,
     /// The results of [`Self::sources`] for those users, by service and unexpanded source.
     expanded: RefCell<HashMap<(ServiceId, &'s str), BTreeSet<String>>>,
-    /// The paths that the images on the nodes declare, by digest, ID and name.
-    image_volumes: OnceCell<HashMap<&'s str, &'s [String]>>,
+    /// The images of the nodes that report their paths, by digest, ID and name.
+    images: OnceCell<HashMap<&'s str, &'s NodeImage>>,
 }
 
 type Users<'s> = BTreeMap<Application<'s>, Vec<User<'s>>>;
@@ -64,7 +66,7 @@ impl<'s> Survey<'s> {
             leftovers: BTreeSet::new(),
             users: RefCell::default(),
             expanded: RefCell::default(),
-            image_volumes: OnceCell::new(),
+            images: OnceCell::new(),
         }
     }
 
@@ -188,12 +190,16 @@ impl<'s> Survey<'s> {
         users.any(|user| user.service.id != service.id && counts(user.mount))
     }
 
-    /// The services of the same application that have exactly this mount.
-    pub(super) fn siblings_with(&self, service: &'s Service, mount: &Mount) -> Vec<&'s Service> {
+    /// The services of the same application that mount the same source, with their mounts.
+    pub(super) fn siblings_on(
+        &self,
+        service: &'s Service,
+        mount: &Mount,
+    ) -> Vec<(&'s Service, &'s Mount)> {
         let applications = self.users_of(&source_in(service, mount, 1));
         let users = applications.get(&self.application(service));
-        let equal = users.into_iter().flatten().filter(|user| user.mount == mount);
-        equal.map(|user| user.service).collect()
+        let others = users.into_iter().flatten().filter(|user| user.service.id != service.id);
+        others.map(|user| (user.service, user.mount)).collect()
     }
 
     /// A service of another application that can write to the same volume on the same node.
@@ -261,7 +267,7 @@ impl<'s> Survey<'s> {
     pub(super) fn unkept_paths(&self, service: &Service) -> BTreeSet<String> {
         let spec = &service.spec;
         let targets: BTreeSet<_> = mounts(service).iter().map(target_of).collect();
-        let declared = self.declared_by_image(service).iter().map(|path| clean_path(path));
+        let declared = self.image_of(service).into_iter().flat_map(|image| image.mounts);
         let mut paths: BTreeSet<_> = declared.filter(|path| !targets.contains(path)).collect();
         if spec.mode.replicas().is_some_and(|count| count <= 1) && spec.autoscale().is_none() {
             let unnamed = mounts(service).iter().filter(|mount| {
@@ -278,20 +284,31 @@ impl<'s> Survey<'s> {
         paths
     }
 
-    fn declared_by_image(&self, service: &Service) -> &'s [String] {
-        let Some(key) = image_key(&service.spec) else { return &[] };
+    /// The directories of data that are in no mount, by the names of their variables or options.
+    pub(super) fn stray_settings(&self, service: &Service) -> BTreeMap<String, String> {
+        if service.spec.mode.is_job() {
+            return BTreeMap::new();
+        }
+        volumes::stray_settings(&service.spec.task.container, self.image_of(service).as_ref())
+    }
+
+    /// The paths that the image of a service declares; `None` if neither a registry nor a node has told.
+    pub(super) fn image_of(&self, service: &Service) -> Option<DataPaths> {
+        let key = image_key(&service.spec.task.container)?;
         let on_nodes = || {
-            let images = self.state.nodes().flat_map(|node| node.images());
-            let entries = images.filter(|image| !image.volumes.is_empty()).flat_map(|image| {
-                let keys = image.digests.iter().chain(&image.names).chain([&image.id]);
-                keys.map(|key| (key.as_str(), image.volumes.as_slice()))
-            });
+            let reporting = self.state.nodes().filter(|node| supports(node, COMPOSE_LEVEL));
+            let mut images: Vec<_> = reporting.flat_map(|node| node.images()).collect();
+            // A node omits the paths if its description has no room for them, and the last entry wins.
+            images.sort_by_key(|image| image.volumes.len() + image.data_variables.len());
+            let entries = images
+                .into_iter()
+                .flat_map(|image| keys_of_image(image).map(move |key| (key, image)));
             entries.collect()
         };
-        self.declared
-            .get(&key)
-            .or_else(|| self.image_volumes.get_or_init(on_nodes).get(key.as_str()).copied())
-            .unwrap_or(&[])
+        self.declared.get(&key).cloned().or_else(|| {
+            let image = self.images.get_or_init(on_nodes).get(key.as_str())?;
+            Some(image_paths(&image.volumes, &image.data_variables))
+        })
     }
 }
 

@@ -26,6 +26,8 @@ fn spec(name: &str, words: &str) -> ServiceSpec {
             "label" => _ = spec.labels.insert("team".into(), "a".into()),
             "force" => task.force_update += 1,
             "postgres" => task.container.image = "postgres:17".into(),
+            "pg17" | "pg18" | "parent" | "opt" => task.container.image = format!("{word}:1").into(),
+            "-D" => task.container.args = vec!["postgres".into(), "-D".into(), "/d/new".into()],
             "tuned" => task.container.args = vec!["postgres".into(), "-N9".into()],
             "worker" => task.container.args = vec!["worker".into()],
             "global" => spec.mode = Global {},
@@ -60,17 +62,25 @@ fn spec(name: &str, words: &str) -> ServiceSpec {
     spec
 }
 
-/// Two nodes. The first has an image with `VOLUME /pg/data`, and five volumes.
+/// Two nodes. The first has images with different layouts, and five volumes.
 async fn swarm() -> Fixture {
     let fixture = Fixture::manager_with_workers(1).await;
     let mut node = Node::clone(fixture.store.state().node(node_id("n1")).unwrap());
     let description = node.description.as_mut().unwrap();
     description.feature_level = types::feature_level::FEATURE_LEVEL;
-    description.images = vec![NodeImage {
-        names: vec!["docker.io/library/postgres:17".into()],
-        volumes: vec!["/pg/data/".into()],
+    let image = |name: &str, volume: Option<&str>, data: Option<&str>| NodeImage {
+        names: vec![format!("docker.io/library/{name}")],
+        volumes: Vec::from_iter(volume.map(str::to_owned)),
+        data_variables: Vec::from_iter(data.map(|path| format!("PGDATA={path}"))),
         ..NodeImage::default()
-    }];
+    };
+    description.images = vec![
+        image("postgres:17", Some("/pg/data/"), None),
+        image("parent:1", Some("/pg"), None),
+        image("opt:1", Some("/opt"), None),
+        image("pg17:1", None, Some("/d/17")),
+        image("pg18:1", None, Some("/d/18")),
+    ];
     description.volumes = vec![
         NodeVolume { name: "busy".into(), has_local_writer: true, ..NodeVolume::default() },
         NodeVolume { name: "ram".into(), is_shared: true, is_tmpfs: true, ..NodeVolume::default() },
@@ -139,6 +149,10 @@ async fn new_service_has_the_risks_of_its_plan_and_some_last() {
         ("postgres", "UnkeptData /pg/data", true),
         ("postgres d:/pg global", "UnkeptData /pg/data", true),
         ("postgres d:/pg/data", "", false),
+        ("d:/d PGDATA=/18", "UnkeptData /18", true),
+        ("d:/e pg17", "UnkeptData /d/17", true),
+        ("d:/e pg17 worker", "", false),
+        ("d:/e pg17 PGDATA=/e GDAL_DATA=/usr/gdal", "", false),
         ("postgres :/pg/data tmpfs", "", false),
         ("/srv:/d", "UnkeptData /srv", true),
         ("/srv:/d n1", "", false),
@@ -181,11 +195,11 @@ async fn update_only_has_the_risks_that_it_adds_or_sets_off() {
         ("d:/d", "d:/d n2", "LeftData d"),
         ("d:/d", "d:/d memory", "LeftData d"),
         ("d:/d", "d:/d e:/d/base", "LeftData d"),
-        ("d:/d", "d:/d PGDATA=/18", "LeftData d"),
+        ("d:/d", "d:/d PGDATA=/18", "UnkeptData /18"),
         ("d:/d", "d:/d PGDATA=/d/ HOME=/root", ""),
         ("d:/d STORE=/d/a", "d:/d STORE=/d/b", "LeftData d"),
         ("d:/d/data", "d:/d/data e:/d", "LeftData d"),
-        ("d:/d PGDATA=/18", "d:/d", "LeftData d"),
+        ("d:/d PGDATA=/18", "d:/d", "UnkeptData /18"),
         ("d:/d", "d:/e", "LeftData d"),
         ("d:/d", "d:/d subpath", "LeftData d"),
         ("nfs:/d", "", "LeftData nfs"),
@@ -240,8 +254,6 @@ async fn service_that_returns_with_other_settings_names_its_earlier_data() {
         ("new:/d memory", "LeftData old"),
         ("old:/d memory", "UnkeptData old"),
         ("old:/d new:/e", ""),
-        ("old:/d new:/d/data", "LeftData old"),
-        ("old:/d PGDATA=/18", "LeftData old"),
         ("nfs:/d", "LeftData old"),
         ("old:/d global", "SplitVolume old"),
         ("old:/d n2", "LeftData old"),
@@ -249,6 +261,93 @@ async fn service_that_returns_with_other_settings_names_its_earlier_data() {
         let created = swarm().await.api.create_service(spec("removed", words)).await.unwrap();
         assert_eq!(summary(&created.risks), expected, "{words}");
     }
+}
+
+/// Deploys and starts `s_db`, and notes its use of the volumes as the leader does.
+async fn swarm_with_database(words: &str) -> Fixture {
+    let fixture = swarm().await;
+    fixture.api.deploy_stack(stack(&[("s_db", words)])).await.unwrap();
+    start(&fixture, "s_db").await;
+    note_uses(&fixture).await;
+    fixture
+}
+
+async fn note_uses(fixture: &Fixture) {
+    let state = fixture.store.state();
+    if let Some(node) = volumes::with_noted_slots(&state, state.node(node_id("n1")).unwrap()) {
+        assert!(!format!("{node:?}").contains("hunter2"));
+        fixture.commit(Action::Update(node.into())).await;
+    }
+}
+
+async fn remove_database(fixture: &Fixture) {
+    let state = fixture.store.state();
+    let tasks = state.tasks().map(|task| store::ObjectId::Task(task.id));
+    let services = state.services().map(|service| store::ObjectId::Service(service.id));
+    for id in Vec::from_iter(tasks.chain(services)) {
+        fixture.commit(Action::Remove { id, version: None }).await;
+    }
+    note_uses(fixture).await;
+}
+
+#[tokio::test]
+async fn other_layout_names_the_volume_after_an_update_a_rename_or_a_removal() {
+    for (old, new, is_risk) in [
+        ("old:/d pg17", "old:/d pg17", false),
+        ("old:/d old:/e", "old:/e old:/d", false),
+        ("old:/d KEY_DATA=/hunter2 URL=/d/a?key=hunter2", "old:/d URL=/d/a new:/e", false),
+        ("old:/d pg17", "old:/d pg18 PGDATA=/d/17", false),
+        ("old:/d pg17", "old:/d", false), // The default image is unknown.
+        ("old:/d", "old:/e", true),
+        ("old:/d", "old:/d subpath", true),
+        ("old:/d subpath", "old:/d", true),
+        ("old:/d", "old:/d new:/d/data", true),
+        ("old:/d", "old:/d PGDATA=/d/pg", true),
+        ("old:/d", "old:/d PGDATA=/18", true),
+        ("old:/d", "old:/d new:/e PGDATA=/e", true),
+        ("old:/d PGDATA=/d/pg", "old:/d", true),
+        ("old:/d pg17", "old:/d pg18", true),
+        ("old:/d pg17", "old:/d pg17 PGDATA=/d", true),
+        ("old:/d pg17", "old:/d pg17 PGDATA=relative", true),
+        ("old:/d pg17", "old:/d pg17 -D", true),
+        ("old:/pg/data postgres", "old:/pg/data parent", true),
+        ("old:/pg/data postgres", "old:/pg/data opt new:/opt", true),
+    ] {
+        let fixture = swarm_with_database(old).await;
+        for stage in ["running", "removed"] {
+            for name in ["s_db", "s_renamed"] {
+                let request = DeployStack { prune: true, dry_run: true, ..stack(&[(name, new)]) };
+                let risks = fixture.api.deploy_stack(request).await.unwrap().risks;
+                let is_named = risks.iter().any(|risk| risk.problem.contains("volume old"));
+                let found = (is_named, !risks.is_empty());
+                assert_eq!(found, (is_risk, is_risk), "{old} -> {new}, {stage} {name}: {risks:?}");
+            }
+            remove_database(&fixture).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn service_that_joins_a_database_is_only_a_risk_as_its_copy() {
+    for (words, expected) in [("old:/d", "SecondWriter old"), ("old:/src worker", "")] {
+        let fixture = swarm_with_database("old:/d").await;
+        let with = |words| stack(&[("s_db", "old:/d"), ("s_other", words)]);
+        fixture.api.deploy_stack(with("")).await.unwrap();
+        for stage in ["running", "removed"] {
+            let request = DeployStack { dry_run: true, ..with(words) };
+            let plan = fixture.api.deploy_stack(request).await.unwrap();
+            assert_eq!(summary(&plan.risks), expected, "{words}, {stage}");
+            remove_database(&fixture).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn removal_of_a_node_names_the_data_for_which_no_task_will_wait() {
+    let fixture = swarm_with_database("old:/d").await;
+    assert_eq!(fixture.api.volumes_forgotten_with("n1"), ["my_shop_data"]);
+    remove_database(&fixture).await;
+    assert_eq!(fixture.api.volumes_forgotten_with("n1"), ["my_shop_data", "old"]);
 }
 
 #[tokio::test]
@@ -408,8 +507,9 @@ async fn mistyped_number_of_writers_is_refused() {
 #[tokio::test]
 async fn volume_of_an_image_is_known_before_a_node_has_the_image() {
     let server = test_registry::Registry::start(test_registry::Settings::default()).await.unwrap();
-    let image =
-        test_registry::TestImage::new().config("Volumes", serde_json::json!({"/pg/data": {}}));
+    let image = test_registry::TestImage::new()
+        .config("Volumes", serde_json::json!({"/pg/data": {}}))
+        .config("Env", serde_json::json!(["PGDATA=/18"]));
     server.push("pg", "manifest", &image);
     server.push_index("pg", "index", &[image]);
     let api =
@@ -418,6 +518,6 @@ async fn volume_of_an_image_is_known_before_a_node_has_the_image() {
         let mut db = spec("db", "d:/pg");
         Arc::make_mut(&mut db.task).container.image = format!("{}/pg:{tag}", server.host()).into();
         let plan = api.plan_creation(db, ImageOptions::default()).await.unwrap();
-        assert_eq!(summary(&plan.risks), "UnkeptData /pg/data", "{tag}");
+        assert_eq!(summary(&plan.risks), "UnkeptData /pg/data, UnkeptData /18", "{tag}");
     }
 }

@@ -11,9 +11,8 @@ use types::container_spec::{
 };
 use types::text::{Text, Value};
 
-use crate::environment;
 use crate::fields::{Fields, Item, parse_ip};
-use crate::mounts;
+use crate::{command, environment, mounts};
 
 pub(crate) fn read(fields: &mut Fields) -> ContainerSpec {
     let mut spec = ContainerSpec {
@@ -24,10 +23,10 @@ pub(crate) fn read(fields: &mut Fields) -> ContainerSpec {
         hostname: fields.text("hostname"),
         env: environment::environment(fields),
         labels: environment::labels(fields),
-        dir: fields.valid_text("working_dir"),
+        dir: optional(fields, "working_dir"),
         user: fields.text("user"),
         groups: fields.texts("group_add"),
-        stop_signal: fields.valid_text("stop_signal"),
+        stop_signal: optional(fields, "stop_signal"),
         stop_grace_period: fields.duration("stop_grace_period"),
         mounts: mounts::mounts(fields),
         read_only: fields.flag("read_only").unwrap_or_default(),
@@ -57,6 +56,15 @@ pub(crate) fn read(fields: &mut Fields) -> ContainerSpec {
     spec
 }
 
+/// `${NAME:-}` leaves an empty text, which means to Docker Compose that the value is not set.
+fn is_set(item: &Item) -> bool {
+    item.node.text() != Some("") || !item.context.follows_compose()
+}
+
+fn optional<T: Value<Err: Display>>(fields: &mut Fields, key: &'static str) -> Text<T> {
+    fields.get(key).filter(is_set).and_then(|item| item.valid_text()).unwrap_or_default()
+}
+
 /// The items of a list that parse as a `T`, still as texts. The others are reported as errors.
 fn valid_items<T: Value<Err: Display>>(
     fields: &mut Fields,
@@ -65,10 +73,23 @@ fn valid_items<T: Value<Err: Display>>(
     fields.items_or_text(key).into_iter().filter_map(|item| item.valid_text())
 }
 
-/// Splits a text like a shell, and returns a list as it is. `None` if there is no value.
+/// Splits a text into words, and returns a list as it is. `None` if there is no value.
 pub(crate) fn words(fields: &mut Fields, key: &'static str) -> Option<Vec<String>> {
     let item = fields.get(key)?;
-    if item.node.text().is_some() { item.parse(syntax::words::words) } else { Some(texts(&item)) }
+    if item.node.text().is_none() {
+        return Some(texts(&item));
+    }
+    if !item.context.is_compose_stack() {
+        return item.parse(syntax::words::words);
+    }
+    let command = item.parse(command::split)?;
+    if let Some(operator) = command.operator {
+        item.warning(format_args!(
+            "as in Docker Compose, the command ends before \"{operator}\": quote that character, \
+             or pass the whole command to \"sh -c\""
+        ));
+    }
+    Some(command.words)
 }
 
 fn texts(list: &Item) -> Vec<String> {
@@ -205,9 +226,9 @@ fn hosts(fields: &mut Fields) -> Vec<HostAlias> {
 }
 
 fn dns_config(fields: &mut Fields) -> DnsConfig {
-    let servers = fields.items_or_text("dns");
+    let servers = fields.items_or_text("dns").into_iter().filter(is_set);
     DnsConfig {
-        nameservers: servers.iter().filter_map(|server| server.parse(parse_ip)).collect(),
+        nameservers: servers.filter_map(|server| server.parse(parse_ip)).collect(),
         search: fields.texts("dns_search"),
         options: fields.texts("dns_opt"),
     }

@@ -14,6 +14,10 @@ pub(crate) fn environment(fields: &mut Fields) -> Vec<String> {
     if let Some(item) = fields.get("environment") {
         for (name, value) in item.pairs() {
             if name.is_empty() {
+                // An entry such as `${PROXY:+PROXY=on}` is empty if its variable is not set.
+                if value.is_none() && item.context.follows_compose() {
+                    continue;
+                }
                 item.error("a variable has no name: write NAME=value");
             }
             let resolved = value.or_else(|| item.context.variable(&name));

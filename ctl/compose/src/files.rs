@@ -11,6 +11,7 @@ use crate::interpolate::interpolate;
 use crate::merge::merge;
 use crate::node::{Map, Node, Tag, Value};
 use crate::problem::{NO_KEY_PATH, SourceFile};
+use crate::scalar;
 use crate::source::Input;
 use crate::{user_path, yaml};
 
@@ -247,7 +248,7 @@ fn replace_in_node(
     node: &mut Node,
     path: &mut Vec<String>,
 ) {
-    let Node { position, value, .. } = node;
+    let Node { position, value, is_plain, .. } = node;
     match value {
         Value::Text(text) if text.contains('$') => {
             let mut missing = |name: &str| {
@@ -269,6 +270,19 @@ fn replace_in_node(
                 }
                 Ok(replaced) => *text = replaced,
                 Err(error) => context.problems.report_unresolved(position, &path.join("."), error),
+            }
+        }
+        Value::Text(text)
+            if *is_plain && context.is_compose_stack() && scalar::is_passed_on(path) =>
+        {
+            if scalar::is_boolean(text) {
+                text.make_ascii_lowercase();
+            } else if let Some(number) = scalar::number(text).filter(|number| *number != *text) {
+                // The value can be a password, so the message does not show it.
+                let message = "as in Docker Compose, this number gets its shortest decimal form: \
+                               quote it to keep it as written";
+                context.problems.warning(position, &path.join("."), message);
+                *text = number;
             }
         }
         Value::Null | Value::Text(_) => {}

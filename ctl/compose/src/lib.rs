@@ -12,6 +12,7 @@
 mod aliases;
 mod attachments;
 mod build;
+mod command;
 mod compose_rules;
 mod container;
 mod containers;
@@ -44,6 +45,7 @@ mod print;
 mod problem;
 mod project;
 mod references;
+mod scalar;
 mod service;
 mod service_rules;
 mod source;

@@ -52,7 +52,7 @@ pub(crate) fn merge(earlier: Node, later: Node, path: &mut Vec<String>, rules: R
         }
         (_, later) => later,
     };
-    without_tags(Node { position, tag: Tag::Merge, value })
+    without_tags(Node { position, tag: Tag::Merge, value, is_plain: false })
 }
 
 /// Converts the short syntax of `build`, a text, to a map with the key `context`.
@@ -198,7 +198,7 @@ fn content_key(item: &Node, rules: Rules) -> Option<String> {
 
 /// Converts a list of texts to a map; `entry` splits each text. Other values are unchanged.
 fn list_to_map(node: Node, entry: fn(&str) -> (String, Value)) -> Node {
-    let Node { position, tag, value } = node;
+    let Node { position, tag, value, is_plain } = node;
     let value = match value {
         Value::List(items) if items.iter().all(|item| item.text().is_some()) => {
             let entries = items.iter().map(|item| {
@@ -209,7 +209,7 @@ fn list_to_map(node: Node, entry: fn(&str) -> (String, Value)) -> Node {
         }
         other => other,
     };
-    Node { position, tag, value }
+    Node { position, tag, value, is_plain }
 }
 
 fn pair_entry(text: &str) -> (String, Value) {
@@ -223,9 +223,12 @@ fn name_entry(text: &str) -> (String, Value) {
 
 fn text_to_list(node: Node) -> Node {
     match node.value {
-        Value::Text(_) => {
-            Node { position: node.position.clone(), tag: node.tag, value: Value::List(vec![node]) }
-        }
+        Value::Text(_) => Node {
+            position: node.position.clone(),
+            tag: node.tag,
+            value: Value::List(vec![node]),
+            is_plain: false,
+        },
         Value::Null | Value::List(_) | Value::Map(_) => node,
     }
 }

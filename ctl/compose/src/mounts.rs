@@ -146,7 +146,7 @@ fn long_syntax(item: &Item) -> Option<Mount> {
     Some(mount)
 }
 
-/// Reads the section with the options of the mount's type, and rejects those of other types.
+/// Reads the section with the options of the mount's type, and reports those of other types.
 fn read_options(fields: &mut Fields, mount: &mut Mount) {
     for (key, kind) in [
         ("bind", MountKind::Bind),
@@ -156,7 +156,12 @@ fn read_options(fields: &mut Fields, mount: &mut Mount) {
     ] {
         let Some(item) = fields.get(key) else { continue };
         if mount.kind != kind {
-            item.error(format_args!("it has no effect on a mount of the type {}", mount.kind));
+            let message = format!("it has no effect on a mount of the type {}", mount.kind);
+            if item.context.is_compose_stack() {
+                item.warn_ineffective(message);
+            } else {
+                item.error(message);
+            }
             continue;
         }
         let Some(mut options) = item.fields() else { continue };

@@ -11,6 +11,8 @@ pub(crate) struct Node {
     pub(crate) position: Position,
     pub(crate) tag: Tag,
     pub(crate) value: Value,
+    /// Whether the file has a text without quotes or a type. Merging does not keep this.
+    pub(crate) is_plain: bool,
 }
 
 pub(crate) type Map = IndexMap<String, Node>;
@@ -37,7 +39,7 @@ pub(crate) enum Tag {
 
 impl Node {
     pub(crate) fn new(position: &Position, value: Value) -> Self {
-        Self { position: position.clone(), tag: Tag::default(), value }
+        Self { position: position.clone(), tag: Tag::default(), value, is_plain: false }
     }
 
     pub(crate) fn text(&self) -> Option<&str> {

@@ -182,7 +182,12 @@ impl Builder<'_> {
                     Value::Text(value.into_owned())
                 };
                 let tag = file_merge_tag(tag.as_deref())?;
-                let node = Node { position: position.clone(), tag, value };
+                let node = Node {
+                    position: position.clone(),
+                    tag,
+                    value,
+                    is_plain: is_plain && !is_typed,
+                };
                 let cost = node.cost();
                 self.budget.spend(cost)?;
                 self.attach(Subtree { node, cost, height: 0 }, anchor_id)
@@ -242,7 +247,7 @@ impl Builder<'_> {
                 Value::Map(map)
             }
         };
-        let node = Node { position: frame.position, tag: frame.tag, value };
+        let node = Node { position: frame.position, tag: frame.tag, value, is_plain: false };
         let subtree = Subtree { node, cost: frame.cost, height: frame.height };
         self.attach(subtree, frame.anchor)
     }

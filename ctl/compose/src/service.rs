@@ -66,6 +66,11 @@ impl Service {
         &self.spec.task.container.image
     }
 
+    /// The rules of its stack; Docker's outside of a stack.
+    pub fn stack_rules(&self) -> types::stack::Rules {
+        self.spec.task.rules()
+    }
+
     /// Services that must be up before it.
     pub fn dependencies(&self) -> &[Dependency] {
         &self.spec.depends_on

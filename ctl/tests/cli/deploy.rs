@@ -106,6 +106,14 @@ fn risk_needs_consent_except_in_a_first_deployment() {
 }
 
 #[test]
+fn file_without_its_sources_runs_the_published_image() {
+    let shop = Shop::new("build: {dockerfile: docker/Dockerfile.web}");
+    shop.prints("deploy -d", "using the image web:1 without a build");
+    shop.write("Dockerfile", "FROM scratch");
+    assert!(shop.exits(FAILURE, "deploy -d").contains("services.web.build"));
+}
+
+#[test]
 fn wait_ends_with_what_runs() {
     let shop = Shop::new("hostname: web");
     shop.prints("deploy", "1 of 1 services run");

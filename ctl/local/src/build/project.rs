@@ -8,6 +8,7 @@ use compose::{Project, Service};
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::output;
+use types::stack::Rules;
 
 use super::Build;
 use super::context::{BuildFiles, default_dockerfile};
@@ -128,7 +129,7 @@ async fn build_one(
 #[boxed::local_future]
 pub async fn needs_build(connection: &Connection, service: &Service) -> Result<bool, Error> {
     let Some(section) = &service.build else { return Ok(false) };
-    let Some(missing) = missing_source(section) else { return Ok(true) };
+    let Some(missing) = missing_source(section, service.stack_rules()) else { return Ok(true) };
     // Without `image` in the compose file, no registry has the image, so the node must have it. If
     // that cannot be checked (a remote client), the build runs and reports the missing sources.
     if !service.names_image {
@@ -149,15 +150,22 @@ pub async fn needs_build(connection: &Connection, service: &Service) -> Result<b
     Ok(false)
 }
 
-/// The directory of the context or its default Dockerfile, if it does not exist.
-fn missing_source(section: &compose::Build) -> Option<PathBuf> {
+/// The directory of the context or its Dockerfile, if it does not exist.
+fn missing_source(section: &compose::Build, rules: Rules) -> Option<PathBuf> {
     // A context is an absolute path or a URL, and a URL never counts as missing.
     let is_missing = |path: &Path| path.is_absolute() && !path.try_exists().unwrap_or(true);
     let context = Path::new(&section.context);
     if is_missing(context) {
         return Some(context.to_owned());
     }
-    let names_file = section.flags.iter().any(|flag| flag.starts_with("--file="));
-    let file = default_dockerfile(context);
-    (!names_file && section.dockerfile.is_none() && is_missing(&file)).then_some(file)
+    let default = default_dockerfile(context);
+    // Beside a default Dockerfile, the name of a missing one is probably misspelled.
+    if section.dockerfile.is_some() || !is_missing(&default) {
+        return None;
+    }
+    match section.flags.iter().find_map(|flag| flag.strip_prefix("--file=")).map(Path::new) {
+        // Users download a published Compose file without the sources of its images.
+        Some(named) => (rules == Rules::Compose && is_missing(named)).then(|| named.to_owned()),
+        None => Some(default),
+    }
 }

@@ -16,6 +16,7 @@ use types::service::ServiceMode;
 use types::{NodeId, NodeSpec, Service, ServiceSpec, TaskState};
 
 use super::command::{Command, Fault, NodeChoice};
+use super::disk::Fence;
 use super::site::{Machine, Site};
 use super::stack::{self, ComposeFile, STACK, STRANGER, is_mounted, volume_of};
 use crate::convergence::cluster::Manager;
@@ -317,7 +318,14 @@ impl Operator {
         self.call(self.api.remove_node(node.as_str(), force)).unwrap();
         // The removal of a node gives up those of its volumes that no service mounts.
         for volume in self.site.ledger.claims.clone().keys() {
-            if !is_mounted(&state, volume) && self.site.holders(volume).next().is_none() {
+            // The target of a move removes its unfinished copy when the source is gone.
+            let is_unfinished = |holder: NodeId| {
+                state.volume_moves().iter().any(|moving| {
+                    let fence = self.site.machines[&holder].disk.fence(volume);
+                    moving.holder() == node && fence == Some(Fence::Incoming(moving.id))
+                })
+            };
+            if !is_mounted(&state, volume) && self.site.holders(volume).all(is_unfinished) {
                 self.site.ledger.give_up(volume);
             }
         }

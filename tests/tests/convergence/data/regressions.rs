@@ -57,6 +57,8 @@ const SEQUENCES: &[&[Command]] = &[
     // A replica is added while an update gives the first one a volume whose users are unknown.
     &[Deploy, Wait(2), SaveManagers, Edit(RenameVolume), RemoveStack, Wait(4), Prune, Deploy, Wait(2),
         RestoreManagers(Node(2)), Deploy, Scale(2), Wait(8)],
+    // The source of a move is removed while no service mounts the volume.
+    &[SaveManagers, Deploy, Wait(1), RestoreManagers(Node(4)), Move(Node(2)), Wait(1), RemoveNode(Data)],
 ];
 
 #[test]

@@ -1,5 +1,7 @@
 //! Volumes, bind mounts and tmpfs mounts of a service.
 
+use std::collections::BTreeSet;
+
 use types::container_spec::{BindRecursive, Mount, MountKind, Propagation, Relabel};
 
 use crate::fields::{Fields, Item};
@@ -8,10 +10,28 @@ use crate::user_path;
 
 /// All mounts of a service. The source of a volume is its key in the top-level `volumes`.
 pub(crate) fn mounts(fields: &mut Fields) -> Vec<Mount> {
+    let mut items = fields.list("volumes");
+    if fields.item.context.is_compose_stack() {
+        drop_replaced(&mut items);
+    }
+    let mut mounts: Vec<Mount> = items.iter().filter_map(read_mount).collect();
     // Unlike `volumes`, the key `tmpfs` also accepts a single text.
-    let mut mounts: Vec<Mount> = fields.list("volumes").iter().filter_map(read_mount).collect();
     mounts.extend(fields.items_or_text("tmpfs").iter().filter_map(tmpfs_mount));
     mounts
+}
+
+/// Docker Compose keeps the last entry for each target, even within one file.
+fn drop_replaced(items: &mut Vec<Item>) {
+    let mut targets = BTreeSet::new();
+    items.reverse();
+    items.retain(|item| {
+        let is_last = target(item.node).is_none_or(|path| targets.insert(path));
+        if !is_last {
+            item.warning("it has no effect, because a later entry has the same target");
+        }
+        is_last
+    });
+    items.reverse();
 }
 
 fn tmpfs_mount(item: &Item) -> Option<Mount> {

@@ -24,6 +24,7 @@ pub(crate) fn adapt(fields: &mut Fields, service: &mut Service) {
     let task = Arc::make_mut(&mut service.spec.task);
     task.compose = Some(read_options(fields));
     task.container.env.iter_mut().for_each(escape_braces);
+    task.container.dns.search.retain(|domain| !domain.is_empty());
     // Unset variables leave parts of `${UID}:${GID}` empty, which Docker reads as the defaults.
     task.container.user = match task.container.user.trim_end_matches(':') {
         group if group.starts_with(':') => format!("0{group}"),

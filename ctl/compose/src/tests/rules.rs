@@ -70,6 +70,8 @@ fn unquoted_values_and_commands_are_only_rewritten_under_composes_rules() {
 #[test]
 fn values_that_compose_skips_are_accepted() {
     assert_eq!(spec("working_dir: '', stop_signal: '', dns: [''], environment: ['']"), spec(""));
+    assert_eq!(spec("dns_search: ''"), spec(""));
+    assert_eq!(spec("volumes: ['./a:/d', './b:/d/']"), spec("volumes: ['./b:/d/']"));
     let bind = |options: &str| {
         spec(&format!("volumes: [{{type: bind, source: /a, target: /a, {options}}}]"))
     };

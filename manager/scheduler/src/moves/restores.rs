@@ -18,7 +18,7 @@ use types::node::{Availability, NodeState};
 use types::volume::restored_name;
 use types::volume_move::{MovePhase, MoveStep, VolumeMove};
 use types::{Node, NodeId, Service, TaskId, Timestamp};
-use volumes::{Bond, Volumes, fixed_name, saved_mounts};
+use volumes::{Bond, Volumes, fixed_name, hostname, saved_mounts};
 
 use super::applications::Application;
 use super::phases::{connected_node, step_of, tasks_with_volumes, working_target};
@@ -176,6 +176,10 @@ pub(super) fn advance(
         RestoreKind::Replace if source.is_some() => drop(connected_node(state, moving.from)?),
         _ => {}
     }
+    if let Some(node) = node_of_other_copy(state, moving, restore) {
+        let name = hostname(state, node);
+        return Err(format!("the service has started with other data on node {name}: try again"));
+    }
     if target.status.state != NodeState::Ready || step_of(target, moving.id) != MoveStep::Verified {
         return Ok(());
     }
@@ -204,6 +208,19 @@ pub(super) fn advance(
         moving.pending.extend(source.map(|node| node.id));
     }
     Ok(())
+}
+
+/// The node on which the slot has got another copy since the restore began, as after an import or
+/// `node abandon`. The switch only replaces the copy of the source, so the slot would not follow it.
+fn node_of_other_copy(state: &State, moving: &VolumeMove, restore: &Restore) -> Option<NodeId> {
+    if restore.kind == RestoreKind::Copy {
+        return None;
+    }
+    let service = state.service_by_name(&restore.service_name)?;
+    let subject = Subject { service: Some(service.id), ..restore.subject };
+    let task = latest_task(state, subject, |task| task.holds_resources())?;
+    let holder = Volumes::new(state).holder(subject, &restore.volumes.first()?.name);
+    task.node_id.filter(|node| *node != moving.from && Some(*node) == holder)
 }
 
 /// The tasks of a slot that were assigned to a node.

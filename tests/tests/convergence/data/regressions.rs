@@ -1,7 +1,7 @@
 //! Rare sequences that longer runs have found.
 
 use super::command::Command::{
-    self, Deploy, Drain, Edit, Fail, Move, Prune, RemoveNode, RemoveStack, Restore,
+    self, Abandon, Deploy, Drain, Edit, Fail, Move, Prune, RemoveNode, RemoveStack, Restore,
     RestoreManagers, SaveManagers, Scale, Wait,
 };
 use super::command::Edit::{Backup, RenameDatabase, RenameVolume, Share, VolumePerSlot};
@@ -59,6 +59,8 @@ const SEQUENCES: &[&[Command]] = &[
         RestoreManagers(Node(2)), Deploy, Scale(2), Wait(8)],
     // The source of a move is removed while no service mounts the volume.
     &[SaveManagers, Deploy, Wait(1), RestoreManagers(Node(4)), Move(Node(2)), Wait(1), RemoveNode(Data)],
+    // A lost volume is given up during its restore.
+    &[Edit(Backup(BACKUP)), Deploy, Wait(2), RemoveNode(Data), Restore(Some(Node(3))), Abandon],
 ];
 
 #[test]

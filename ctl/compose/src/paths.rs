@@ -82,28 +82,34 @@ struct Layout<'a> {
     stack: &'a str,
     /// The subpaths that deployed services mount from the volume for single files.
     deployed_files: BTreeSet<&'a str>,
+    /// The sources that deployed services mount.
+    in_use: BTreeSet<&'a str>,
 }
 
 impl<'a> Layout<'a> {
     fn new(context: &'a Context<'a>, stack: &'a str) -> Self {
         let volume = files_volume(stack);
         let services = context.input.deployed.services.iter();
-        let deployed_files = services
-            .flat_map(|spec| &spec.task.container.mounts)
+        let mounts = services.flat_map(|spec| &spec.task.container.mounts);
+        let in_use = mounts.clone().map(|mount| mount.source.as_str()).collect();
+        let deployed_files = mounts
             .filter(|mount| mount.source == volume)
             .map(|mount| mount.volume.subpath.as_str())
             .collect();
-        Self { context, stack, deployed_files }
+        Self { context, stack, deployed_files, in_use }
     }
 
     fn local(&self, path: &ProjectPath) -> PathBuf {
         self.context.resolve(&self.context.directory, &path.to_string())
     }
 
-    /// The outermost directory at or above a path that already has a volume.
+    /// The directory at or above a path that already has a volume. An import can leave several of
+    /// them. One that the stack uses then comes first, and otherwise the nearest one.
     fn existing_directory(&self, path: &ProjectPath) -> Option<ProjectPath> {
         let volumes = &self.context.input.deployed.volumes;
-        path.ancestors().find(|outer| volumes.contains(&outer.volume(self.stack)))
+        path.ancestors().filter(|outer| volumes.contains(&outer.volume(self.stack))).max_by_key(
+            |outer| (self.in_use.contains(outer.volume(self.stack).as_str()), outer.parts.len()),
+        )
     }
 
     /// The volume of an outermost path, and the parts of its subpath.

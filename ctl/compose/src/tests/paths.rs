@@ -82,6 +82,20 @@ fn deployed_data_stays_at_its_path() {
 }
 
 #[test]
+fn leftover_volume_of_another_directory_hides_no_data() {
+    for (earlier, expected) in
+        [("./data", "app.dir.data"), (".", "app.dir:data"), ("/srv", "app.dir.data")]
+    {
+        let services = mounting(earlier).load(COMPOSE_STACK).unwrap().stack().services;
+        let volumes = ["app.dir", "app.dir.data"].map(str::to_owned).into();
+        let input =
+            Input { deployed: Deployed { services, volumes }, ..default_input(COMPOSE_STACK) };
+        let project = load(&input, &mounting("./data")).unwrap();
+        assert_eq!(sources(&project.stack().services[0]), expected, "{earlier}");
+    }
+}
+
+#[test]
 fn bound_volumes_and_files_that_managers_cannot_store_are_paths() {
     let text = "services: {a: {image: x, volumes: ['v:/v'], secrets: [empty], configs: [large]}}\n\
         volumes: {v: {driver_opts: {type: none, o: bind, device: ./data}}}\n\

@@ -153,8 +153,7 @@ impl Paths<'_> {
         let old = self.directories.iter().find(|old| contains(new, old) || contains(old, new))?;
         Some(format!(
             "the new volume {new} would hide the data that volume {old} has for this path: mount \
-             the same directories as before, or first copy the data to {new} with `swarmctl \
-             volume export` and `swarmctl volume import`"
+             the same directories as before, and add only files or directories beside them"
         ))
     }
 

@@ -13,10 +13,10 @@ use types::backup::{BackupResult, Repository, RestoreKind};
 use types::node::{Availability, NodeState};
 use types::risk::Risk;
 use types::service::ServiceMode;
+use types::volume_move::VolumeMove;
 use types::{NodeId, NodeSpec, Service, ServiceSpec, TaskState};
 
 use super::command::{Command, Fault, NodeChoice};
-use super::disk::Fence;
 use super::site::{Machine, Site};
 use super::stack::{self, ComposeFile, STACK, STRANGER, is_mounted, volume_of};
 use crate::convergence::cluster::Manager;
@@ -317,15 +317,16 @@ impl Operator {
         let force = false;
         self.call(self.api.remove_node(node.as_str(), force)).unwrap();
         // The removal of a node gives up those of its volumes that no service mounts.
-        for volume in self.site.ledger.claims.clone().keys() {
-            // The target of a move removes its unfinished copy when the source is gone.
-            let is_unfinished = |holder: NodeId| {
-                state.volume_moves().iter().any(|moving| {
-                    let fence = self.site.machines[&holder].disk.fence(volume);
-                    moving.holder() == node && fence == Some(Fence::Incoming(moving.id))
+        for (volume, claim) in &self.site.ledger.claims.clone() {
+            // The other node of a move can have all rows, in a copy that will never be unlocked.
+            let stays_locked = |holder: NodeId| {
+                self.site.machines[&holder].disk.fence(volume).is_some_and(|fence| {
+                    let mut moves = state.volume_moves().iter();
+                    let stored = moves.find(|moving| moving.id == fence.move_id());
+                    stored.map_or(claim.node, VolumeMove::holder) == node
                 })
             };
-            if !is_mounted(&state, volume) && self.site.holders(volume).all(is_unfinished) {
+            if !is_mounted(&state, volume) && self.site.holders(volume).all(stays_locked) {
                 self.site.ledger.give_up(volume);
             }
         }

@@ -59,6 +59,8 @@ const SEQUENCES: &[&[Command]] = &[
         RestoreManagers(Node(2)), Deploy, Scale(2), Wait(8)],
     // The source of a move is removed while no service mounts the volume.
     &[SaveManagers, Deploy, Wait(1), RestoreManagers(Node(4)), Move(Node(2)), Wait(1), RemoveNode(Data)],
+    // The same, and the managers have forgotten the move.
+    &[Deploy, Wait(2), SaveManagers, Move(Node(3)), Wait(3), RestoreManagers(Node(4)), RemoveStack, RemoveNode(Data)],
     // A lost volume is given up during its restore.
     &[Edit(Backup(BACKUP)), Deploy, Wait(2), RemoveNode(Data), Restore(Some(Node(3))), Abandon],
 ];

@@ -20,10 +20,17 @@ use proto::daemon::{ListVolumesRequest, Volume};
 use selection::volume::Candidate;
 use types::volume_owner::Ownership;
 
-/// Names the volumes that have lost their last owner with a service or a stack.
+/// Names the volumes that have lost their last owner with a service or a stack, and its bind mounts.
 pub fn note_released(names: &[String]) {
     for name in names {
-        output::note(format!("Volume {name} stays, but is no longer protected from prunes."));
+        output::note(if name.starts_with('/') {
+            format!(
+                "The data of bind mount {name} stays on its node. A later service needs the same node, \
+                 target and data directory to find it."
+            )
+        } else {
+            format!("Volume {name} stays, but is no longer protected from prunes.")
+        });
     }
 }
 

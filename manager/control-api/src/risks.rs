@@ -28,7 +28,7 @@ use types::volume_view::SwarmVolumes;
 use types::{Service, ServiceId, Version};
 
 use self::hazards::{Cause, Hazard};
-use self::survey::{Survey, mounts};
+use self::survey::{Survey, is_written_bind, mounts};
 use crate::image::DeclaredVolumes;
 use crate::{ControlApi, Error};
 
@@ -53,13 +53,13 @@ impl ControlApi {
         SwarmVolumes { volumes: survey.volumes.views(), risks: lasting(&survey) }
     }
 
-    /// The local volumes that a prune can remove once this service is removed.
+    /// The local volumes that a prune can remove once this service is removed, and its written paths.
     pub fn volumes_released_by_service(&self, key: &str) -> Result<Vec<String>, Error> {
         let id = crate::key::service(&self.state(), key)?.id;
         Ok(self.volumes_released_by(&[id].into()))
     }
 
-    /// The local volumes that a prune can remove once this stack is removed.
+    /// The local volumes that a prune can remove once this stack is removed, and its written paths.
     #[must_use]
     pub fn volumes_released_by_stack(&self, name: &str) -> Vec<String> {
         let ids = self.state().services_of_stack(name).map(|service| service.id).collect();
@@ -69,7 +69,13 @@ impl ControlApi {
     fn volumes_released_by(&self, services: &BTreeSet<ServiceId>) -> Vec<String> {
         // Services that a deployer cannot see also keep a volume.
         let state = self.store.state();
-        Vec::from_iter(volumes::Volumes::new(&state).owned_only_by(services))
+        let mut sources = volumes::Volumes::new(&state).owned_only_by(services);
+        // No layout is stored for a bind mount, so its removal is the last occasion to name it.
+        let all =
+            services.iter().filter_map(|id| state.service(*id)).flat_map(|service| mounts(service));
+        let paths = all.filter(|mount| is_written_bind(mount) && mount.source.starts_with('/'));
+        sources.extend(paths.map(|mount| mount.source.clone()));
+        Vec::from_iter(sources)
     }
 
     pub(crate) fn risks_of_write(&self, write: Write<'_>) -> Vec<Risk> {
@@ -138,6 +144,7 @@ fn of_added_mounts<'s>(before: &Survey<'s>, after: &Survey<'s>, new: &'s Service
     for mount in mounts(new) {
         if earlier.iter().all(|old| old.read_only || old.source != mount.source) {
             risks.extend(shifts::of_added_mount(before, after, new, mount));
+            risks.extend(losses::of_added_bind(before, new, mount));
             risks.extend(hazards::of_twin(before, after, new, mount));
         }
     }

@@ -15,8 +15,8 @@ use types::volume::{WRITERS_LABEL, can_name};
 use volumes::runs_on_one_node;
 
 use super::survey::{
-    Survey, admits, describe, has_one_writer, holds_data, is_tmpfs_volume, mount_above, mounts,
-    per_task_mount, target_of,
+    Survey, admits, describe, has_one_writer, holds_data, is_tmpfs_volume, is_written_bind,
+    mount_above, mounts, per_task_mount, target_of,
 };
 use super::{abbreviated, risk, task_count};
 
@@ -46,8 +46,14 @@ pub(super) fn of(survey: &Survey<'_>, service: &Service) -> Vec<Hazard> {
     found.extend(stray.iter().map(|(name, path)| stray_setting(service, name, path)));
     for mount in mounts(service) {
         found.extend(other_options(survey, service, mount));
-        if mount.kind == MountKind::Bind && holds_data(mount) {
+        if is_written_bind(mount) {
             found.extend(untied_bind_mount(survey, service, mount));
+            if task_count(service) > 1 && service.spec.task.placement.max_replicas != 1 {
+                found.extend(replicas_on_one_node(service, mount));
+            }
+            if task_count(service) > 0 {
+                found.extend(other_service(survey, service, mount));
+            }
             found.extend(overlap(service, mount));
         } else if survey.is_local_volume(service, mount) {
             found.extend(replicas(survey, service, mount));
@@ -80,7 +86,7 @@ pub(super) fn of_twin<'s>(
     new: &'s Service,
     mount: &Mount,
 ) -> Option<Risk> {
-    if !has_one_writer(mount) || !after.is_local_volume(new, mount) {
+    if !has_one_writer(mount) || !(is_written_bind(mount) || after.is_local_volume(new, mount)) {
         return None;
     }
     let reports = after.reports_of(new, mount);
@@ -88,6 +94,10 @@ pub(super) fn of_twin<'s>(
     let last_users: BTreeSet<_> = slots.map(|slot| &slot.service).collect();
     let was_first = |other: &Service| match before.service(other.id) {
         Some(old) => mounts(old).iter().any(|used| used.source == mount.source),
+        // Nothing shows which services of a removed stack have written to its path.
+        None if is_written_bind(mount) => {
+            before.recorded_node(new, &mount.source).is_some() && other.spec.name < new.spec.name
+        }
         // A removed stack returns, and the two services have not shared the volume in it.
         None => last_users.contains(&other.spec.name) && !last_users.contains(&new.spec.name),
     };
@@ -137,7 +147,8 @@ fn second_writer(
     if mount.kind == MountKind::Bind {
         // A bind mount has no labels with which a user could accept the risk, so it is named once.
         let risk = risk(SecondWriter, service, &mount.source, problem, remedy);
-        return Hazard { cause: Cause::Overlap, risk, lasts: false };
+        let once = if cause == Cause::StartFirst { Cause::Overlap } else { cause };
+        return Hazard { cause: once, risk, lasts: false };
     }
     let remedy = format!(
         "{remedy}; if several writers are safe, add the volume label {WRITERS_LABEL}=many to the mount"
@@ -209,8 +220,9 @@ fn replicas(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Option<Haz
     Some(Hazard { cause: Cause::Replicas, risk, lasts: is_split })
 }
 
-/// Under Compose's rules, replicas share their files, which suits workers but no database. A path
-/// has no labels with which a user could accept that, so it is only named when replicas are added.
+/// On a bind mount, and under Compose's rules, replicas share their files, which suits workers but no
+/// database. A path has no labels with which a user could accept that, so it is only named when
+/// replicas are added.
 fn replicas_on_one_node(service: &Service, mount: &Mount) -> Option<Hazard> {
     (has_one_writer(mount) && !volumes::has_slot_in_name(mount)).then(|| {
         let problem = format!(
@@ -240,7 +252,13 @@ fn shared_slot_volume(survey: &Survey<'_>, service: &Service, mount: &Mount) -> 
 }
 
 fn other_service(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Option<Hazard> {
-    let other = survey.outside_writer(service, mount)?;
+    // Different applications often share a directory of their machine on purpose, as for media.
+    let counts = |other: &Service| {
+        mount.kind != MountKind::Bind
+            || survey.is_leftover(other)
+            || runs_same_program(service, other)
+    };
+    let other = survey.outside_writer(service, mount, counts)?;
     let name = &service.spec.name;
     let writers = if survey.may_name(other) {
         format!("services {name} and {}", other.spec.name)

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use types::container_spec::{Mount, MountKind};
+use types::container_spec::{Mount, MountKind, clean_path};
 use types::node::NodeVolume;
 use types::risk::Risk;
 use types::risk::RiskKind::{LeftData, SplitVolume, UnkeptData};
@@ -12,7 +12,8 @@ use types::volume_view::VolumeState;
 use types::{Node, Service, ServiceId};
 
 use super::survey::{
-    Survey, admits, describe, holds_data, mounts, per_task_mount, source_in, target_of,
+    Survey, admits, describe, holds_data, is_written_bind, mounts, per_task_mount, source_in,
+    target_of,
 };
 use super::{abbreviated, risk, shifts, task_count};
 
@@ -183,15 +184,36 @@ pub(super) fn of_returning_stack(
     after: &Survey<'_>,
     written: &BTreeSet<ServiceId>,
 ) -> Vec<Risk> {
+    let is_new = |new: &Service, mount: &Mount| {
+        let has_data = is_written_bind(mount) && before.recorded_node(new, &mount.source).is_some();
+        holds_data(mount) && may_be_empty(after, new, mount) && !has_data
+    };
     let found = written.iter().filter_map(|id| after.service(*id)).find_map(|new| {
         let stack = new.spec.labels.get(STACK_LABEL)?;
         let starts_empty = before.state.services_of_stack(stack).next().is_none()
-            && mounts(new).iter().any(|mount| holds_data(mount) && may_be_empty(after, new, mount));
+            && mounts(new).iter().any(|mount| is_new(new, mount));
         starts_empty.then_some((new, stack))
     });
     let Some((new, stack)) = found else { return vec![] };
     let left = after.left_by_stack(stack).into_iter();
-    left.filter_map(|(node, volume)| left_volume(after, new, node, volume)).collect()
+    let risks = left.filter_map(|(node, volume)| left_volume(after, new, node, volume));
+    let sources =
+        before.state.stack_by_name(stack).into_iter().flat_map(|record| record.sources.keys());
+    risks.chain(sources.filter_map(|source| left_path(before, after, new, source))).collect()
+}
+
+/// No service writes any longer to a path that the removed stack of `new` had on a node.
+fn left_path(before: &Survey<'_>, after: &Survey<'_>, new: &Service, source: &str) -> Option<Risk> {
+    let node = before.recorded_node(new, source).filter(|_| source.starts_with('/'))?;
+    let is_written = after.state.services_with_volume(&clean_path(source)).next().is_some();
+    (!is_written).then(|| {
+        let problem = format!(
+            "service {} starts without bind mount {source} on node {}, which may have its earlier data",
+            new.spec.name,
+            node.hostname()
+        );
+        risk(LeftData, new, source, problem, "if it needs the data, mount that path")
+    })
 }
 
 pub(super) fn of_update(before: &Survey<'_>, old: &Service, new: &Service) -> Vec<Risk> {
@@ -274,16 +296,29 @@ fn left_node(before: &Survey<'_>, old: &Service, new: &Service, mount: &Mount) -
         return excluded_volume(before, old, new, mount);
     }
     let tasks = before.placed_tasks(old);
-    let mut nodes = tasks.iter().filter_map(|task| before.state.node(task.node_id?));
-    let hostname = nodes.find(|node| admits(old, node) && !admits(new, node))?.hostname();
+    let placed = tasks.iter().filter_map(|task| before.state.node(task.node_id?));
+    let mut nodes = placed.map(|node| &**node).chain(before.recorded_node(old, &mount.source));
+    nodes
+        .find(|node| admits(old, node) && !admits(new, node))
+        .map(|node| left_bind(new, mount, node))
+}
+
+/// A service gets a path of its stack, but its constraints exclude the node with the data.
+pub(super) fn of_added_bind(before: &Survey<'_>, new: &Service, mount: &Mount) -> Option<Risk> {
+    let node = before.recorded_node(new, &mount.source).filter(|_| is_written_bind(mount))?;
+    (!admits(new, node)).then(|| left_bind(new, mount, node))
+}
+
+fn left_bind(service: &Service, mount: &Mount, node: &Node) -> Risk {
+    let hostname = node.hostname();
     let problem = format!(
         "service {} leaves node {hostname}, which has the data of {}",
-        old.spec.name,
+        service.spec.name,
         describe(mount)
     );
     let remedy =
         "return to the previous constraints, or copy the files while the service is scaled to 0";
-    Some(risk(LeftData, old, &mount.source, problem, remedy))
+    risk(LeftData, service, &mount.source, problem, remedy)
 }
 
 /// Fewer replicas no longer use all copies of a volume.

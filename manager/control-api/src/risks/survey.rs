@@ -172,6 +172,12 @@ impl<'s> Survey<'s> {
         .collect()
     }
 
+    /// The node that has the data of a path, as the record of a stack with Compose's rules has it.
+    pub(super) fn recorded_node(&self, service: &Service, source: &str) -> Option<&'s Node> {
+        let record = self.state.stack_by_name(service.spec.labels.get(STACK_LABEL)?)?;
+        self.state.node((*record.sources.get(source)?)?).map(AsRef::as_ref)
+    }
+
     /// The matching volumes of the nodes that have this key.
     fn reports(&self, key: VolumeKey, is_match: impl Fn(&NodeVolume) -> bool) -> Vec<Report<'s>> {
         let all = self.state.nodes_with_volume(key).flat_map(reports_on);
@@ -203,7 +209,12 @@ impl<'s> Survey<'s> {
     }
 
     /// A service of another application that can write to the same volume on the same node.
-    pub(super) fn outside_writer(&self, service: &Service, mount: &Mount) -> Option<&'s Service> {
+    pub(super) fn outside_writer(
+        &self,
+        service: &Service,
+        mount: &Mount,
+        counts: impl Fn(&Service) -> bool,
+    ) -> Option<&'s Service> {
         let allowed_nodes = |service: &Service| -> BTreeSet<NodeId> {
             self.state.nodes().filter(|node| admits(service, node)).map(|node| node.id).collect()
         };
@@ -215,6 +226,7 @@ impl<'s> Survey<'s> {
         let writer = others.flat_map(|(_, users)| users).find(|user| {
             let [ours, theirs] = [mount, user.mount].map(|mount| Path::new(&mount.volume.subpath));
             has_one_writer(user.mount)
+                && counts(user.service)
                 && task_count(user.service) > 0
                 && (ours.starts_with(theirs) || theirs.starts_with(ours))
                 && !own_nodes
@@ -364,6 +376,10 @@ fn outlives_task(mount: &Mount) -> bool {
 /// Whether a task can store files in this mount for its successors.
 pub(super) fn holds_data(mount: &Mount) -> bool {
     !mount.read_only && outlives_task(mount)
+}
+
+pub(super) fn is_written_bind(mount: &Mount) -> bool {
+    mount.kind == MountKind::Bind && holds_data(mount)
 }
 
 /// Whether a task writes to this mount, and may assume that no other container does.

@@ -205,6 +205,8 @@ async fn update_only_has_the_risks_that_it_adds_or_sets_off() {
         ("nfs:/d", "", "LeftData nfs"),
         ("d:/d ro", "", ""),
         ("/srv:/d", "/srv:/d n1", ""),
+        ("/srv:/d n1", "/srv:/d n1 2", "SecondWriter /srv"),
+        ("/srv:/d n1 2", "/srv:/d n1 2 force", ""),
         ("/srv:/d n1", "/srv:/d n2", "LeftData /srv"),
         ("d{{.Task.Name}}:/d", "d:/d", "UnkeptData /d"),
         (":/d", ":/d label", ""),
@@ -232,6 +234,9 @@ async fn service_outside_of_a_stack_is_a_second_writer() {
         ("d{{.Task.Slot}}:/d 2", "d3:/d", ""),
         ("d2:/d", "d{{.Task.Slot}}:/d 2 n1", "SecondWriter d{{.Task.Slot}}"),
         ("d:/d", "d:/d ro", ""),
+        ("/srv:/d n1", "/srv:/d n1", "SecondWriter /srv"),
+        ("/srv:/d n1", "/srv:/d n1 worker", ""),
+        ("/srv:/d n1", "/srv:/d n2", ""),
         ("d:/d many", "d:/d", ""),
         ("d:/d 0", "d:/d", ""),
         ("d:/d subpath", "d:/d subpath", ""),
@@ -378,10 +383,11 @@ async fn recovered_managers_warn_of_a_new_volume_while_a_node_is_silent() {
 #[tokio::test]
 async fn removal_names_the_local_data_that_loses_its_last_owner() {
     let api = swarm().await.api;
-    let services = [("s_db", "old:/a busy:/b nfs:/c new:/d"), ("s_dump", "old:/a")];
+    let services =
+        [("s_db", "old:/a busy:/b nfs:/c new:/d"), ("s_dump", "old:/a /srv:/b /etc/a:/c ro")];
     api.deploy_stack(stack(&services)).await.unwrap();
     assert_eq!(api.volumes_released_by_service("s_db").unwrap(), ["busy"]);
-    assert_eq!(api.volumes_released_by_stack("s"), ["busy", "old"]);
+    assert_eq!(api.volumes_released_by_stack("s"), ["/srv", "busy", "old"]);
 }
 
 #[tokio::test]

@@ -190,6 +190,32 @@ async fn replicas_on_a_path_are_only_a_risk_when_they_are_added() {
 }
 
 #[tokio::test]
+async fn bind_mount_has_the_same_risks_after_the_removal_of_its_stack() {
+    let fixture = swarm().await;
+    accept(&fixture, request(Compose, &["@n2 /srv=/d"])).await;
+    run_task(&fixture).await;
+    let table: [(&[&str], usize); 6] = [
+        (&["/srv=/d"], 0),
+        (&["/srv=/d", "db:1 /srv=/d"], 0),
+        (&["twice /srv=/d"], 1),
+        (&["/srv=/d", "/srv=/d"], 1),
+        (&["@n3 /srv=/d"], 1),
+        (&["/other=/d"], 1),
+    ];
+    for is_removed in [false, true] {
+        if is_removed {
+            fixture.api.remove_stack("s", NO_WAIT).await.unwrap();
+        }
+        for (services, count) in table {
+            let plan =
+                accept(&fixture, DeployStack { dry_run: true, ..request(Compose, services) }).await;
+            let subjects = Vec::from_iter(plan.risks.iter().map(|risk| risk.subject.as_str()));
+            assert_eq!(subjects, vec!["/srv"; count], "{services:?} {is_removed}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn tasks_start_on_the_node_to_which_the_files_were_sent() {
     let fixture = swarm().await;
     let sent_to = |node| DeployStack {

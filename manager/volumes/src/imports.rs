@@ -40,7 +40,7 @@ impl<'s> Volumes<'s> {
         let waits_since = created.filter(|time| *time > earlier.meta.created_at).min();
         let import = self.latest_import(claim, free, waits_since.unwrap_or(task.meta.created_at));
         if self.has_left_since_backup(claim, earlier, copy) {
-            return import.map_or_else(|| self.find_moved(&claim.name, copy.node, free), Ok);
+            return import.map_or_else(|| self.find_moved(claim, copy.node, free), Ok);
         }
         let is_replaceable = match Event::Import.effect(copy.state) {
             Effect::Yield => self.is_given_up(task, copy.node),
@@ -63,11 +63,23 @@ impl<'s> Volumes<'s> {
         let recovered_at = self.recovered_at().filter(has_caused_wait);
         let since = recovered_at.map_or(waits_since, |time| time.min(waits_since));
         let imports = copies.iter().copied().filter(|copy| copy.imported_at() > Some(since));
-        let is_for_slot = |copy: &VolumeCopy<'_>| {
-            let slots = Vec::from_iter(copy.slots_of(&claim.task.service_name));
-            slots.is_empty() || slots.contains(&claim.task.slot) || !self.has_rival_slots(claim)
-        };
-        imports.filter(is_for_slot).max_by_key(|copy| copy.imported_at())
+        imports
+            .filter(|copy| !self.is_of_other_slot(claim, *copy))
+            .max_by_key(|copy| copy.imported_at())
+    }
+
+    /// Whether only other slots of the service have used a copy, even if they no longer exist.
+    fn is_of_other_slot(&self, claim: &Claim<'_>, copy: VolumeCopy<'_>) -> bool {
+        let mut slots = Vec::from_iter(copy.slots_of(&claim.task.service_name));
+        if slots.is_empty() && copy.imported_at().is_none() {
+            // The service may have had another name.
+            let former = copy
+                .last_slots()
+                .iter()
+                .filter(|last| self.state.service_by_name(&last.service).is_none());
+            slots.extend(former.map(|last| last.slot));
+        }
+        !slots.is_empty() && !slots.contains(&claim.task.slot) && self.has_rival_slots(claim)
     }
 
     /// Whether a node is down, or is drained and has stopped its task of the slot.
@@ -155,18 +167,24 @@ impl<'s> Volumes<'s> {
     /// Without a trace of that move on the source, the copy can be that of another replica.
     pub(crate) fn find_moved(
         &self,
-        name: &str,
+        claim: &Claim<'_>,
         source: NodeId,
         free: &[VolumeCopy<'s>],
     ) -> Result<VolumeCopy<'s>, Obstacle> {
+        let name = claim.name.as_str();
         // A node's description is that of the backup until it connects, and lags behind a move.
         let mut nodes = self.state.nodes();
         let are_reports_current = nodes.all(|node| node.status.state != NodeState::Unknown)
             && self.open_moves_of(name, source).next().is_none();
         let listed: Vec<_> = free.iter().copied().filter(|copy| copy.is_listed()).collect();
         let has_moved = are_reports_current && self.may_have_moved_unseen(name, source);
+        let can_be_result = |copy: VolumeCopy<'_>| {
+            copy.node != source
+                && copy.imported_at().is_none()
+                && !self.is_of_other_slot(claim, copy)
+        };
         match listed[..] {
-            [only] if has_moved && only.node != source && only.imported_at().is_none() => Ok(only),
+            [only] if has_moved && can_be_result(only) => Ok(only),
             _ => Err(Obstacle::LeftSinceBackup {
                 volume: name.to_owned(),
                 source: hostname(self.state, source),

@@ -190,8 +190,7 @@ impl<'s> Volumes<'s> {
         // A copy is not awaited if a move that restored managers have forgotten has taken it away.
         let all = copies.clone();
         copies.retain(|copy| {
-            copy.state != VolumeState::Missing
-                || self.find_moved(&claim.name, copy.node, &all).is_err()
+            copy.state != VolumeState::Missing || self.find_moved(claim, copy.node, &all).is_err()
         });
         let classify = |last: &SlotName| {
             let service = self.state.service_by_name(&last.service);

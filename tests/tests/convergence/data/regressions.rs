@@ -63,6 +63,9 @@ const SEQUENCES: &[&[Command]] = &[
     &[Deploy, Wait(2), SaveManagers, Move(Node(3)), Wait(3), RestoreManagers(Node(4)), RemoveStack, RemoveNode(Data)],
     // A lost volume is given up during its restore.
     &[Edit(Backup(BACKUP)), Deploy, Wait(2), RemoveNode(Data), Restore(Some(Node(3))), Abandon],
+    // A second replica creates the only unlocked copy after a move that the managers have forgotten.
+    &[Deploy, Wait(2), SaveManagers, Move(Node(2)), Wait(3), Fail(PowerOff, Node(2)), Wait(1), RestoreManagers(Data),
+        Scale(2), Wait(8)],
 ];
 
 #[test]

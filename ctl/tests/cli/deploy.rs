@@ -84,10 +84,12 @@ fn conflict_with_a_former_name_has_its_own_remedy() {
     ok(&shop.daemon, "network create --ingress -d overlay ingress");
     shop.exits(0, "deploy -d");
     assert!(shop.exits(FAILURE, "deploy copy").contains("`swarmctl deploy shop`"));
-    assert!(shop.exits(FAILURE, "deploy compose.yaml").contains("`-c compose.yaml`"));
+    assert!(shop.exits(FAILURE, "deploy compose.yaml").contains("`-f compose.yaml`"));
     shop.write("compose.yaml", "services: {site: {image: 'web:1', ports: ['8080:80']}}");
-    assert!(shop.exits(FAILURE, "deploy").contains("with --prune"));
-    shop.exits(0, "deploy -d --prune");
+    let refusal = shop.exits(FAILURE, "deploy");
+    let leftover = "do not enable (shop_web)";
+    assert!(refusal.contains("with --prune") && refusal.contains(leftover), "{refusal}");
+    assert!(!shop.exits(0, "deploy -d --prune").contains(leftover));
 }
 
 #[test]

@@ -12,7 +12,7 @@ use super::deployment::{Deployment, Question};
 use super::progress::WaitFlags;
 use super::request::DeployFlags;
 use super::stored::{Choice, RulesName};
-use super::{addresses, all_services, plan, report};
+use super::{addresses, all_services, failure, plan, report};
 
 /// Deploy the application of a Compose file, and wait until it runs
 #[derive(Args, Debug)]
@@ -60,6 +60,13 @@ impl DeployApplication {
                 "Stack {name} keeps Docker's rules: `--rules compose` converts it."
             ));
         }
+        if !deployment.leftovers().is_empty() {
+            output::note(format!(
+                "warning: stack {name} keeps services that the files lack or do not enable ({}): \
+                 --prune removes them",
+                failure::list(&deployment.leftovers())
+            ));
+        }
         if self.plan.plan {
             return Box::pin(plan::print(deployment, self.plan.format.as_ref())).await;
         }
@@ -72,12 +79,14 @@ impl DeployApplication {
         deployment.wait(WaitFlags::waiting(self.timeout, self.quiet), &changes).await?;
 
         let views = all_services(&deployment.connection, &name).await?;
-        let services = Vec::from_iter(views.into_iter().map(|view| view.service));
+        let mut services = Vec::from_iter(views.into_iter().map(|view| view.service));
         if services.iter().any(|service| service.open_trial().is_some()) {
             output::line(format!("Stack {name} waits for `swarmctl stack promote {name}`."))?;
         } else if report::has_changes(&changes) {
             output::line(format!("Stack {name} is deployed."))?;
         }
+        let leftovers = deployment.leftovers();
+        services.retain(|service| !leftovers.contains(service.spec.name.as_str()));
         addresses::print(&deployment.connection, &services).await
     }
 }

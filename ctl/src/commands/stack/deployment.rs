@@ -10,7 +10,7 @@
 //!
 //! Steps 2 to 4 are skipped if there is nothing to ask or to send.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal as _;
 
 use compose::Project;
@@ -147,6 +147,18 @@ impl<'f> Deployment<'f> {
         changes.warnings.retain(|warning| !plan.warnings.contains(warning));
         report::print_changes(&self.connection, &self.project.name, &changes).await?;
         Ok(changes)
+    }
+
+    /// The services that stay in the stack, although its files lack them.
+    pub(super) fn leftovers(&self) -> BTreeSet<&str> {
+        if self.flags.prune {
+            return BTreeSet::new();
+        }
+        let mut names: BTreeSet<_> = self.deployed.iter().map(|spec| spec.name.as_str()).collect();
+        for listed in &self.spec.services {
+            names.remove(listed.name.as_str());
+        }
+        names
     }
 
     fn is_first(&self) -> bool {

@@ -119,7 +119,7 @@ fn after_rollback<'a>(
     }
 }
 
-fn list(names: &BTreeSet<&str>) -> String {
+pub(super) fn list(names: &BTreeSet<&str>) -> String {
     let first = Vec::from_iter(names.iter().copied().take(NAMES_MAX)).join(", ");
     match names.len().saturating_sub(NAMES_MAX) {
         0 => first,

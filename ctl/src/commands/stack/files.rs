@@ -34,8 +34,10 @@ impl FileFlags {
         if let Some(file) =
             name.as_ref().filter(|name| name.ends_with(".yaml") || name.ends_with(".yml"))
         {
+            // All commands accept `-c`, but the help of `deploy` only has `-f`.
+            let flag = if choice == Choice::StoredOr(Rules::Compose) { "-f" } else { "-c" };
             return Err(Error::Failed(format!(
-                "{file:?} is not a valid name of a stack: select a file with `-c {file}`"
+                "{file:?} is not a valid name of a stack: select a file with `{flag} {file}`"
             )));
         }
         let input = Input {

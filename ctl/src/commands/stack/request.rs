@@ -35,7 +35,7 @@ pub(super) struct DeployFlags {
     files: FileFlags,
     /// Remove objects of the stack that the files no longer contain
     #[arg(long)]
-    prune: bool,
+    pub(super) prune: bool,
     /// Query the registry to resolve image digest and supported platforms
     #[arg(long, value_enum, default_value = "always")]
     resolve_image: ResolveImage,

@@ -78,6 +78,18 @@ impl ControlApi {
         Vec::from_iter(sources)
     }
 
+    /// The files that are lost when the tasks of these services end, as in a drain or a removal.
+    pub(crate) fn risks_of_ending(
+        &self,
+        state: &State,
+        services: &BTreeSet<ServiceId>,
+    ) -> Vec<Risk> {
+        let declared = self.declared_volumes.lock().clone();
+        let survey = Survey::new(state, &declared, self.deployer.as_deref());
+        let ending = services.iter().filter_map(|id| survey.service(*id));
+        sorted(ending.flat_map(|service| losses::deleted_files(&survey, service)).collect())
+    }
+
     pub(crate) fn risks_of_write(&self, write: Write<'_>) -> Vec<Risk> {
         let declared = self.declared_volumes.lock().clone();
         introduced(write, &declared, self.deployer.as_deref())

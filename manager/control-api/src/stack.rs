@@ -128,6 +128,8 @@ impl ControlApi {
     pub async fn remove_stack(&self, name: &str, waits: bool) -> Result<ChangePlan, Error> {
         let dry_run = false;
         let fill_draft = |draft: &mut Draft<'_>| {
+            let ids = draft.before.services_of_stack(name).map(|service| service.id).collect();
+            draft.changes.risks = self.risks_of_ending(&draft.before, &ids);
             draft.remove_whole_stack();
             Ok(())
         };

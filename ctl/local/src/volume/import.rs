@@ -14,7 +14,7 @@ use ctl_client::upload::Upload;
 use proto::control::GetNodeRequest;
 use proto::daemon::ImportVolumeRequest;
 use types::Node;
-use types::node::NodeState;
+use types::node::{Availability, NodeState};
 
 /// Time limit for listing the nodes, to find other volumes with the same name.
 const NODE_LIST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -83,15 +83,25 @@ async fn other_nodes(connection: &Connection) -> Result<Vec<Node>, Error> {
     Ok(nodes)
 }
 
-/// A warning if another node has a volume with this name, because the tasks there keep using that
-/// copy. Nodes that are down are ignored: their tasks use the imported volume instead.
+/// A warning if another node has a volume with this name. The tasks there keep using that copy,
+/// unless the node is down or drained: the import then replaces it.
 fn other_copy_warning(name: &str, others: &[Node]) -> Option<String> {
-    let holder = others.iter().find(|node| {
+    let holders = others.iter().filter(|node| {
         let mut volumes = node.description.iter().flat_map(|description| &description.volumes);
-        node.status.state != NodeState::Down
-            && volumes.any(|volume| volume.name == name && !volume.is_shared)
+        volumes.any(|volume| volume.name == name && !volume.is_shared)
     });
-    let hostname = holder?.hostname();
+    let yields = |node: &Node| {
+        node.status.state == NodeState::Down || node.spec.availability == Availability::Drain
+    };
+    let holder = holders.min_by_key(|node| !yields(node))?;
+    let hostname = holder.hostname();
+    if yields(holder) {
+        return Some(format!(
+            "warning: a task that waits for volume {name} of node {hostname} now starts on this \
+             import, without any later writes. That node then keeps its copy as {name}.moved-ID, \
+             which a prune can remove."
+        ));
+    }
     Some(format!(
         "warning: node {hostname} also has a volume {name}, and tasks there keep using it. To \
          restore that one, stop them and import with --node {hostname} --replace. If the node is \
@@ -106,20 +116,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn copy_on_another_node_is_named_unless_that_is_down() {
-        for (name, state, warns) in [
-            ("db", NodeState::Ready, true),
-            ("db", NodeState::Unknown, true),
-            ("db", NodeState::Down, false),
-            ("other", NodeState::Ready, false),
+    fn warning_tells_which_copy_the_tasks_use() {
+        use Availability::{Active, Drain};
+        for (name, state, availability, is_replaced) in [
+            ("db", NodeState::Ready, Active, Some(false)),
+            ("db", NodeState::Unknown, Active, Some(false)),
+            ("db", NodeState::Ready, Drain, Some(true)),
+            ("db", NodeState::Down, Active, Some(true)),
+            ("other", NodeState::Ready, Active, None),
         ] {
             let mut node = types::testing::node(4);
             node.status.state = state;
+            node.spec.availability = availability;
             node.description.as_mut().unwrap().volumes =
                 vec![NodeVolume { name: name.to_owned(), ..NodeVolume::default() }];
             let warning = other_copy_warning("db", &[node]);
-            assert_eq!(warning.is_some(), warns, "{name} {state}");
-            assert!(warning.is_none_or(|text| text.contains("--node n4 --replace")));
+            let says = |part: &str| warning.as_ref().map(|text| text.contains(part));
+            assert_eq!(says("db.moved-ID"), is_replaced, "{name} {state} {availability}");
+            assert_eq!(says("--node n4 --replace"), is_replaced.map(|replaced| !replaced));
         }
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use store::{Action, ProposeError, State};
 use types::container_spec::MountKind;
+use types::node::Availability;
 use types::node::NodeState;
 use types::{ChangePlan, Node, NodeId, Service, ServiceId};
 
@@ -19,6 +20,12 @@ impl ControlApi {
         state: Arc<State>,
         node: Node,
     ) -> Result<ChangePlan, Error> {
+        let evicted = state.tasks_on_node(node.id).filter(|task| {
+            task.is_runnable()
+                && (node.spec.availability == Availability::Drain
+                    || !types::constraint::all_match(&task.spec.placement.constraints, &node))
+        });
+        let risks = self.risks_of_ending(&state, &evicted.map(|task| task.service_id).collect());
         let system = self.system.clone();
         background::blocking(move || {
             let id = node.id;
@@ -48,7 +55,7 @@ impl ControlApi {
             }
             plan.warnings.extend(proxy_warning);
             plan.warnings.sort_unstable();
-            Ok(plan)
+            Ok(plan.with_risks(risks))
         })
         .await
     }

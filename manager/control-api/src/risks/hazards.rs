@@ -150,8 +150,13 @@ fn second_writer(
         let once = if cause == Cause::StartFirst { Cause::Overlap } else { cause };
         return Hazard { cause: once, risk, lasts: false };
     }
+    let place = if service.spec.task.is_project_path(mount) {
+        "a named volume that replaces the path"
+    } else {
+        "the mount"
+    };
     let remedy = format!(
-        "{remedy}; if several writers are safe, add the volume label {WRITERS_LABEL}=many to the mount"
+        "{remedy}; if several writers are safe, add the volume label {WRITERS_LABEL}=many to {place}"
     );
     Hazard {
         cause,
@@ -358,15 +363,8 @@ fn unkept_volume(service: &Service, path: &str) -> Hazard {
         "each new task of service {name} starts with an empty volume at {path}{}",
         bypassed_mounts(service, path)
     );
-    let has_docker_rules =
-        service.spec.labels.contains_key(STACK_LABEL) && service.spec.task.compose.is_none();
-    let hint = if has_docker_rules { "; `swarmctl deploy --rules compose` keeps them" } else { "" };
     let remedy = per_task_mount(service, path).map_or_else(
-        || {
-            format!(
-                "mount a named volume at exactly {path}, or a tmpfs if its files may be lost{hint}"
-            )
-        },
+        || format!("mount a named volume at exactly {path}, or a tmpfs if its files may be lost"),
         |mount| format!("give {} a name without .Task.ID and .Task.Name", describe(mount)),
     );
     Hazard {

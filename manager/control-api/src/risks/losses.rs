@@ -7,6 +7,7 @@ use types::node::NodeVolume;
 use types::risk::Risk;
 use types::risk::RiskKind::{LeftData, SplitVolume, UnkeptData};
 use types::stack::STACK_LABEL;
+use types::stack::volumes::FROM_IMAGE_LABEL;
 use types::volume::can_name;
 use types::volume_view::VolumeState;
 use types::{Node, Service, ServiceId};
@@ -279,6 +280,8 @@ fn left_mount(before: &Survey<'_>, old: &Service, new: &Service, mount: &Mount) 
         .any(|other| other.source == mount.source && target_of(other) != target_of(mount));
     let remedy = if has_other_target {
         "check that the program keeps its data at the mount's new path"
+    } else if mount.volume.labels.contains_key(FROM_IMAGE_LABEL) {
+        "if it needs the data, return to the previous image and mounts before you prune volumes"
     } else {
         "if it needs the data, return to the previous mount before you prune volumes"
     };
@@ -344,7 +347,7 @@ fn left_replicas(before: &Survey<'_>, old: &Service, new: &Service, mount: &Moun
 }
 
 /// The files that end with the present tasks.
-fn deleted_files(before: &Survey<'_>, old: &Service) -> Vec<Risk> {
+pub(super) fn deleted_files(before: &Survey<'_>, old: &Service) -> Vec<Risk> {
     if before.placed_tasks(old).is_empty() {
         return vec![];
     }

@@ -356,6 +356,20 @@ async fn removal_of_a_node_names_the_data_for_which_no_task_will_wait() {
 }
 
 #[tokio::test]
+async fn drain_and_removal_name_the_files_that_end_with_a_task() {
+    for (words, expected) in [("postgres", "UnkeptData /pg/data"), ("postgres old:/pg/data", "")] {
+        let fixture = swarm_with_database(words).await;
+        let api = &fixture.api;
+        let mut spec = api.get_node("n1").unwrap().node.spec.clone();
+        assert_eq!(api.plan_node_update("n1", spec.clone()).await.unwrap().risks, []);
+        spec.availability = types::node::Availability::Drain;
+        assert_eq!(summary(&api.plan_node_update("n1", spec).await.unwrap().risks), expected);
+        let waits = false;
+        assert_eq!(summary(&api.remove_stack("s", waits).await.unwrap().risks), expected);
+    }
+}
+
+#[tokio::test]
 async fn fixed_name_leaves_the_volumes_of_other_slots() {
     let fixture = swarm().await;
     let stored =

@@ -1,6 +1,7 @@
 //! The risks that a service has in one state, whatever has led to that state.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use scheduler::Unfit;
 use types::Service;
@@ -16,7 +17,7 @@ use volumes::runs_on_one_node;
 
 use super::survey::{
     Survey, admits, describe, has_one_writer, holds_data, is_tmpfs_volume, is_written_bind,
-    mount_above, mounts, per_task_mount, target_of,
+    mount_above, mounts, per_task_mount,
 };
 use super::{abbreviated, risk, task_count};
 
@@ -104,14 +105,32 @@ pub(super) fn of_twin<'s>(
     let (twin, _) = after.siblings_on(new, mount).into_iter().find(|&(other, used)| {
         was_first(other)
             && has_one_writer(used)
-            && target_of(used) == target_of(mount)
-            && used.volume.subpath == mount.volume.subpath
+            && use_same_directory(after, [(new, mount), (other, used)])
             && task_count(other) > 0
             && runs_same_program(new, other)
     })?;
     let writers =
         format!("services {} and {}, which run the same program,", new.spec.name, twin.spec.name);
     Some(second_writer(Cause::OtherService, new, mount, &writers, "give each its own volume").risk)
+}
+
+/// Whether two mounts of one source are alike, or settings such as `PGDATA` lead to one directory in it.
+fn use_same_directory(survey: &Survey<'_>, users: [(&Service, &Mount); 2]) -> bool {
+    let layouts = users.map(|(service, mount)| {
+        let spec = &service.spec;
+        volumes::layout(&spec.name, &spec.task.container, mount, survey.image_of(service).as_ref())
+    });
+    let [ours, theirs] = layouts.each_ref().map(|layout| {
+        let paths =
+            layout.image.iter().chain([&layout.spec]).flat_map(|paths| paths.settings.values());
+        let inner = paths.filter_map(|path| Path::new(path).strip_prefix(&layout.target).ok());
+        BTreeSet::from_iter(inner.map(|path| Path::new(&layout.subpath).join(path)))
+    });
+    let [one, other] = &layouts;
+    (one.target == other.target && one.subpath == other.subpath)
+        || !ours.is_disjoint(&theirs)
+        || ours.contains(Path::new(&other.subpath))
+        || theirs.contains(Path::new(&one.subpath))
 }
 
 /// Whether two services seem to differ only in the tag of their image and the options of their program.

@@ -424,6 +424,8 @@ async fn deployment_has_the_risks_of_its_plan_and_none_if_repeated() {
         (&[("s_db", "d:/d"), ("s_cron", "d:/e")][..], false, ""),
         (&[("s_db", "d:/d"), ("s_copy", "d:/d")], false, "SecondWriter d"),
         (&[("s_db", "d:/d"), ("s_copy", "d:/d tuned")], false, "SecondWriter d"),
+        (&[("s_db", "d:/d"), ("s_copy", "d:/pg PGDATA=/pg")], false, "SecondWriter d"),
+        (&[("s_db", "d:/d"), ("s_copy", "d:/pg PGDATA=/pg/own")], false, ""),
         (&[("s_db", "d:/d"), ("s_jobs", "d:/d worker")], false, ""),
         (&[("s_db", "d:/d start-first")], false, "SecondWriter d"),
         (&[("s_db", "e:/d")], false, "LeftData d"),

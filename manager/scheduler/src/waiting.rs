@@ -20,7 +20,7 @@ pub(crate) fn explain(
     let reason = match &placement.obstacle {
         Some(obstacle @ Obstacle::Restoring { .. }) => return obstacle.to_string(),
         Some(obstacle) => obstacle.to_string(),
-        None => describe_nodes(placement, requirements, candidates),
+        None => describe_nodes(model, placement, requirements, candidates),
     };
     let record = state.backup_record(task.backup_subject());
     if record.is_none_or(|record| record.result.volumes.is_empty()) {
@@ -50,6 +50,7 @@ fn removal_advice(
 }
 
 fn describe_nodes(
+    model: &Volumes<'_>,
     placement: &Placement,
     requirements: &Requirements<'_>,
     candidates: &[PlannedNode<'_>],
@@ -72,8 +73,16 @@ fn describe_nodes(
         let names: Vec<_> = on_same_node.map(|lost| lost.name.as_str()).collect();
         let command = abandon_command(first.node, &names);
         let name = &first.hostname;
-        reasons
-            .push(format!("{name}, which was removed: to start without its data, run `{command}`"));
+        let has_rejoined = candidates.iter().any(|planned| {
+            planned.node.hostname() == *name
+                && names.iter().all(|volume| model.copy(volume, planned.node.id).has_local_data())
+        });
+        let start = if has_rejoined {
+            "on the copy of the new node with that name"
+        } else {
+            "without its data"
+        };
+        reasons.push(format!("{name}, which was removed: to start {start}, run `{command}`"));
     }
     match reasons.as_slice() {
         [] => format!(

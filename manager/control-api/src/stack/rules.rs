@@ -157,7 +157,9 @@ fn left_volume(volumes: &Volumes<'_>, new: &TaskSpec, mount: &Mount) -> Option<S
         format!(
             "with the rules docker, {} would lack the data of volume {}: mount a named volume \
              there, and fill it with `swarmctl volume export` and `swarmctl volume import`",
-            mount.target, mount.source
+            mount.target,
+            // The volume of the first replica stands for all.
+            mount.source.replace("{{.Task.Slot}}", "1")
         )
     })
 }

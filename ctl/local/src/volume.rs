@@ -7,6 +7,7 @@ mod import;
 pub mod inspect;
 mod ls;
 pub mod mv;
+pub mod paths;
 mod prune;
 mod rm;
 mod update;

@@ -45,8 +45,8 @@ fn keys(service: &Service) -> Vec<Key> {
     }
     // The name of a volume has no slash, so the two kinds of sources never have the same key.
     for mount in &service.spec.task.container.mounts {
-        if mount.kind == MountKind::Bind && !mount.read_only {
-            keys.push(volume_key(service, &clean_path(&mount.source)));
+        if let Some(path) = path_on_node(mount).filter(|_| !mount.read_only) {
+            keys.push(volume_key(service, &path));
         }
     }
     if let Some(stack) = service.spec.labels.get(STACK_LABEL) {
@@ -69,6 +69,17 @@ fn volume_key(service: &Service, source: &str) -> Key {
         Some(_) | None => "",
     };
     Key::VolumePrefix(format!("{text}{first_value}"))
+}
+
+/// The source of a bind mount, or the directory or device to which the options of a volume lead.
+#[must_use]
+pub fn path_on_node(mount: &Mount) -> Option<String> {
+    if mount.kind == MountKind::Bind {
+        return Some(clean_path(&mount.source));
+    }
+    let driver = &mount.volume.driver_config;
+    let device = driver.options.get("device").filter(|device| device.starts_with('/'))?;
+    (driver.binds_to_node() == Some(true)).then(|| clean_path(device))
 }
 
 /// The mounts of volumes with a name, whatever their driver is.

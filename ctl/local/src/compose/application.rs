@@ -23,6 +23,7 @@ use syntax::duration::grace_period;
 use super::{hooks, network, volumes};
 use crate::build::project::{BuiltServices, build, needs_build};
 use crate::container::new::{Image, PullPolicy};
+use crate::volume::paths::{Rival, second_writers, written_paths};
 
 /// Suffix of a new container while the old container still has its name. The new one has never run.
 pub(super) const NEW_SUFFIX: &str = ".replacement";
@@ -52,12 +53,19 @@ pub(super) struct Application {
 }
 
 impl Application {
-    /// Fails if one of these services would mount a volume that a service of the swarm owns.
+    /// Fails if one of these services would mount a volume that a service of the swarm owns. Warns of
+    /// the bind mounts that a stack with the same name uses.
     pub(super) async fn check_volume_owners(&self, services: &[&Service]) -> Result<(), Error> {
-        let mounts = services.iter().flat_map(|service| {
-            self.project.container(service, 1).spec.task.container.mounts.clone()
-        });
-        let mounted = mounts.map(|mount| mount.source).collect();
+        let tasks: Vec<_> =
+            services.iter().map(|service| self.project.container(service, 1).spec.task).collect();
+        let paths = written_paths(tasks.iter().map(|task| &**task));
+        for text in
+            second_writers(&self.connection, Rival::Stack(&self.project.name), &paths).await?
+        {
+            output::note(format!("warning: {text}"));
+        }
+        let mounts = tasks.iter().flat_map(|task| &task.container.mounts);
+        let mounted = mounts.map(|mount| mount.source.clone()).collect();
         volumes::check_owners(&self.connection, Some(&self.project), &mounted).await
     }
 

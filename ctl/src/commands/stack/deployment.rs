@@ -18,8 +18,10 @@ use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::output;
 use ctl_local::build::project::{BuiltServices, build, needs_build};
+use ctl_local::volume::paths::{Rival, second_writers, written_paths};
 use proto::control::{AcceptedRisks, DeployStackRequest, ObjectProblem, ResolveImages};
 use types::access::ClientRole;
+use types::node::NodeState;
 use types::risk::{Risk, RiskKind};
 use types::stack::Rules;
 use types::{ChangePlan, ServiceSpec, StackSpec};
@@ -114,16 +116,21 @@ impl<'f> Deployment<'f> {
         }
         let asks_about_plan = question == Question::AboutRisks
             && (!self.is_first() || std::io::stdin().is_terminal());
-        if !asks_about_plan && self.project.mounted_paths().is_empty() {
+        if !asks_about_plan
+            && self.project.mounted_paths().is_empty()
+            && self.new_paths().is_empty()
+        {
             let changes = self.store(self.request().await?).await?;
             report::print_changes(&self.connection, &self.project.name, &changes).await?;
             return Ok(changes);
         }
         let (plan, transfer) = Box::pin(self.preview()).await?;
-        for warning in &plan.warnings {
+        let writers = Box::pin(self.local_writers(&plan)).await?;
+        for warning in plan.warnings.iter().chain(&writers) {
             output::note(format!("warning: {warning}"));
         }
         if (asks_about_plan && plan.risks.iter().any(|risk| self.needs_consent(risk)))
+            || (question == Question::AboutRisks && !writers.is_empty())
             || (question != Question::Never && !transfer.risks().is_empty())
         {
             confirm().await?;
@@ -159,6 +166,40 @@ impl<'f> Deployment<'f> {
             names.remove(listed.name.as_str());
         }
         names
+    }
+
+    /// The paths of nodes to which the stack has not written so far.
+    fn new_paths(&self) -> BTreeSet<String> {
+        let [old, new] = [&self.deployed, &self.spec.services]
+            .map(|specs| written_paths(specs.iter().map(|spec| &*spec.task)));
+        &new - &old
+    }
+
+    /// Describes the containers of `compose up` that use these paths on the nodes of the planned tasks.
+    async fn local_writers(&self, plan: &ChangePlan) -> Result<Vec<String>, Error> {
+        let paths = self.new_paths();
+        if paths.is_empty() {
+            return Ok(vec![]);
+        }
+        let hostnames: BTreeSet<_> = plan.tasks.iter().map(|task| &task.node).collect();
+        let mut nodes = ctl_client::flags::node::nodes(&self.connection).await?;
+        nodes.retain(|node| {
+            node.status.state == NodeState::Ready && hostnames.contains(&node.hostname())
+        });
+        let mut found = vec![];
+        for node in nodes {
+            let hostname = node.hostname();
+            let connection = self.connection.on_node(node.id.as_str());
+            match second_writers(&connection, Rival::Project(&self.project.name), &paths).await {
+                Ok(texts) => {
+                    found.extend(texts.iter().map(|text| format!("on node {hostname}, {text}")))
+                }
+                Err(error) => output::note(format!(
+                    "warning: cannot check the bind mounts of node {hostname} for other writers: {error}"
+                )),
+            }
+        }
+        Ok(found)
     }
 
     fn is_first(&self) -> bool {

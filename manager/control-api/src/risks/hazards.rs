@@ -93,8 +93,8 @@ pub(super) fn of_twin<'s>(
     let reports = after.reports_of(new, mount);
     let slots = reports.iter().flat_map(|(_, volume)| &volume.slots);
     let last_users: BTreeSet<_> = slots.map(|slot| &slot.service).collect();
-    let was_first = |other: &Service| match before.service(other.id) {
-        Some(old) => mounts(old).iter().any(|used| used.source == mount.source),
+    let was_first = |other: &Service, used: &Mount| match before.service(other.id) {
+        Some(old) => mounts(old).iter().any(|earlier| earlier.source == used.source),
         // Nothing shows which services of a removed stack have written to its path.
         None if is_written_bind(mount) => {
             before.recorded_node(new, &mount.source).is_some() && other.spec.name < new.spec.name
@@ -103,7 +103,7 @@ pub(super) fn of_twin<'s>(
         None => last_users.contains(&other.spec.name) && !last_users.contains(&new.spec.name),
     };
     let (twin, _) = after.siblings_on(new, mount).into_iter().find(|&(other, used)| {
-        was_first(other)
+        was_first(other, used)
             && has_one_writer(used)
             && use_same_directory(after, [(new, mount), (other, used)])
             && task_count(other) > 0
@@ -277,8 +277,9 @@ fn shared_slot_volume(survey: &Survey<'_>, service: &Service, mount: &Mount) -> 
 
 fn other_service(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Option<Hazard> {
     // Different applications often share a directory of their machine on purpose, as for media.
-    let counts = |other: &Service| {
-        mount.kind != MountKind::Bind
+    let counts = |other: &Service, used: &Mount| {
+        store::path_on_node(mount).is_none()
+            || (mount.kind == MountKind::Volume && used.source == mount.source)
             || survey.is_leftover(other)
             || runs_same_program(service, other)
     };

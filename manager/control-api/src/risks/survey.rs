@@ -122,7 +122,9 @@ impl<'s> Survey<'s> {
             slots.extend(self.volumes.slots(service));
             slots.extend(1..=task_count(service).min(FUTURE_SLOTS_MAX));
         }
-        slots.into_iter().map(|slot| source_in(service, mount, slot)).collect()
+        // Volumes with different names have the same files if their options name one device.
+        let device = store::path_on_node(mount).filter(|_| mount.kind == MountKind::Volume);
+        slots.into_iter().map(|slot| source_in(service, mount, slot)).chain(device).collect()
     }
 
     pub(super) fn reports_of(&self, service: &Service, mount: &Mount) -> Vec<Report<'s>> {
@@ -202,9 +204,10 @@ impl<'s> Survey<'s> {
         service: &'s Service,
         mount: &Mount,
     ) -> Vec<(&'s Service, &'s Mount)> {
-        let applications = self.users_of(&source_in(service, mount, 1));
-        let users = applications.get(&self.application(service));
-        let others = users.into_iter().flatten().filter(|user| user.service.id != service.id);
+        let all = self.users_of_mount(service, mount);
+        let users =
+            all.iter().filter_map(|applications| applications.get(&self.application(service)));
+        let others = users.flatten().filter(|user| user.service.id != service.id);
         others.map(|user| (user.service, user.mount)).collect()
     }
 
@@ -213,7 +216,7 @@ impl<'s> Survey<'s> {
         &self,
         service: &Service,
         mount: &Mount,
-        counts: impl Fn(&Service) -> bool,
+        counts: impl Fn(&Service, &Mount) -> bool,
     ) -> Option<&'s Service> {
         let allowed_nodes = |service: &Service| -> BTreeSet<NodeId> {
             self.state.nodes().filter(|node| admits(service, node)).map(|node| node.id).collect()
@@ -226,7 +229,7 @@ impl<'s> Survey<'s> {
         let writer = others.flat_map(|(_, users)| users).find(|user| {
             let [ours, theirs] = [mount, user.mount].map(|mount| Path::new(&mount.volume.subpath));
             has_one_writer(user.mount)
-                && counts(user.service)
+                && counts(user.service, user.mount)
                 && task_count(user.service) > 0
                 && (ours.starts_with(theirs) || theirs.starts_with(ours))
                 && !own_nodes

@@ -40,6 +40,11 @@ fn spec(name: &str, words: &str) -> ServiceSpec {
                 let options = ["type", "device"].map(|key| (key.to_owned(), "tmpfs".to_owned()));
                 mount.unwrap().volume.driver_config.options.extend(options);
             }
+            "device" => {
+                let options = [("type", "none"), ("o", "bind"), ("device", "/srv/")];
+                let owned = options.map(|(key, value)| (key.to_owned(), value.to_owned()));
+                mount.unwrap().volume.driver_config.options.extend(owned);
+            }
             "subpath" => mount.unwrap().volume.subpath = name.to_owned(),
             "many" | "several" => {
                 _ = mount.unwrap().volume.labels.insert(WRITERS_LABEL.into(), word.into())
@@ -237,6 +242,10 @@ async fn service_outside_of_a_stack_is_a_second_writer() {
         ("/srv:/d n1", "/srv:/d n1", "SecondWriter /srv"),
         ("/srv:/d n1", "/srv:/d n1 worker", ""),
         ("/srv:/d n1", "/srv:/d n2", ""),
+        ("d:/d device", "e:/d device", "SecondWriter e"),
+        ("d:/d device", "e:/d device worker", ""),
+        ("d:/d device", "/srv:/d n1", "SecondWriter /srv"),
+        ("/srv:/d n1", "e:/d device", "SecondWriter e"),
         ("d:/d many", "d:/d", ""),
         ("d:/d 0", "d:/d", ""),
         ("d:/d subpath", "d:/d subpath", ""),

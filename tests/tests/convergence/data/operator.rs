@@ -377,9 +377,10 @@ impl Operator {
         for (volume, claim) in self.site.ledger.claims.clone() {
             let description = backup.node(claim.node).and_then(|node| node.description.as_ref());
             let mut listed = description.into_iter().flat_map(|description| &description.volumes);
-            // Another replica can take the place of a copy that has moved.
+            // Another replica, or the source of a failover, can take the place of a copy that has moved.
             let may_be_confused = self.site.switched.contains(&volume)
-                && self.site.ledger.replicated.contains(&volume);
+                && (self.site.ledger.replicated.contains(&volume)
+                    || self.site.lists_only_outdated(&volume));
             let is_known = listed.any(|listed| listed.name == volume) && !may_be_confused;
             // They cancel a move whose switch they have missed, which unlocks the copy of its source.
             let revives_source = backup.volume_moves().iter().any(|moving| {

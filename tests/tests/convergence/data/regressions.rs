@@ -5,7 +5,7 @@ use super::command::Command::{
     RestoreManagers, SaveManagers, Scale, Wait,
 };
 use super::command::Edit::{Backup, RenameDatabase, RenameVolume, Share, VolumePerSlot};
-use super::command::Fault::{LoseDisk, PowerOff, Reboot, StopDaemon};
+use super::command::Fault::{CutOff, LoseDisk, PowerOff, Reboot, StopDaemon};
 use super::command::NodeChoice::{Data, Node};
 use super::command::{BACKUP, FAILOVER};
 
@@ -66,6 +66,9 @@ const SEQUENCES: &[&[Command]] = &[
     // A second replica creates the only unlocked copy after a move that the managers have forgotten.
     &[Deploy, Wait(2), SaveManagers, Move(Node(2)), Wait(3), Fail(PowerOff, Node(2)), Wait(1), RestoreManagers(Data),
         Scale(2), Wait(8)],
+    // A move has locked the result of a failover, and the backup lacks both, so the restore must warn.
+    &[Edit(Backup(FAILOVER)), Deploy, Wait(2), SaveManagers, Move(Node(2)), Wait(4), Wait(1), Fail(CutOff, Data),
+        Wait(150), Wait(3), Move(Node(3)), Wait(2), RestoreManagers(Node(4))],
 ];
 
 #[test]

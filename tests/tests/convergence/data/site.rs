@@ -257,6 +257,13 @@ impl Site {
         self.holders(name).any(|holder| nodes == [holder] && self.is_connected(holder))
     }
 
+    /// Whether a move has locked the valid copy of a volume, while a node lists an outdated one.
+    pub(super) fn lists_only_outdated(&self, name: &str) -> bool {
+        self.holders(name).next().is_some()
+            && self.holders(name).all(|node| !self.machines[&node].disk.is_usable(name))
+            && self.machines.values().any(|machine| machine.disk.is_usable(name))
+    }
+
     /// The nodes that have all confirmed rows of a volume under its name.
     pub(super) fn holders<'a>(&'a self, name: &'a str) -> impl Iterator<Item = NodeId> + 'a {
         self.machines.iter().filter_map(move |(node, machine)| {

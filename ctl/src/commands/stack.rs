@@ -11,6 +11,7 @@ mod history;
 mod logs;
 mod ls;
 mod plan;
+mod predecessors;
 mod progress;
 mod promote;
 mod ps;

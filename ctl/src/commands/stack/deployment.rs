@@ -27,10 +27,10 @@ use types::stack::Rules;
 use types::{ChangePlan, ServiceSpec, StackSpec};
 
 use super::progress::WaitFlags;
-use super::report;
 use super::request::{DeployFlags, plan_or_problems};
 use super::stored::{Choice, Stored};
 use super::transfer::{IfChanged, Transfer};
+use super::{predecessors, report};
 use crate::commands::route;
 use crate::commands::service::Operation;
 
@@ -54,6 +54,8 @@ pub(super) struct Deployment<'f> {
     /// The images that a plan has not built, by the name of their service.
     pub(super) unbuilt_images: BTreeMap<String, String>,
     changes_rules: bool,
+    /// Warnings about the containers that `compose up` has created for the same application.
+    predecessors: Vec<String>,
     /// The services that the stack had when the files were read.
     deployed: Vec<ServiceSpec>,
     /// The ID of the node for each volume with mounted paths, as the preview has selected it.
@@ -93,8 +95,11 @@ impl<'f> Deployment<'f> {
         let changes_rules = stored.rules.is_some_and(|present| present != rules);
         let deployed = stored.deployed.services.clone();
         let mut project = files.load(stored)?;
+        let mut predecessors = vec![];
         if host.role()? == Some(ClientRole::Deployer) {
             flags.rename_for_deployer(&mut project);
+        } else if rules == Rules::Compose && deployed.is_empty() {
+            predecessors = Box::pin(predecessors::find(&connection, &project.name)).await?;
         }
         Ok(Self {
             flags,
@@ -104,6 +109,7 @@ impl<'f> Deployment<'f> {
             rules,
             unbuilt_images: BTreeMap::new(),
             changes_rules,
+            predecessors,
             deployed,
             volume_nodes: BTreeMap::new(),
         })
@@ -119,6 +125,7 @@ impl<'f> Deployment<'f> {
         if !asks_about_plan
             && self.project.mounted_paths().is_empty()
             && self.new_paths().is_empty()
+            && self.predecessors.is_empty()
         {
             let changes = self.store(self.request().await?).await?;
             report::print_changes(&self.connection, &self.project.name, &changes).await?;
@@ -129,8 +136,10 @@ impl<'f> Deployment<'f> {
         for warning in plan.warnings.iter().chain(&writers) {
             output::note(format!("warning: {warning}"));
         }
-        if (asks_about_plan && plan.risks.iter().any(|risk| self.needs_consent(risk)))
-            || (question == Question::AboutRisks && !writers.is_empty())
+        let has_risk = plan.risks.iter().any(|risk| self.needs_consent(risk))
+            || !writers.is_empty()
+            || !self.predecessors.is_empty();
+        if (asks_about_plan && has_risk)
             || (question != Question::Never && !transfer.risks().is_empty())
         {
             confirm().await?;
@@ -237,6 +246,7 @@ impl<'f> Deployment<'f> {
         if has_changed_spec {
             plan = self.dry_run().await?;
         }
+        plan.warnings.extend_from_slice(&self.predecessors);
         plan.warnings.extend(transfer.warnings());
         plan.warnings.extend(transfer.risks());
         Ok((plan, transfer))

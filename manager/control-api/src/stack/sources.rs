@@ -59,6 +59,13 @@ pub(super) fn plan(draft: &mut Draft<'_>, requested: &BTreeMap<String, NodeId>) 
             ));
         }
     }
+    // The tasks of an existing stack show which copy is in use.
+    if draft.before.services_of_stack(&draft.stack).next().is_none() {
+        draft
+            .changes
+            .warnings
+            .extend(paths.nodes.keys().filter_map(|name| paths.copies_warning(name)));
+    }
     let selected = paths.nodes.into_iter().filter_map(|(source, node)| Some((source, node.ok()?)));
     draft.changes.source_nodes = selected.collect();
 }
@@ -155,6 +162,18 @@ impl Paths<'_> {
             "the new volume {new} would hide the data that volume {old} has for this path: mount \
              the same directories as before, and add only files or directories beside them"
         ))
+    }
+
+    fn copies_warning(&self, volume: &str) -> Option<String> {
+        let copies = self.volumes.copies(volume).into_iter().filter(|copy| copy.has_local_data());
+        let nodes = Vec::from_iter(copies.map(|copy| hostname(self.state, copy.node)));
+        (nodes.len() > 1).then(|| {
+            format!(
+                "nodes {} each have a volume {volume}, and the one that this deployment names may \
+                 be outdated: compare their data before you remove one",
+                nodes.join(", ")
+            )
+        })
     }
 
     fn node_problem(&self, mount: &Mount) -> Option<String> {

@@ -233,6 +233,17 @@ async fn tasks_start_on_the_node_to_which_the_files_were_sent() {
 }
 
 #[tokio::test]
+async fn returning_stack_is_told_of_several_copies_of_a_path() {
+    let fixture = swarm().await;
+    for (node, is_told) in [("n1", false), ("n2", true)] {
+        add_volume(&fixture, node, "s.dir.data").await;
+        let preview = DeployStack { dry_run: true, ..request(Compose, &["s.dir.data=/d"]) };
+        let text = fixture.api.deploy_stack(preview).await.unwrap().warnings.concat();
+        assert_eq!(text.contains("each have a volume s.dir.data"), is_told, "{text}");
+    }
+}
+
+#[tokio::test]
 async fn path_that_cannot_have_its_data_is_refused() {
     let fixture = swarm().await;
     add_volume(&fixture, "n1", "s.dir.data.db").await;

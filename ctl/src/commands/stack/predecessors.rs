@@ -31,13 +31,13 @@ pub(super) async fn find(connection: &Connection, stack: &str) -> Result<Vec<Str
     let mut silent = BTreeSet::new();
     while let Some((hostname, answer)) = answers.next().await {
         if let Ok(Ok(containers)) = answer {
-            warnings.extend(describe(stack, hostname, &containers));
+            warnings.extend(describe(stack, &hostname, &containers));
         } else {
             silent.insert(hostname);
         }
     }
     if !silent.is_empty() {
-        let names = list(&silent);
+        let names = list(&silent.iter().map(String::as_str).collect());
         output::note(format!("warning: cannot check {names} for a Compose project {stack}"));
     }
     Ok(warnings)

@@ -145,7 +145,7 @@ impl Transfer {
             nodes.iter().find(|node| node.id.as_str() == id.as_str())
         };
         for (volume, place) in &mut self.places {
-            place.hostname = node_of(volume).map(|node| node.hostname().to_owned());
+            place.hostname = node_of(volume).map(types::Node::hostname);
         }
         let mut tasks = tasks_of(spec);
         let mut has_new_labels = false;

@@ -25,7 +25,7 @@ use types::deployer::Confinement;
 use types::risk::{Risk, RiskKind};
 use types::service::ServiceMode::{Global, GlobalJob, Replicated, ReplicatedJob};
 use types::volume_view::SwarmVolumes;
-use types::{Service, ServiceId, Version};
+use types::{Node, Service, ServiceId, Version};
 
 use self::hazards::{Cause, Hazard};
 use self::survey::{Survey, is_written_bind, mounts};
@@ -88,6 +88,19 @@ impl ControlApi {
         let survey = Survey::new(state, &declared, self.deployer.as_deref());
         let ending = services.iter().filter_map(|id| survey.service(*id));
         sorted(ending.flat_map(|service| losses::deleted_files(&survey, service)).collect())
+    }
+
+    /// The data that these services leave on a node whose new spec ends their tasks.
+    pub(crate) fn risks_of_leaving(
+        &self,
+        state: &State,
+        services: &BTreeSet<ServiceId>,
+        node: &Node,
+    ) -> Vec<Risk> {
+        let declared = self.declared_volumes.lock().clone();
+        let survey = Survey::new(state, &declared, self.deployer.as_deref());
+        let leaving = services.iter().filter_map(|id| survey.service(*id));
+        sorted(leaving.flat_map(|service| losses::of_eviction(&survey, service, node)).collect())
     }
 
     pub(crate) fn risks_of_write(&self, write: Write<'_>) -> Vec<Risk> {

@@ -25,7 +25,9 @@ impl ControlApi {
                 && (node.spec.availability == Availability::Drain
                     || !types::constraint::all_match(&task.spec.placement.constraints, &node))
         });
-        let risks = self.risks_of_ending(&state, &evicted.map(|task| task.service_id).collect());
+        let ending = evicted.map(|task| task.service_id).collect();
+        let mut risks = self.risks_of_ending(&state, &ending);
+        risks.extend(self.risks_of_leaving(&state, &ending, &node));
         let system = self.system.clone();
         background::blocking(move || {
             let id = node.id;

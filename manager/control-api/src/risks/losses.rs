@@ -306,6 +306,26 @@ fn left_node(before: &Survey<'_>, old: &Service, new: &Service, mount: &Mount) -
         .map(|node| left_bind(new, mount, node))
 }
 
+/// The data for which no task waits after `node` was drained, or has lost a required label.
+pub(super) fn of_eviction(before: &Survey<'_>, service: &Service, node: &Node) -> Vec<Risk> {
+    let spec = &service.spec;
+    let is_excluded = !admits(service, node);
+    let left = mounts(service).iter().filter(|mount| {
+        if spec.mode.is_global() {
+            // After a drain, the task of a global service returns to its node.
+            is_excluded
+                && holds_data(mount)
+                && (is_written_bind(mount) || before.is_local_volume(service, mount))
+        } else {
+            is_written_bind(mount)
+                && (is_excluded || (spec.task.compose.is_none() && before.can_spread(service)))
+        }
+    });
+    let remedy = "if it needs the data, undo the change, and allow the service only this node";
+    left.map(|mount| Risk { remedy: remedy.to_owned(), ..left_bind(service, mount, node) })
+        .collect()
+}
+
 /// A service gets a path of its stack, but its constraints exclude the node with the data.
 pub(super) fn of_added_bind(before: &Survey<'_>, new: &Service, mount: &Mount) -> Option<Risk> {
     let node = before.recorded_node(new, &mount.source).filter(|_| is_written_bind(mount))?;

@@ -379,6 +379,23 @@ async fn drain_and_removal_name_the_files_that_end_with_a_task() {
 }
 
 #[tokio::test]
+async fn label_that_ends_a_task_names_the_data_for_which_none_waits() {
+    for (words, expected) in
+        [("/srv:/d", "LeftData /srv"), ("old:/d global", "LeftData old"), ("old:/d", "")]
+    {
+        let fixture = swarm().await;
+        let mut db = spec("db", words);
+        Arc::make_mut(&mut db.task).placement.constraints.push("node.labels.db!=no".into());
+        fixture.api.create_service(db).await.unwrap();
+        start(&fixture, "db").await;
+        let mut changed = fixture.api.get_node("n1").unwrap().node.spec.clone();
+        changed.labels.insert("db".into(), "no".into());
+        let plan = fixture.api.plan_node_update("n1", changed).await.unwrap();
+        assert_eq!(summary(&plan.risks), expected, "{words}");
+    }
+}
+
+#[tokio::test]
 async fn fixed_name_leaves_the_volumes_of_other_slots() {
     let fixture = swarm().await;
     let stored =

@@ -247,7 +247,7 @@ impl<'s> Volumes<'s> {
         (had_copy && source.id != target).then_some((&**source, name))
     }
 
-    fn recovered_at(&self) -> Option<Timestamp> {
+    pub(crate) fn recovered_at(&self) -> Option<Timestamp> {
         let time = self.state.cluster()?.access.recovered_at;
         time.is_set().then_some(time)
     }

@@ -149,6 +149,16 @@ fn stored_bytes(layout: &Layout) -> usize {
 }
 
 impl Volumes<'_> {
+    /// The other nodes whose copies of a task's volumes still name its slot as a user.
+    #[must_use]
+    pub fn former_nodes(&self, task: &Task) -> Vec<NodeId> {
+        let copies = lasting_volumes(&task.spec)
+            .flat_map(|mount| self.copies(&Claim::new(task, mount).name));
+        let named =
+            copies.filter(|copy| copy.slots_of(&task.service_name).any(|slot| slot == task.slot));
+        named.map(|copy| copy.node).filter(|node| Some(*node) != task.node_id).collect()
+    }
+
     fn missing_in(&self, node: &Node, new: &NodeDescription, occasion: Occasion) -> Vec<String> {
         let is_registration = occasion == Occasion::Registration;
         let shows_absence = is_registration && !may_be_truncated(&new.volumes);

@@ -47,9 +47,11 @@ impl<'t> Claim<'t> {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum LastUser {
     ThisSlot,
-    /// The copy is missing, lost or fenced, and its users have vanished with its report. It may be
-    /// the copy of this slot, whereas the following ones are known not to be.
+    /// The copy is missing, lost or restored, and its users have vanished with its report. It may be
+    /// the copy of this slot.
     Unlisted,
+    /// The same for a copy that a move has fenced. A move must not end the wait for another copy.
+    Fenced,
     /// The present slot of a single service.
     GroupMember,
     /// A slot with the same number in another service, as before the service was renamed.
@@ -206,10 +208,12 @@ impl<'s> Volumes<'s> {
         };
         let last_user = |copy: &VolumeCopy<'_>| {
             if !copy.is_listed() {
-                return LastUser::Unlisted;
+                let is_moving = copy.state == VolumeState::Moving;
+                return if is_moving { LastUser::Fenced } else { LastUser::Unlisted };
             }
-            // An import that no slot has used was made for the slot that comes next.
-            let is_import = copy.imported_at().is_some();
+            // An import that no slot has used was made for the slot that comes next. Recovered
+            // managers may have forgotten the users of an earlier one.
+            let is_import = copy.imported_at() > self.recovered_at();
             let default = if is_import { LastUser::ThisSlot } else { LastUser::Unknown };
             copy.last_slots().iter().map(classify).min().unwrap_or(default)
         };

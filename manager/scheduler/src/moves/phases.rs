@@ -11,7 +11,9 @@ use types::image_copies::Holders;
 use types::node::{Availability, NodeState};
 use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
 use types::{Cluster, Node, NodeId, Task, TaskId, Timestamp};
-use volumes::{has_volumes, hostname, name_on, named_volumes, note_switch, with_noted_slots};
+use volumes::{
+    Volumes, has_volumes, hostname, name_on, named_volumes, note_switch, with_noted_slots,
+};
 
 use super::imports::import_move;
 use super::restores;
@@ -33,6 +35,8 @@ pub struct VolumeMover {
     unchecked_tasks: BTreeSet<TaskId>,
     /// The nodes of such tasks, until their volumes have the slots of these tasks.
     unchecked_nodes: BTreeSet<NodeId>,
+    /// Tasks with volumes that have got a container. Other copies no longer belong to their slots.
+    started_tasks: BTreeSet<TaskId>,
 }
 
 impl Planner for VolumeMover {
@@ -43,6 +47,13 @@ impl Planner for VolumeMover {
             && !was_assigned
         {
             self.queue_check(task);
+        }
+        if let (Some(Object::Task(old)), Some(Object::Task(new))) = (&change.old, &change.new)
+            && old.status.container_status.is_none()
+            && new.status.container_status.is_some()
+            && has_volumes(&new.spec)
+        {
+            self.started_tasks.insert(new.id);
         }
     }
 
@@ -99,6 +110,12 @@ impl Planner for VolumeMover {
                 note_switch(&mut cluster, moving);
             }
             plan.transactions.push(vec![Action::Update(cluster.into())]);
+        }
+        let model = Volumes::new(state);
+        for task in
+            std::mem::take(&mut self.started_tasks).into_iter().filter_map(|id| state.task(id))
+        {
+            self.unchecked_nodes.extend(model.former_nodes(task));
         }
         self.unchecked_nodes.retain(|id| {
             // Any other node will send a description when it returns.

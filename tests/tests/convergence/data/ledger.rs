@@ -75,6 +75,8 @@ impl Ledger {
         }
         let may_have_own_copy = self.may_have_own_copy(state, task, &volume);
         match self.claims.get_mut(&volume) {
+            // After a restore, the copy of a removed replica can also have the row of the snapshot.
+            Some(claim) if may_have_own_copy && claim.node != node && !is_wanted(state, task) => {}
             Some(claim) if rows.contains(&claim.row) => *claim = Claim { row, node, ..*claim },
             _ if may_have_own_copy => {}
             Some(claim) => {

@@ -2,7 +2,7 @@
 
 use super::command::Command::{
     self, Abandon, Deploy, Drain, Edit, Fail, Move, Prune, RemoveNode, RemoveStack, Restore,
-    RestoreManagers, SaveManagers, Scale, Wait,
+    RestoreManagers, Rollback, SaveManagers, Scale, Wait,
 };
 use super::command::Edit::{Backup, RenameDatabase, RenameVolume, Share, VolumePerSlot};
 use super::command::Fault::{CutOff, LoseDisk, PowerOff, Reboot, StopDaemon};
@@ -69,6 +69,27 @@ const SEQUENCES: &[&[Command]] = &[
     // A move has locked the result of a failover, and the backup lacks both, so the restore must warn.
     &[Edit(Backup(FAILOVER)), Deploy, Wait(2), SaveManagers, Move(Node(2)), Wait(4), Wait(1), Fail(CutOff, Data),
         Wait(150), Wait(3), Move(Node(3)), Wait(2), RestoreManagers(Node(4))],
+    // The result of a forgotten restore is no new import: not for another service,
+    &[Edit(Backup(BACKUP)), Deploy, Wait(2), SaveManagers, Restore(Some(Node(4))), Wait(4), RestoreManagers(Data),
+        Edit(Share), Restore(Some(Node(2)))],
+    // not for a slot whose own node is drained,
+    &[Edit(Backup(FAILOVER)), Deploy, Wait(2), SaveManagers, Move(Node(4)), Wait(4), Restore(None), Wait(4),
+        RestoreManagers(Data), Prune, Wait(4), Scale(0), Wait(8), Drain(Node(1)), Scale(2), Wait(8)],
+    // and not for a renamed database whose volume is moving.
+    &[Edit(Backup(FAILOVER)), Deploy, Wait(2), SaveManagers, Edit(RenameDatabase), Restore(Some(Node(2))), Wait(8),
+        RestoreManagers(Node(1)), Restore(None), Wait(4), Move(Node(4))],
+    // A slot has used two copies, of which another service keeps the earlier one.
+    &[Edit(Share), Deploy, Wait(2), RemoveStack, Wait(2), Prune, Deploy, Scale(2), Wait(1), Rollback, Wait(3), Scale(0),
+        Wait(1), Wait(2)],
+    // A spare copy moves while that of the slot is missing.
+    &[Deploy, Wait(2), Scale(2), Wait(8), Drain(Data), Fail(LoseDisk, Node(1)), Scale(0), Wait(2), Edit(RenameVolume),
+        Deploy, Wait(3), Edit(RenameVolume), Move(Node(4))],
+    // A removed replica keeps running on an absent node during a restore.
+    &[Edit(Backup(FAILOVER)), Deploy, Wait(2), SaveManagers, Move(Node(2)), Wait(4), Restore(None), Wait(4),
+        RestoreManagers(Node(2)), Scale(2), Wait(0), Fail(StopDaemon, Data), Scale(1), Wait(3), Restore(Some(Node(1)))],
+    // The backup knows the valid copy as a spare one, and lacks a second copy, so the restore must warn.
+    &[Deploy, Scale(2), Wait(8), RemoveStack, RemoveNode(Node(1)), Deploy, SaveManagers, Wait(4), Scale(2), Wait(0),
+        RestoreManagers(Node(2))],
 ];
 
 #[test]

@@ -67,6 +67,7 @@ pub(crate) struct Program<C: Subcommand> {
 pub(crate) enum Command {
     Init(Box<swarm::init::Init>),
     Deploy(Box<stack::DeployApplication>),
+    Rollback(stack::RollBackApplication),
     Join(swarm::join::Join),
     Leave(swarm::leave::Leave),
     JoinToken(swarm::join_token::JoinToken),
@@ -223,6 +224,7 @@ impl Cli {
         match self.command {
             Command::Init(command) => Box::pin(command.run(host)).await,
             Command::Deploy(command) => Box::pin(command.run(host)).await,
+            Command::Rollback(command) => Box::pin(command.run(host)).await,
             Command::Join(command) => command.run(host).await,
             Command::Leave(command) => command.run(host).await,
             Command::JoinToken(command) => command.run(host).await,

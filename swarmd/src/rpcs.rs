@@ -40,7 +40,7 @@ const ANY_NODE: &[Caller] = WRITE_OR_FORWARDED;
 /// Like [`READ`] and [`WRITE`], and deployers. The control API limits them to their own stacks.
 const READ_STACK: &[Caller] = &[Caller::Local, Caller::Operator, Caller::Reader, Caller::Deployer];
 const WRITE_STACK: &[Caller] = &[Caller::Local, Caller::Operator, Caller::Deployer];
-const STACK_LOGS: &[Caller] =
+const READ_IN_STACK: &[Caller] =
     &[Caller::Local, Caller::Operator, Caller::Reader, Caller::Deployer, Caller::Manager];
 /// Like [`WRITE_OR_FORWARDED`], and deployers. The router limits them to their tasks and images.
 const RUN_IN_STACK: &[Caller] =
@@ -87,6 +87,7 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         in_raft_log(control::REMOVE_JOIN_TOKEN, WRITE),
         // Remote access can only be granted locally on a manager.
         in_raft_log(control::CREATE_CLIENT, LOCAL),
+        in_raft_log(control::RENEW_CLIENT, LOCAL),
         unrecorded(control::LIST_CLIENTS, READ),
         in_raft_log(control::REMOVE_CLIENT, WRITE),
         unrecorded(control::LIST_NODES, READ_STACK),
@@ -109,18 +110,19 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         // A node can only report on its own tasks.
         unrecorded(backups::REPORT, NODES),
         in_raft_log(control::CREATE_SERVICE, WRITE),
+        in_raft_log(control::RUN_COMMAND, WRITE_STACK),
         unrecorded(control::LIST_SERVICES, READ_STACK),
         unrecorded(control::GET_SERVICE, READ_STACK),
-        in_raft_log(control::UPDATE_SERVICE, WRITE),
-        in_raft_log(control::REMOVE_SERVICE, WRITE),
-        in_raft_log(control::RUN_JOB, WRITE),
+        in_raft_log(control::UPDATE_SERVICE, WRITE_STACK),
+        in_raft_log(control::REMOVE_SERVICE, WRITE_STACK),
+        in_raft_log(control::RUN_JOB, WRITE_STACK),
         in_raft_log(control::PROMOTE, WRITE_STACK),
         in_raft_log(control::REBALANCE, WRITE),
         unrecorded(control::LIST_ROUTES, READ_STACK),
         in_raft_log(control::RETRY_CERTIFICATE, WRITE),
         unrecorded(control::PLAN_SERVICE, WRITE),
         unrecorded(control::WATCH_SERVICE, READ_STACK),
-        unrecorded(control::SERVICE_LOGS, STACK_LOGS),
+        unrecorded(control::SERVICE_LOGS, READ_IN_STACK),
         in_raft_log(control::DEPLOY_STACK, WRITE_STACK),
         in_raft_log(control::ROLLBACK_STACK, WRITE_STACK),
         in_raft_log(control::REMOVE_STACK, WRITE_STACK),
@@ -168,8 +170,8 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         recorded(daemon::RESTORE, LOCAL, Daemon),
         // Managers forward requests for a container to its node, with a permission of the leader.
         session(containers::EXEC, RUN_IN_STACK),
-        session(containers::ATTACH, WRITE_OR_FORWARDED),
-        session(containers::FORWARD, WRITE_OR_FORWARDED),
+        session(containers::ATTACH, RUN_IN_STACK),
+        session(containers::FORWARD, RUN_IN_STACK),
         // It only describes a file, and returns no content.
         unrecorded(containers::GET_FILE, WRITE_OR_FORWARDED),
         session(containers::READ_FILES, WRITE_OR_FORWARDED),
@@ -178,10 +180,10 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         unrecorded(containers::WATCH_STATISTICS, READ_OR_FORWARDED),
         // Readers are excluded: the access log has the addresses of visitors.
         unrecorded(containers::WATCH_REQUESTS, WRITE_OR_FORWARDED),
-        unrecorded(containers::LIST_PROCESSES, READ_OR_FORWARDED),
+        unrecorded(containers::LIST_PROCESSES, READ_IN_STACK),
         unrecorded(containers::INSPECT, READ_OR_FORWARDED),
         unrecorded(containers::READ_LOGS, READ_OR_FORWARDED),
-        unrecorded(containers::WAIT, READ_OR_FORWARDED),
+        unrecorded(containers::WAIT, READ_IN_STACK),
         recorded(containers::STOP, WRITE_OR_FORWARDED, Container),
         recorded(containers::KILL, WRITE_OR_FORWARDED, Container),
         named_pair(local_containers::CREATE, LOCAL, Container, |request| {
@@ -249,6 +251,7 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         // The node limits a deployer to the volumes of its stacks.
         unrecorded(volumes::COMPARE_FILES, RUN_IN_STACK),
         named(volumes::STAGE_FILES, RUN_IN_STACK, Volume, |request| request.volume),
+        named(volumes::REMOVE_OF_STACK, RUN_IN_STACK, Volume, |request| request.stack),
         // Operators may manage plugins: a plugin can be root on its node, but so can their
         // services. Settings of plugins can be passwords, so only names are recorded.
         unrecorded(plugins::GET_PRIVILEGES, ANY_NODE),

@@ -7,6 +7,7 @@
 mod cluster;
 mod data;
 pub(crate) mod random;
+mod releases;
 mod search;
 mod sequences;
 

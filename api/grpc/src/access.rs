@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use control_api::{ClientView, ControlApi, Error, JoinTokenView, NewClient, NewJoinToken};
+use control_api::{
+    ClientView, ControlApi, Error, IssuedClient, JoinTokenView, NewClient, NewJoinToken,
+};
 use proto::control as wire;
 use proto::objects;
 
@@ -62,14 +64,34 @@ pub(crate) async fn create_client(
             .map(|given| object("confinement", Some(given)))
             .transpose()?,
     };
-    let issued = api.create_client(new_client).await?;
-    Ok(wire::CreateClientResponse {
+    api.create_client(new_client).await.map(|issued| issued_to_wire(api, issued))
+}
+
+pub(crate) async fn renew_client(
+    api: &ControlApi,
+    request: wire::RenewClientRequest,
+) -> Result<wire::CreateClientResponse, Error> {
+    let expires_in = Duration::from_nanos(request.expires_in);
+    api.renew_client(&request.key, expires_in, &request.csr_pem)
+        .await
+        .map(|issued| issued_to_wire(api, issued))
+}
+
+fn issued_to_wire(api: &ControlApi, issued: IssuedClient) -> wire::CreateClientResponse {
+    wire::CreateClientResponse {
         client: Some(client_to_wire(&issued.view)),
         certificate_pem: issued.certificate_pem,
         root_cert_pem: issued.root_cert_pem,
         cluster_id: issued.cluster_id.to_string(),
         managers: issued.managers,
-    })
+        warnings: issued
+            .view
+            .client
+            .confinement
+            .iter()
+            .flat_map(|deployer| api.takeover_warnings(deployer))
+            .collect(),
+    }
 }
 
 pub(crate) async fn list_clients(

@@ -150,6 +150,7 @@ control_service! {
         list_join_tokens(ListJoinTokensRequest) -> ListJoinTokensResponse = access::list_join_tokens;
         remove_join_token(RemoveJoinTokenRequest) -> RemoveJoinTokenResponse = access::remove_join_token;
         create_client(CreateClientRequest) -> CreateClientResponse = access::create_client;
+        renew_client(RenewClientRequest) -> CreateClientResponse = access::renew_client;
         list_clients(ListClientsRequest) -> ListClientsResponse = access::list_clients;
         remove_client(RemoveClientRequest) -> RemoveClientResponse = access::remove_client;
         login_registry(LoginRegistryRequest) -> LoginRegistryResponse = access::login_registry;
@@ -175,6 +176,7 @@ control_service! {
         get_service(GetServiceRequest) -> GetServiceResponse = service::get;
         update_service(UpdateServiceRequest) -> UpdateServiceResponse = service::update;
         run_job(RunJobRequest) -> RunJobResponse = service::run_job;
+        run_command(RunCommandRequest) -> RunCommandResponse = service::run_command;
         promote(PromoteRequest) -> PromoteResponse = service::promote;
         rebalance(RebalanceRequest) -> RebalanceResponse = service::rebalance;
         list_routes(ListRoutesRequest) -> ListRoutesResponse = service::list_routes;

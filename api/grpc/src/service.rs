@@ -60,6 +60,27 @@ pub(crate) async fn run_job(
     Ok(wire::RunJobResponse { service: Some((&*service).into()) })
 }
 
+pub(crate) async fn run_command(
+    api: &ControlApi,
+    request: wire::RunCommandRequest,
+) -> Result<wire::RunCommandResponse, Error> {
+    let command = control_api::RunCommand {
+        service: request.service,
+        args: request.args,
+        skips_entrypoint: request.skips_entrypoint,
+        env: request.env,
+        user: request.user,
+        has_input: request.has_input,
+        has_terminal: request.has_terminal,
+        has_volumes: request.has_volumes,
+    };
+    let created = api.run_command(command).await?;
+    Ok(wire::RunCommandResponse {
+        job: created.service.spec.name.clone(),
+        warnings: created.warnings,
+    })
+}
+
 /// Advances the canary or blue-green deployment of a service or stack.
 pub(crate) async fn promote(
     api: &ControlApi,

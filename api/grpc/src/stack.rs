@@ -1,6 +1,8 @@
 //! RPCs for stacks, and for the histories of deployments.
 
-use control_api::{ControlApi, DeployStack, Error, Invalid, ObjectProblem, ResolveImages};
+use control_api::{
+    ControlApi, DeployStack, Error, Invalid, ObjectProblem, ResolveImages, RollbackGoal,
+};
 use proto::control as wire;
 use proto::control::list_deployments_request::Of;
 use types::risk::Risk;
@@ -72,7 +74,11 @@ pub(crate) async fn roll_back(
     api: &ControlApi,
     request: wire::RollbackStackRequest,
 ) -> Result<wire::RollbackStackResponse, Error> {
-    let plan = api.roll_back_stack(&request.name, request.to, request.dry_run).await?;
+    let goal = match request.to {
+        None if request.only_backward => RollbackGoal::Earlier,
+        number => number.into(),
+    };
+    let plan = api.roll_back_stack(&request.name, goal, request.dry_run).await?;
     Ok(wire::RollbackStackResponse { plan: Some((&plan).into()) })
 }
 

@@ -35,10 +35,15 @@ pub fn findings<'a>(
         .collect()
 }
 
-/// The problem of a deployer that was created without the firewall.
+/// The problem of a client that is locked out, or of a deployer without the firewall.
 #[must_use]
 pub fn of_client(client: &Client) -> Option<Finding> {
     let name = &client.name;
+    if client.is_locked_out {
+        let problem = format!("client {name} is locked out, because the root CA was rotated");
+        let remedy = format!("run `swarmctl client renew {name}`, and import its new context");
+        return Some(Finding::warning(Check::Deployers, problem, remedy));
+    }
     client.confinement.as_ref().is_some_and(|deployer| !deployer.is_firewalled).then(|| {
         let problem = format!(
             "deployer {name} was created before all managers had version 0.4, so its containers \
@@ -90,6 +95,7 @@ mod tests {
                 created_at: now,
                 expires_at: Timestamp::from_secs(2),
                 confinement: Some(Confinement { stacks, grants, is_firewalled }),
+                is_locked_out: false,
             };
             let mut spec = ServiceSpec::default();
             spec.labels.insert(STACK_LABEL.to_owned(), stack.to_owned());

@@ -6,9 +6,11 @@ pub use proto::control::JobView;
 use proto::convert::ServiceView;
 use syntax::natural;
 use types::container_spec::MountKind;
+use types::deployment::Stage;
 use types::feature_level::{RELEASE_LEVEL as TRIALS_LEVEL, supports};
 use types::host_check::{Check, Finding};
 use types::node::NodeState;
+use types::stack::STACK_LABEL;
 use types::trial::TrialState;
 use types::update::UpdateState;
 use types::volume::can_name;
@@ -47,9 +49,11 @@ pub(crate) fn findings(views: &[ServiceView], tasks: &[Task], nodes: &[Node]) ->
             missing_tasks(service, view.running_tasks, view.desired_tasks, &tasks)
                 .caused_by(awaited_nodes(&tasks, &absent_nodes))
         });
+        // The user of a one-off job has already seen its result.
+        let unattended_job = view.job.as_ref().filter(|_| !service.spec.task.is_one_off());
         let service_findings = missing
             .into_iter()
-            .chain(view.job.as_ref().and_then(|job| failed_job(service, job)))
+            .chain(unattended_job.and_then(|job| failed_job(service, job)))
             .chain(paused_update(service, &tasks))
             .chain(scaling_problem(service))
             .chain(ignored_share(service, nodes));
@@ -172,12 +176,24 @@ fn paused_update(service: &Service, tasks: &[Task]) -> Option<Finding> {
         | UpdateState::RollbackCompleted => return None,
     };
     let retry = if service.trial.is_some() { "promote" } else { "update --force" };
-    let remedy = format!(
+    let remedy = blocked_remedy(service).unwrap_or_else(|| format!(
         "repair the cause and run `swarmctl service {retry} {name}`, or return to earlier settings \
          with `swarmctl service {command}`"
-    );
+    ));
     let problem = format!("the {operation} is paused: {}", update_message(status, tasks));
     Some(Finding::error(Check::Update, problem, remedy))
+}
+
+/// The remedy for a service whose dependency has failed, so that no update of its own can help.
+#[must_use]
+pub fn blocked_remedy(service: &Service) -> Option<String> {
+    let stack =
+        service.spec.labels.get(STACK_LABEL).filter(|_| service.stage() == Stage::Blocked)?;
+    let retry = "repair the dependency and deploy the stack again";
+    Some(match service.fallback() {
+        Some(_) => format!("{retry}, or go back with `swarmctl rollback {stack}`"),
+        None => retry.to_owned(),
+    })
 }
 
 fn scaling_problem(service: &Service) -> Option<Finding> {

@@ -38,6 +38,9 @@ pub struct ChangePlan {
     pub warnings: Vec<String>,
     #[serde(default)]
     pub risks: Vec<Risk>,
+    /// In the rollback of a stack, a sentence that names its target.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target: Option<String>,
     /// In a deployment, the node that has or gets the volume of each path beside the file.
     #[serde(skip)]
     pub volume_nodes: BTreeMap<String, NodeId>,

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::Labels;
 use crate::blocked::{Blocked, LINK_LOCAL, NODES};
 use crate::image::Reference;
-use crate::stack::STACK_LABEL;
+use crate::one_off::owning_stack;
 
 /// Marks the mounts of deployers and the volumes that they create. Managers do not store volumes,
 /// so each node checks with this label that a volume belongs to the stack that mounts it.
@@ -19,6 +19,8 @@ pub const PENDING_BUILD_LABEL: &str = "swarm-pending-build";
 const BUILT_DOMAIN: &str = "localhost";
 
 const MEMORY_BYTES_DEFAULT: u64 = 4 << 30;
+const NANO_CPUS_DEFAULT: u64 = 1_000_000_000;
+const NETWORKS_DEFAULT: u64 = 10;
 /// Limits for the stacks and for the grants of a client. All clients must fit into one Raft entry.
 const ENTRIES_MAX: usize = 20;
 const ENTRY_BYTES_MAX: usize = 100;
@@ -78,7 +80,7 @@ impl Confinement {
     /// Whether an object with these labels belongs to one of the stacks. Its name does not count.
     #[must_use]
     pub fn owns(&self, labels: &Labels) -> bool {
-        labels.get(STACK_LABEL).is_some_and(|stack| self.has_stack(stack))
+        owning_stack(labels).is_some_and(|stack| self.has_stack(stack))
     }
 
     /// Whether it has exactly this grant.
@@ -129,6 +131,19 @@ impl Confinement {
         granted.last().unwrap_or(MEMORY_BYTES_DEFAULT)
     }
 
+    /// The most that the reserved processors of all its tasks may add up to.
+    #[must_use]
+    pub fn nano_cpus(&self) -> u64 {
+        let granted = self.values("cpus").filter_map(|text| crate::cpus::nano_cpus(text).ok());
+        granted.last().unwrap_or(NANO_CPUS_DEFAULT)
+    }
+
+    #[must_use]
+    pub fn networks_max(&self) -> u64 {
+        let granted = self.values("max-networks").filter_map(|text| text.parse().ok());
+        granted.last().unwrap_or(NETWORKS_DEFAULT)
+    }
+
     fn values<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a str> {
         self.grants.iter().filter_map(move |grant| grant.strip_prefix(key)?.strip_prefix('='))
     }
@@ -171,11 +186,18 @@ fn check_grant(grant: &str) -> Result<(), String> {
             require(is_port, "use a number from 1 to 65535")
         }
         Some(("memory", text)) => require(crate::size::bytes(text)? > 0, "use a size such as 8g"),
+        Some(("cpus", text)) => {
+            require(crate::cpus::nano_cpus(text).is_ok(), "use a number such as 2.5")
+        }
+        Some(("max-networks", text)) => {
+            require(text.parse::<u16>().is_ok(), "use a number such as 30")
+        }
         Some(("network" | "secret" | "image" | "label", text)) => {
             require(is_word(text) && !text.contains('*'), "use one word without *")
         }
         _ => Err("use exec, managers, nodes, link-local, route=HOST, port=NUMBER, network=NAME, \
-                  secret=NAME, image=PREFIX, label=PREFIX or memory=SIZE"
+                  secret=NAME, image=PREFIX, label=PREFIX, memory=SIZE, cpus=NUMBER or \
+                  max-networks=NUMBER"
             .to_owned()),
     }
 }

@@ -64,6 +64,36 @@ pub struct Rollout {
     /// Whether a failed version has started with a named volume or a writable bind mount. It may
     /// have migrated the data, so slots that a scale-up adds do not get the previous version.
     pub has_touched_data: bool,
+    pub stage: Stage,
+    /// The time of the stack's deployment, or of its retry, that has put the service into its
+    /// sequence. Zero if it is in none.
+    pub queued_at: Timestamp,
+    /// Whether the service runs once in a deployment of its stack: it is a job without a schedule,
+    /// or another service waits for its completion.
+    pub is_migration: bool,
+}
+
+/// The position of a service in the sequence of its stack's deployment. Earlier releases lose it,
+/// and then only test the conditions of `depends_on`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Stage {
+    /// Its turn has come, or it is in no sequence.
+    #[default]
+    Free,
+    /// Its dependencies are being deployed, or it is a migration whose previous run has not ended.
+    Waiting,
+    /// The deployment of a dependency has failed. It waits again when that one is retried.
+    Blocked,
+    /// It is a migration to which a rollback has returned. It does not run, and counts as completed.
+    Skipped,
+}
+
+impl Stage {
+    /// Whether tasks of the new version must not start yet.
+    #[must_use]
+    pub fn is_held(self) -> bool {
+        matches!(self, Self::Waiting | Self::Blocked)
+    }
 }
 
 impl Rollout {

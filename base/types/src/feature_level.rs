@@ -44,7 +44,7 @@ use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 /// | 10 | the mesh between nodes, upgrades and reboots by a client |
 /// | 11 | scheduled backups, restores and leases |
 /// | 12 | deployers, notifications |
-/// | 13 | the firewall for the containers of deployers, stacks with Compose's rules; on nodes also the origins of tags, spare copies, and loads and saves for clients |
+/// | 13 | the firewall for the containers of deployers, stacks with Compose's rules, one-off jobs; on nodes also the origins of tags, spare copies, and loads and saves for clients |
 pub const FEATURE_LEVEL: u32 = 13;
 
 /// The feature level that managers and nodes need to [block destinations](crate::blocked).
@@ -52,6 +52,12 @@ pub const FIREWALL_LEVEL: u32 = 13;
 
 /// The feature level that managers and nodes need for stacks with Compose's rules.
 pub const COMPOSE_LEVEL: u32 = 13;
+
+/// The feature level of managers that remove one-off jobs, and of nodes that await their clients.
+pub const ONE_OFF_LEVEL: u32 = 13;
+
+/// The feature level of nodes that remove all volumes of a stack on request.
+pub const STACK_VOLUMES_LEVEL: u32 = 13;
 
 /// The feature level that managers need to store deployers, and nodes to confine their builds and
 /// volumes.
@@ -240,6 +246,7 @@ pub fn task_level(spec: &TaskSpec) -> u32 {
         (8, !privileges.apparmor.profile.is_empty()),
         (8, Bandwidth::of(labels).is_ok_and(Bandwidth::is_limited)),
         (COMPOSE_LEVEL, spec.compose.is_some()),
+        (ONE_OFF_LEVEL, spec.is_one_off()),
         (FIREWALL_LEVEL, labels.contains_key(BLOCKED_LABEL)),
         (
             DEPLOYER_LEVEL,

@@ -41,6 +41,7 @@ pub mod missing;
 pub mod network;
 pub mod network_check;
 pub mod node;
+pub mod one_off;
 pub mod platform;
 pub mod preference;
 pub mod rebalance;

@@ -9,7 +9,7 @@ pub struct Risk {
     /// The name of the service.
     pub service: String,
     /// The data at risk: the source of a mount, which can have placeholders, or the path in the
-    /// container for a volume without a name.
+    /// container for a volume without a name. For other risks, the setting or the task.
     pub subject: String,
     /// A sentence that names the service and the subject.
     pub problem: String,
@@ -27,6 +27,16 @@ pub enum RiskKind {
     UnkeptData,
     /// Tasks mount the same name on different nodes, and so see different files.
     SplitVolume,
+    /// A route, a schedule or backups end.
+    Ended,
+    /// The files of a stack undo a change that a user has made to one of its services.
+    Undone,
+    /// A label looks like a setting, but has no effect.
+    UnknownLabel,
+    /// An update waits, because no node could run its new tasks.
+    NoNode,
+    /// A service that has run without a memory limit gets the default of deployers.
+    AddedLimit,
     /// A kind that only a newer manager knows.
     Other,
 }

@@ -4,6 +4,20 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::Labels;
+
+/// The label with which a Compose file sets [`Schedule::expression`].
+pub const LABEL: &str = "swarm.schedule";
+/// The labels for all fields of a [`Schedule`], in the order of these fields.
+pub const LABELS: [&str; 4] =
+    [LABEL, "swarm.schedule-timezone", "swarm.schedule-overlap", "swarm.schedule-window"];
+
+/// The value of [`LABEL`], unless it is empty.
+#[must_use]
+pub fn expression(labels: &Labels) -> Option<&str> {
+    labels.get(LABEL).map(|value| value.trim()).filter(|value| !value.is_empty())
+}
+
 /// The default of [`Schedule::window`].
 pub const WINDOW_DEFAULT: Duration = Duration::from_secs(3600);
 

@@ -5,6 +5,7 @@
 
 mod change;
 pub mod labels;
+mod sequence;
 mod sides;
 
 use std::sync::Arc;

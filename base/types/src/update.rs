@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::route::RequestCounts;
-use crate::{TaskId, Timestamp};
+use crate::{ServiceId, TaskId, Timestamp};
 
 /// The default of [`UpdateConfig::monitor`], as in Docker.
 pub const MONITOR_DEFAULT: Duration = Duration::from_secs(5);
@@ -124,6 +124,9 @@ impl UpdateStatus {
             Some(UpdateCause::TaskAbandoned(task)) => {
                 format!("{event}, because task {task} has ended and will not be restarted")
             }
+            Some(UpdateCause::DependencyFailed(_)) => {
+                format!("{event}, because a dependency has failed")
+            }
             Some(UpdateCause::Errors(rates)) => format!(
                 "{event} due to errors in {:.1}% of {} requests to new tasks (stable: {:.1}%)",
                 f64::from(rates.candidate_permille) / 10.0,
@@ -143,6 +146,8 @@ pub enum UpdateCause {
     TaskAbandoned(TaskId),
     /// The candidates of a trial have answered too many requests with an error.
     Errors(ErrorRates),
+    /// The deployment of this service, which had to succeed first, has failed.
+    DependencyFailed(ServiceId),
 }
 
 /// The shares of failed requests on both sides of a trial.

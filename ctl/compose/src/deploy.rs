@@ -30,6 +30,7 @@ pub(crate) fn read_into(
         spec.labels = deploy.labels("labels");
         crate::own_labels::check_deploy_labels(&deploy.item, &spec.labels);
         spec.mode = mode(&mut deploy, scale);
+        spec.schedule = crate::own_labels::read_schedule(&deploy.item, spec);
         if deploy.choice("endpoint_mode", &["vip", "dnsrr"]) == Some("dnsrr") {
             spec.endpoint.mode = EndpointMode::Dnsrr;
         }

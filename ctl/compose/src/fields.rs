@@ -365,5 +365,8 @@ fn closest_key(known_keys: &[&'static str], key: &str) -> Option<&'static str> {
 fn label_for(key: &str) -> Option<&'static str> {
     let name = format!("swarm.{}", key.replace('_', "-"));
     let singular = name.strip_suffix('s');
-    labels::ALL.into_iter().find(|label| *label == name || singular == Some(*label))
+    labels::ALL
+        .into_iter()
+        .chain(types::schedule::LABELS)
+        .find(|label| *label == name || singular == Some(*label))
 }

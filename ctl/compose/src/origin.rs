@@ -70,6 +70,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("RollbackConfig", "deploy.rollback_config"),
     ("EndpointSpec.Ports", "ports"),
     ("EndpointSpec", "deploy.endpoint_mode"),
+    ("Schedule", "deploy.labels"),
     ("DependsOn", "depends_on"),
 ];
 

@@ -96,6 +96,7 @@ fn render_plan(plan: &ChangePlan) -> Markup {
     });
     html! {
         (differences(&plan.objects))
+        @if let Some(target) = &plan.target { p { (target) } }
         @for warning in &plan.warnings {
             p { @if risks.contains(warning) { (badge(Tone::Warning, "risk")) " " } (prose(warning)) }
         }

@@ -221,7 +221,7 @@ mod tests {
             ("checkpoint ls", "tip: there is no equivalent of 'docker checkpoint'"),
             ("buildx bake", "tip: use 'swarmctl compose build'"),
             ("compose events", "tip: use 'docker compose'"),
-            ("rollback", "tip: use 'swarmctl stack rollback STACK'"),
+            ("undo", "tip: use 'swarmctl rollback'"),
             ("scale web=2", "tip: use 'swarmctl service scale SERVICE=2'"),
             ("node drain n1", "tip: use 'swarmctl node update --availability drain NODE'"),
             ("route add a.example", "tip: use 'swarmctl service update --route-add HOST SERVICE'"),

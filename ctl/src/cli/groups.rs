@@ -5,7 +5,7 @@ use clap::Command;
 /// Each heading with its commands, separated by spaces; a test checks these names. The man pages
 /// recognize a heading by its last word, `Commands`.
 const GROUPS: [(&str, &str); 6] = [
-    ("Common Commands", "init node deploy overview dashboard logs exec service stack"),
+    ("Common Commands", "init node deploy rollback overview dashboard logs exec service stack"),
     (
         "Management Commands",
         "builder compose config container context image job manifest network plugin registry route secret \

@@ -26,8 +26,8 @@ const GUESSED_COMMANDS: [(&str, &str); 15] = [
     ("service stop", "service scale SERVICE=0"),
     ("swarmctl down", "stack rm STACK"),
     ("swarmctl plan", "deploy --plan"),
-    ("swarmctl rollback", "stack rollback STACK"),
     ("swarmctl scale", "service scale SERVICE=2"),
+    ("swarmctl undo", "rollback"),
     ("swarmctl up", "deploy"),
 ];
 

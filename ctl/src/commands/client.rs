@@ -11,7 +11,11 @@ use ctl_client::error::Error;
 use ctl_client::output;
 use ctl_client::output::format::{Column, Format, hidden, print_list, row, shown};
 use ctl_client::output::human;
-use proto::control::{CreateClientRequest, ListClientsRequest, RemoveClientRequest};
+use identity::PrivateKey;
+use proto::control::{
+    CreateClientRequest, CreateClientResponse, ListClientsRequest, RemoveClientRequest,
+    RenewClientRequest,
+};
 use proto::objects;
 use serde_json::Value;
 use types::Timestamp;
@@ -19,13 +23,14 @@ use types::access::{Client, ClientRole};
 use types::deployer::Confinement;
 use types::duration;
 
-use super::context::save;
+use super::context::{save, to_one_line};
 
 /// The subcommands of `swarmctl client`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     Create(Create),
     Ls(Ls),
+    Renew(Renew),
     Rm(Rm),
 }
 
@@ -34,6 +39,7 @@ impl Command {
         match self {
             Self::Create(command) => command.run(host).await,
             Self::Ls(command) => command.run(host).await,
+            Self::Renew(command) => command.run(host).await,
             Self::Rm(command) => command.run(host).await,
         }
     }
@@ -85,20 +91,31 @@ pub(crate) struct Create {
     #[arg(long = "stack", value_name = "STACK")]
     stacks: Vec<String>,
     /// Grant for a deployer: exec, managers, nodes, link-local, route=HOST, port=NUMBER,
-    /// network=NAME, secret=NAME, image=PREFIX, label=PREFIX or memory=SIZE; repeatable
+    /// network=NAME, secret=NAME, image=PREFIX, label=PREFIX, memory=SIZE, cpus=NUMBER or
+    /// max-networks=NUMBER; repeatable
     #[arg(long = "allow", value_name = "GRANT")]
     grants: Vec<String>,
+    #[command(flatten)]
+    key: KeyFlags,
+}
+
+/// The validity of a new key, and the files that receive it.
+#[derive(Args, Debug)]
+struct KeyFlags {
     /// Validity period of the certificate [default: 2160h]
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     expiry: Option<Duration>,
     /// Output file, or - for standard output [default: NAME.context]
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
+    /// Write the context as one word, which a CI system can mask
+    #[arg(long)]
+    one_line: bool,
     /// Manager address to store in the context; repeatable [default: all managers]
     #[arg(long = "manager", value_name = "HOST:PORT")]
     managers: Vec<String>,
     /// Write ca.pem, cert.pem and key.pem for `docker --tlsverify` to this directory, instead of a context
-    #[arg(long, value_name = "DIR", conflicts_with_all = ["output", "managers"])]
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["output", "managers", "one_line"])]
     docker_certs: Option<PathBuf>,
 }
 
@@ -111,7 +128,7 @@ impl Create {
             ..Confinement::default()
         };
         let problem = match self.role {
-            RoleFlag::Deployer if self.docker_certs.is_some() => {
+            RoleFlag::Deployer if self.key.docker_certs.is_some() => {
                 "a deployer cannot use Docker's API: remove --docker-certs".to_owned()
             }
             RoleFlag::Deployer => {
@@ -129,55 +146,17 @@ impl Create {
 
     async fn run(self, host: &Host) -> Result<(), Error> {
         let confinement = self.confinement()?;
-        let context =
-            self.output.unwrap_or_else(|| PathBuf::from(format!("{}.context", self.name)));
-        let (outputs, advice) = match &self.docker_certs {
-            Some(dir) => {
-                (DOCKER_FILES.map(|name| dir.join(name)).to_vec(), "use another directory")
-            }
-            None => (vec![context.clone()], "use --output to write another file"),
-        };
-        if let Some(existing) = outputs.iter().find(|path| path.exists()) {
-            let text = format!("{} already exists: {advice}", existing.display());
-            return Err(Error::Failed(text));
-        }
-        let key_error = |error: identity::Error| Error::Failed(error.to_string());
-        let private_key = identity::PrivateKey::generate().map_err(key_error)?;
-        // Zero makes the manager use its default validity period.
-        let expiry = self.expiry.unwrap_or_default();
+        let (private_key, csr_pem) = self.key.generate(&self.name)?;
         let request = CreateClientRequest {
             name: self.name.clone(),
             role: objects::ClientRole::from(ClientRole::from(self.role)).into(),
-            expires_in: u64::try_from(expiry.as_nanos()).unwrap_or(u64::MAX),
-            csr_pem: private_key.csr_pem().map_err(key_error)?,
+            expires_in: self.key.expires_in(),
+            csr_pem,
             confinement: confinement.as_ref().map(Into::into),
         };
         let control = host.connect().await?.control();
         let response = control.create_client(request).await?;
-        if let Some(created) = response.client.and_then(|view| view.client)
-            && let Some(finding) = findings::deployers::of_client(&created.try_into()?)
-        {
-            output::note(format!("warning: {}: {}", finding.problem, finding.remedy));
-        }
-        let root = response.root_cert_pem;
-        let certificate = response.certificate_pem;
-        let saved = if let Some(dir) = &self.docker_certs {
-            save_for_docker(dir, [&root, &certificate, &private_key.to_pem()])
-        } else {
-            let managers = if self.managers.is_empty() { response.managers } else { self.managers };
-            let document = Document {
-                version: types::FormatVersion,
-                name: self.name.clone(),
-                description: format!("Cluster {}", response.cluster_id),
-                endpoint: Endpoint::Remote {
-                    managers,
-                    root,
-                    certificate,
-                    key: private_key.to_pem().to_string(),
-                },
-            };
-            save(&document, &context)
-        };
+        let saved = self.key.save(&self.name, &private_key, response);
         if saved.is_err() {
             // The private key was not saved, so the certificate is useless and is revoked. If that
             // fails too, the user still needs the first error.
@@ -185,6 +164,91 @@ impl Create {
             drop(control.remove_client(request).await);
         }
         saved
+    }
+}
+
+/// Create another key for a client, with the same role and grants
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl client renew ci
+  swarmctl client renew laptop --expiry 8760h -o new.context
+
+The earlier key works until it expires. `swarmctl client rm` revokes all keys of a client.")]
+pub(crate) struct Renew {
+    /// Client name
+    name: String,
+    #[command(flatten)]
+    key: KeyFlags,
+}
+
+impl Renew {
+    async fn run(self, host: &Host) -> Result<(), Error> {
+        let (private_key, csr_pem) = self.key.generate(&self.name)?;
+        let expires_in = self.key.expires_in();
+        let request = RenewClientRequest { key: self.name.clone(), expires_in, csr_pem };
+        let response = host.connect().await?.control().renew_client(request).await?;
+        self.key.save(&self.name, &private_key, response)
+    }
+}
+
+impl KeyFlags {
+    fn context_file(&self, name: &str) -> PathBuf {
+        self.output.clone().unwrap_or_else(|| PathBuf::from(format!("{name}.context")))
+    }
+
+    /// The validity in nanoseconds. Zero makes the manager use its default.
+    fn expires_in(&self) -> u64 {
+        u64::try_from(self.expiry.unwrap_or_default().as_nanos()).unwrap_or(u64::MAX)
+    }
+
+    /// Returns a new key and its signing request, unless a file is in the way.
+    fn generate(&self, name: &str) -> Result<(PrivateKey, String), Error> {
+        let (outputs, advice) = match &self.docker_certs {
+            Some(dir) => {
+                (DOCKER_FILES.map(|name| dir.join(name)).to_vec(), "use another directory")
+            }
+            None => (vec![self.context_file(name)], "use --output to write another file"),
+        };
+        if let Some(existing) = outputs.iter().find(|path| path.exists()) {
+            let text = format!("{} already exists: {advice}", existing.display());
+            return Err(Error::Failed(text));
+        }
+        let key_error = |error: identity::Error| Error::Failed(error.to_string());
+        let private_key = PrivateKey::generate().map_err(key_error)?;
+        let csr_pem = private_key.csr_pem().map_err(key_error)?;
+        Ok((private_key, csr_pem))
+    }
+
+    fn save(
+        &self,
+        name: &str,
+        private_key: &PrivateKey,
+        response: CreateClientResponse,
+    ) -> Result<(), Error> {
+        if let Some(created) = response.client.and_then(|view| view.client)
+            && let Some(finding) = findings::deployers::of_client(&created.try_into()?)
+        {
+            output::note(format!("warning: {}: {}", finding.problem, finding.remedy));
+        }
+        for warning in &response.warnings {
+            output::note(format!("warning: {warning}"));
+        }
+        let root = response.root_cert_pem;
+        let certificate = response.certificate_pem;
+        if let Some(dir) = &self.docker_certs {
+            return save_for_docker(dir, [&root, &certificate, &private_key.to_pem()]);
+        }
+        let managers =
+            if self.managers.is_empty() { response.managers } else { self.managers.clone() };
+        let key = private_key.to_pem().to_string();
+        let document = Document {
+            version: types::FormatVersion,
+            name: name.to_owned(),
+            description: format!("Cluster {}", response.cluster_id),
+            endpoint: Endpoint::Remote { managers, root, certificate, key },
+        };
+        let text = if self.one_line { to_one_line(&document.text()) } else { document.text() };
+        save(&text, &self.context_file(name))
     }
 }
 
@@ -242,7 +306,9 @@ impl Ls {
         let mut rows = vec![];
         for view in response.clients {
             let client = Client::try_from(view.client.unwrap_or_default())?;
-            let expires = if client.expires_at > now {
+            let expires = if client.is_locked_out {
+                "locked out by a new root CA".to_owned()
+            } else if client.expires_at > now {
                 format!("in {}", human::duration(client.expires_at.since(now)))
             } else {
                 "expired".to_owned()

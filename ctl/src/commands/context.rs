@@ -3,6 +3,8 @@
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use clap::{Args, Subcommand};
 use ctl_client::connection::context::{
     ContextStore, DEFAULT, Document, Endpoint, LEN_MAX, read_bounded, write_new,
@@ -322,16 +324,26 @@ impl Export {
     fn run(self, store: &ContextStore) -> Result<(), Error> {
         let document = store.read(&self.name)?;
         let file = self.file.unwrap_or_else(|| PathBuf::from(format!("{}.context", self.name)));
-        save(&document, &file)
+        save(&document.text(), &file)
     }
 }
 
+/// The text of a context as one word of Base64, which a CI system can mask in its logs.
+pub(crate) fn to_one_line(text: &str) -> String {
+    STANDARD.encode(text) + "\n"
+}
+
+/// `None` for any other text, such as the usual form, whose braces Base64 lacks.
+fn from_one_line(line: &str) -> Option<String> {
+    String::from_utf8(STANDARD.decode(line.trim()).ok()?).ok()
+}
+
 /// Writes a context to a new file, or to standard output for `-`.
-pub(crate) fn save(document: &Document, file: &Path) -> Result<(), Error> {
+pub(crate) fn save(text: &str, file: &Path) -> Result<(), Error> {
     if file == Path::new("-") {
-        return Ok(output::write(&document.text())?);
+        return Ok(output::write(text)?);
     }
-    write_new(file, document.text().as_bytes())
+    write_new(file, text.as_bytes())
         .map_err(|source| Error::File { path: file.to_owned(), source })?;
     output::note(format!("Written to {}. The file contains a private key.", file.display()));
     Ok(())
@@ -359,7 +371,7 @@ impl Import {
             read_bounded(&self.file)
         };
         let text = text_or_error.map_err(|source| Error::File { path: self.file, source })?;
-        let mut document = Document::parse(&text)?;
+        let mut document = Document::parse(&from_one_line(&text).unwrap_or(text))?;
         document.name = self.name;
         store.create(&document)?;
         Ok(output::line(document.name)?)

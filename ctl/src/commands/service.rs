@@ -20,6 +20,7 @@ mod resources;
 mod restore;
 mod rm;
 mod rollback;
+mod run;
 pub(crate) mod scale;
 mod schedule;
 pub(crate) mod settings;
@@ -51,6 +52,7 @@ pub(crate) enum Command {
     #[command(alias = "remove")]
     Rm(rm::Rm),
     Rollback(rollback::Rollback),
+    Run(run::Run),
     Scale(scale::Scale),
     Update(Box<update::Update>),
 }
@@ -71,6 +73,7 @@ impl Command {
             Self::Rebalance(command) => Box::pin(command.run(host)).await,
             Self::Rm(command) => command.run(host).await,
             Self::Rollback(command) => command.run(host).await,
+            Self::Run(command) => Box::pin(command.run(host)).await,
             Self::Scale(command) => command.run(host).await,
             Self::Update(command) => Box::pin(command.run(host)).await,
         }

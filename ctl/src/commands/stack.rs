@@ -23,7 +23,7 @@ mod services;
 mod stored;
 mod transfer;
 
-pub(crate) use application::DeployApplication;
+pub(crate) use application::{DeployApplication, RollBackApplication};
 use clap::Subcommand;
 use compose::Object;
 use ctl_client::connection::connect::{Connection, Host};

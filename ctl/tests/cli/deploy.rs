@@ -136,3 +136,20 @@ fn wait_ends_with_what_runs() {
     assert!(text.contains(end) && !text.contains("is deployed"), "{text}");
     shop.exits(0, "deploy --detach");
 }
+
+#[test]
+fn rollback_names_its_target_and_only_moves_forward_on_request() {
+    let shop = Shop::new("hostname: '${HOST:-first}'");
+    shop.exits(0, "deploy -d");
+    shop.write(".env", "HOST=second");
+    shop.exits(0, "deploy -d");
+    let hostname =
+        "service inspect --format {{.Spec.TaskTemplate.ContainerSpec.Hostname}} shop_web";
+    shop.prints("rollback --plan", "Stack shop returns to deployment 1.");
+    shop.prints(hostname, "second");
+    shop.prints("rollback", "Stack shop is rolled back.");
+    assert!(shop.exits(FAILURE, "rollback").contains("with --to"));
+    shop.prints(hostname, "first");
+    shop.prints("rollback --to 2", "Stack shop returns to deployment 2.");
+    shop.prints(hostname, "second");
+}

@@ -27,7 +27,7 @@ case $action in
         export HOST="pr-$name.${PREVIEW_DOMAIN:?is not set}" REPLICAS=1 STEPS=""
         deploy "pr-$name"
         ;;
-    remove) swarmctl --context "$context" stack rm --wait "pr-$name" ;;
+    remove) swarmctl --context "$context" stack rm --volumes "pr-$name" ;;
     *)
         echo "$usage" >&2
         exit 2

@@ -1,9 +1,12 @@
-# Save as .gitlab-ci.yml. The variable SWARM_ARCHIVE is the URL of an archive of the release that the
-# swarm runs. Give DEPLOY_CONTEXT one value for the environment production, and one for preview/*.
+# Save as .gitlab-ci.yml. The variables SWARM_ARCHIVE and SWARM_SHA256 are the URL and the checksum of an
+# archive of the release that the swarm runs. Give DEPLOY_CONTEXT one value for preview/*, and a protected one
+# for the environment production: any branch can name that environment.
 default:
   image: buildpack-deps:bookworm-curl
   before_script:
-    - curl -fsSL "$SWARM_ARCHIVE" | tar -xz -C / --strip-components=2 --wildcards '*/root/usr/local/bin/swarmctl'
+    - curl -fsSL -o /tmp/swarm.tar.gz "$SWARM_ARCHIVE"
+    - echo "$SWARM_SHA256  /tmp/swarm.tar.gz" | sha256sum --check
+    - tar -xzf /tmp/swarm.tar.gz -C / --strip-components=2 --wildcards '*/root/usr/local/bin/swarmctl'
 
 release:
   script: sh deploy.sh release shop
@@ -20,8 +23,7 @@ preview:
     name: preview/$CI_MERGE_REQUEST_IID
     url: https://pr-$CI_MERGE_REQUEST_IID.preview.example.com
     on_stop: remove-preview
-  # A deployer builds one image at a time.
-  resource_group: previews
+  resource_group: preview-$CI_MERGE_REQUEST_IID
   rules:
     - if: $CI_MERGE_REQUEST_IID
 

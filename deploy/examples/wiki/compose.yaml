@@ -9,7 +9,7 @@ services:
     image: ${REDIS_IMAGE:-redis:8}
     command: /etc/redis.conf
     volumes: ["pages:/data"]
-    # After `swarmctl backup setup`, deploy with BACKUP=every=1h.
+    # After `swarmctl backup setup`, replace the variable with every=1h.
     deploy: {labels: {swarm.backup: "${BACKUP:-}"}}
     secrets: [password]
     configs:

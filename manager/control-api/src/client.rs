@@ -63,15 +63,7 @@ impl ControlApi {
     pub async fn create_client(&self, new: NewClient) -> Result<IssuedClient, Error> {
         let now = self.system.now();
         validate::name("Name", &new.name)?;
-        let validity = match new.expires_in {
-            Duration::ZERO => NODE_VALIDITY_DEFAULT,
-            short if short < VALIDITY_MIN => {
-                let problem =
-                    format!("{short:?} is too short: it must be {VALIDITY_MIN:?} or more");
-                return Err(Invalid::new("Expires", problem).into());
-            }
-            requested => requested,
-        };
+        let validity = validity(new.expires_in)?;
         let problem = match (new.role, &new.confinement) {
             (ClientRole::Deployer, given) => given.clone().unwrap_or_default().check().err(),
             (_, Some(_)) => Some("only the role deployer has stacks and grants".to_owned()),
@@ -80,34 +72,69 @@ impl ControlApi {
         if let Some(problem) = problem {
             return Err(Invalid::new("Role", problem).into());
         }
-        let confinement = new.confinement.map(|given| self.with_firewall(given)).transpose()?;
-        let level = match &confinement {
+        let client = Client {
+            name: new.name,
+            role: new.role,
+            created_at: now,
+            expires_at: now.plus(validity),
+            confinement: new.confinement,
+            is_locked_out: false,
+        };
+        let id = ClientId::generate(&mut self.system.random());
+        self.issue(ClientView { id, client }, &new.csr_pem, validity, now, add_client).await
+    }
+
+    /// Issues another certificate for a client. Each one is valid until its own expiry, and the
+    /// removal of the client revokes all. Zero means the default validity.
+    pub async fn renew_client(
+        &self,
+        key: &str,
+        expires_in: Duration,
+        csr_pem: &str,
+    ) -> Result<IssuedClient, Error> {
+        let now = self.system.now();
+        let validity = validity(expires_in)?;
+        let cluster = self.stored_cluster()?;
+        let id = find_client(&cluster, key)?;
+        let client = Client {
+            expires_at: now.plus(validity),
+            is_locked_out: false,
+            ..cluster.access.clients[&id].clone()
+        };
+        self.issue(ClientView { id, client }, csr_pem, validity, now, extend_client).await
+    }
+
+    /// Signs a certificate, and lets `store` write its client to the cluster.
+    async fn issue(
+        &self,
+        view: ClientView,
+        csr_pem: &str,
+        validity: Duration,
+        now: Timestamp,
+        store: fn(&mut Cluster, ClientId, &Client, Timestamp) -> Result<(), Error>,
+    ) -> Result<IssuedClient, Error> {
+        let ClientView { id, mut client } = view;
+        client.confinement =
+            client.confinement.map(|given| self.with_firewall(given)).transpose()?;
+        let level = match &client.confinement {
             Some(deployer) if deployer.is_firewalled => FIREWALL_LEVEL,
             Some(_) => DEPLOYER_LEVEL,
             None => 0,
         };
         self.check_feature_level(level)?;
-        let id = ClientId::generate(&mut self.system.random());
-        let client = Client {
-            name: new.name.clone(),
-            role: new.role,
-            created_at: now,
-            expires_at: now.plus(validity),
-            confinement,
-        };
         let (certificate_pem, cluster) = self
             .change_cluster(|cluster| {
-                add_client(cluster, id, &client, now)?;
+                store(cluster, id, &client, now)?;
                 cluster.feature_level = cluster.feature_level.max(level);
                 let subject =
-                    ClientSubject { cluster_id: cluster.id, role: new.role, client_id: id };
+                    ClientSubject { cluster_id: cluster.id, role: client.role, client_id: id };
                 let signed = signer(cluster)?
-                    .issue_client(&new.csr_pem, &subject, validity, now)
+                    .issue_client(csr_pem, &subject, validity, now)
                     .map_err(|error| Invalid::new("CSR", error))?;
                 Ok((signed, cluster.clone()))
             })
             .await?;
-        tracing::info!(client = %id, name = new.name, role = %new.role, "client created");
+        tracing::info!(client = %id, name = client.name, role = %client.role, "client certificate issued");
         Ok(IssuedClient {
             view: ClientView { id, client },
             certificate_pem,
@@ -161,6 +188,30 @@ impl ControlApi {
         })
         .await
     }
+}
+
+fn validity(expires_in: Duration) -> Result<Duration, Error> {
+    match expires_in {
+        Duration::ZERO => Ok(NODE_VALIDITY_DEFAULT),
+        short if short < VALIDITY_MIN => {
+            let problem = format!("{short:?} is too short: it must be {VALIDITY_MIN:?} or more");
+            Err(Invalid::new("Expires", problem).into())
+        }
+        requested => Ok(requested),
+    }
+}
+
+/// Keeps a client until its last certificate expires. One that was just revoked stays revoked.
+fn extend_client(
+    cluster: &mut Cluster,
+    id: ClientId,
+    client: &Client,
+    _now: Timestamp,
+) -> Result<(), Error> {
+    let revoked = || Error::Unknown { what: KIND, key: client.name.clone() };
+    let stored = cluster.access.clients.get_mut(&id).ok_or_else(revoked)?;
+    *stored = Client { expires_at: stored.expires_at.max(client.expires_at), ..client.clone() };
+    Ok(())
 }
 
 /// Adds a client and removes expired ones.
@@ -283,5 +334,21 @@ mod tests {
             assert!(error.to_string().contains(expected), "{error}");
         }
         assert!(fixture.api.list_clients().unwrap().is_empty());
+    }
+
+    #[tokio::test]
+    async fn renewal_keeps_the_client_until_its_last_certificate_expires() {
+        let fixture = Fixture::single_manager().await;
+        let first = fixture.api.create_client(request("ci")).await.unwrap().view;
+        let csr = request("ci").csr_pem;
+        let renew =
+            async |secs| fixture.api.renew_client("ci", Duration::from_secs(secs), &csr).await;
+        renew(60).await.unwrap();
+        assert_eq!(fixture.api.list_clients().unwrap(), std::slice::from_ref(&first));
+        let longer = renew(7200).await.unwrap().view;
+        assert!(longer.id == first.id && longer.client.expires_at > first.client.expires_at);
+        assert_eq!(fixture.api.list_clients().unwrap(), [longer]);
+        fixture.api.remove_client("ci").await.unwrap();
+        assert!(renew(60).await.is_err());
     }
 }

@@ -9,35 +9,35 @@
 //! planned   the result of a deployment or rollback, with the totals of all stacks of the deployer
 //! ```
 
+mod additions;
 mod allow_list;
+mod exec;
 mod firewall;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use oci::Digest;
 use store::{Kind, State};
-use types::container_spec::MountKind;
-use types::deployer::{CONFINED_LABEL, Confinement};
+use types::blocked::BLOCKED_LABEL;
+use types::deployer::Confinement;
 use types::feature_level::{DEPLOYER_LEVEL, FIREWALL_LEVEL, supports};
 use types::image::{ImageName, Reference};
 use types::node::{Availability, NodeImage, NodeState};
+use types::risk::Risk;
 use types::service::{ServiceMode, Spelling};
 use types::stack::STACK_LABEL;
 use types::{Labels, Node, NodeRole, ServiceSpec, StackSpec};
 
-use self::allow_list::{AllowList, Stage};
+use self::allow_list::AllowList;
+pub(crate) use self::allow_list::Stage;
 pub(crate) use self::firewall::is_firewalled;
 use crate::service::stack_services;
-use crate::{ContainerTarget, ControlApi, Error, key};
-
-/// The limit of each container for which a deployer sets none.
-const MEMORY_BYTES_DEFAULT: u64 = 512 << 20;
-const WORKERS_ONLY: &str = "node.role==worker";
+use crate::{ContainerTarget, ControlApi, Error};
 
 /// Limits for all stacks of a deployer together.
 const TASKS_MAX: u64 = 100;
 const PORTS_MAX: u64 = 100;
-const NETWORKS_MAX: u64 = 10;
 const CONTENTS_MAX: u64 = 100;
 
 impl ControlApi {
@@ -59,20 +59,73 @@ impl ControlApi {
     }
 
     /// Adds the settings that the services of a deployer must have, and checks its request.
-    pub(crate) fn confine_request(&self, spec: &mut StackSpec) -> Result<(), Error> {
-        let Some(deployer) = &self.deployer else { return Ok(()) };
-        self.check_own_stack(&spec.name)?;
-        for service in &mut spec.services {
-            add_limits(deployer, &spec.name, service);
-        }
+    /// Returns the risks of these settings.
+    pub(crate) fn confine_request(&self, spec: &mut StackSpec) -> Result<Vec<Risk>, Error> {
         let state = self.store.state();
+        let Some(deployer) = &self.deployer else {
+            keep_additions(&state, spec);
+            return Ok(vec![]);
+        };
+        self.check_own_stack(&spec.name)?;
+        let stored =
+            |name: &str| state.service_by_name(name).filter(|old| deployer.owns(&old.spec.labels));
+        let mut risks = vec![];
+        for service in &mut spec.services {
+            risks.extend(
+                stored(&service.name).and_then(|old| additions::memory_risk(old, &service.task)),
+            );
+            // Docker's clients would show this text instead of the settings, and write it back.
+            service.spelling = Spelling::default();
+            additions::add(deployer, &spec.name, Arc::make_mut(&mut service.task));
+        }
         firewall::add_labels(deployer, &state, spec);
         let mut list = AllowList::new(deployer, &state, &spec.name, Stage::Request(spec));
         spec.networks.iter().for_each(|network| list.check_network(network));
         spec.secrets.iter().for_each(|secret| list.check_content(Kind::Secret, &secret.spec));
         spec.configs.iter().for_each(|config| list.check_content(Kind::Config, &config.spec));
-        spec.services.iter().for_each(|service| list.check_service(service));
-        list.finish()
+        for service in &spec.services {
+            list.check_service(service);
+            if let Some(old) = stored(&service.name)
+                && let Some(problem) =
+                    additions::placement_problem(deployer, &state, old, &service.task)
+            {
+                list.add_problem("Placement", "", problem);
+            }
+        }
+        list.finish().map(|()| risks)
+    }
+
+    /// Confines a spec to which a deployer returns, and which an operator may have deployed.
+    pub(crate) fn confine_earlier(&self, state: &State, stack: &str, spec: &mut ServiceSpec) {
+        let Some(deployer) = &self.deployer else { return };
+        let task = Arc::make_mut(&mut spec.task);
+        additions::add_to_earlier(state, stack, task);
+        // A version with a weaker label has needed a grant, so it is refused instead.
+        if !task.container.labels.contains_key(BLOCKED_LABEL) {
+            firewall::required(deployer, state, stack).add_to(&mut task.container.labels);
+        }
+    }
+
+    /// The obstacles and risks that a new deployer will meet in the stacks that already run.
+    #[must_use]
+    pub fn takeover_warnings(&self, deployer: &Confinement) -> Vec<String> {
+        let state = self.store.state();
+        let mut warnings = vec![];
+        let mut stacks = BTreeSet::new();
+        for service in state.services().filter(|service| deployer.owns(&service.spec.labels)) {
+            let ServiceSpec { name, labels, task, .. } = &service.spec;
+            if let Some(stack) = labels.get(STACK_LABEL)
+                && stacks.insert(stack)
+                && let Err(error) = check_stack(deployer, &state, stack, Stage::Stored)
+            {
+                warnings.push(format!("this deployer can only read stack {stack}: {error}"));
+            }
+            let problem = additions::placement_problem(deployer, &state, service, task);
+            warnings.extend(problem.map(|problem| format!("service {name}: {problem}")));
+            warnings.extend(additions::memory_risk(service, task).map(|risk| risk.to_string()));
+        }
+        warnings.extend(check_totals(deployer, &state).err().map(|error| error.to_string()));
+        warnings
     }
 
     /// Fails if the stored stack is not the deployer's, or has something that it cannot use.
@@ -82,7 +135,7 @@ impl ControlApi {
         check_stack(deployer, state, name, Stage::Stored).map_err(|error| {
             Error::Precondition(format!(
                 "only an operator can change stack {name}, because it has settings that this \
-                 deployer lacks:\n{error}"
+                 deployer lacks: {error}"
             ))
         })
     }
@@ -93,34 +146,15 @@ impl ControlApi {
         before: &State,
         state: &State,
         name: &str,
+        stage: Stage<'_>,
     ) -> Result<(), Error> {
         let Some(deployer) = &self.deployer else { return Ok(()) };
-        check_stack(deployer, state, name, Stage::Planned)?;
+        check_stack(deployer, state, name, stage)?;
         let required = firewall::required(deployer, before, name);
         for service in stack_services(state, name) {
             firewall::check(required, &service.spec.name, &service.spec.task)?;
         }
         check_totals(deployer, state)
-    }
-
-    /// The container in which a deployer may execute a command.
-    pub fn find_own_container(&self, key: &str) -> Result<ContainerTarget, Error> {
-        let deployer = self.deployer.clone().unwrap_or_default();
-        if !deployer.has("exec") {
-            return Err(Error::Precondition("this deployer lacks the grant exec".to_owned()));
-        }
-        let target = self.find_container(key)?;
-        let state = self.store.state();
-        let missing = || key::not_found(Kind::Task, key);
-        let task = target.task.and_then(|id| state.task(id)).ok_or_else(missing)?;
-        let service = state.service(task.service_id).ok_or_else(missing)?;
-        let stack = service.spec.labels.get(STACK_LABEL).ok_or_else(missing)?;
-        // The task can have an earlier spec than its service.
-        let mut list = AllowList::new(&deployer, &state, stack, Stage::Stored);
-        list.check_service(&ServiceSpec { task: task.spec.clone(), ..service.spec.clone() });
-        list.finish()?;
-        let required = firewall::required(&deployer, &state, stack);
-        firewall::check(required, &service.spec.name, &task.spec).map(|()| target)
     }
 
     /// The node on which a deployer builds. Unless it has `requested` one, it is always the same,
@@ -164,25 +198,26 @@ impl ControlApi {
     }
 }
 
-/// Adds a memory limit, keeps the tasks off the managers, and marks the volumes.
-fn add_limits(deployer: &Confinement, stack: &str, spec: &mut ServiceSpec) {
-    // Docker's clients would show this text instead of the settings, and write it back.
-    spec.spelling = Spelling::default();
-    let task = Arc::make_mut(&mut spec.task);
-    if task.resources.limits.memory_bytes == 0 {
-        task.resources.limits.memory_bytes = MEMORY_BYTES_DEFAULT;
-    }
-    if !deployer.has("managers") && !task.placement.constraints.contains(&WORKERS_ONLY.into()) {
-        task.placement.constraints.push(WORKERS_ONLY.into());
-    }
-    for mount in task.container.mounts.iter_mut().filter(|mount| mount.kind == MountKind::Volume) {
-        mount.volume.labels.insert(STACK_LABEL.to_owned(), stack.to_owned());
-        mount.volume.labels.insert(CONFINED_LABEL.to_owned(), "true".to_owned());
-    }
-    // On a shared network, an alias such as `db` would receive the traffic of others.
-    for attachment in &mut task.networks {
-        if deployer.has(&format!("network={}", attachment.target)) {
-            attachment.aliases.clear();
+/// Keeps the additions of the stack's deployers in the request of an operator.
+fn keep_additions(state: &State, request: &mut StackSpec) {
+    let stack = &request.name;
+    let clients = state.cluster().into_iter().flat_map(|cluster| cluster.access.clients.values());
+    let deployers = clients.filter_map(|client| client.confinement.as_ref());
+    for deployer in deployers.filter(|deployer| deployer.has_stack(stack)) {
+        for spec in &mut request.services {
+            let Some(stored) = state.service_by_name(&spec.name) else { continue };
+            // The additions could defeat a setting that only operators have, such as a node's network.
+            let mut list = AllowList::new(deployer, state, stack, Stage::Stored);
+            list.check_task(&spec.task);
+            if list.finish().is_ok() {
+                additions::keep(
+                    deployer,
+                    state,
+                    stack,
+                    &stored.spec.task,
+                    Arc::make_mut(&mut spec.task),
+                );
+            }
         }
     }
 }
@@ -218,10 +253,16 @@ fn check_totals(deployer: &Confinement, state: &State) -> Result<(), Error> {
     let node_count = state.nodes().count() as u64;
     let mut tasks = 0_u64;
     let mut memory_bytes = 0_u64;
+    let mut nano_cpus = 0_u64;
     let mut ports = 0;
     for service in state.services().filter(|service| deployer.owns(&service.spec.labels)) {
         let spec = &service.spec;
+        let latest_task =
+            || state.tasks_of_service(service.id).max_by_key(|task| task.meta.created_at);
+        let is_finished_command = spec.task.is_one_off()
+            && latest_task().is_some_and(|task| task.status.state.is_terminal());
         let count = match spec.mode {
+            _ if is_finished_command => 0,
             ServiceMode::Replicated { replicas } => {
                 replicas.max(spec.autoscale().map_or(0, |autoscale| autoscale.max))
             }
@@ -233,6 +274,8 @@ fn check_totals(deployer: &Confinement, state: &State) -> Result<(), Error> {
         ports += spec.endpoint.ports.len();
         let bytes = count.saturating_mul(spec.task.resources.limits.memory_bytes);
         memory_bytes = memory_bytes.saturating_add(bytes);
+        let reserved = count.saturating_mul(spec.task.resources.reservations.nano_cpus);
+        nano_cpus = nano_cpus.saturating_add(reserved);
     }
     let networks = state.networks().filter(|network| deployer.owns(&network.spec.labels)).count();
     let contents = state.secrets().filter(|secret| deployer.owns(&secret.spec.labels)).count()
@@ -240,7 +283,7 @@ fn check_totals(deployer: &Confinement, state: &State) -> Result<(), Error> {
     for (count, limit, what) in [
         (tasks, TASKS_MAX, "tasks"),
         (ports as u64, PORTS_MAX, "published ports"),
-        (networks as u64, NETWORKS_MAX, "networks"),
+        (networks as u64, deployer.networks_max(), "networks (see the grant max-networks=NUMBER)"),
         (contents as u64, CONTENTS_MAX, "secrets and configs"),
     ] {
         if count > limit {
@@ -248,6 +291,13 @@ fn check_totals(deployer: &Confinement, state: &State) -> Result<(), Error> {
                 "the stacks of this deployer would have {count} {what}, but the limit is {limit}"
             )));
         }
+    }
+    if nano_cpus > deployer.nano_cpus() {
+        let needed = types::cpus::decimal(nano_cpus);
+        return Err(Error::Precondition(format!(
+            "this deployer's tasks would reserve {needed} processors: lower \
+             deploy.resources.reservations.cpus, or the grant cpus={needed} would allow it"
+        )));
     }
     if memory_bytes > deployer.memory_bytes() {
         let needed = memory_bytes.div_ceil(1 << 20);

@@ -104,7 +104,7 @@ pub enum Error {
     #[error("failed to reach the container: {0}")]
     Container(String),
     /// Some objects of a stack are invalid.
-    #[error("{}", one_per_line(.0))]
+    #[error("{}", in_one_line(.0))]
     Objects(Vec<ObjectProblem>),
     /// The change was not committed, or its result is unknown. Convert with `from_propose`, not
     /// with `?`, if the store may have refused it: refusals have more specific variants.
@@ -126,11 +126,11 @@ pub struct ObjectProblem {
     pub advice: Option<String>,
 }
 
-fn one_per_line(problems: &[ObjectProblem]) -> String {
+fn in_one_line(problems: &[ObjectProblem]) -> String {
     let line = |ObjectProblem { kind, name, problem, .. }: &ObjectProblem| {
         format!("{kind} {name}: {problem}")
     };
-    problems.iter().map(line).collect::<Vec<_>>().join("\n")
+    problems.iter().map(line).collect::<Vec<_>>().join("; ")
 }
 
 impl Error {

@@ -30,6 +30,15 @@ impl ControlApi {
             let state = self.state();
             let service = key::service(&state, key)?;
             let name = &service.spec.name;
+            // Such a command needs the grant exec, and only counts against limits until it ends.
+            if service.spec.task.is_one_off() {
+                return Err(Error::Precondition(format!(
+                    "job {name} is a single command: repeat it with `swarmctl service run`"
+                )));
+            }
+            if let Some(stack) = service.spec.labels.get(types::stack::STACK_LABEL) {
+                self.check_open_stack(&self.store.state(), stack)?;
+            }
             if service.job_status.is_none() {
                 return Err(Error::Precondition(format!("service {name} is not a job")));
             }
@@ -39,7 +48,7 @@ impl ControlApi {
                      `service update --schedule-overlap`"
                 )));
             };
-            let changed = Service { job_status: Some(next_status), ..Service::clone(service) };
+            let changed = Service::clone(service).with_run(Some(next_status));
             Ok((vec![Action::Update(Object::from(changed))], service.id))
         });
         self.stored_service(proposal.await?)

@@ -29,6 +29,7 @@ mod join_token;
 mod key;
 mod leader;
 mod logs;
+mod migration;
 mod names;
 mod network;
 mod node;
@@ -70,10 +71,10 @@ pub use registry_login::RegistryView;
 pub use root::RotateRoot;
 pub use route::route_list;
 pub use service::{
-    PlannedMove, RebalancePlan, ServiceChanged, ServiceProgress, ServiceView, ServiceWatch,
-    TaskProgress, UpdateService, UpdateTo,
+    PlannedMove, RebalancePlan, RunCommand, ServiceChanged, ServiceProgress, ServiceView,
+    ServiceWatch, TaskProgress, UpdateService, UpdateTo,
 };
-pub use stack::{DeployStack, ResolveImages, StackRules};
+pub use stack::{DeployStack, ResolveImages, RollbackGoal, StackRules};
 pub use status::{MembershipStatus, RaftMember};
 pub use validate::Invalid;
 pub use volume_move::VolumeMoveView;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use store::{Action, Kind, Object, ObjectId, ProposeError, State};
 use types::change_plan::{ChangePlan, FieldChange, ObjectEffect, ObjectPlan, TaskEffect, TaskPlan};
 use types::trial::{self, Step};
-use types::{Service, ServiceId, ServiceSpec, Task, TaskId};
+use types::{Service, ServiceId, ServiceSpec, Task, TaskId, TaskState};
 
 use crate::{ControlApi, Error, ImageOptions, UpdateService};
 use simulation::Simulation;
@@ -172,14 +172,20 @@ fn plan_with_tasks(
 ) -> ChangePlan {
     let mut plan = ChangePlan { objects, ..ChangePlan::default() };
     for service in services {
-        let [old, new] = [before, after].map(|state| active_tasks(state, *service));
+        let [old, mut new] = [before, after].map(|state| active_tasks(state, *service));
+        // A migration that the simulation has completed is listed like a task that still runs.
+        let is_complete = |task: &Task| task.status.state == TaskState::Complete;
+        let completed = after.tasks_of_service(*service).filter(|task| {
+            is_complete(task) && before.task(task.id).is_none_or(|earlier| !is_complete(earlier))
+        });
+        new.extend(completed.map(|task| (task.id, task)));
         let stopped = old
             .iter()
             .filter(|(id, _)| !new.contains_key(id))
             .map(|(_, task)| task_plan(before, task, TaskEffect::Stop));
         plan.tasks.extend(stopped);
         for (id, task) in &new {
-            if task.node_id.is_none() || !task.holds_resources() {
+            if !task.holds_resources() && !is_complete(task) {
                 plan.tasks.push(task_plan(after, task, TaskEffect::Wait));
             } else if old.get(id).is_some_and(|old_task| old_task.holds_resources()) {
                 plan.kept_tasks += 1;

@@ -1,8 +1,8 @@
-//! The risks of writes: valid changes that can cost a user data.
+//! The risks of writes: valid changes that can cost a user data or settings.
 //!
 //! [`introduced`] compares the state before a write with the state after it. So it does not matter
-//! which request has caused the write, and a plan has the same risks as its command. There are two
-//! sources of risks:
+//! which request has caused the write, and a plan has the same risks as its command. Risks for data
+//! have two sources:
 //!
 //! - A *hazard* is a property of one state, such as the order start-first on a local volume
 //!   ([`hazards`]). A write reports the hazards that it adds, and those that it sets off.
@@ -11,10 +11,12 @@
 //!
 //! For example, setting start-first on a database is a risk. Adding a label afterward is none. A new
 //! image is one again, because it replaces the task. Meanwhile, [`lasting`] shows the hazard to
-//! `swarmctl doctor`.
+//! `swarmctl doctor`. [`settings`] and [`by_hand`] have the risks that concern no data.
 
+mod by_hand;
 mod hazards;
 mod losses;
+mod settings;
 mod shifts;
 mod survey;
 
@@ -41,6 +43,8 @@ pub(crate) struct Write<'a> {
     pub(crate) services: &'a BTreeSet<ServiceId>,
     /// The services that stay in a deployed stack, although its files no longer have them.
     pub(crate) leftovers: &'a BTreeSet<ServiceId>,
+    /// Whether it deploys the files of a stack.
+    pub(crate) is_from_files: bool,
 }
 
 impl ControlApi {
@@ -122,6 +126,7 @@ impl ControlApi {
             after: &after,
             services: &crate::plan::changed_services(actions),
             leftovers: &BTreeSet::new(),
+            is_from_files: false,
         }))
     }
 }
@@ -139,6 +144,7 @@ fn introduced(
     for id in write.services {
         match (before.service(*id), after.service(*id)) {
             (None, Some(new)) => {
+                risks.extend(settings::ineffective_labels(None, new));
                 risks.extend(losses::of_creation(&after, new));
                 risks.extend(of_added_mounts(&before, &after, new));
                 risks.extend(hazards::of(&after, new).into_iter().map(|hazard| hazard.risk));
@@ -146,10 +152,23 @@ fn introduced(
             (Some(old), Some(new)) => {
                 risks.extend(hazards_of_update(&before, &after, old, new));
                 risks.extend(hazards::of_working_spec(&after, old, new));
-                risks.extend(losses::of_update(&before, old, new));
+                let losses = losses::of_update(&before, old, new);
+                // If constraints exclude the node of a volume, the loss already explains the wait.
+                if losses.iter().all(|loss| loss.kind != RiskKind::LeftData) {
+                    risks.extend(settings::without_node(write.after, old, new));
+                }
+                risks.extend(losses);
                 risks.extend(of_added_mounts(&before, &after, new));
+                risks.extend(settings::ended(write.after, old));
+                risks.extend(settings::ineffective_labels(Some(old), new));
+                if write.is_from_files {
+                    risks.extend(by_hand::undone(write.before, old, new));
+                }
             }
-            (Some(old), None) => risks.extend(losses::of_removal(&before, &after, old)),
+            (Some(old), None) => {
+                risks.extend(losses::of_removal(&before, &after, old));
+                risks.extend(settings::ended(write.after, old));
+            }
             (None, None) => {}
         }
     }

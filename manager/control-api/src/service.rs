@@ -2,6 +2,7 @@
 
 pub(crate) mod dependencies;
 mod history;
+mod one_off;
 mod promote;
 mod rebalance;
 pub(crate) mod settings;
@@ -22,6 +23,7 @@ use types::{Service, ServiceId, ServiceSpec, Task, TaskState, Timestamp};
 
 use crate::{ControlApi, Error, ImageOptions, JobView, content, key, names, network, validate};
 
+pub use one_off::RunCommand;
 pub(crate) use promote::stack_services;
 pub use rebalance::{PlannedMove, RebalancePlan};
 pub use update::{UpdateService, UpdateTo};
@@ -191,7 +193,9 @@ impl ControlApi {
 
     /// Removes a service. Its tasks stop afterward.
     pub async fn remove_service(&self, key: &str) -> Result<ServiceId, Error> {
-        let id = key::service(&self.state(), key)?.id;
+        let service = key::service(&self.state(), key)?.clone();
+        self.check_service_removal(&service)?;
+        let id = service.id;
         self.propose(vec![Action::Remove { id: ObjectId::Service(id), version: None }]).await?;
         Ok(id)
     }

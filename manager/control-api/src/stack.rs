@@ -17,6 +17,7 @@ mod inputs;
 mod previous;
 mod restore;
 mod rules;
+mod sequence;
 mod sources;
 mod target;
 mod unnamed;
@@ -36,6 +37,7 @@ use crate::{ControlApi, Error};
 use draft::{Changes, Draft};
 use inputs::Inputs;
 pub use rules::StackRules;
+pub use target::RollbackGoal;
 use write::{Recording, Transactions};
 
 /// A deployment of a stack.
@@ -78,7 +80,7 @@ impl ControlApi {
     /// # Errors
     /// [`Error::Objects`] lists everything that is invalid. Nothing changed then.
     pub async fn deploy_stack(&self, mut request: DeployStack) -> Result<ChangePlan, Error> {
-        self.confine_request(&mut request.spec)?;
+        let risks = self.confine_request(&mut request.spec)?;
         let name = request.spec.name.clone();
         let dry_run = request.dry_run;
         let accepted_risks = request.accepted_risks.take();
@@ -100,24 +102,25 @@ impl ControlApi {
         };
         let (plan, _ids) =
             self.change_stack(&name, dry_run, Recording::WithServices, fill_draft).await?;
-        Ok(ChangePlan { warnings: [inputs.warnings, plan.warnings].concat(), ..plan })
+        Ok(ChangePlan { warnings: [inputs.warnings, plan.warnings].concat(), ..plan }
+            .with_risks(risks))
     }
 
-    /// Restores the objects of the deployment with the number `to`, or else of the latest one that
-    /// worked, other than the present one.
+    /// Restores the objects of an earlier deployment.
     pub async fn roll_back_stack(
         &self,
         name: &str,
-        to: Option<u64>,
+        goal: impl Into<RollbackGoal>,
         dry_run: bool,
     ) -> Result<ChangePlan, Error> {
         self.check_own_stack(name)?;
         let state = self.state();
+        let goal: RollbackGoal = goal.into();
         // If the stack has no earlier deployment, `restore::plan` reports that below.
-        if let Some(target) = target::select(&state, name, to)? {
+        if let Some(target) = target::select(&state, name, goal)? {
             self.check_earlier_images(&state, &target.objects).await?;
         }
-        let fill_draft = |draft: &mut Draft<'_>| restore::plan(draft, to);
+        let fill_draft = |draft: &mut Draft<'_>| restore::plan(draft, goal);
         let (plan, _ids) =
             self.change_stack(name, dry_run, Recording::AfterRemovals, fill_draft).await?;
         Ok(plan)
@@ -131,6 +134,7 @@ impl ControlApi {
             let ids = draft.before.services_of_stack(name).map(|service| service.id).collect();
             draft.changes.risks = self.risks_of_ending(&draft.before, &ids);
             draft.remove_whole_stack();
+            sequence::warn_of_interruptions(draft);
             Ok(())
         };
         let (plan, ids) =
@@ -164,7 +168,7 @@ impl ControlApi {
             self.check_open_stack(&draft.before, name)?;
             fill_draft(&mut draft)?;
             if draft.problems.is_empty() && draft.keeps_rollback_data {
-                self.check_planned_stack(&draft.before, &draft.state, name)?;
+                self.check_planned_stack(&draft.before, &draft.state, name, draft.stage)?;
                 draft.changes.risks = draft.risks();
                 if let Some(accepted) = &draft.accepted_risks {
                     check_accepted(&draft.changes.risks, accepted)?;

@@ -63,7 +63,7 @@ fn public_values(object: &Object) -> Vec<(&'static str, String)> {
     }
 }
 
-/// The name of the client, join token or registry that a change adds or removes.
+/// The name of the client, join token or registry that a change adds, renews or removes.
 fn changed_access(change: &Change) -> Option<String> {
     let names = |Cluster { access, .. }: &Cluster| {
         let clients = access.clients.values().map(|client| ("client", client.name.clone()));
@@ -72,6 +72,12 @@ fn changed_access(change: &Change) -> Option<String> {
         clients.chain(tokens).chain(registries).collect::<BTreeSet<_>>()
     };
     let (old, new) = cluster_update(change)?;
+    let mut clients = new.access.clients.iter();
+    let renewed = clients
+        .find(|(id, client)| old.access.clients.get(*id).is_some_and(|earlier| earlier != *client));
+    if let Some((_, client)) = renewed {
+        return Some(client.name.clone());
+    }
     let old = names(old);
     let new = names(new);
     // The creation of one can also remove others that have expired.

@@ -1,5 +1,5 @@
-//! Held slots, whose tasks an update must not replace at the moment: those of a paused deployment,
-//! and those of a trial (canary or blue-green), whose old and new version are its two *sides*.
+//! Held slots, whose tasks an update must not replace at the moment: those of a paused or waiting
+//! deployment, and those of a trial (canary or blue-green), whose two versions are its *sides*.
 //!
 //! New tasks in these slots get the *working* spec, which is the last one known to work. For that,
 //! [`working_side`] makes a copy of the service with this spec, which is planned like any service.
@@ -23,6 +23,15 @@ use crate::service_plan::{ServicePlan, SlotKey};
 use crate::slot::{Slot, Slots, has_ended_badly, is_unschedulable};
 use crate::supervise::{Replacement, supervise};
 use crate::update::{self, RunningSince};
+
+/// Whether new tasks of a service without a trial get the working spec. A version that a user has
+/// scaled to 0 before a deployment must not start during the migration.
+pub(crate) fn uses_working_spec(service: &Service) -> bool {
+    let Some(working) = service.fallback().filter(|_| !service.is_migration()) else {
+        return false;
+    };
+    service.is_paused() || (service.stage().is_held() && working.mode.replicas() != Some(0))
+}
 
 /// A copy of the service with the working `spec`. Its spec version is the newest one up to
 /// `max_version` under which `tasks` have this spec, or else an unused one if that exists.
@@ -98,7 +107,7 @@ impl<'v, 's> Contexts<'v, 's> {
 
     /// Plans the slots that have a task, for a service without a trial.
     pub(crate) fn plan_updates(self, filled: &Slots<'_>, plan: &mut ServicePlan<'_>) {
-        if self.deployed.service.is_paused() {
+        if self.deployed.service.is_paused() || self.deployed.service.stage().is_held() {
             self.maintain(filled, plan);
         } else {
             update::plan(self.deployed, filled, self.running_since, plan);

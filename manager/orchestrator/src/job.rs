@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use store::State;
+use types::deployment::Stage;
 use types::schedule::Overlap;
 use types::service::{JobStatus, ServiceMode};
 use types::{Service, Task, TaskState, Timestamp};
@@ -95,6 +96,9 @@ pub fn active_runs(state: &State, service: &Service, now: Timestamp) -> u64 {
     if service.job_status.is_none() || service.awaits_first_run() {
         return 0;
     }
+    if service.stage() == Stage::Skipped {
+        return u64::from(!state.migrating_tasks(service).is_empty());
+    }
     let tasks: Vec<&Task> = state.tasks_of_service(service.id).map(|task| &**task).collect();
     let latest_index = service.job_iteration().unwrap_or_default().index;
     let oldest_active = possible_runs(service, &tasks).find(|run| is_active(state, run, now));
@@ -105,6 +109,9 @@ pub fn active_runs(state: &State, service: &Service, now: Timestamp) -> u64 {
 /// Whether a task of the latest run has failed and may not be repeated.
 #[must_use]
 pub fn has_failed(state: &State, service: &Service) -> bool {
+    if service.stage() == Stage::Skipped {
+        return false;
+    }
     let tasks = state.tasks_of_service(service.id).map(|task| &**task);
     let latest_tasks: Vec<&Task> =
         tasks.filter(|task| task.job_iteration == service.job_iteration()).collect();

@@ -1,11 +1,12 @@
-//! The control loop that starts the runs of scheduled jobs.
+//! The control loop that starts the runs of scheduled jobs, and removes old one-off jobs.
 //!
 //! The service stores the last scheduled time that was started or skipped, and the store rejects an
 //! update of an old version. Therefore each time starts at most one run, whichever manager leads.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use store::{Action, Change, Object, Plan, PlanContext, Planner, State};
+use store::{Action, Change, Object, ObjectId, Plan, PlanContext, Planner, State};
+use types::one_off::KEPT_FOR;
 use types::service::JobStatus;
 use types::{Service, ServiceId, Timestamp};
 
@@ -52,6 +53,11 @@ impl Planner for JobStarter {
                     // The job stays marked until the state shows that the run was stored.
                     self.dirty.insert(id);
                 }
+                Decision::Remove => {
+                    let removal = Action::Remove { id: ObjectId::Service(id), version: None };
+                    plan.transactions.push(vec![removal]);
+                    self.dirty.insert(id);
+                }
                 Decision::Wait(Some(next)) => {
                     self.due_at.insert(id, next);
                 }
@@ -65,7 +71,7 @@ impl Planner for JobStarter {
 
 impl JobStarter {
     fn mark(&mut self, service: &Service) {
-        if service.spec.schedule.is_some() {
+        if service.spec.schedule.is_some() || service.spec.task.is_one_off() {
             self.dirty.insert(service.id);
         }
     }
@@ -74,13 +80,30 @@ impl JobStarter {
 enum Decision {
     /// A time of the schedule is due: store this status, which starts or skips its run.
     Store(JobStatus),
+    /// A one-off job has been idle for long enough.
+    Remove,
     /// Nothing is due before this time, or ever if it is `None`.
     Wait(Option<Timestamp>),
+}
+
+/// Decides when a one-off job goes. One that still has a container is examined again at the
+/// earliest time at which it could be due, so its tasks need no watching.
+fn decide_removal(state: &State, service: &Service, now: Timestamp) -> Decision {
+    let times = state.tasks_of_service(service.id).map(|task| {
+        let is_active =
+            task.node_id.is_some() && task.is_runnable() && !task.status.state.is_terminal();
+        if is_active { now } else { task.status.applied_at }
+    });
+    let due_at = times.fold(service.meta.created_at, Timestamp::max).plus(KEPT_FOR);
+    if due_at <= now { Decision::Remove } else { Decision::Wait(Some(due_at)) }
 }
 
 /// Decides on the latest time of the schedule that is due. Earlier due times are missed, and so are
 /// those beyond the `window`, which says how late a run may start.
 fn decide(state: &State, service: &Service, now: Timestamp) -> Decision {
+    if service.spec.task.is_one_off() && service.spec.mode.is_job() {
+        return decide_removal(state, service, now);
+    }
     let (Some(schedule), Some(status)) = (&service.spec.schedule, service.job_status) else {
         return Decision::Wait(None);
     };
@@ -196,5 +219,27 @@ mod tests {
             service.job_status = Some(JobStatus::new(schedule, Timestamp::from_secs(START_SECS)));
         });
         assert!(fixture.actions().is_empty());
+    }
+
+    #[test]
+    fn one_off_job_is_removed_an_hour_after_its_end() {
+        let mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+        for (task, now, is_removed) in [
+            (slot(1), 9000, false),
+            (slot(1).is(Failed).reached(100), 3699, false),
+            (slot(1).is(Failed).reached(100), 3700, true),
+            (slot(1).is(types::TaskState::Pending).unassigned(), 9000, true),
+        ] {
+            let job = Fixture::with_mode(mode, 1).service(|service| {
+                let labels = &mut std::sync::Arc::make_mut(&mut service.spec.task).container.labels;
+                labels.insert(types::one_off::RUN_LABEL.to_owned(), "web".to_owned());
+            });
+            let fixture = job.task(task).now(now);
+            let mut starter = JobStarter::default();
+            starter.resync(&fixture.state);
+            let plan = fixture.plan_with(&mut starter);
+            assert_eq!(plan.transactions.len(), usize::from(is_removed), "{now}");
+            assert_eq!(plan.wake_at.is_none(), is_removed, "{now}");
+        }
     }
 }

@@ -12,7 +12,7 @@
 //!   as new services and jobs.
 //! * [`ErrorRates`] adds up the requests and errors of the new version in a trial.
 //! * [`Autoscaler`] sets the number of replicas from the load that nodes report.
-//! * [`JobStarter`] starts the runs of scheduled jobs.
+//! * [`JobStarter`] starts the runs of scheduled jobs, and removes old one-off jobs.
 //! * [`Enforcer`] rejects tasks whose node no longer meets their requirements.
 //! * [`Reaper`] deletes tasks that are no longer needed.
 //! * [`VersionReaper`] deletes versions of secrets and configs that no task uses.
@@ -57,6 +57,7 @@ mod replicated;
 mod restart;
 mod results;
 mod revision;
+mod sequence;
 mod service_context;
 mod service_plan;
 mod slot;

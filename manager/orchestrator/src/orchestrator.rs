@@ -8,6 +8,7 @@ use store::{
     Action, Change, Object, Plan, PlanContext, Planner, State, TASKS_PER_PLAN,
     without_delaying_raft,
 };
+use types::deployment::Stage;
 use types::service::ServiceMode;
 use types::volume_move::MovePhase;
 use types::{Node, NodeId, Service, ServiceId, Task, TaskState, Timestamp, Version};
@@ -20,7 +21,7 @@ use crate::slot::group_by_slot;
 use crate::supervise::{Replacement, supervise};
 use crate::update::RunningSince;
 use crate::work_queue::{Scope, WorkQueue};
-use crate::{global, job, replicated, trial, update};
+use crate::{global, job, replicated, sequence, trial, update};
 
 /// Creates tasks and sets their desired state.
 #[derive(Debug, Default)]
@@ -33,10 +34,17 @@ pub struct Orchestrator {
     changed_nodes: BTreeSet<NodeId>,
     /// Global services, which are affected by every change of a node.
     global_services: BTreeSet<ServiceId>,
+    /// Services whose update waits until a node could run its next task.
+    awaiting_node: BTreeSet<ServiceId>,
     /// Services whose tasks the rebalancer moves. Every change of such a task needs a plan.
     rebalancing: BTreeSet<ServiceId>,
     /// The services that depend on a service, by the lower-case name of that dependency.
     dependents: BTreeMap<String, BTreeSet<ServiceId>>,
+    /// Services that wait for their turn in the deployment of a stack.
+    waiting: BTreeSet<ServiceId>,
+    /// Services with a changed dependency, while any service waits. Waiting services behind them
+    /// need a plan too.
+    behind_changes: BTreeSet<ServiceId>,
     /// Services that were not planned since the last resync. Each plan takes some of them, up to
     /// [`TASKS_PER_PLAN`] tasks.
     unchecked: BTreeSet<ServiceId>,
@@ -48,6 +56,9 @@ pub struct Orchestrator {
 
 impl Planner for Orchestrator {
     fn observe(&mut self, change: &Change) {
+        if can_make_room(change) {
+            self.unchecked.extend(std::mem::take(&mut self.awaiting_node));
+        }
         match change.object() {
             Object::Service(service) => {
                 self.queue.mark_service(service.id);
@@ -62,7 +73,7 @@ impl Planner for Orchestrator {
             Object::Task(task) => match (&change.old, &change.new) {
                 (Some(Object::Task(old)), Some(_)) => {
                     self.observe_task(old, task);
-                    if old.status != task.status {
+                    if old.status != task.status || old.desired_state != task.desired_state {
                         self.mark_dependents(&task.service_name);
                     }
                 }
@@ -108,6 +119,7 @@ impl Planner for Orchestrator {
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let state = context.state;
         self.mark_affected(state);
+        self.mark_indirect_dependents(state);
         let mut task_count = 0;
         while task_count < TASKS_PER_PLAN
             && let Some(id) = self.unchecked.pop_first()
@@ -155,6 +167,9 @@ impl Orchestrator {
                 });
                 scope = Scope::Service;
             }
+            if service_plan.awaits_node {
+                self.awaiting_node.insert(id);
+            }
             action_groups.append(&mut service_plan.groups);
             if let Some(service) = service_plan.service {
                 // This is a separate transaction, because it requires the current version of the
@@ -185,6 +200,21 @@ impl Orchestrator {
         }
     }
 
+    /// Marks the waiting services that depend on a changed one through services that do not wait.
+    fn mark_indirect_dependents(&mut self, state: &State) {
+        let mut seen = std::mem::take(&mut self.behind_changes);
+        let mut to_visit: Vec<ServiceId> = seen.iter().copied().collect();
+        while let Some(id) = to_visit.pop() {
+            if self.waiting.contains(&id) {
+                self.queue.mark_service(id);
+            } else if let Some(service) = state.service(id) {
+                let dependents = self.dependents.get(&service.spec.name.to_lowercase());
+                to_visit
+                    .extend(dependents.into_iter().flatten().filter(|next| seen.insert(**next)));
+            }
+        }
+    }
+
     /// Plans a complete service.
     fn reconcile(
         &self,
@@ -195,12 +225,14 @@ impl Orchestrator {
     ) {
         let tasks: Vec<_> = state.tasks_of_service(service.id).map(|task| &**task).collect();
         let deployed = ServiceContext::new(state, service, &tasks, now);
+        if sequence::plan(&deployed, &tasks, plan).is_break() {
+            return;
+        }
         if let Some(trial) = service.trial {
             return trial::plan(&deployed, trial, &tasks, &self.running_since, plan);
         }
-        // During a pause, new tasks get the last spec that worked (`fallback`) if it can still run.
-        let working_service = if service.is_paused()
-            && service.fallback().is_some()
+        // In held slots, new tasks get the last spec that worked (`fallback`) if it can still run.
+        let working_service = if held::uses_working_spec(service)
             && let Ok(spec) = update::usable_previous(state, service)
         {
             // Its spec version must be lower than that of the deployed spec.
@@ -227,6 +259,9 @@ impl Orchestrator {
 
     /// Notes for which services this one waits, and whether it is global or being rebalanced.
     fn index_service(&mut self, service: &Service) {
+        if service.stage().is_held() {
+            self.waiting.insert(service.id);
+        }
         if service.rebalancing.is_active() {
             self.rebalancing.insert(service.id);
         }
@@ -240,6 +275,7 @@ impl Orchestrator {
     }
 
     fn unindex_service(&mut self, service: &Service) {
+        self.waiting.remove(&service.id);
         self.rebalancing.remove(&service.id);
         self.global_services.remove(&service.id);
         for dependency in &service.spec.depends_on {
@@ -260,6 +296,9 @@ impl Orchestrator {
         }
         for service in self.dependents.get(&name.to_lowercase()).into_iter().flatten() {
             self.queue.mark_service(*service);
+            if !self.waiting.is_empty() {
+                self.behind_changes.insert(*service);
+            }
         }
     }
 
@@ -318,6 +357,14 @@ impl Orchestrator {
     }
 }
 
+/// Whether a change can give a node to a task that had none. The cluster has the moves of volumes.
+fn can_make_room(change: &Change) -> bool {
+    match change.object() {
+        Object::Task(task) => change.new.is_none() || !task.is_runnable(),
+        other => matches!(other, Object::Node(_) | Object::Service(_) | Object::Cluster(_)),
+    }
+}
+
 /// Plans individual slots of a replicated service. Returns false without planning anything if the
 /// complete service must be planned.
 fn try_supervise_slots(
@@ -329,7 +376,8 @@ fn try_supervise_slots(
 ) -> bool {
     let mode = service.spec.mode;
     // In these services one slot can affect others: the end of a job's task can start the next.
-    if mode.is_global() || mode.is_job() || service.is_changing() {
+    if mode.is_global() || mode.is_job() || service.is_changing() || service.stage() != Stage::Free
+    {
         return false;
     }
     let numbers = keys.iter().filter_map(|key| match key {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use store::{Action, Change, Object, Plan, PlanContext, Planner, State, TASKS_PER_PLAN};
-use types::deployment::{Outcome, Rollout, Working};
+use types::deployment::{Outcome, Rollout, Stage, Working};
 use types::update::MONITOR_DEFAULT;
 use types::{Service, ServiceId, Task, TaskState, Timestamp};
 
@@ -74,7 +74,7 @@ impl Results {
         let has_result = rollout.outcome == Outcome::Succeeded
             && (rollout.working == Working::Spec || service.job_status.is_some());
         // While a service changes, its rolling update or trial determines the result.
-        let needs_checks = !has_result && !service.is_changing();
+        let needs_checks = !has_result && !service.is_changing() && !rollout.stage.is_held();
         let check = self.unfinished.get(&service.id).copied().unwrap_or_default();
         self.set(service.id, needs_checks.then_some(Check { has_changed: true, ..check }));
     }
@@ -129,6 +129,11 @@ fn judge(state: &State, service: &Service, now: Timestamp) -> (Rollout, Option<T
     let rollout = service.rollout();
     // `has_taken_over` only matters until the deployment has a result.
     let with_outcome = |outcome| Rollout { outcome, has_taken_over: false, ..rollout };
+    match rollout.stage {
+        Stage::Waiting | Stage::Blocked => return (rollout, None),
+        Stage::Skipped => return (service.clone().skipped(service.job_status).rollout(), None),
+        Stage::Free => {}
+    }
     if service.job_status.is_some() {
         return (with_outcome(outcome_of_job(state, service, now)), None);
     }

@@ -1,7 +1,7 @@
 //! A service with its spec, nodes and tasks at a certain time.
 
 use store::{Action, State};
-use types::deployment::Working;
+use types::deployment::{Stage, Working};
 use types::node::{Availability, NodeState};
 use types::update::{UpdateConfig, UpdateOrder, UpdateState};
 use types::{Node, Service, Task, TaskState, Timestamp};
@@ -171,6 +171,7 @@ impl<'s> ServiceContext<'s> {
             .filter(|dependency| dependency.restart)
             .filter_map(|dependency| self.state.service_by_name(&dependency.service));
         self.unmet_dependency.is_some()
+            || self.service.stage() == Stage::Waiting
             || restart_dependencies.any(|other| self.state.trial_before(other).is_some())
     }
 

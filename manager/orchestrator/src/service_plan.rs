@@ -26,6 +26,8 @@ pub(crate) struct ServicePlan<'a> {
     pub(crate) groups: Vec<Vec<Action>>,
     /// The service to store, if its update status or spec changes.
     pub(crate) service: Option<Service>,
+    /// Whether an update waits until a node could run its next task.
+    pub(crate) awaits_node: bool,
     /// Timers for processing the service again, even if nothing changes.
     pub(crate) timers: Vec<Timer>,
 }
@@ -135,7 +137,7 @@ impl SlotKey {
 
 impl<'a> ServicePlan<'a> {
     pub(crate) fn new(random: &'a mut dyn RandomSource) -> Self {
-        Self { random, groups: vec![], service: None, timers: vec![] }
+        Self { random, groups: vec![], service: None, awaits_node: false, timers: vec![] }
     }
 
     /// Adds a group of actions that belong together.

@@ -24,7 +24,7 @@ use types::deployment::{Effect, Event, Outcome, Rollout, Working};
 use types::update::{FailureAction, UpdateCause, UpdateState, UpdateStatus};
 use types::{Service, ServiceSpec, Task, TaskState};
 
-pub(crate) use self::failure::{fail_because, usable_previous};
+pub(crate) use self::failure::{automatic_rollback, fail_because, usable_previous};
 pub(crate) use self::progress::{RunningSince, exceeds_ratio, has_failed, monitoring_ends_at};
 use self::progress::{Turn, UpdateProgress};
 use crate::service_context::ServiceContext;
@@ -124,15 +124,44 @@ fn advance(
     {
         plan.wake(at);
     }
-    report_waiting(context, status, &progress, plan);
-    if context.update_obstacle().is_some() {
+    let (next, obstacle) = match context.update_obstacle() {
         // The old tasks continue to run until the new ones can start.
-        return Some(BTreeSet::new());
+        Some(obstacle) => (BTreeSet::new(), Some(obstacle)),
+        None => next_slots(context, filled, &progress, free_parallelism, plan),
+    };
+    report_waiting(context, status, &progress, obstacle, plan);
+    Some(next)
+}
+
+/// Up to `count` slots to update now, and the reason if the next one has to wait for a node. A task
+/// does not stop for a successor that no node could run in its place.
+fn next_slots(
+    context: &ServiceContext<'_>,
+    filled: &Slots<'_>,
+    progress: &UpdateProgress<'_>,
+    count: usize,
+    plan: &mut ServicePlan<'_>,
+) -> (BTreeSet<SlotKey>, Option<String>) {
+    let mut successors = scheduler::Successors::new(context.state, context.service);
+    let mut next = BTreeSet::new();
+    for (turn, key) in progress.outdated.iter().take(count) {
+        // While a slot in which the spec has failed before is retried, running slots wait.
+        if progress.is_retrying && *turn == Turn::Running {
+            continue;
+        }
+        if let Some(old) = filled[key].live().find(|task| context.runs(task))
+            && !context.awaits_successor(old)
+            && let Some(obstacle) = successors.obstacle(old)
+        {
+            plan.awaits_node = true;
+            return (
+                next,
+                Some(format!("waiting for the successor of {}: {obstacle}", old.name())),
+            );
+        }
+        next.insert(*key);
     }
-    // While a slot in which the spec has failed before is retried, running slots wait.
-    let must_wait = |turn: Turn| progress.is_retrying && turn == Turn::Running;
-    let next = progress.outdated.iter().take(free_parallelism);
-    Some(next.filter(|(turn, _)| !must_wait(*turn)).map(|(_, key)| *key).collect())
+    (next, None)
 }
 
 /// Whether a service without an update in progress needs one.
@@ -282,11 +311,12 @@ fn report_waiting(
     context: &ServiceContext<'_>,
     status: &UpdateStatus,
     progress: &UpdateProgress<'_>,
+    obstacle: Option<String>,
     plan: &mut ServicePlan<'_>,
 ) {
     let reason = match progress.waiting {
         Some(task) => Some(format!("waiting for {}: {}", task.name(), task.status.err)),
-        None => context.update_obstacle(),
+        None => obstacle,
     };
     let described = status.clone().with_remark(reason.as_deref());
     if described != *status {

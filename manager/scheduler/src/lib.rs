@@ -24,6 +24,7 @@ mod rollback;
 mod scheduler;
 mod sources;
 mod spread;
+mod successors;
 mod waiting;
 
 #[cfg(test)]
@@ -40,3 +41,4 @@ pub use rebalance::{Rebalancer, expected_moves, rebalancing_obstacle};
 pub use rollback::rollback_obstacle;
 pub use scheduler::Scheduler;
 pub use sources::{NoNode, nodes_of_sources};
+pub use successors::Successors;

@@ -17,11 +17,10 @@ pub(crate) fn explain(
     requirements: &Requirements<'_>,
     candidates: &[PlannedNode<'_>],
 ) -> String {
-    let reason = match &placement.obstacle {
-        Some(obstacle @ Obstacle::Restoring { .. }) => return obstacle.to_string(),
-        Some(obstacle) => obstacle.to_string(),
-        None => describe_nodes(model, placement, requirements, candidates),
-    };
+    let reason = obstacle(model, placement, requirements, candidates);
+    if matches!(placement.obstacle, Some(Obstacle::Restoring { .. })) {
+        return reason;
+    }
     let record = state.backup_record(task.backup_subject());
     if record.is_none_or(|record| record.result.volumes.is_empty()) {
         return reason + &removal_advice(state, model, task, placement).unwrap_or_default();
@@ -30,6 +29,19 @@ pub(crate) fn explain(
     let slot = if replicas == Some(1) { String::new() } else { format!(" --slot {}", task.slot) };
     let service = &task.service_name;
     format!("{reason}; if the data is lost, run `swarmctl service restore {service}{slot}`")
+}
+
+/// The reason alone, without advice for lost data.
+pub(crate) fn obstacle(
+    model: &Volumes<'_>,
+    placement: &Placement,
+    requirements: &Requirements<'_>,
+    candidates: &[PlannedNode<'_>],
+) -> String {
+    match &placement.obstacle {
+        Some(obstacle) => obstacle.to_string(),
+        None => describe_nodes(model, placement, requirements, candidates),
+    }
 }
 
 /// After the loss of an application's node, this is the way on for its volumes without a backup.

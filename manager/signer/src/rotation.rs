@@ -152,6 +152,10 @@ fn with_new_root(cluster: &Cluster, rotation: &RootRotation) -> Result<Cluster, 
     for named in cluster.access.join_tokens.values_mut() {
         set_root_digest(&mut named.token);
     }
+    // Clients do not renew their certificates, and the old root CA has signed all of them.
+    for client in cluster.access.clients.values_mut() {
+        client.is_locked_out = true;
+    }
     Ok(cluster)
 }
 

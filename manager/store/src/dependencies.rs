@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use types::dependency::DependencyCondition;
+use types::dependency::{Dependency, DependencyCondition};
+use types::deployment::{Stage, Working};
 use types::node::NodeState;
 use types::service::{JobIteration, ServiceMode};
 use types::stack::Rules;
@@ -38,8 +39,41 @@ impl State {
     /// to be healthy`. The orchestrator relies on the prefix "waiting for " to replace the reason
     /// in the status of an update. Removed services and those without replicas are not awaited.
     pub fn unmet_dependency(&self, service: &Service) -> Option<String> {
+        let is_rolling_back = matches!(
+            service.update_state(),
+            Some(UpdateState::RollbackStarted | UpdateState::RollbackPaused)
+        );
+        if is_rolling_back || service.spec.depends_on.is_empty() {
+            return None;
+        }
+        let working = service.rollout().working;
+        if service.stage().is_held() && working != Working::Spec {
+            return self.obstacle(service).map(|obstacle| obstacle.to_string());
+        }
+        // The run of a migration in a sequence only concerns the versions in that sequence, and no
+        // run concerns a version that works.
+        self.unmet_condition(service, |dependency, needed| {
+            let is_in_sequence = needed.is_migration() && needed.rollout().queued_at.is_set();
+            dependency.condition != DependencyCondition::Completed
+                || match working {
+                    Working::Neither => true,
+                    Working::Previous => !is_in_sequence,
+                    Working::Spec => !is_in_sequence && dependency.restart,
+                }
+        })
+    }
+
+    /// The first of the selected dependencies whose tasks do not meet its condition.
+    pub(crate) fn unmet_condition(
+        &self,
+        service: &Service,
+        applies: impl Fn(&Dependency, &Service) -> bool,
+    ) -> Option<String> {
         service.spec.depends_on.iter().find_map(|dependency| {
             let needed = self.service_by_name(&dependency.service)?;
+            if needed.stage() == Stage::Skipped || !applies(dependency, needed) {
+                return None;
+            }
             let name = &needed.spec.name;
             // With `restart`, an update of the dependency replaces the tasks of this service too. A
             // trial is not awaited: it can last for days, and the stable tasks serve meanwhile.
@@ -91,11 +125,15 @@ impl State {
         has_no_replicas
             || tasks.any(|task| task.is_runnable() && is_task_up(task) && is_known(task))
             || self.finished_slots(service) > 0
+            || (service.is_migration() && self.has_completed(service))
     }
 
     /// The number of slots that have done their work, although the service is no job. Under
     /// Compose's rules, a migration is an ordinary service that is not restarted after a success.
     pub fn finished_slots(&self, service: &Service) -> u64 {
+        if service.stage() == Stage::Skipped && !service.spec.mode.is_job() {
+            return service.spec.mode.replicas().unwrap_or(0);
+        }
         let task = &service.spec.task;
         if task.rules() != Rules::Compose
             || task.restart_policy.condition == RestartCondition::Any
@@ -114,7 +152,9 @@ impl State {
             |task: &Task| task.job_iteration == run && task.desired_state < TaskState::Remove;
         for task in self.tasks_of_service(service.id).filter(|task| is_of_run(task)) {
             let last = slots.entry(position(task)).or_insert(task);
-            if task.meta.created_at >= last.meta.created_at {
+            if (task.meta.created_at, task.is_runnable())
+                >= (last.meta.created_at, last.is_runnable())
+            {
                 *last = task;
             }
         }
@@ -122,7 +162,7 @@ impl State {
     }
 
     /// Whether the last task of each slot has completed.
-    fn has_completed(&self, service: &Service) -> bool {
+    pub fn has_completed(&self, service: &Service) -> bool {
         let slots = self.last_tasks(service);
         let required_count = match service.spec.mode {
             ServiceMode::Replicated { replicas } => replicas,
@@ -133,8 +173,36 @@ impl State {
         count_completed(service, &slots) >= required_count
     }
 
+    /// Whether a task of its present run has failed, and was not replaced. The orchestrator creates
+    /// a replacement in the transaction in which it gives up the failed task.
+    pub fn has_failed_run(&self, service: &Service) -> bool {
+        service.stage() != Stage::Skipped
+            && self.last_tasks(service).iter().any(|task| {
+                matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
+                    && !task.is_runnable()
+                    && is_of_present_run(service, task)
+            })
+    }
+
+    /// The tasks of a migration that are at work. Other services have none.
+    pub fn migrating_tasks(&self, service: &Service) -> Vec<&Task> {
+        if !service.is_migration() {
+            return vec![];
+        }
+        let is_at_work = |task: &&Task| {
+            task.is_runnable()
+                && matches!(task.status.state, TaskState::Starting | TaskState::Running)
+        };
+        self.tasks_of_service(service.id).map(|task| &**task).filter(is_at_work).collect()
+    }
+
+    /// Whether a migration is still at work for an earlier deployment.
+    pub fn has_earlier_run(&self, service: &Service) -> bool {
+        self.migrating_tasks(service).iter().any(|task| !is_of_present_run(service, task))
+    }
+
     /// Whether tasks with an earlier spec remain, and the update continues.
-    fn is_being_updated(&self, service: &Service) -> bool {
+    pub(crate) fn is_being_updated(&self, service: &Service) -> bool {
         let status = service.update_status.as_ref().map(|status| status.state);
         let is_paused = matches!(status, Some(UpdateState::Paused | UpdateState::RollbackPaused));
         let mut tasks = self.tasks_of_service(service.id);
@@ -159,9 +227,17 @@ pub fn is_first_start<'t>(
     !tasks.into_iter().any(|task| task.job_iteration == run && was_started(task))
 }
 
+/// The spec of a job can change without a new run, as with a new version of a secret.
+fn is_of_present_run(service: &Service, task: &Task) -> bool {
+    match service.job_iteration() {
+        Some(run) => task.job_iteration == Some(run),
+        None => is_current(service, task),
+    }
+}
+
 fn count_completed(service: &Service, tasks: &[&Arc<Task>]) -> u64 {
     let completed = tasks.iter().filter(|task| task.status.state == TaskState::Complete);
-    completed.filter(|task| is_current(service, task)).count() as u64
+    completed.filter(|task| is_of_present_run(service, task)).count() as u64
 }
 
 /// The slot of a task, and its node if it belongs to a global service.

@@ -18,7 +18,9 @@ messages! {
         role, token, created_at, expires_at, uses_max, uses;
         node = node_id
     }
-    required Client = objects::Client { name, role, created_at, expires_at, confinement }
+    required Client = objects::Client {
+        name, role, created_at, expires_at, confinement, is_locked_out
+    }
     default Confinement = objects::Confinement { stacks, grants, is_firewalled }
     default RegistryLogin = objects::RegistryLogin { username, credentials, updated_at }
 }

@@ -15,7 +15,10 @@ enums! {
 }
 
 crate::same_variants! {
-    RiskKind = control::RiskKind { SecondWriter, LeftData, UnkeptData, SplitVolume, Other }
+    RiskKind = control::RiskKind {
+        SecondWriter, LeftData, UnkeptData, SplitVolume, Ended, Undone, UnknownLabel, NoNode,
+        AddedLimit, Other
+    }
 }
 
 /// Later releases add kinds, and their risks must still reach the user.
@@ -31,7 +34,7 @@ impl Field<i32> for RiskKind {
 
 // Absent messages decode as their `default` value. `volume_nodes` is sent beside the plan.
 messages! {
-    default ChangePlan = control::ChangePlan { objects, tasks, kept_tasks, warnings, risks }
+    default ChangePlan = control::ChangePlan { objects, tasks, kept_tasks, warnings, risks, target }
         + volume_nodes: BTreeMap {}
     required Risk = control::Risk { kind, service, subject, problem, remedy }
     default ObjectPlan = control::ObjectPlan { kind, name, effect, fields }

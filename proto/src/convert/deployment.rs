@@ -1,12 +1,13 @@
 //! Conversions of deployments.
 
-use types::deployment::{Deployment, DeploymentView, Outcome, Rollout, Working};
+use types::deployment::{Deployment, DeploymentView, Outcome, Rollout, Stage, Working};
 
 use super::message::{enums, messages};
 use crate::{control, objects};
 
 // `Domain = Message { … }` generates the conversions in both directions; see `message.rs`.
 enums! {
+    Stage = objects::DeploymentStage { Free, Waiting, Blocked, Skipped }
     Outcome = objects::DeploymentOutcome { Unfinished, Succeeded, Failed }
     Working = objects::WorkingSide { Neither, Previous, Spec }
 }
@@ -17,7 +18,8 @@ messages! {
         number, created_at, user, restores, is_automatic, replaced, changes, rejects,
     }
     required Rollout = objects::Rollout {
-        outcome, working, previous_number, has_taken_over, has_touched_data,
+        outcome, working, previous_number, has_taken_over, has_touched_data, stage, queued_at,
+        is_migration,
     }
     required DeploymentView = control::DeploymentView {
         number, created_at, user, restores, is_automatic, outcome, changes, trial, is_rejected,

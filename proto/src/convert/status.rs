@@ -110,6 +110,7 @@ impl Field<Cause> for UpdateCause {
             Self::TaskFailed(task) => Cause::FailedTaskId(task.encode()),
             Self::TaskAbandoned(task) => Cause::AbandonedTaskId(task.encode()),
             Self::Errors(rates) => Cause::Errors(rates.into()),
+            Self::DependencyFailed(service) => Cause::FailedDependencyId(service.encode()),
         }
     }
 
@@ -118,6 +119,9 @@ impl Field<Cause> for UpdateCause {
             Cause::FailedTaskId(task) => Field::decode(task).map(Self::TaskFailed),
             Cause::AbandonedTaskId(task) => Field::decode(task).map(Self::TaskAbandoned),
             Cause::Errors(rates) => Ok(Self::Errors(rates.into())),
+            Cause::FailedDependencyId(service) => {
+                Field::decode(service).map(Self::DependencyFailed)
+            }
         }
     }
 }

@@ -52,6 +52,7 @@ pub mod control {
     pub const LIST_JOIN_TOKENS: Rpc<swarm::control::v1::ListJoinTokensRequest> = Rpc::new("/swarm.control.v1.Control/ListJoinTokens");
     pub const REMOVE_JOIN_TOKEN: Rpc<swarm::control::v1::RemoveJoinTokenRequest> = Rpc::new("/swarm.control.v1.Control/RemoveJoinToken");
     pub const CREATE_CLIENT: Rpc<swarm::control::v1::CreateClientRequest> = Rpc::new("/swarm.control.v1.Control/CreateClient");
+    pub const RENEW_CLIENT: Rpc<swarm::control::v1::RenewClientRequest> = Rpc::new("/swarm.control.v1.Control/RenewClient");
     pub const LIST_CLIENTS: Rpc<swarm::control::v1::ListClientsRequest> = Rpc::new("/swarm.control.v1.Control/ListClients");
     pub const REMOVE_CLIENT: Rpc<swarm::control::v1::RemoveClientRequest> = Rpc::new("/swarm.control.v1.Control/RemoveClient");
     pub const LIST_NODES: Rpc<swarm::control::v1::ListNodesRequest> = Rpc::new("/swarm.control.v1.Control/ListNodes");
@@ -73,6 +74,7 @@ pub mod control {
     pub const UPDATE_SERVICE: Rpc<swarm::control::v1::UpdateServiceRequest> = Rpc::new("/swarm.control.v1.Control/UpdateService");
     pub const REMOVE_SERVICE: Rpc<swarm::control::v1::RemoveServiceRequest> = Rpc::new("/swarm.control.v1.Control/RemoveService");
     pub const RUN_JOB: Rpc<swarm::control::v1::RunJobRequest> = Rpc::new("/swarm.control.v1.Control/RunJob");
+    pub const RUN_COMMAND: Rpc<swarm::control::v1::RunCommandRequest> = Rpc::new("/swarm.control.v1.Control/RunCommand");
     pub const PROMOTE: Rpc<swarm::control::v1::PromoteRequest> = Rpc::new("/swarm.control.v1.Control/Promote");
     pub const REBALANCE: Rpc<swarm::control::v1::RebalanceRequest> = Rpc::new("/swarm.control.v1.Control/Rebalance");
     pub const LIST_ROUTES: Rpc<swarm::control::v1::ListRoutesRequest> = Rpc::new("/swarm.control.v1.Control/ListRoutes");
@@ -154,6 +156,7 @@ pub mod volumes {
     pub const IMPORT: Rpc<swarm::daemon::v1::ImportVolumeRequest> = Rpc::new("/swarm.daemon.v1.Volumes/Import");
     pub const COMPARE_FILES: Rpc<swarm::daemon::v1::ProjectFilesRequest> = Rpc::new("/swarm.daemon.v1.Volumes/CompareFiles");
     pub const STAGE_FILES: Rpc<swarm::daemon::v1::ProjectFilesRequest> = Rpc::new("/swarm.daemon.v1.Volumes/StageFiles");
+    pub const REMOVE_OF_STACK: Rpc<swarm::daemon::v1::RemoveStackVolumesRequest> = Rpc::new("/swarm.daemon.v1.Volumes/RemoveOfStack");
 }
 pub mod plugins {
     use crate::{packages::*, rpc::Rpc};

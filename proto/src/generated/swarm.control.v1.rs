@@ -224,6 +224,20 @@ pub struct CreateClientResponse {
     /// Addresses of the managers, starting with the leader.
     #[prost(string, repeated, tag = "5")]
     pub managers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The obstacles that a deployer will meet in the stacks that already run.
+    #[prost(string, repeated, tag = "7")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RenewClientRequest {
+    /// Name, ID, or unique prefix of an ID.
+    #[prost(string, tag = "1")]
+    pub key: ::prost::alloc::string::String,
+    /// As in `CreateClientRequest`.
+    #[prost(uint64, tag = "2")]
+    pub expires_in: u64,
+    #[prost(string, tag = "3")]
+    pub csr_pem: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListClientsRequest {}
@@ -687,6 +701,37 @@ pub struct RunJobResponse {
     #[prost(message, optional, tag = "1")]
     pub service: ::core::option::Option<super::super::objects::v1::Service>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RunCommandRequest {
+    /// Name, ID or unique ID prefix.
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "2")]
+    pub args: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether `args` start with the program, instead of being passed to the entrypoint.
+    #[prost(bool, tag = "3")]
+    pub skips_entrypoint: bool,
+    /// Additional variables, as `NAME=VALUE`.
+    #[prost(string, repeated, tag = "4")]
+    pub env: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "5")]
+    pub user: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, tag = "6")]
+    pub has_input: bool,
+    #[prost(bool, tag = "7")]
+    pub has_terminal: bool,
+    /// Whether the job mounts the data of the service.
+    #[prost(bool, tag = "8")]
+    pub has_volumes: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RunCommandResponse {
+    /// The name of the job.
+    #[prost(string, tag = "1")]
+    pub job: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "2")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PlanServiceRequest {
     #[prost(oneof = "plan_service_request::Change", tags = "1, 2")]
@@ -721,6 +766,9 @@ pub struct ChangePlan {
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, repeated, tag = "5")]
     pub risks: ::prost::alloc::vec::Vec<Risk>,
+    /// In the rollback of a stack, a sentence that names its target.
+    #[prost(string, optional, tag = "6")]
+    pub target: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Harm that a valid change can do. The warnings of the same response repeat it as a text.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -921,6 +969,9 @@ pub struct RollbackStackRequest {
     /// The number of a deployment, or else the latest one that worked. Daemons without ListDeployments ignore it.
     #[prost(uint64, optional, tag = "3")]
     pub to: ::core::option::Option<u64>,
+    /// Without `to`, never undo an earlier rollback. Daemons without GetStackRules ignore it.
+    #[prost(bool, tag = "4")]
+    pub only_backward: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RollbackStackResponse {
@@ -1509,6 +1560,11 @@ pub enum RiskKind {
     LeftData = 2,
     UnkeptData = 3,
     SplitVolume = 4,
+    Ended = 5,
+    Undone = 6,
+    UnknownLabel = 7,
+    NoNode = 8,
+    AddedLimit = 9,
 }
 impl RiskKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1522,6 +1578,11 @@ impl RiskKind {
             Self::LeftData => "RISK_KIND_LEFT_DATA",
             Self::UnkeptData => "RISK_KIND_UNKEPT_DATA",
             Self::SplitVolume => "RISK_KIND_SPLIT_VOLUME",
+            Self::Ended => "RISK_KIND_ENDED",
+            Self::Undone => "RISK_KIND_UNDONE",
+            Self::UnknownLabel => "RISK_KIND_UNKNOWN_LABEL",
+            Self::NoNode => "RISK_KIND_NO_NODE",
+            Self::AddedLimit => "RISK_KIND_ADDED_LIMIT",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1532,6 +1593,11 @@ impl RiskKind {
             "RISK_KIND_LEFT_DATA" => Some(Self::LeftData),
             "RISK_KIND_UNKEPT_DATA" => Some(Self::UnkeptData),
             "RISK_KIND_SPLIT_VOLUME" => Some(Self::SplitVolume),
+            "RISK_KIND_ENDED" => Some(Self::Ended),
+            "RISK_KIND_UNDONE" => Some(Self::Undone),
+            "RISK_KIND_UNKNOWN_LABEL" => Some(Self::UnknownLabel),
+            "RISK_KIND_NO_NODE" => Some(Self::NoNode),
+            "RISK_KIND_ADDED_LIMIT" => Some(Self::AddedLimit),
             _ => None,
         }
     }
@@ -1718,6 +1784,16 @@ pub mod control_client {
             self.0
                 .call(
                     "/swarm.control.v1.Control/CreateClient",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn renew_client(
+            &self,
+            request: RenewClientRequest,
+        ) -> Call<CreateClientResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RenewClient",
                     Requests::single(Box::new(request)),
                 )
         }
@@ -1913,6 +1989,16 @@ pub mod control_client {
             self.0
                 .call(
                     "/swarm.control.v1.Control/RunJob",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn run_command(
+            &self,
+            request: RunCommandRequest,
+        ) -> Call<RunCommandResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RunCommand",
                     Requests::single(Box::new(request)),
                 )
         }
@@ -2309,6 +2395,11 @@ pub mod control_server {
             &self,
             request: Request<CreateClientRequest>,
         ) -> Result<Response<CreateClientResponse>, Status>;
+        /// Issues another certificate for a client. Its earlier ones stay valid until they expire.
+        async fn renew_client(
+            &self,
+            request: Request<RenewClientRequest>,
+        ) -> Result<Response<CreateClientResponse>, Status>;
         async fn list_clients(
             &self,
             request: Request<ListClientsRequest>,
@@ -2403,6 +2494,11 @@ pub mod control_server {
             &self,
             request: Request<RunJobRequest>,
         ) -> Result<Response<RunJobResponse>, Status>;
+        /// Copies a service into a job for one command, which starts when a client attaches to its task.
+        async fn run_command(
+            &self,
+            request: Request<RunCommandRequest>,
+        ) -> Result<Response<RunCommandResponse>, Status>;
         /// Ends the present step of a service's trial, or of all trials of a stack that wait.
         async fn promote(
             &self,
@@ -2599,6 +2695,9 @@ pub mod control_server {
                 "/swarm.control.v1.Control/CreateClient" => {
                     call.single(self, Self::create_client, one)
                 }
+                "/swarm.control.v1.Control/RenewClient" => {
+                    call.single(self, Self::renew_client, one)
+                }
                 "/swarm.control.v1.Control/ListClients" => {
                     call.single(self, Self::list_clients, one)
                 }
@@ -2661,6 +2760,9 @@ pub mod control_server {
                 }
                 "/swarm.control.v1.Control/RunJob" => {
                     call.single(self, Self::run_job, one)
+                }
+                "/swarm.control.v1.Control/RunCommand" => {
+                    call.single(self, Self::run_command, one)
                 }
                 "/swarm.control.v1.Control/Promote" => {
                     call.single(self, Self::promote, one)

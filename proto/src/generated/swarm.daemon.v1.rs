@@ -821,6 +821,19 @@ pub struct CompareFilesResponse {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StageFilesResponse {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveStackVolumesRequest {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveStackVolumesResponse {
+    #[prost(string, repeated, tag = "1")]
+    pub removed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// An error for each volume that stays.
+    #[prost(string, repeated, tag = "2")]
+    pub errors: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PruneVolumesRequest {
     #[prost(string, repeated, tag = "1")]
     pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -1443,6 +1456,16 @@ pub mod volumes_client {
             self.0
                 .call("/swarm.daemon.v1.Volumes/StageFiles", Requests::stream(requests))
         }
+        pub fn remove_of_stack(
+            &self,
+            request: RemoveStackVolumesRequest,
+        ) -> Call<RemoveStackVolumesResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Volumes/RemoveOfStack",
+                    Requests::single(Box::new(request)),
+                )
+        }
     }
 }
 pub mod volumes_server {
@@ -1500,6 +1523,11 @@ pub mod volumes_server {
             &self,
             request: Request<Streaming<ProjectFilesRequest>>,
         ) -> Result<Response<StageFilesResponse>, Status>;
+        /// Removes the volumes with the label of a stack, except those that a service or container needs.
+        async fn remove_of_stack(
+            &self,
+            request: Request<RemoveStackVolumesRequest>,
+        ) -> Result<Response<RemoveStackVolumesResponse>, Status>;
     }
     pub type VolumesServer = Server<dyn Volumes>;
     impl VolumesServer {
@@ -1528,6 +1556,9 @@ pub mod volumes_server {
                 }
                 "/swarm.daemon.v1.Volumes/StageFiles" => {
                     call.stream(self, Self::stage_files, one)
+                }
+                "/swarm.daemon.v1.Volumes/RemoveOfStack" => {
+                    call.single(self, Self::remove_of_stack, one)
                 }
                 _ => Incoming::unimplemented(),
             }

@@ -67,6 +67,14 @@ pub struct Rollout {
     pub has_taken_over: bool,
     #[prost(bool, tag = "5")]
     pub has_touched_data: bool,
+    #[prost(enumeration = "DeploymentStage", tag = "6")]
+    pub stage: i32,
+    /// When a deployment of its stack has put the service into its sequence; 0 if it is in none.
+    #[prost(uint64, tag = "7")]
+    pub queued_at: u64,
+    /// Whether the service runs once in a deployment of its stack.
+    #[prost(bool, tag = "8")]
+    pub is_migration: bool,
 }
 /// Tasks with the new spec run beside the stable ones. The steps are in the label `swarm.update-steps`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -281,7 +289,7 @@ pub struct UpdateStatus {
     #[prost(string, tag = "4")]
     pub message: ::prost::alloc::string::String,
     /// The failure that has paused the update or rolled it back. Earlier releases only keep the message.
-    #[prost(oneof = "update_status::Cause", tags = "5, 6, 7")]
+    #[prost(oneof = "update_status::Cause", tags = "5, 6, 7, 8")]
     pub cause: ::core::option::Option<update_status::Cause>,
 }
 /// Nested message and enum types in `UpdateStatus`.
@@ -296,6 +304,9 @@ pub mod update_status {
         AbandonedTaskId(::prost::alloc::string::String),
         #[prost(message, tag = "7")]
         Errors(super::ErrorRates),
+        /// A service whose deployment had to succeed first.
+        #[prost(string, tag = "8")]
+        FailedDependencyId(::prost::alloc::string::String),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1203,6 +1214,9 @@ pub struct Client {
     /// Only for the role deployer.
     #[prost(message, optional, tag = "5")]
     pub confinement: ::core::option::Option<Confinement>,
+    /// Whether the root CA of its certificate was replaced. Older managers may lose this hint.
+    #[prost(bool, tag = "6")]
+    pub is_locked_out: bool,
 }
 /// The stacks of a deployer, and what it may use in addition.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1960,6 +1974,39 @@ pub struct NodeVolumeOwner {
     pub slots: ::prost::alloc::vec::Vec<u64>,
     #[prost(bool, tag = "3")]
     pub allows_many_writers: bool,
+}
+/// The position of a service in the sequence of its stack's deployment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum DeploymentStage {
+    Free = 0,
+    Waiting = 1,
+    Blocked = 2,
+    Skipped = 3,
+}
+impl DeploymentStage {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Free => "DEPLOYMENT_STAGE_FREE",
+            Self::Waiting => "DEPLOYMENT_STAGE_WAITING",
+            Self::Blocked => "DEPLOYMENT_STAGE_BLOCKED",
+            Self::Skipped => "DEPLOYMENT_STAGE_SKIPPED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "DEPLOYMENT_STAGE_FREE" => Some(Self::Free),
+            "DEPLOYMENT_STAGE_WAITING" => Some(Self::Waiting),
+            "DEPLOYMENT_STAGE_BLOCKED" => Some(Self::Blocked),
+            "DEPLOYMENT_STAGE_SKIPPED" => Some(Self::Skipped),
+            _ => None,
+        }
+    }
 }
 /// The spec whose tasks have last worked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

@@ -236,6 +236,7 @@ fn access() -> types::access::Access {
         }),
         created_at: Timestamp(4),
         expires_at: Timestamp(5),
+        is_locked_out: true,
     };
     Access {
         join_tokens: [("batch".to_owned(), token)].into(),

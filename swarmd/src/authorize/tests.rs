@@ -83,9 +83,11 @@ fn deployers_call_only_rpcs_that_confine_them() {
     let rules =
         rules().filter(|(_, callers)| *callers != ANYONE && callers.contains(&Caller::Deployer));
     let methods: BTreeSet<_> = rules.filter_map(|(path, _)| path.rsplit('/').next()).collect();
-    let expected = "Build CompareFiles DeployStack Exec GetSealKey GetService GetStackRules \
-        GetTask ListDeployments ListNodes ListRoutes ListServices ListTasks LoadAs Promote \
-        RemoveStack RollbackStack ServiceLogs StageFiles WatchService";
+    let expected = "Attach Build CompareFiles DeployStack Exec Forward GetSealKey GetService \
+        GetStackRules GetTask ListDeployments ListNodes ListProcesses ListRoutes \
+        ListServices ListTasks LoadAs Promote RemoveOfStack RemoveService RemoveStack \
+        RollbackStack RunCommand RunJob ServiceLogs StageFiles UpdateService Wait \
+        WatchService";
     assert_eq!(methods, expected.split(' ').collect());
 }
 

@@ -17,7 +17,9 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::ServiceExt as _;
 use transport::authorize::{Caller, CallerIdentity, Origin};
-use types::feature_level::{COMPOSE_LEVEL, IMAGE_ARCHIVES_LEVEL, MACHINE_REQUESTS_LEVEL};
+use types::feature_level::{
+    COMPOSE_LEVEL, IMAGE_ARCHIVES_LEVEL, MACHINE_REQUESTS_LEVEL, STACK_VOLUMES_LEVEL,
+};
 use types::image::Reference;
 use types::{ContainerRequest, NodeId, TaskId};
 
@@ -32,6 +34,7 @@ use crate::peers::{CONTAINER_REQUESTS_MAX, Peers};
 const LOAD_AS: &str = "Images/LoadAs";
 const SAVE: &str = "Images/Save";
 const COMPARE_FILES: &str = "Volumes/CompareFiles";
+const REMOVE_OF_STACK: &str = "Volumes/RemoveOfStack";
 const STAGE_FILES: &str = "Volumes/StageFiles";
 
 /// Serves a request of a user on this node, or forwards it to another. Clones share all state.
@@ -131,8 +134,14 @@ impl ContainerRouter {
         let confined = api.on_behalf_of(origin, &description.method);
         description.confinement = confined.confinement().cloned();
         let found = match (description.method.as_str(), header_text(headers, CONTAINER_KEY)?) {
-            ("Exec", Some(key)) => confined.find_own_container(key),
+            // `port-forward` lists the processes to see that the container runs, and awaits its end.
+            ("Exec" | "Attach" | "Forward" | "ListProcesses" | "Wait", Some(key)) => {
+                confined.find_own_container(key)
+            }
             ("Build" | LOAD_AS, None) => confined.find_build_node(header_text(headers, NODE_KEY)?),
+            (REMOVE_OF_STACK, None) => {
+                confined.find_node(header_text(headers, NODE_KEY)?.unwrap_or("self"))
+            }
             (COMPARE_FILES | STAGE_FILES, None) => {
                 confined.find_files_node(header_text(headers, NODE_KEY)?.unwrap_or("self"))
             }
@@ -239,6 +248,7 @@ impl ContainerRouter {
             let level = match description.method.as_str() {
                 LOAD_AS | SAVE => IMAGE_ARCHIVES_LEVEL,
                 COMPARE_FILES | STAGE_FILES => COMPOSE_LEVEL,
+                REMOVE_OF_STACK => STACK_VOLUMES_LEVEL,
                 _ => MACHINE_REQUESTS_LEVEL,
             };
             api.check_machine_requests(node.id, level).map_err(status::of)?;

@@ -1,5 +1,6 @@
 //! Finds violations of the product's guarantees in a history, the record of a chaos run.
 
+mod books;
 mod containers;
 mod durability;
 mod limits;
@@ -48,6 +49,7 @@ const CHECKERS: &[(&str, Checker)] = &[
     ("requests", requests::check),
     ("releases", releases::check),
     ("notifications", notifications::check),
+    ("migrations", books::check),
     ("wiki", wiki::check),
     ("work", work::check),
     ("progress", progress),

@@ -55,6 +55,8 @@ pub struct History {
     pub notifications: Vec<Notification>,
     #[serde(default)]
     pub wiki: Wiki,
+    #[serde(default)]
+    pub books: Books,
     /// The audit log of each manager at the end.
     pub audit: BTreeMap<usize, Vec<AuditEntry>>,
     pub end: FinalObservations,
@@ -273,6 +275,22 @@ pub struct WikiVisit {
 impl WikiVisit {
     /// The number of files in each edition.
     pub const FILES: usize = 4;
+}
+
+/// The stack whose releases migrate a database.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Books {
+    /// Each version of its web service that has answered, with the time of the first answer.
+    pub served: BTreeMap<u64, Time>,
+    /// The rows of its database at the end, if it answered.
+    pub rows: Option<Vec<MigrationRow>>,
+}
+
+/// A row that the migration of a version writes when it starts, or when it succeeds.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum MigrationRow {
+    Begin(u64),
+    Schema(u64),
 }
 
 /// The result of a query for the leader, about once per second.

@@ -4,6 +4,7 @@
 //! are clients. All run in the network namespace of the lab's hub, the bridge between the nodes.
 
 mod application;
+mod books;
 mod clients;
 mod cluster;
 mod convergence;
@@ -26,6 +27,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 
+use self::books::Team;
 use self::cluster::Cluster;
 use self::faults::Injector;
 use self::operator::{Duty, Operator};
@@ -83,11 +85,13 @@ fn run_application(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
     application::prepare(cluster)?;
     let baseline = resources::baseline(cluster)?; // The use of resources without the application.
     println!("Deploying the application");
-    let mut author = std::thread::scope(|scope| {
+    let (mut author, mut team) = std::thread::scope(|scope| {
         let news = scope.spawn(|| notifications::create_news(cluster));
         let author = scope.spawn(|| Author::install(cluster));
+        let team = scope.spawn(|| Team::install(cluster));
         application::install(cluster).and(news.join().expect("the commands do not panic"))?;
-        author.join().expect("the author does not panic")
+        let installed = author.join().expect("the author does not panic")?;
+        anyhow::Ok((installed, team.join().expect("the team does not panic")?))
     })?;
     cluster.retry(harness::TIMEOUT, || convergence::check(cluster))?;
     let mut injector = Injector::new(cluster)?;
@@ -99,16 +103,20 @@ fn run_application(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
         clients::start(scope, cluster, &is_over);
         scope.spawn(|| deployer::run(cluster, &is_over));
         let _stop_clients = StopClientsOnDrop(&is_over);
-        // The author stops before the clients, because the swarm cannot converge during updates.
+        // These users stop before the clients, because the swarm cannot converge during updates.
         let is_healed = AtomicBool::new(false);
         std::thread::scope(|scope| {
             scope.spawn(|| author.run(&is_healed));
-            let _stop_author = StopClientsOnDrop(&is_healed);
+            scope.spawn(|| team.run(&is_healed));
+            let _stop_users = StopClientsOnDrop(&is_healed);
             run_steps(cluster, schedule, &mut injector)
         })?;
         cluster.history().healed = cluster.clock.now();
         cluster.print("faults and work have ended");
-        cluster.record_error("the last edition of the wiki", author.finish());
+        std::thread::scope(|scope| {
+            scope.spawn(|| cluster.record_error("the last edition of the wiki", author.finish()));
+            cluster.record_error("the last releases of books", team.finish());
+        });
         convergence::wait(cluster);
         clients::wait_for_success(cluster);
         anyhow::Ok(())

@@ -13,7 +13,7 @@ use crate::layer::{Layer, LayerFiles};
 const JIT_PACKAGE_PREFIXES: &[&str] = &["libllvm", "libz3"];
 
 /// The ID of the user `server` in [`PASSWD`].
-const SERVER_UID: u64 = 999;
+pub(crate) const SERVER_UID: u64 = 999;
 
 const PASSWD: &str = "root:x:0:0:root:/root:/bin/sh
 www-data:x:33:33:www-data:/var/www:/usr/sbin/nologin

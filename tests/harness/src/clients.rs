@@ -39,6 +39,8 @@ pub enum Client {
     Crane,
     /// The Debian root file system in which [`crate::dockerd`] runs Docker's engine.
     Dockerd,
+    /// A root file system with the PostgreSQL of Debian unstable, as the target of an upgrade.
+    NewPostgres,
     /// An external CA, from Debian.
     Cfssl,
     /// A proxy with which the benchmarks compare ours.
@@ -87,6 +89,7 @@ impl Client {
                 (DebianUnstable("docker-compose"), "usr/libexec/docker/cli-plugins/docker-compose")
             }
             Self::Dockerd => (DebianSystem("docker.io"), ""),
+            Self::NewPostgres => (DebianSystem("postgresql"), ""),
             Self::DockerPy => (PyPi("docker==7.2.0"), ""),
             Self::Dockerode => (Npm("dockerode@5.0.1"), "node_modules"),
             Self::Prometheus => (CondaForge("prometheus=2.34.0"), "bin/prometheus"),

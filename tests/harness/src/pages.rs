@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::playground::LAPTOP;
 
-pub use run::{Mode, run_page};
+pub use run::{Mode, run_page, run_sections};
 
 #[derive(Debug)]
 pub struct Step {

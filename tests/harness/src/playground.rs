@@ -1,6 +1,7 @@
 //! The machines of the manual: a laptop and five servers on which swarm is installed, with DNS, a
 //! certificate authority and a mirror of Docker Hub. The tutorial and the tests of pages use them.
 
+mod guestbook;
 mod images;
 mod packages;
 mod screenshots;
@@ -32,29 +33,35 @@ const REGISTRY: &str = "registry.example.com";
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-macro_rules! shop_files {
+macro_rules! example_files {
     ($($name:literal),*) => {
-        [$(($name, include_str!(concat!("../../../deploy/examples/shop/", $name)))),*]
+        [$(($name, include_str!(concat!("../../../deploy/examples/", $name)))),*]
     };
 }
 
-/// The example application. It is part of the program, which also runs without the repository.
-const SHOP: [(&str, &str); 8] = shop_files!(
-    "compose.yaml",
-    "redis.conf",
-    "Dockerfile",
-    "app/db.sh",
-    "app/web.sh",
-    "app/shipping.sh",
-    "app/site/health",
-    "app/site/cgi-bin/index.cgi"
+/// The example applications. They are part of the program, which also runs without the repository.
+const EXAMPLES: [(&str, &str); 14] = example_files!(
+    "guestbook/compose.yaml",
+    "guestbook/app/Dockerfile",
+    "guestbook/app/alembic.ini",
+    "guestbook/app/web.py",
+    "guestbook/app/migrations/env.py",
+    "guestbook/app/migrations/versions/1.py",
+    "shop/compose.yaml",
+    "shop/redis.conf",
+    "shop/Dockerfile",
+    "shop/app/db.sh",
+    "shop/app/web.sh",
+    "shop/app/shipping.sh",
+    "shop/app/site/health",
+    "shop/app/site/cgi-bin/index.cgi"
 );
 
 pub struct Playground {
     /// Runs after `playground s3`.
     s3: Option<Server>,
     _authority: Authority,
-    _registry: LabRegistry,
+    registry: LabRegistry,
     /// Last, so that the servers end before their directory is removed.
     fleet: Fleet,
 }
@@ -89,7 +96,7 @@ impl Playground {
             "{{\"registry-mirrors\": [\"http://{REGISTRY}:5000\"], \"insecure-registries\": [\"{REGISTRY}:5000\"]}}\n"
         );
         let hosts: String = hosts.collect();
-        let playground = Self { s3: None, _authority: authority, _registry: registry, fleet };
+        let playground = Self { s3: None, _authority: authority, registry, fleet };
         for (file, copy) in [("s3.crt", "certs/public.crt"), ("s3.key", "certs/private.key")] {
             playground.write(copy, &fs::read_to_string(downloads.join(file))?)?;
         }
@@ -97,8 +104,8 @@ impl Playground {
         playground.write("daemon.json", &config)?;
         playground.write("upgrade", include_str!("../../../deploy/upgrade.sh"))?;
         playground.write("playground", include_str!("playground/playground.sh"))?;
-        for (file, content) in SHOP {
-            playground.write(&format!("shop/{file}"), content)?;
+        for (file, content) in EXAMPLES {
+            playground.write(file, content)?;
         }
         std::thread::scope(|scope| {
             let playground = &playground;
@@ -179,6 +186,13 @@ impl Playground {
         let Ok(request) = fs::read_to_string(&path) else { return Ok(()) };
         if request.trim() == "s3" {
             self.start_s3()?;
+            return Ok(fs::remove_file(path)?);
+        }
+        if request.trim() == "guestbook" {
+            let dir = guestbook::directory()?;
+            for (name, archive) in guestbook::IMAGES {
+                self.registry.add(name, &dir.join(archive))?;
+            }
             return Ok(fs::remove_file(path)?);
         }
         let (action, machine) =

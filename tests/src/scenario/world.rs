@@ -348,9 +348,9 @@ impl World {
         self.change_service(id, |service, now| {
             let mut spec = service.spec.clone();
             edit(&mut spec);
-            let mut changed = service.with_spec(spec);
-            changed.job_status = service.updated_job(&changed.spec, now);
-            Some(changed)
+            let changed = service.with_spec(spec);
+            let job_status = service.updated_job(&changed.spec, now);
+            Some(changed.with_run(job_status))
         });
     }
 

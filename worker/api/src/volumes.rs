@@ -8,6 +8,7 @@ use background::blocking;
 use selection::volume::Candidate;
 use tokio_util::task::TaskTracker;
 use types::Labels;
+use types::deployer::Confinement;
 use types::filter::Filters;
 use types::node::NodeVolume;
 use volume::VolumeStore;
@@ -114,6 +115,16 @@ impl Volumes {
                 "the removed volume {name} belonged to {holder}; any copies on other nodes stay"
             )
         }))
+    }
+
+    /// Removes the volumes of a removed stack. Returns the name of each, or why it stays.
+    pub async fn remove_of_stack(
+        &self,
+        stack: &str,
+        deployer: Option<&Confinement>,
+    ) -> Vec<Result<String, Error>> {
+        let results = self.store.remove_of_stack(stack, deployer).await;
+        results.into_iter().map(|result| result.map_err(Error::from)).collect()
     }
 
     /// The names of the unused volumes that pruning selects: only anonymous ones, unless `all`.

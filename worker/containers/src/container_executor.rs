@@ -24,6 +24,7 @@ use types::{Event, NodeId, Task, TaskId, Timestamp};
 use volume::{HasRun, VolumeStore};
 
 use crate::HealthStatus;
+use crate::attended::Attended;
 use crate::controller::ContainerController;
 use crate::health::Probe;
 use crate::health_log::HealthLogs;
@@ -96,6 +97,7 @@ impl ContainerExecutor {
             volume_changes: Mutex::new(volumes.watch()),
             volumes,
             volume_tasks: VolumeTasks::default(),
+            attended: Attended::default(),
             health: HealthLogs::default(),
             networks,
             tracker: TaskTracker::new(),
@@ -113,6 +115,11 @@ impl ContainerExecutor {
             cleanup_lock: tokio::sync::Mutex::default(),
         };
         Ok(Self { shared: Arc::new(shared) })
+    }
+
+    /// Lets the program of a one-off task start, because its client has attached.
+    pub fn note_attached(&self, task: TaskId) {
+        self.shared.attended.add(task);
     }
 
     pub fn images(&self) -> &ImageStore {

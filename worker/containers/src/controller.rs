@@ -165,6 +165,13 @@ impl Controller for ContainerController {
             let task = self.inner.task();
             // The previous task of the slot may still write to the same volumes.
             shared.volume_tasks.wait_for_predecessor(&task, &shared.runtime).await?;
+            if task.spec.is_one_off()
+                && !task.is_local()
+                && let Err(error) = shared.attended.wait_for(task.id).await
+            {
+                self.terminate().await?;
+                return Err(error);
+            }
             // A turn is a permit that limits how many containers the node works on at once.
             let turn = shared.turns.for_start().await;
             turn.run(self.inner.start(&container)).await?;
@@ -172,7 +179,7 @@ impl Controller for ContainerController {
         if let Some(exit) = self.inner.note_exit_if_any(&container).await? {
             return task_result(&exit).map(drop);
         }
-        if self.inner.local.is_some() {
+        if self.inner.local.is_some() || self.inner.task().spec.is_one_off() {
             return Ok(());
         }
         // The task counts as running, and receives traffic, only once it is ready.
@@ -274,6 +281,7 @@ impl Controller for ContainerController {
     }
 
     async fn remove(&self) -> Result<(), Error> {
+        self.inner.shared.attended.remove(self.inner.id);
         let container = self.inner.find_after_creation().await?;
         let turn = self.inner.shared.turns.for_create_or_remove().await;
         turn.run(self.inner.remove(container)).await

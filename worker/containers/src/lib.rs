@@ -19,6 +19,7 @@
 #[cfg(test)]
 extern crate self as swarm_containers;
 
+mod attended;
 mod container_event;
 mod container_executor;
 mod controller;

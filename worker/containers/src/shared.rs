@@ -19,6 +19,7 @@ use types::{Event, EventKind, Labels, LogDriver, NetworkId, Platform, Task, Task
 use volume::VolumeStore;
 
 use crate::NodeResources;
+use crate::attended::Attended;
 use crate::container_event::{container_event, container_id};
 use crate::health_log::HealthLogs;
 use crate::local_keys::LocalKeys;
@@ -46,6 +47,7 @@ pub(crate) struct Shared {
     pub(crate) volume_changes: Mutex<watch::Receiver<()>>,
     /// Lets a new task wait until an earlier one with the same named volumes has stopped.
     pub(crate) volume_tasks: VolumeTasks,
+    pub(crate) attended: Attended,
     pub(crate) health: HealthLogs,
     pub(crate) networks: Arc<Networks>,
     /// Owns work that must not be canceled with its caller, such as creating a container.

@@ -117,3 +117,21 @@ async fn removed_service_owns_its_volume_until_its_task_has_ended() {
     store.set_owners(&list);
     assert!(!store.get("db").unwrap().volume.is_kept());
 }
+
+#[tokio::test(start_paused = true)]
+async fn removal_of_a_stack_takes_only_its_own_unneeded_volumes() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    for (name, stack) in [("pr_db", "pr"), ("pr_shared", "pr"), ("pr_x_db", "pr_x")] {
+        let labels = [(types::stack::STACK_LABEL.to_owned(), stack.to_owned())].into();
+        let new = swarm_volume::NewVolume { name: name.into(), labels, ..Default::default() };
+        store.create(new).await.unwrap();
+    }
+    store.add_owner("pr_shared", &VolumeOwner { service: "other".into(), ..Default::default() });
+    let stranger = types::deployer::Confinement::default();
+    assert!(store.remove_of_stack("pr", Some(&stranger)).await.is_empty());
+    let results = store.remove_of_stack("pr", None).await;
+    assert!(matches!(results[..], [Ok(_), Err(_)]), "{results:?}");
+    let left: Vec<_> = store.list().into_iter().map(|summary| summary.volume.name).collect();
+    assert_eq!(left, ["pr_shared", "pr_x_db"]);
+}

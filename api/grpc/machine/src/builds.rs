@@ -109,20 +109,26 @@ async fn build(
     }
     let mut delivery = Delivery::new(builder, state.api.images.clone(), &start)
         .map_err(Status::invalid_argument)?;
-    let mut turn = None;
+    let mut ticket = None;
     if let Some(deployer) = deployer {
-        turn = Some(state.deployers.begin(&deployer)?);
+        ticket = Some(state.deployers.enqueue(&deployer)?);
         confine::apply(deployer, &start, &mut delivery.request)
             .map_err(Status::failed_precondition)?;
     }
     let shells = state.shells.clone();
     Ok(state.responder.respond(|responses| async move {
         let client = RemoteClient::new(responses, &start, shells);
+        let building = async {
+            let _turn = match ticket {
+                Some(ticket) => Some(ticket.turn().await),
+                None => None,
+            };
+            Box::pin(delivery.run(&client)).await
+        };
         let built = tokio::select! {
-            built = Box::pin(delivery.run(&client)) => built,
+            built = building => built,
             reason = client.receive(requests) => Err(Error::Client(reason)),
         };
-        drop(turn);
         let response = Some(match built {
             Ok(built) => Event::Built(convert::built_to_wire(&built)),
             Err(error) => Event::Failure(convert::failure_to_wire(&error)),

@@ -242,7 +242,7 @@ async fn load_as(
     let (sender, turn) = match deployer {
         None => (Sender::Operator, None),
         Some(deployer) if deployer.stack_of_image(&name).is_some() => {
-            (Sender::Deployer, Some(state.deployers.begin(&deployer)?))
+            (Sender::Deployer, Some(state.deployers.enqueue(&deployer)?.turn().await))
         }
         Some(deployer) => {
             return Err(Status::failed_precondition(format!(

@@ -1,33 +1,62 @@
-//! Limits each deployer to one build or load at a time on this node.
+//! Limits each deployer to one build or load at a time on this node. The others wait in order.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use tonic::Status;
 use types::deployer::Confinement;
 
-/// The stacks of the deployers that build or load an image on this node. Clones share all state.
-#[derive(Clone, Default)]
-pub struct BuildingDeployers(Arc<parking_lot::Mutex<BTreeSet<Vec<String>>>>);
+/// Maximum number of builds and loads of one deployer that run or wait.
+const QUEUED_MAX: usize = 16;
 
-/// While it exists, its deployer starts no other build or load here.
-pub(crate) struct Turn {
-    building: BuildingDeployers,
-    stacks: Vec<String>,
-}
+/// Each build or load that runs or waits has a reference to the queue of its deployer.
+type Queue = Arc<Mutex<()>>;
+
+/// The queues of the deployers on this node, by their stacks. Clones share all state.
+#[derive(Clone, Default)]
+pub struct BuildingDeployers(Arc<parking_lot::Mutex<BTreeMap<Vec<String>, Queue>>>);
+
+/// A place in a queue.
+pub(crate) struct Ticket(Queue);
 
 impl BuildingDeployers {
-    pub(crate) fn begin(&self, deployer: &Confinement) -> Result<Turn, Status> {
-        if !self.0.lock().insert(deployer.stacks.clone()) {
-            let problem = "this deployer is already building or loading an image: try again later";
-            return Err(Status::resource_exhausted(problem));
+    pub(crate) fn enqueue(&self, deployer: &Confinement) -> Result<Ticket, Status> {
+        let mut queues = self.0.lock();
+        queues.retain(|_, queue| Arc::strong_count(queue) > 1);
+        let queue = queues.entry(deployer.stacks.clone()).or_default();
+        if Arc::strong_count(queue) > QUEUED_MAX {
+            return Err(Status::resource_exhausted(format!(
+                "this deployer already has {QUEUED_MAX} builds and loads of images: try again later"
+            )));
         }
-        Ok(Turn { building: self.clone(), stacks: deployer.stacks.clone() })
+        Ok(Ticket(Arc::clone(queue)))
     }
 }
 
-impl Drop for Turn {
-    fn drop(&mut self) {
-        self.building.0.lock().remove(&self.stacks);
+impl Ticket {
+    /// While the result exists, its deployer starts no other build or load here.
+    pub(crate) async fn turn(self) -> OwnedMutexGuard<()> {
+        self.0.lock_owned().await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn deployer_has_one_turn_and_a_limited_queue() {
+        let deployers = BuildingDeployers::default();
+        let enqueue = |stack: &str| {
+            deployers.enqueue(&Confinement { stacks: vec![stack.into()], ..Confinement::default() })
+        };
+        let is_free = |ticket: &Ticket| ticket.0.try_lock().is_ok();
+        let turn = enqueue("pr-*").unwrap().turn().await;
+        let waiting: Vec<_> = (1..QUEUED_MAX).map(|_| enqueue("pr-*").unwrap()).collect();
+        assert!(!is_free(&waiting[0]) && enqueue("pr-*").is_err());
+        assert!(is_free(&enqueue("shop").unwrap()));
+        drop(turn);
+        assert!(is_free(&waiting[0]) && enqueue("pr-*").is_ok());
     }
 }

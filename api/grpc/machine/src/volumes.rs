@@ -6,6 +6,7 @@ mod project;
 use proto::daemon as wire;
 use proto::daemon::volumes_server::Volumes as Rpc;
 use proto::rpc::{Responses, Streaming};
+use types::deployer::Confinement;
 use types::volume::DriverConfig;
 use types::volume_owner::Ownership;
 use worker_api::volumes::{NewVolume, VolumeSummary, Volumes};
@@ -32,6 +33,7 @@ service! {
     requests with metadata {
         compare_files(Streaming<wire::ProjectFilesRequest>) -> wire::CompareFilesResponse;
         stage_files(Streaming<wire::ProjectFilesRequest>) -> wire::StageFilesResponse;
+        remove_of_stack(wire::RemoveStackVolumesRequest) -> wire::RemoveStackVolumesResponse;
     }
 }
 
@@ -107,6 +109,21 @@ async fn remove(
 ) -> Reply<wire::RemoveVolumeResponse> {
     let warning = api.remove(&request.name).await.map_err(status::of)?;
     Ok(wire::RemoveVolumeResponse { warnings: Vec::from_iter(warning) })
+}
+
+async fn remove_of_stack(
+    api: &Volumes,
+    request: tonic::Request<wire::RemoveStackVolumesRequest>,
+) -> Reply<wire::RemoveStackVolumesResponse> {
+    let deployer = request.extensions().get::<Confinement>();
+    let mut response = wire::RemoveStackVolumesResponse::default();
+    for result in api.remove_of_stack(&request.get_ref().stack, deployer).await {
+        match result {
+            Ok(name) => response.removed.push(name),
+            Err(error) => response.errors.push(error.to_string()),
+        }
+    }
+    Ok(response)
 }
 
 async fn prune(

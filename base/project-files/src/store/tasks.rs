@@ -54,7 +54,9 @@ impl FileStore {
         }
         match state.save() {
             // A full disk must not keep a program from restarting with the files that it has.
-            Err(error) if is_current => tracing::warn!(%error, "failed to record a volume's task"),
+            Err(error) if listing.is_none() => {
+                tracing::warn!(%error, "failed to record a volume's task")
+            }
             saved => saved.map_err(failed())?,
         }
         Ok(self.volume.join(FILES))
@@ -122,6 +124,10 @@ impl FileStore {
             // If this is interrupted, the next task applies its listing, even the earlier one.
             state.record.services.entry(mounter.service_name.clone()).or_default().current = None;
             state.apply(&top, version.listing, listing, mounter.owner)?;
+        }
+        // Each one-off job has another name, and needs no history.
+        if mounter.version.is_none() && !state.record.services.contains_key(&mounter.service_name) {
+            return Ok(top);
         }
         let history = state.record.services.entry(mounter.service_name.clone()).or_default();
         history.current = Some(mounter.clone());

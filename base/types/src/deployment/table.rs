@@ -17,6 +17,8 @@
 pub enum Phase {
     /// No deployment is in progress.
     Idle,
+    /// The deployments of its dependencies come first. Only the version that works has tasks.
+    Waiting,
     /// New tasks replace those of the version that works.
     Rolling,
     /// Tasks have failed, and no further ones get the new version.
@@ -47,7 +49,7 @@ pub enum Event {
     Rollback,
     /// A user lets a trial proceed to its next step.
     Promotion,
-    /// More new tasks or requests have failed than the settings allow.
+    /// More new tasks or requests have failed than the settings allow, or a dependency has failed.
     Failure,
     /// All tasks have the new spec, and their monitoring has ended without too many failures.
     Success,
@@ -86,22 +88,22 @@ pub enum Effect {
 
 /// The effects, indexed by [`Event`] and then by [`Phase`].
 #[rustfmt::skip]
-pub const TABLE: [[Effect; 7]; 9] = {
+pub const TABLE: [[Effect; 8]; 9] = {
     use Effect::{
         Adjust, Advance, Begin, Exchange, Fail, Nothing, Pause, Refuse, Reject, Replace, Retry,
         Share, Succeed, TakeOver,
     };
     [
-        // Idle    Rolling  Paused   Trial    TrialPaused Switched  Returning
-        [Begin,    Replace, Replace, Replace, Replace,    TakeOver, Begin],    // NewVersion
-        [Begin,    Adjust,  Retry,   Adjust,  Adjust,     Adjust,   Adjust],   // NewSettings
-        [Nothing,  Nothing, Retry,   Nothing, Nothing,    Nothing,  Nothing],  // SameSpec
-        [Begin,    Share,   Share,   Share,   Share,      Share,    Share],    // OtherChange
-        [Share,    Share,   Share,   Share,   Share,      Share,    Share],    // Restart
-        [Exchange, Reject,  Reject,  Reject,  Reject,     Reject,   Exchange], // Rollback
-        [Refuse,   Refuse,  Refuse,  Advance, Retry,      Advance,  Refuse],   // Promotion
-        [Nothing,  Fail,    Nothing, Fail,    Nothing,    Fail,     Pause],    // Failure
-        [Succeed,  Succeed, Nothing, Nothing, Nothing,    Succeed,  Succeed],  // Success
+        // Idle    Waiting  Rolling  Paused   Trial    TrialPaused Switched  Returning
+        [Begin,    Replace, Replace, Replace, Replace, Replace,    TakeOver, Begin],    // NewVersion
+        [Begin,    Adjust,  Adjust,  Retry,   Adjust,  Adjust,     Adjust,   Adjust],   // NewSettings
+        [Nothing,  Nothing, Nothing, Retry,   Nothing, Nothing,    Nothing,  Nothing],  // SameSpec
+        [Begin,    Share,   Share,   Share,   Share,   Share,      Share,    Share],    // OtherChange
+        [Share,    Share,   Share,   Share,   Share,   Share,      Share,    Share],    // Restart
+        [Exchange, Reject,  Reject,  Reject,  Reject,  Reject,     Reject,   Exchange], // Rollback
+        [Refuse,   Refuse,  Refuse,  Refuse,  Advance, Retry,      Advance,  Refuse],   // Promotion
+        [Nothing,  Fail,    Fail,    Nothing, Fail,    Nothing,    Fail,     Pause],    // Failure
+        [Succeed,  Nothing, Succeed, Nothing, Nothing, Nothing,    Succeed,  Succeed],  // Success
     ]
 };
 

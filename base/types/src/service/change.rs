@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::{Service, ServiceMode, ServiceSpec};
 use crate::autoscale::Scaling;
-use crate::deployment::{Deployment, Effect, Event, Outcome, Rollout, Working};
+use crate::deployment::{Deployment, Effect, Event, Outcome, Rollout, Stage, Working};
 use crate::trial::{Trial, TrialState};
 use crate::update::{UpdateState, UpdateStatus};
 use crate::{Timestamp, Version};
@@ -94,6 +94,10 @@ impl Service {
         if self.phase().effect(Event::Rollback) == Effect::Reject {
             self.record_rejection(&mut changed);
         }
+        if changed.is_migration() {
+            return changed.skipped(self.job_status);
+        }
+        changed = changed.with_stage(Stage::Free);
         changed.job_status = self.updated_job(&changed.spec, now);
         // A job gets no update status, because it starts again instead.
         if self.job_status.is_some() {
@@ -125,7 +129,8 @@ impl Service {
         let mut rollout = self.rollout();
         self.update_status = status;
         if rollout.outcome != Outcome::Succeeded {
-            rollout.outcome = if self.is_paused() { Outcome::Failed } else { Outcome::Unfinished };
+            let has_failed = self.is_paused() || rollout.stage == Stage::Blocked;
+            rollout.outcome = if has_failed { Outcome::Failed } else { Outcome::Unfinished };
         }
         // A version that has taken over loses that status when its update pauses or ends.
         rollout.has_taken_over &= self.is_changing() && !self.is_paused();
@@ -232,6 +237,7 @@ impl Service {
         // If the same tasks continue to run, the result of their deployment stays valid.
         let keeps_tasks =
             !needs_new_tasks && self.fallback().is_none() && self.job_status.is_none();
+        let (stage, queued_at) = self.position_for(&changed.spec);
         changed.rollout = Some(Rollout {
             outcome: if keeps_tasks { old_rollout.outcome } else { Outcome::Unfinished },
             working: match old_rollout.working {
@@ -247,6 +253,9 @@ impl Service {
             },
             has_taken_over: false,
             has_touched_data: old_rollout.has_touched_data && needs_new_tasks,
+            stage,
+            queued_at,
+            is_migration: old_rollout.is_migration,
         });
         changed.deployment = Some(Deployment {
             number: old_deployment.number + 1,

@@ -8,6 +8,8 @@ use std::time::Duration;
 use super::ServiceSpec;
 use crate::autoscale::Autoscale;
 use crate::backup::BackupSettings;
+use crate::bandwidth::{RECEIVE_LABEL, SEND_LABEL};
+use crate::blocked::BLOCKED_LABEL;
 use crate::network::PublishMode;
 use crate::route::{self, Route};
 use crate::trial::{self, Match, Step};
@@ -39,6 +41,28 @@ pub const ALL: [&str; 9] = [
     BACKUP,
     BACKUP_COMMAND,
 ];
+
+/// The keys of the settings in the labels of a container.
+pub const OF_CONTAINERS: [&str; 3] = [RECEIVE_LABEL, SEND_LABEL, BLOCKED_LABEL];
+
+/// The words after `swarm.` in the labels that the swarm itself sets.
+const GENERATED: [&str; 4] = ["compose", "confined", "files", "run"];
+
+/// The advice for a label that starts with `swarm.` and means nothing, with the nearest key.
+#[must_use]
+pub fn advice_if_unknown(key: &str) -> Option<String> {
+    let lowercase = key.to_lowercase();
+    let word = lowercase.strip_prefix("swarm.")?.split('.').next()?;
+    let known = || ALL.into_iter().chain(crate::schedule::LABELS).chain(OF_CONTAINERS);
+    if GENERATED.contains(&word) || known().any(|known| known == key) {
+        return None;
+    }
+    let extended = || known().rfind(|known| lowercase.starts_with(*known));
+    Some(match crate::similar::similar(key, known()).or_else(extended) {
+        Some(nearest) => format!("did you mean {nearest}?"),
+        None => "remove it, unless another program reads it".to_owned(),
+    })
+}
 
 /// Checks the value of a label. An empty one is valid, as is any value of a label not in [`ALL`].
 pub fn check(key: &str, value: &str) -> Result<(), String> {

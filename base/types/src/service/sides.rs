@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::labels::{ROUTE, UPDATE_PREFIX};
 use super::{Service, ServiceSpec};
-use crate::deployment::{Event, Outcome, Phase, Rollout, Working};
+use crate::deployment::{Event, Outcome, Phase, Rollout, Stage, Working};
 use crate::network::{PublishMode, PublishedPort};
 use crate::route::Route;
 use crate::trial::TrialState;
@@ -55,6 +55,9 @@ impl Service {
             Some(trial) if trial.share == 100 => Phase::Switched, // Percent of the connections.
             Some(trial) if trial.is_open() => Phase::Trial,
             _ if self.is_paused() => Phase::Paused,
+            _ if rollout.stage == Stage::Waiting && rollout.working == Working::Previous => {
+                Phase::Waiting
+            }
             // The spec already counts as working: it is restored, or it serves all clients.
             _ if rollout.has_taken_over && is_rollback => Phase::Returning,
             _ if rollout.has_taken_over => Phase::Switched,

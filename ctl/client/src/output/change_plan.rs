@@ -38,6 +38,9 @@ pub fn print(plan: &ChangePlan, format: Option<&Format>) -> Result<(), Error> {
 /// The warnings, and the objects with their fields.
 pub fn objects_text(plan: &ChangePlan) -> String {
     let mut page = String::new();
+    if let Some(target) = &plan.target {
+        push_line(&mut page, target);
+    }
     for warning in &plan.warnings {
         push_line(&mut page, format!("warning: {warning}"));
     }

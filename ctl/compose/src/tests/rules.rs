@@ -239,3 +239,26 @@ fn secret_that_only_a_route_uses_is_deployed() {
     let names: Vec<_> = secrets.iter().map(|secret| secret.spec.name.as_str()).collect();
     assert_eq!(names, ["app_cert"]);
 }
+
+#[test]
+fn labels_give_a_job_its_schedule() {
+    let job = |labels: &str| format!("deploy: {{mode: replicated-job, labels: {{{labels}}}}}");
+    let labels = "swarm.schedule: 0 3 * * *, swarm.schedule-timezone: Europe/Berlin, \
+        swarm.schedule-overlap: replace, swarm.schedule-window: 2m";
+    let expected = types::Schedule {
+        expression: "0 3 * * *".to_owned(),
+        timezone: "Europe/Berlin".to_owned(),
+        overlap: types::schedule::Overlap::Replace,
+        window: std::time::Duration::from_mins(2),
+    };
+    assert_eq!(spec(&job(labels)).schedule, Some(expected));
+    assert_eq!(spec(&job("swarm.schedule: '', swarm.schedule-window: 2m")).schedule, None);
+    for (keys, words) in [
+        (job(&labels.replace("replace", "skip")), "overlap: invalid value \"skip\": use forbid"),
+        (job(&labels.replace("2m", "soon")), "window: invalid value \"soon\""),
+        (job(labels).replace("-job", ""), "only a job has a schedule"),
+    ] {
+        let errors = file(&keys, "").errors(DOCKER_STACK);
+        assert!(errors.contains(words), "{keys}: {errors}");
+    }
+}

@@ -70,6 +70,10 @@ fn mode_without_a_leading_zero_is_decimal() {
 fn misplaced_or_misspelled_swarm_labels_are_reported() {
     for (keys, expected) in [
         ("labels: [swarm.route=a.example]", "move it to deploy.labels"),
+        ("labels: [swarm.schedule=@daily]", "move it to deploy.labels"),
+        ("deploy: {labels: [swarm.update-step=5%]}", "did you mean swarm.update-steps?"),
+        ("deploy: {labels: [swarm.backup.every=1h]}", "did you mean swarm.backup?"),
+        ("labels: [swarm.cronjob.enable=true]", "unless another program reads it"),
         // The label is misspelled: "sent" instead of "send".
         ("labels: [swarm.network-sent-bps=1m]", "use swarm.network-"),
         ("deploy: {labels: [swarm.network-send-bps=1m]}", "outside of deploy"),

@@ -145,7 +145,11 @@ fn change_node(action: &Action, spec: &mut NodeSpec) -> Result<(), Error> {
 }
 
 fn stack_rollback(action: &Action) -> RollbackStackRequest {
-    RollbackStackRequest { name: action.name.clone(), dry_run: false, to: action.number }
+    RollbackStackRequest {
+        name: action.name.clone(),
+        to: action.number,
+        ..RollbackStackRequest::default()
+    }
 }
 
 /// A plan with one changed field, for the requests that managers cannot plan.

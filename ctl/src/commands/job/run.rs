@@ -4,7 +4,7 @@ use clap::Args;
 use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
 use ctl_client::output;
-use proto::control::RunJobRequest;
+use proto::control::{GetServiceRequest, RunJobRequest};
 
 use crate::commands::service::{Operation, WaitFlags};
 
@@ -26,8 +26,15 @@ pub(crate) struct Run {
 impl Run {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
+        let lookup = GetServiceRequest { key: self.job.clone() };
+        let before = connection.control().get_service(lookup).await?.into_view()?;
         let request = RunJobRequest { key: self.job.clone() };
         let service = connection.control().run_job(request).await?.into_service()?;
+        let was_active = before.job.is_some_and(|job| job.active_runs > 0);
+        if was_active && service.job_status.is_some_and(|status| status.earlier_runs == 0) {
+            let name = &service.spec.name;
+            output::note(format!("warning: job {name} was still running, and that run is stopped"));
+        }
         output::line(&self.job)?;
         self.wait.wait(&connection, &service, Operation::JobRun).await
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ctl_client::error::Error;
 use proto::control::{ServiceProgress, TaskProgress};
 use proto::convert::ServiceView;
-use types::deployment::Outcome;
+use types::deployment::{Outcome, Stage};
 use types::service::ServiceMode;
 use types::stack::Rules;
 use types::trial::TrialState;
@@ -141,6 +141,11 @@ impl Progress {
         let state = self.service.update_status.as_ref().map(|status| status.state);
         if matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused)) {
             return Convergence::Paused;
+        }
+        match self.service.stage() {
+            Stage::Waiting | Stage::Blocked => return Convergence::Progressing,
+            Stage::Skipped => return Convergence::Converged,
+            Stage::Free => {}
         }
         let running = self.running();
         let ended = self.ended();

@@ -1,19 +1,26 @@
 //! `swarmctl service restore`: brings back the volumes of a service from its backup.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use clap::Args;
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
+use ctl_client::output::progress::Progress;
 use ctl_client::output::{self, human};
 use ctl_local::volume::mv;
-use proto::control::RestoreServiceRequest;
+use proto::control::{ListTasksRequest, RestoreServiceRequest};
 use proto::convert::MoveView;
-use types::Timestamp;
+use tokio::time::Instant;
 use types::volume::old_copy_name;
-use types::volume_move::MovePhase;
+use types::volume_move::{MovePhase, VolumeMove};
+use types::{TaskState, Timestamp};
 
 use crate::commands::backup::ls;
+
+/// A restored task can wait for something that only the user can provide, such as another restore.
+const START_WAIT_MAX: Duration = Duration::from_mins(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Restore the volumes of a service from its backup
 #[derive(Args, Debug)]
@@ -63,6 +70,7 @@ impl Restore {
             }
         }
         let mut switched_off = BTreeSet::new();
+        let mut restored = vec![];
         let mut errors = vec![];
         for (key, slot) in slots {
             // The restore of another service may have brought back the same volumes.
@@ -78,9 +86,18 @@ impl Restore {
                 is_switched_off: false,
             };
             match self.restore(&connection, request, &mut switched_off).await {
-                Ok(()) => {}
+                Ok(volume_move) => restored.push(volume_move),
                 Err(error @ (Error::Interrupted(_) | Error::Usage(_))) => return Err(error),
                 Err(error) => errors.push(error),
+            }
+        }
+        // The tasks can depend on each other, so all volumes are restored first.
+        if !self.copy {
+            tokio::select! {
+                () = wait_for_tasks(&connection, &restored) => {}
+                _ = tokio::signal::ctrl_c() => errors.push(Error::Interrupted(
+                    "\nThe restored tasks continue to start.".to_owned()
+                )),
             }
         }
         Error::join(errors)
@@ -92,7 +109,7 @@ impl Restore {
         connection: &Connection,
         request: RestoreServiceRequest,
         switched_off: &mut BTreeSet<String>,
-    ) -> Result<(), Error> {
+    ) -> Result<VolumeMove, Error> {
         let control = connection.control();
         let mut response = control.restore_service(request.clone()).await?;
         if !response.absent_node.is_empty() {
@@ -131,7 +148,7 @@ impl Restore {
         self.describe(view)
     }
 
-    fn describe(&self, view: MoveView) -> Result<(), Error> {
+    fn describe(&self, view: MoveView) -> Result<VolumeMove, Error> {
         let MoveView { volume_move, from: source, to: target, report, .. } = view;
         let name = volume_move
             .restore
@@ -166,8 +183,48 @@ impl Restore {
                 "node {target} is no longer connected, and the task waits for it"
             )));
         }
-        Ok(())
+        Ok(volume_move)
     }
+}
+
+/// Waits until the restored slots run. Their data is back in any case, so a failure only warns.
+async fn wait_for_tasks(connection: &Connection, restored: &[VolumeMove]) {
+    let deadline = Instant::now() + START_WAIT_MAX;
+    for volume_move in restored {
+        let Some(restore) = &volume_move.restore else { continue };
+        let service = &restore.service_name;
+        let slot = restore.subject.slot;
+        let progress = Progress::default();
+        // A request can fail during an election, so it is repeated too.
+        while !matches!(is_starting(connection, service, slot, volume_move).await, Ok(false)) {
+            if Instant::now() >= deadline {
+                drop(progress);
+                output::note(format!(
+                    "warning: {service}.{slot} does not run yet: see `swarmctl service ps {service}`"
+                ));
+                break;
+            }
+            progress.show(format!("waiting for {service}.{slot} to start"));
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Whether a slot should have a running task on the restored volumes, and has none.
+async fn is_starting(
+    connection: &Connection,
+    service: &str,
+    slot: u64,
+    volume_move: &VolumeMove,
+) -> Result<bool, Error> {
+    let request =
+        ListTasksRequest { services: vec![service.to_owned()], ..ListTasksRequest::default() };
+    let tasks = connection.control().list_tasks(request).await?.into_tasks()?;
+    let mut wanted =
+        tasks.iter().filter(|task| task.slot == slot && task.desired_state <= TaskState::Running);
+    Ok(wanted.any(|task| {
+        task.status.state != TaskState::Running || volume_move.tasks.contains(&task.id)
+    }))
 }
 
 /// The services and slots with a backup whose data is on no ready node.

@@ -321,9 +321,7 @@ fn finish(
                 _ => "update",
             };
             let message = progress.update_message();
-            display.print(&format!(
-                "Repair the cause and update again, or run `swarmctl service rollback {name}`."
-            ));
+            display.print(&remedy_for_pause(&progress.service));
             Err(Error::Failed(format!("service {action} paused: {message}")))
         }
         Convergence::RolledBack => match operation {
@@ -341,6 +339,18 @@ fn finish(
                 Err(Error::Failed(format!("service rolled back: {}", progress.update_message())))
             }
         },
+    }
+}
+
+fn remedy_for_pause(service: &Service) -> String {
+    let name = &service.spec.name;
+    if let Some(remedy) = findings::services::blocked_remedy(service) {
+        format!("To continue, {remedy}.")
+    } else if service.update_state() == Some(UpdateState::RollbackPaused) {
+        // Another plain rollback would bring back the version that this one removes.
+        format!("Repair the cause and run `swarmctl service update --force {name}`.")
+    } else {
+        format!("Repair the cause and update again, or run `swarmctl service rollback {name}`.")
     }
 }
 

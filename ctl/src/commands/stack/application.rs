@@ -1,18 +1,23 @@
-//! `swarmctl deploy`
+//! `swarmctl deploy` and `swarmctl rollback`
+
+use std::collections::BTreeSet;
 
 use clap::Args;
-use ctl_client::connection::connect::Host;
+use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::flags::wait_timeout::WaitTimeout;
 use ctl_client::output;
 use ctl_client::output::change_plan::PlanFlags;
+use proto::control::RollbackStackRequest;
 use types::stack::Rules;
 
 use super::deployment::{Deployment, Question};
+use super::files::StackName;
 use super::progress::WaitFlags;
 use super::request::DeployFlags;
-use super::stored::{Choice, RulesName};
+use super::stored::{Choice, RulesName, Stored};
 use super::{addresses, all_services, failure, plan, report};
+use crate::commands::service::Operation;
 
 /// Deploy the application of a Compose file, and wait until it runs
 #[derive(Args, Debug)]
@@ -37,17 +42,8 @@ pub(crate) struct DeployApplication {
     /// Do not ask if the deployment has a risk
     #[arg(short, long)]
     yes: bool,
-    /// Return as soon as the swarm has stored the deployment
-    #[arg(short, long, overrides_with = "wait")]
-    detach: bool,
-    /// Wait until the application runs, which is the default
-    #[arg(long, overrides_with = "detach", default_value = "true")]
-    wait: bool,
     #[command(flatten)]
-    timeout: WaitTimeout,
-    /// Suppress progress output
-    #[arg(short, long)]
-    quiet: bool,
+    waiting: Waiting,
 }
 
 impl DeployApplication {
@@ -72,21 +68,101 @@ impl DeployApplication {
         }
         let question = if self.yes { Question::Never } else { Question::AboutRisks };
         let changes = Box::pin(deployment.apply(question)).await?;
-        if self.detach || !self.wait {
-            output::note(format!("Use `swarmctl stack ps {name}` to check progress."));
-            return Ok(());
-        }
-        deployment.wait(WaitFlags::waiting(self.timeout, self.quiet), &changes).await?;
-
-        let views = all_services(&deployment.connection, &name).await?;
-        let mut services = Vec::from_iter(views.into_iter().map(|view| view.service));
-        if services.iter().any(|service| service.open_trial().is_some()) {
-            output::line(format!("Stack {name} waits for `swarmctl stack promote {name}`."))?;
-        } else if report::has_changes(&changes) {
-            output::line(format!("Stack {name} is deployed."))?;
-        }
-        let leftovers = deployment.leftovers();
-        services.retain(|service| !leftovers.contains(service.spec.name.as_str()));
-        addresses::print(&deployment.connection, &services).await
+        let Some(flags) = self.waiting.flags(&name) else { return Ok(()) };
+        deployment.wait(flags, &changes).await?;
+        let result = report::has_changes(&changes).then_some("deployed");
+        print_result(&deployment.connection, &name, result, &deployment.leftovers()).await
     }
+}
+
+/// Undo the last change of an application, and wait until it runs
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl rollback
+  swarmctl rollback --plan shop
+  swarmctl rollback --to 3 shop
+
+A rollback returns to the last deployment that worked before the present one. If you have changed
+services by hand since you deployed, it only undoes those changes. A second rollback waits for the
+first, or goes further back if that has ended. Migrations do not run, and data stays as it is.")]
+pub(crate) struct RollBackApplication {
+    #[command(flatten)]
+    stack: StackName,
+    /// Return to this deployment of `stack history` instead, which can be a later one
+    #[arg(long, value_name = "NUMBER")]
+    to: Option<u64>,
+    #[command(flatten)]
+    plan: PlanFlags,
+    #[command(flatten)]
+    waiting: Waiting,
+}
+
+impl RollBackApplication {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let name = self.stack.resolve_as_deploy()?;
+        let connection = host.connect().await?;
+        if Stored::read(&connection, &name).await?.has_old_manager {
+            let problem = "the manager is too old for this command: run `swarmctl upgrade`, or use \
+                           `swarmctl stack rollback`";
+            return Err(Error::Failed(problem.to_owned()));
+        }
+        let request = RollbackStackRequest {
+            name: name.clone(),
+            dry_run: self.plan.plan,
+            to: self.to,
+            only_backward: true,
+        };
+        let changes = connection.control().rollback_stack(request).await?.into_plan()?;
+        if self.plan.plan {
+            return self.plan.print(&changes);
+        }
+        report::print_changes(&connection, &name, &changes).await?;
+        let Some(flags) = self.waiting.flags(&name) else { return Ok(()) };
+        Box::pin(flags.wait(&connection, &name, &changes, Operation::Rollback)).await?;
+        print_result(&connection, &name, Some("rolled back"), &BTreeSet::new()).await
+    }
+}
+
+#[derive(Args, Debug)]
+struct Waiting {
+    /// Return as soon as the swarm has stored the change
+    #[arg(short, long, overrides_with = "wait")]
+    detach: bool,
+    /// Wait until the application runs, which is the default
+    #[arg(long, overrides_with = "detach", default_value = "true")]
+    wait: bool,
+    #[command(flatten)]
+    timeout: WaitTimeout,
+    /// Suppress progress output
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+impl Waiting {
+    /// The flags for the wait. If the user wants none, prints how to follow the stack instead.
+    fn flags(&self, stack: &str) -> Option<WaitFlags> {
+        if self.detach || !self.wait {
+            output::note(format!("Use `swarmctl stack ps {stack}` to check progress."));
+            return None;
+        }
+        Some(WaitFlags::waiting(self.timeout, self.quiet))
+    }
+}
+
+/// Prints what the stack now is, such as `deployed`, and the addresses of all but the leftovers.
+async fn print_result(
+    connection: &Connection,
+    name: &str,
+    result: Option<&str>,
+    leftovers: &BTreeSet<&str>,
+) -> Result<(), Error> {
+    let views = all_services(connection, name).await?;
+    let mut services = Vec::from_iter(views.into_iter().map(|view| view.service));
+    if services.iter().any(|service| service.open_trial().is_some()) {
+        output::line(format!("Stack {name} waits for `swarmctl stack promote {name}`."))?;
+    } else if let Some(result) = result {
+        output::line(format!("Stack {name} is {result}."))?;
+    }
+    services.retain(|service| !leftovers.contains(service.spec.name.as_str()));
+    addresses::print(connection, &services).await
 }

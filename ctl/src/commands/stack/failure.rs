@@ -5,16 +5,29 @@ use std::time::Duration;
 
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
+use proto::control::RollbackStackRequest;
+use tonic::Code;
 use types::change_plan::ObjectEffect;
 use types::stack::Rules;
 use types::update::UpdateState;
 use types::{ChangePlan, Service};
 
 use super::{all_services, is_service};
+use crate::commands::service::Operation;
 
 const NAMES_MAX: usize = 5;
 /// The wait may have failed because the manager does not respond.
 const STATE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The counterpart of the command that has deployed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum RollbackCommand {
+    /// `swarmctl stack rollback`
+    #[default]
+    OfStack,
+    /// `swarmctl rollback`
+    TopLevel,
+}
 
 /// The first service that has failed.
 pub(super) struct Failure {
@@ -29,8 +42,15 @@ impl Failure {
         connection: &Connection,
         stack: &str,
         plan: &ChangePlan,
+        operation: Operation,
+        command: RollbackCommand,
     ) -> Error {
-        let text = if self.is_rolled_back
+        let text = if operation == Operation::Rollback {
+            format!(
+                "the rollback is incomplete: repair the cause and run `swarmctl rollback {stack}`, \
+                 or select a deployment of `swarmctl stack history {stack}` with --to"
+            )
+        } else if self.is_rolled_back
             && let Ok(views) = all_services(connection, stack).await
         {
             let changed = plan
@@ -38,14 +58,15 @@ impl Failure {
                 .iter()
                 .filter(|object| is_service(object) && object.effect != ObjectEffect::Keep);
             let names = changed.map(|object| object.name.as_str()).collect();
-            after_rollback(stack, names, views.iter().map(|view| &view.service))
+            let remedy = remedy(connection, stack, command).await;
+            after_rollback(&remedy, names, views.iter().map(|view| &view.service))
         } else if plan.objects.iter().all(|object| object.effect == ObjectEffect::Create) {
             format!(
                 "the deployment is incomplete: deploy a correction, or remove the stack with \
                  `swarmctl stack rm {stack}`"
             )
         } else {
-            format!("the deployment is incomplete: {}", rollback_advice(stack))
+            format!("the deployment is incomplete: {}", remedy(connection, stack, command).await)
         };
         Error::Several(vec![self.error, Error::Failed(text)])
     }
@@ -83,13 +104,29 @@ pub(super) async fn with_present_state(
     Error::Several(errors)
 }
 
-fn rollback_advice(stack: &str) -> String {
-    format!("return to the last one that worked with `swarmctl stack rollback {stack}`")
+/// The ways out of a failed deployment. A rollback is not advised if the managers would refuse it.
+async fn remedy(connection: &Connection, stack: &str, command: RollbackCommand) -> String {
+    let only_backward = command == RollbackCommand::TopLevel;
+    let request =
+        RollbackStackRequest { name: stack.to_owned(), dry_run: true, to: None, only_backward };
+    let control = connection.control();
+    let answer = tokio::time::timeout(STATE_TIMEOUT, control.rollback_stack(request)).await;
+    let retry = "repair the cause and deploy again";
+    if let Ok(Err(status)) = answer
+        && matches!(
+            status.code(),
+            Code::FailedPrecondition | Code::InvalidArgument | Code::PermissionDenied
+        )
+    {
+        return retry.to_owned();
+    }
+    let words = if only_backward { "rollback" } else { "stack rollback" };
+    format!("{retry}, or return to the last one that worked with `swarmctl {words} {stack}`")
 }
 
 /// Each service rolls back by itself, so others among the `changed` ones can keep the new version.
 fn after_rollback<'a>(
-    stack: &str,
+    remedy: &str,
     mut changed: BTreeSet<&'a str>,
     services: impl Iterator<Item = &'a Service>,
 ) -> String {
@@ -107,7 +144,6 @@ fn after_rollback<'a>(
         }
     }
     if !changed.is_empty() {
-        let remedy = rollback_advice(stack);
         format!("the deployment is incomplete, and still applies to {}: {remedy}", list(&changed))
     } else if jobs.is_empty() {
         "the deployment was rolled back: deploy a correction".to_owned()
@@ -151,7 +187,11 @@ mod tests {
             ("web migrate api", "still applies to api:", true),
             ("web pruned", "still applies to pruned:", true),
         ] {
-            let text = after_rollback("shop", changed.split(' ').collect(), services.iter());
+            let text = after_rollback(
+                "swarmctl stack rollback shop",
+                changed.split(' ').collect(),
+                services.iter(),
+            );
             assert!(text.contains(expected), "{text}");
             assert_eq!(text.contains("swarmctl stack rollback shop"), is_advised, "{text}");
         }

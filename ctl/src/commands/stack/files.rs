@@ -110,6 +110,12 @@ pub(super) struct StackName {
 }
 
 impl StackName {
+    /// The name that `swarmctl deploy` would use.
+    pub(super) fn resolve_as_deploy(self) -> Result<String, Error> {
+        let files = FileFlags::default().files(self.name, Choice::StoredOr(Rules::Compose))?;
+        files.name(Rules::Compose).ok_or_else(missing_name)
+    }
+
     pub(super) async fn resolve(self, host: &Host) -> Result<String, Error> {
         match self.name {
             Some(name) => Ok(name),
@@ -126,9 +132,10 @@ pub(super) async fn default_name(host: &Host) -> Result<String, Error> {
         Box::pin(files.find_stack(&host.connect().await?)).await?;
         name = files.input.name;
     }
-    name.ok_or_else(|| {
-        let problem =
-            "name a stack of `swarmctl stack ls`: this directory has no valid compose.yaml";
-        Error::Usage(problem.to_owned())
-    })
+    name.ok_or_else(missing_name)
+}
+
+fn missing_name() -> Error {
+    let problem = "name a stack of `swarmctl stack ls`: this directory has no valid compose.yaml";
+    Error::Usage(problem.to_owned())
 }

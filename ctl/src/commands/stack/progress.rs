@@ -9,6 +9,7 @@ mod board;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::task::Poll;
+use std::time::Duration;
 
 use clap::Args;
 use ctl_client::connection::connect::Connection;
@@ -18,11 +19,12 @@ use futures::TryStreamExt as _;
 use futures::stream::FuturesUnordered;
 use proto::control::WatchServiceRequest;
 use types::change_plan::ObjectEffect;
+use types::deployment::Stage;
 use types::stack::Rules;
 use types::{ChangePlan, Service};
 
 use self::board::{Board, SERVICES_SHOWN_MAX, ServiceLine};
-use super::failure::{Failure, with_present_state};
+use super::failure::{Failure, RollbackCommand, with_present_state};
 use super::rm::DetachFlags;
 use super::{all_services, is_service};
 use crate::commands::service::progress::Progress;
@@ -32,6 +34,8 @@ use crate::commands::service::{Operation, image_copies, last_output};
 /// Maximum number of services that are followed while they run. Each needs one of the 128 streams
 /// that a manager allows on a connection.
 const FOLLOWED_MAX: usize = 100;
+/// Time for which a service leaves it to its failed dependency to end the wait with the cause.
+const CAUSE_WAIT: Duration = Duration::from_secs(10);
 
 #[derive(Args, Clone, Copy, Debug)]
 pub(super) struct WaitFlags {
@@ -40,12 +44,14 @@ pub(super) struct WaitFlags {
     /// Suppress progress output
     #[arg(short, long)]
     quiet: bool,
+    #[arg(skip)]
+    rollback: RollbackCommand,
 }
 
 impl WaitFlags {
-    /// The flags of a command that waits without `--wait`.
+    /// The flags of `swarmctl deploy` and `swarmctl rollback`, which wait without `--wait`.
     pub(super) fn waiting(timeout: WaitTimeout, quiet: bool) -> Self {
-        Self { detach: DetachFlags::waiting(timeout), quiet }
+        Self { detach: DetachFlags::waiting(timeout), quiet, rollback: RollbackCommand::TopLevel }
     }
 
     /// Waits until all tasks run, unless the user wants to return immediately.
@@ -103,8 +109,8 @@ impl WaitFlags {
         for view in all_services(connection, stack).await? {
             let service = view.service;
             images.extend(service.spec.task.image_without_registry().cloned());
-            // A job with a schedule has no tasks to wait for until its next time.
-            if service.spec.schedule.is_some() {
+            // A job with a schedule starts at its next time, and a skipped migration not at all.
+            if service.spec.schedule.is_some() || service.stage() == Stage::Skipped {
                 continue;
             }
             let service_operation = match effects.get(service.spec.name.as_str()) {
@@ -143,7 +149,14 @@ impl WaitFlags {
             }
         });
         if let Err(failure) = outcome.await {
-            return Err(failure.with_remedy(connection, stack, plan).await);
+            return Err(Box::pin(failure.with_remedy(
+                connection,
+                stack,
+                plan,
+                operation,
+                self.rollback,
+            ))
+            .await);
         }
         // Images that no registry has must also reach a second node. The future is large.
         Box::pin(image_copies::wait(connection, images, self.quiet)).await
@@ -159,7 +172,11 @@ async fn follow(
     unfinished: &RefCell<Vec<Service>>,
 ) -> Result<(), Error> {
     loop {
-        Box::pin(watch(connection, service, operation, line)).await?;
+        let result = Box::pin(watch(connection, service, operation, line)).await;
+        if result.is_err() && line.has_failed_dependency {
+            tokio::time::sleep(CAUSE_WAIT).await;
+        }
+        result?;
         line.finish();
         unfinished.borrow_mut().retain(|other| other.id != service.id);
         if service.spec.task.rules() == Rules::Docker || line.index >= FOLLOWED_MAX {

@@ -17,6 +17,9 @@ pub(super) async fn print_changes(
     stack: &str,
     plan: &ChangePlan,
 ) -> Result<(), Error> {
+    if let Some(target) = &plan.target {
+        output::line(target)?;
+    }
     for warning in &plan.warnings {
         output::note(format!("warning: {warning}"));
     }
@@ -41,7 +44,7 @@ pub(super) async fn print_changes(
             (ObjectEffect::Keep, _) => {}
         }
     }
-    if !has_changes(plan) {
+    if !has_changes(plan) && plan.target.is_none() {
         output::line(format!("Stack {stack} is up to date: nothing changed"))?;
     }
     Ok(())

@@ -1,24 +1,33 @@
 //! `swarmctl stack rm`, and the flags with which all stack commands choose whether to wait.
 
 use clap::{ArgAction, Args};
-use ctl_client::connection::connect::Host;
+use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::flags::wait_timeout::WaitTimeout;
 use ctl_client::output;
 use ctl_local::volume::note_released;
+use futures::StreamExt as _;
 use proto::control::RemoveStackRequest;
+use proto::daemon::RemoveStackVolumesRequest;
 
 use super::report;
+
+/// Maximum number of nodes that remove volumes at the same time.
+const CONCURRENT_NODES_MAX: usize = 16;
 
 /// Remove one or more stacks
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl stack rm shop
-  swarmctl stack rm --wait shop monitoring")]
+  swarmctl stack rm --wait shop monitoring
+  swarmctl stack rm --volumes pr-7")]
 pub(crate) struct Rm {
     /// Stack name
     #[arg(required = true, value_name = "STACK")]
     names: Vec<String>,
+    /// Also delete its volumes with their data, on all nodes; implies --wait
+    #[arg(long)]
+    volumes: bool,
     #[command(flatten)]
     detach: DetachFlags,
 }
@@ -55,7 +64,10 @@ impl Rm {
         let control = connection.control();
         let mut errors = vec![];
         for name in self.names {
-            let request = RemoveStackRequest { name: name.clone(), wait: self.detach.waits() };
+            let request = RemoveStackRequest {
+                name: name.clone(),
+                wait: self.detach.waits() || self.volumes,
+            };
             let removal = async { Ok(control.remove_stack(request).await?) };
             let progress_command = format!("stack ps {name}");
             let result = tokio::select! {
@@ -79,8 +91,41 @@ impl Rm {
             } else {
                 report::print_changes(&connection, &name, &plan).await?;
             }
-            note_released(&released);
+            if self.volumes {
+                errors.extend(remove_volumes(&connection, &name).await.err());
+            } else {
+                note_released(&released);
+            }
         }
         Error::join(errors)
     }
+}
+
+/// Asks every node, because only the nodes know the labels of their volumes.
+async fn remove_volumes(connection: &Connection, stack: &str) -> Result<(), Error> {
+    let remove_on = async |node: &types::Node| -> Result<_, Error> {
+        let request = RemoveStackVolumesRequest { stack: stack.to_owned() };
+        Ok(connection.on_node(node.id.as_str()).volumes()?.remove_of_stack(request).await?)
+    };
+    let nodes = ctl_client::flags::node::nodes(connection).await?;
+    let requests = futures::stream::iter(&nodes).map(|node| Box::pin(remove_on(node)));
+    let results: Vec<_> = requests.buffered(CONCURRENT_NODES_MAX).collect().await;
+    let mut problems = vec![];
+    for (node, result) in nodes.iter().zip(results) {
+        let hostname = node.hostname();
+        match result {
+            Ok(response) => {
+                for name in response.removed {
+                    output::line(format!("Removing volume {name} on node {hostname}"))?;
+                }
+                let errors = response.errors.iter();
+                problems.extend(errors.map(|error| format!("node {hostname}: {error}")));
+            }
+            Err(error) => problems.push(format!(
+                "node {hostname} may still have volumes of stack {stack}, so repeat this command \
+                 later: {error}"
+            )),
+        }
+    }
+    Error::join(problems.into_iter().map(Error::Failed).collect())
 }

@@ -16,7 +16,9 @@ use crate::commands::service::Operation;
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl stack rollback shop
-  swarmctl stack rollback --wait --to 3 shop")]
+  swarmctl stack rollback --wait --to 3 shop
+
+After a rollback has ended, a second one undoes it. `swarmctl rollback` goes further back instead.")]
 pub(crate) struct Rollback {
     #[command(flatten)]
     stack: StackName,
@@ -35,7 +37,11 @@ impl Rollback {
             // An older daemon has no history and would ignore `--to`, so this request fails first.
             deployments(&connection, HistoryOf::Stack(name.clone())).await?;
         }
-        let request = RollbackStackRequest { name: name.clone(), dry_run: false, to: self.to };
+        let request = RollbackStackRequest {
+            name: name.clone(),
+            to: self.to,
+            ..RollbackStackRequest::default()
+        };
         let changes = connection.control().rollback_stack(request).await?.into_plan()?;
         report::print_changes(&connection, &name, &changes).await?;
         self.wait.wait(&connection, &name, &changes, Operation::Rollback).await

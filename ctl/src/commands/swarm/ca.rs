@@ -11,7 +11,9 @@ use ctl_client::error::Error;
 use ctl_client::flags::parse::csv;
 use ctl_client::flags::wait_timeout::WaitTimeout;
 use ctl_client::output;
-use proto::control::{ClusterView, GetClusterRequest, ListNodesRequest, RotateRootRequest};
+use proto::control::{
+    ClusterView, GetClusterRequest, ListClientsRequest, ListNodesRequest, RotateRootRequest,
+};
 use proto::objects::{Node, NodeState, TlsInfo};
 use types::cluster::{ExternalCa, ExternalCaProtocol};
 use types::duration;
@@ -77,8 +79,18 @@ impl Ca {
             // With `--skip-unreachable` alone, the request only changes the rotation in progress.
             only_skip: !self.rotate,
         };
+        // These are read first, because the rotation can lock out this very client.
+        let old_digest = get_cluster(&connection).await?.trust_root_digest;
+        let clients = valid_clients(&connection).await?;
         let response = connection.control().rotate_root(request).await?;
         let cluster = response.cluster.unwrap_or_default();
+        if !clients.is_empty() && TargetRoot::of(&cluster).digest != old_digest {
+            output::note(format!(
+                "warning: the rotation locks out these clients: {}; when it has ended, run \
+                 `swarmctl client renew NAME` on a manager, and import the new contexts",
+                clients.join(", ")
+            ));
+        }
         if self.detach {
             return Ok(());
         }
@@ -94,6 +106,19 @@ impl Ca {
             )),
         }
     }
+}
+
+/// The names of the remote clients that can connect.
+async fn valid_clients(connection: &Connection) -> Result<Vec<String>, Error> {
+    let response = connection.control().list_clients(ListClientsRequest {}).await?;
+    let mut names = vec![];
+    for message in response.clients.into_iter().filter_map(|view| view.client) {
+        let client = types::access::Client::try_from(message)?;
+        if !client.is_locked_out && client.expires_at > types::Timestamp::now() {
+            names.push(client.name);
+        }
+    }
+    Ok(names)
 }
 
 /// Rotates from the generated root CA of a new swarm to the root of an external CA, and waits.

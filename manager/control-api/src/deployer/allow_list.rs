@@ -19,12 +19,14 @@ const LABEL_BYTES_MAX: usize = 8192;
 
 /// The origin of the objects that are checked.
 #[derive(Clone, Copy)]
-pub(super) enum Stage<'a> {
+pub(crate) enum Stage<'a> {
     /// They can refer to each other, although they do not exist yet.
     Request(&'a StackSpec),
     /// An operator may have deployed them, so they can lack what deployments add.
     Stored,
     Planned,
+    /// The result of a rollback, which may undo the added limit and constraint.
+    Restored,
 }
 
 /// Collects the problems of the objects of one stack.
@@ -58,8 +60,12 @@ impl<'a> AllowList<'a> {
     /// Refuses `what`. `field` is its path in Docker's JSON, and `value` a text in that field, by
     /// which the client finds the line of the compose file.
     fn refuse(&mut self, field: &str, value: &str, what: &str) {
+        self.add_problem(field, value, format!("a deployer cannot use {what}"));
+    }
+
+    /// Adds a problem to the object that was checked last.
+    pub(super) fn add_problem(&mut self, field: &str, value: &str, problem: String) {
         let (kind, name) = self.object.clone();
-        let problem = format!("a deployer cannot use {what}");
         let [field, value] = [field, value].map(str::to_owned);
         self.problems.push(ObjectProblem { kind, name, field, value, problem, advice: None });
     }
@@ -81,6 +87,10 @@ impl<'a> AllowList<'a> {
 
     fn needs_additions(&self) -> bool {
         !matches!(self.stage, Stage::Stored)
+    }
+
+    fn needs_limit_and_constraint(&self) -> bool {
+        !matches!(self.stage, Stage::Stored | Stage::Restored)
     }
 
     fn is_own(&self, labels: &Labels) -> bool {
@@ -169,15 +179,16 @@ impl<'a> AllowList<'a> {
     fn check_use(&mut self, field: &str, kind: Kind, name: &str, stored: Option<&ContentSpec>) {
         let is_granted = |name: &str| self.deployer.has(&format!("secret={name}"));
         let is_allowed = match (stored, self.stage) {
-            (Some(stored), Stage::Request(_) | Stage::Stored | Stage::Planned) => {
-                self.is_own(&stored.labels) || is_granted(&stored.name)
-            }
+            (
+                Some(stored),
+                Stage::Request(_) | Stage::Stored | Stage::Planned | Stage::Restored,
+            ) => self.is_own(&stored.labels) || is_granted(&stored.name),
             (None, Stage::Request(request)) => {
                 let new = if kind == Kind::Secret { &request.secrets } else { &request.configs };
                 is_granted(name) || new.iter().any(|content| content.spec.name == name)
             }
             // Only a version that has been replaced can refer to a removed object.
-            (None, Stage::Stored | Stage::Planned) => true,
+            (None, Stage::Stored | Stage::Planned | Stage::Restored) => true,
         };
         if !is_allowed {
             self.refuse_without_grant(field, "secret", name);

@@ -1,12 +1,14 @@
 //! The deployer has the stacks `shop` and `pr-*`. An operator has deployed `shop_x`, whose objects
 //! contain [`MARKER`].
 
+mod exec;
 mod fields;
 mod firewall;
+mod takeover;
 
 use store::Action;
 use transport::authorize::Caller;
-use types::container_spec::Mount;
+use types::container_spec::{Mount, MountKind};
 use types::logs::LogOptions;
 use types::network::NetworkAttachmentSpec;
 use types::node::NodeVolume;
@@ -14,6 +16,7 @@ use types::secret::ContentSpec;
 use types::stack::{ComposeOptions, StackContent};
 use types::{ChangePlan, ContainerSpec, NetworkSpec, SecretBytes, TaskSpec, TaskState};
 
+use super::additions::{MEMORY_BYTES_DEFAULT, WORKERS_ONLY};
 use super::*;
 use crate::testing::{Fixture, node_id, service_named};
 use crate::{DeployStack, ResolveImages};
@@ -184,6 +187,7 @@ async fn other_stacks_are_neither_changed_nor_seen() {
         assert_refused(api.get_service(key), "not found");
         assert_refused(api.watch_service(key), "not found");
         assert_refused(api.service_history(key), "not found");
+        assert_refused(api.run_job(key).await, "not found");
         assert_refused(api.promote_service(key, skips_all).await, "not found");
         assert_refused(api.list_tasks(&keys, &[], &[]), "not found");
         assert_refused(api.get_task(key), "not found");
@@ -267,7 +271,11 @@ async fn totals_count_all_stacks_of_the_deployer() {
         (0..9)
             .map(|number| NetworkSpec { name: format!("pr-1_{number}"), ..NetworkSpec::default() }),
     );
-    assert_refused(deploy(&api, networks).await, "11 networks");
+    assert_refused(deploy(&api, networks.clone()).await, "11 networks");
+    let mut reserving = with_replicas("pr-1", 3);
+    task(&mut reserving).resources.reservations.nano_cpus = 500_000_000;
+    assert_refused(deploy(&api, reserving).await, "the grant cpus=1.5 would");
+    deploy(&deployer(&fixture, "memory=1t max-networks=11"), networks).await.unwrap();
 }
 
 #[tokio::test]

@@ -11,7 +11,7 @@ use types::{ChangePlan, Node, NodeId, Service, ServiceId};
 
 use super::simulation::Simulation;
 use super::{active_tasks, object_plans, plan_with_tasks};
-use crate::{ControlApi, Error};
+use crate::{ControlApi, Error, migration};
 
 impl ControlApi {
     /// Returns what the leader would do after this change of a node in `state`.
@@ -55,6 +55,10 @@ impl ControlApi {
             for service in services.values() {
                 plan.warnings.extend(outages(&state, &after, service, id));
             }
+            plan.warnings.extend(migration::interruptions(&state, |service| {
+                let remaining = active_tasks(&after, service.id);
+                active_tasks(&state, service.id).keys().any(|task| !remaining.contains_key(task))
+            }));
             plan.warnings.extend(proxy_warning);
             plan.warnings.sort_unstable();
             Ok(plan.with_risks(risks))

@@ -1,11 +1,11 @@
 //! Runs the planners, which are the control loops of the leader, on a copy of the state. On the
-//! simulated nodes every task starts and stops at once.
+//! simulated nodes every task starts and stops at once, and migrations succeed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use allocator::Allocator;
-use orchestrator::{Enforcer, Orchestrator};
+use orchestrator::{Enforcer, Orchestrator, Results};
 use scheduler::Scheduler;
 use store::{Action, Change, Object, PlanContext, Planner, Refusal, State, Transaction};
 use types::id::RandomSource;
@@ -24,12 +24,14 @@ pub(super) struct Simulation<'a> {
     state: State,
     now: Timestamp,
     ids: &'a mut dyn RandomSource,
-    planners: [Box<dyn Planner>; 4],
+    planners: [Box<dyn Planner>; 5],
     /// Services that have changed so far. Only the tasks of these services start and stop.
     services: BTreeSet<ServiceId>,
     /// Services that the user changes. Only their trials (canary deployments) are promoted to the
     /// next step without a user; other trials keep waiting.
     changed_by_user: BTreeSet<ServiceId>,
+    /// Services for whose completion those of the user wait.
+    awaited: BTreeSet<ServiceId>,
 }
 
 impl<'a> Simulation<'a> {
@@ -46,9 +48,11 @@ impl<'a> Simulation<'a> {
                 Box::new(Orchestrator::default()),
                 Box::new(Allocator::default()),
                 Box::new(scheduler),
+                Box::new(Results::default()),
             ],
             services: BTreeSet::new(),
             changed_by_user: BTreeSet::new(),
+            awaited: BTreeSet::new(),
         }
     }
 
@@ -59,7 +63,25 @@ impl<'a> Simulation<'a> {
         as_requested.apply(next_version(&as_requested), &self.transaction(actions.to_vec()))?;
         self.apply(actions.iter().cloned().map(with_few_steps).collect())?;
         self.changed_by_user = self.services.clone();
+        self.include_dependencies();
         Ok(as_requested)
+    }
+
+    /// Adds the direct and indirect dependencies of the services that wait for their turn.
+    fn include_dependencies(&mut self) {
+        let state = self.state.clone();
+        let changed = self.changed_by_user.iter().filter_map(|id| state.service(*id));
+        let mut to_visit: Vec<_> = changed.filter(|service| service.stage().is_held()).collect();
+        while let Some(service) = to_visit.pop() {
+            self.awaited.extend(crate::migration::awaited(&state, std::iter::once(service)));
+            let dependencies = service.spec.depends_on.iter();
+            for needed in dependencies.filter_map(|other| state.service_by_name(&other.service)) {
+                if !self.services.contains(&needed.id) {
+                    self.include(needed);
+                    to_visit.push(needed);
+                }
+            }
+        }
     }
 
     /// Plans a service even if no change concerns it.
@@ -151,6 +173,13 @@ impl<'a> Simulation<'a> {
         tasks.filter_map(report).collect()
     }
 
+    /// Whether another service, or the next run of its own one, waits for the end of a task.
+    fn is_awaited(&self, task: &Task) -> bool {
+        let service = self.state.service(task.service_id);
+        self.awaited.contains(&task.service_id)
+            || service.is_some_and(|service| service.is_migration() && service.stage().is_held())
+    }
+
     /// The state that the node of a task reaches, if it is a different one.
     fn next_state(&self, task: &Task) -> Option<TaskState> {
         let node = self.state.node(task.node_id?)?;
@@ -160,6 +189,7 @@ impl<'a> Simulation<'a> {
         }
         let next = match task.desired_state {
             TaskState::Ready => TaskState::Ready,
+            TaskState::Running if self.is_awaited(task) => TaskState::Complete,
             // States are ordered by progress. Up to `Complete`, a desired state lets a task run.
             desired if desired <= TaskState::Complete => TaskState::Running,
             _ => TaskState::Shutdown,

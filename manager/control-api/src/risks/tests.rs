@@ -1,5 +1,7 @@
 //! Tests of risks, through the requests of users. [`spec`] reads the short texts for services.
 
+mod settings;
+
 use std::sync::Arc;
 
 use types::container_spec::{Mount, MountKind};

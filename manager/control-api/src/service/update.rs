@@ -11,12 +11,12 @@ use types::container_spec::MountKind;
 use types::deployment::{Outcome, Rollout, Working};
 use types::feature_level::required_level;
 use types::service::ServiceMode::Replicated;
-use types::service::labels::AUTOSCALE;
+use types::service::labels::{AUTOSCALE, BACKUP};
 use types::stack::Rules;
 use types::{Service, ServiceId, ServiceSpec, Task, TaskState, Timestamp, Version};
 
 use super::{ServiceChanged, dependencies, settings};
-use crate::{ControlApi, Error, ImageOptions, history, key, validate};
+use crate::{ControlApi, Error, ImageOptions, history, key, migration, validate};
 
 /// An update of a service.
 #[derive(Clone, Debug)]
@@ -59,6 +59,7 @@ impl ControlApi {
     /// Fails if the spec is invalid, the name or mode would change, or the service changed since it
     /// was read.
     pub async fn update_service(&self, update: UpdateService) -> Result<ServiceChanged, Error> {
+        self.check_service_update(&update)?;
         let (mut changed, warnings) = self.changed_service(&update).await?;
         self.raise_level_for_spec(&changed.spec).await?;
         // The client of a rollback selects its login for the present image, not for the target.
@@ -138,6 +139,10 @@ impl ControlApi {
         let mut warnings = validate::warnings(&changed.spec);
         warnings.extend(image_warning.into_iter().chain(volume_warning));
         warnings.extend(trial_warning(stored, &changed));
+        warnings.extend(files_warning(&state, &stored.spec, &changed.spec));
+        if stored.job_status != changed.job_status || stored.spec.needs_other_tasks(&changed.spec) {
+            warnings.extend(migration::interruptions(&state, |other| other.id == stored.id));
+        }
         // The user has changed the number of replicas, but that of the autoscaler was kept.
         if requested_mode != stored.spec.mode && requested_mode != changed.spec.mode {
             warnings.push(format!(
@@ -158,6 +163,8 @@ impl ControlApi {
     ) -> Result<(Service, Vec<String>), Error> {
         let (changed, mut warnings) =
             history::rolled_back(state, stored, earlier, self.system.now())?;
+        warnings
+            .extend(changed.is_migration().then(|| migration::skipping_warning(state, &changed)));
         warnings.extend(validate::warnings(&changed.spec));
         Ok((changed, warnings))
     }
@@ -171,13 +178,13 @@ impl ControlApi {
     ) -> Result<Service, Error> {
         check_change(&stored.spec, &spec)?;
         super::resolve(state, &mut spec)?;
-        let mut changed =
+        let changed =
             with_proven_spec_marked(state, stored, &spec, self.system.now()).with_spec(spec);
         settings::check(state, Some(stored), &changed)?;
         state.check_route_conflicts(changed.id, &changed.spec).map_err(Error::from_check)?;
         // `secret update` also changes the spec of a job, but only this path starts a new run.
-        changed.job_status = stored.updated_job(&changed.spec, self.system.now());
-        Ok(changed)
+        let job_status = stored.updated_job(&changed.spec, self.system.now());
+        Ok(changed.with_run(job_status))
     }
 }
 
@@ -205,6 +212,20 @@ fn keep_rules(stored: &ServiceSpec, spec: &mut ServiceSpec) -> Result<(), Error>
         Arc::make_mut(&mut spec.task).compose = old.compose;
     }
     Ok(())
+}
+
+/// Users expect variables and backups to last, but in a stack only the files do. Docker's CLI
+/// deploys with updates like this one, and leaves no record of the stack.
+fn files_warning(state: &State, old: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
+    let stack = state.stack_by_name(old.labels.get(types::stack::STACK_LABEL)?)?;
+    let key = if old.labels.get(BACKUP) != new.labels.get(BACKUP) {
+        format!("the label {BACKUP}")
+    } else if old.task.container.env != new.task.container.env {
+        "the variables".to_owned()
+    } else {
+        return None;
+    };
+    Some(format!("the next deployment of stack {} takes {key} from its files", stack.name))
 }
 
 /// Describes the effect on a canary or blue-green deployment in progress. Scaling has none.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use orchestrator::{has_slot_on, is_up_to_date};
 use store::{Change, Event, Object, State, Watch};
 use tokio::time::Instant;
+use types::deployment::Stage;
 use types::node::{Availability, NodeState};
 use types::service::ServiceMode;
 use types::{NodeId, Service, ServiceId, Task, TaskId, TaskState};
@@ -160,6 +161,9 @@ fn progress(state: &State, id: ServiceId) -> ServiceProgress {
 
 /// Returns the tasks for [`ServiceProgress::tasks`], except those that are about to be removed.
 fn shown_tasks<'a>(state: &'a State, service: &Service) -> Vec<&'a Arc<Task>> {
+    if service.stage() == Stage::Skipped {
+        return vec![];
+    }
     // All tasks of a global service have slot 0, so their node tells their slots apart.
     let slot_key = |task: &Task| (task.slot, if task.slot == 0 { task.node_id } else { None });
     let mut live = vec![];

@@ -7,11 +7,11 @@ use store::{Kind, Object};
 use types::change_plan::FieldChange;
 use types::network::PublishedPort;
 use types::stack::STACK_LABEL;
-use types::{ConfigId, Network, NetworkSpec, SecretId, Service, ServiceId, ServiceSpec};
+use types::{ConfigId, Network, NetworkSpec, SecretId, Service, ServiceId, ServiceSpec, schedule};
 
 use super::draft::Draft;
 use super::inputs::{Inputs, ServiceInput, UNKNOWN_FIELD, problem_of};
-use super::{rules, sources};
+use super::{rules, sequence, sources};
 use crate::image::{forget_unused_logins, store_login};
 use crate::plan::fields;
 use crate::{Error, ObjectProblem, network, validate};
@@ -44,6 +44,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, inputs: &Inputs) -> Result<(), Error> 
     }
     rules::check_conversions(draft);
     sources::plan(draft, &inputs.volume_nodes);
+    sequence::queue(draft);
     draft.sort_changes(&inputs.positions);
     Ok(())
 }
@@ -136,6 +137,7 @@ fn deploy_service(
         return draft.create(service.into());
     };
     draft.check_ownership(&stored.spec.labels)?;
+    keep_schedule(&stored.spec, &mut spec);
     let present = if needs_restart { stored.restarted() } else { Service::clone(&stored) };
     // `force_update` counts restarts. The compose files lack it, so the stored count is kept.
     Arc::make_mut(&mut spec.task).force_update = present.spec.task.force_update;
@@ -162,6 +164,17 @@ fn deploy_service(
         draft.replaced_services.insert(stored.spec.name.clone());
     }
     draft.update(changed.into())
+}
+
+/// Files only end a schedule if they empty or remove its label. So a schedule stays that a user has
+/// set by hand, or whose label an earlier swarmctl does not read.
+fn keep_schedule(stored: &ServiceSpec, spec: &mut ServiceSpec) {
+    let has_label = |spec: &ServiceSpec| spec.labels.contains_key(schedule::LABEL);
+    let ends =
+        schedule::expression(&spec.labels).is_none() && (has_label(stored) || has_label(spec));
+    if spec.schedule.is_none() && !ends {
+        spec.schedule.clone_from(&stored.schedule);
+    }
 }
 
 /// True if the service has a paused update, which writing the same spec again resumes. A paused

@@ -16,7 +16,7 @@ use types::{
 };
 
 use super::inputs::{UNKNOWN_FIELD, problem_of};
-use crate::deployer::is_firewalled;
+use crate::deployer::{Stage, is_firewalled};
 use crate::plan::{changed_services, object_name};
 use crate::risks::Write;
 use crate::service::stack_services;
@@ -39,6 +39,8 @@ pub(super) struct Changes {
     /// Warnings about valid but unusual settings.
     pub(super) warnings: Vec<String>,
     pub(super) risks: Vec<Risk>,
+    /// See [`ChangePlan::target`].
+    pub(super) target: Option<String>,
     /// The nodes that a deployment has selected for paths and bind mounts, by their sources.
     pub(super) source_nodes: BTreeMap<String, NodeId>,
 }
@@ -60,7 +62,13 @@ impl Changes {
         warnings.dedup();
         let mut volume_nodes = self.source_nodes;
         volume_nodes.retain(|source, _| types::volume::is_valid_volume_name(source));
-        let plan = ChangePlan { objects, warnings, volume_nodes, ..ChangePlan::default() };
+        let plan = ChangePlan {
+            objects,
+            warnings,
+            volume_nodes,
+            target: self.target,
+            ..ChangePlan::default()
+        };
         (plan.with_risks(self.risks), ids)
     }
 }
@@ -92,6 +100,8 @@ pub(super) struct Draft<'a> {
     pub(super) restored_deployment: Option<u64>,
     /// Whether the stack's record keeps what a rollback needs. False if the stack is removed.
     pub(super) keeps_rollback_data: bool,
+    /// The stage at which the grants of a deployer are compared with the result.
+    pub(super) stage: Stage<'static>,
 }
 
 impl<'a> Draft<'a> {
@@ -111,6 +121,7 @@ impl<'a> Draft<'a> {
             leaving_networks: stored.map_or_else(Vec::new, |stored| stored.leaving.clone()),
             restored_deployment: None,
             keeps_rollback_data: true,
+            stage: Stage::Planned,
             accepted_risks: None,
             before,
         }
@@ -129,6 +140,7 @@ impl<'a> Draft<'a> {
             before: &self.before,
             after: &self.state,
             services: &changed_services(&self.actions),
+            is_from_files: !matches!(self.stage, Stage::Restored),
             leftovers: &ids.filter(|id| !listed.contains(&ObjectId::Service(*id))).collect(),
         })
     }
@@ -141,6 +153,15 @@ impl<'a> Draft<'a> {
     /// Removes all objects of the stack, and the data for a rollback.
     pub(super) fn remove_whole_stack(&mut self) {
         self.keeps_rollback_data = false;
+        // One-off jobs are no members of the stack, but use its networks and secrets.
+        let before = self.before.clone();
+        for job in before.services().filter(|service| service.spec.task.is_one_off()) {
+            if types::one_off::owning_stack(&job.spec.labels) == Some(&self.stack)
+                && let Err(error) = self.remove(&Object::Service(job.clone()))
+            {
+                self.changes.warnings.push(format!("job {} remains: {error}", job.spec.name));
+            }
+        }
         self.remove_all_except(&Positions::new());
     }
 
@@ -339,7 +360,7 @@ impl<'a> Draft<'a> {
             |spec: &ServiceSpec| spec.task.container.contents().any(|used| used.id == content_id);
         let service = stack_services(&self.state, &self.stack).find(|service| {
             service.spec.update_config.failure_action == FailureAction::Rollback
-                && service.phase() == Phase::Rolling
+                && matches!(service.phase(), Phase::Waiting | Phase::Rolling)
                 && service.fallback().is_some_and(uses)
         })?;
         Some(service.spec.name.clone())

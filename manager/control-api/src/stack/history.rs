@@ -111,7 +111,7 @@ fn text_bytes(change: &FieldChange) -> usize {
 ///
 /// `next` is the state after the change being planned, which can end deployments of services. It
 /// equals `state` if there is no such change.
-fn present_entry(state: &State, next: &State, name: &str) -> HistoryEntry {
+pub(super) fn present_entry(state: &State, next: &State, name: &str) -> HistoryEntry {
     let stack = state.stack_by_name(name);
     let recorded = stack.and_then(|stack| stack.deployment.clone());
     let results = stack_services(state, name).filter_map(|service| {

@@ -90,8 +90,15 @@ impl Draft<'_> {
 
     /// The spec to which a rollback of the stack returns a service. If the service was updated
     /// alone since the stack's deployment, that is its working version.
-    fn deployed_spec<'s>(&self, service: &'s Service) -> &'s ServiceSpec {
+    fn deployed_spec<'s>(&'s self, service: &'s Service) -> &'s ServiceSpec {
         let stack_deployment = self.stored().and_then(|stack| stack.deployment.as_ref());
+        // A rollback that only undoes such updates must not leave them in the history.
+        if stack_deployment
+            .is_some_and(|present| Some(present.origin()) == self.restored_deployment)
+            && let Some(restored) = self.state.service(service.id)
+        {
+            return &restored.spec;
+        }
         let was_updated_alone = stack_deployment
             .is_some_and(|of_stack| of_stack.created_at < service.present_deployment().created_at);
         if was_updated_alone { service.fallback().unwrap_or(&service.spec) } else { &service.spec }

@@ -11,16 +11,18 @@ use types::{Meta, Network, Service, ServiceId, ServiceSpec};
 
 use super::deploy::has_paused_update;
 use super::draft::{Draft, positions_of};
-use super::target::{lacks_data, select};
+use super::sequence;
+use super::target::{RollbackGoal, Scope, lacks_data, select};
 use crate::Error;
 use crate::content::ContentKind;
+use crate::deployer::Stage;
 use crate::history::{check_references, rolled_back};
 use crate::image::store_login;
 use crate::service::check_change;
 
-/// Adds the changes to the draft that restore a deployment, by default the latest working one.
-pub(super) fn plan(draft: &mut Draft<'_>, deployment_number: Option<u64>) -> Result<(), Error> {
-    let Some(target) = select(&draft.before, &draft.stack, deployment_number)? else {
+/// Adds the changes to the draft that restore a deployment.
+pub(super) fn plan(draft: &mut Draft<'_>, goal: RollbackGoal) -> Result<(), Error> {
+    let Some(target) = select(&draft.before, &draft.stack, goal)? else {
         if draft.is_empty() {
             return Err(Error::NoStack(draft.stack.clone()));
         }
@@ -28,8 +30,10 @@ pub(super) fn plan(draft: &mut Draft<'_>, deployment_number: Option<u64>) -> Res
                        service rollback`, or remove it with `swarmctl stack rm`";
         return Err(Error::Precondition(problem.to_owned()));
     };
+    draft.stage = Stage::Restored;
     draft.restored_deployment = target.origin;
     draft.changes.warnings.extend(target.warning);
+    draft.changes.target = Some(target.description);
     let earlier = &target.objects;
     let networks = earlier.networks.iter().map(|network| (Kind::Network, &network.spec.name));
     let secrets = earlier.secrets.iter().map(|secret| (Kind::Secret, &secret.spec.name));
@@ -54,7 +58,10 @@ pub(super) fn plan(draft: &mut Draft<'_>, deployment_number: Option<u64>) -> Res
     for (spec, error) in draft.plan_services(&earlier.services, |spec| spec, restore) {
         draft.add_problem(Kind::Service, &spec.name, &error);
     }
-    draft.remove_all_except(&positions);
+    if target.scope == Scope::AllObjects {
+        draft.remove_all_except(&positions);
+    }
+    sequence::skip(draft);
     draft.sort_changes(&positions);
     Ok(())
 }
@@ -107,9 +114,11 @@ fn restore_service(
     credentials: Option<&ServiceCredentials>,
 ) -> Result<(), Error> {
     check_references(&draft.state, spec)?;
+    let mut confined = spec.clone();
+    draft.api.confine_earlier(&draft.before, &draft.stack, &mut confined);
     let Some(stored) = draft.state.service_by_name(&spec.name).cloned() else {
         let id = ServiceId::generate(&mut draft.api.system.random());
-        let mut service = Service::new(id, spec.clone());
+        let mut service = Service::new(id, confined);
         service.job_status =
             spec.mode.is_job().then(|| JobStatus::new(spec.schedule.as_ref(), draft.now));
         restore_login(&draft.state, &mut service, spec, credentials)?;
@@ -117,7 +126,10 @@ fn restore_service(
     };
     draft.check_ownership(&stored.spec.labels)?;
     check_change(&stored.spec, spec)?;
-    let (mut restored, warnings) = rolled_back(&draft.state, &stored, spec.clone(), draft.now)?;
+    // The history only knows the spec without a deployer's labels as one that has worked.
+    let target = if spec.task == stored.spec.task { confined } else { spec.clone() };
+    let (mut restored, warnings) = rolled_back(&draft.state, &stored, target, draft.now)?;
+    draft.api.confine_earlier(&draft.before, &draft.stack, &mut restored.spec);
     if restored.spec == stored.spec && !has_paused_update(&stored) {
         draft.keep(&stored.into());
         return Ok(());

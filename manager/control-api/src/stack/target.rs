@@ -1,4 +1,13 @@
 //! Selects the deployment to which a stack returns, and collects its objects.
+//!
+//! A rollback undoes the last change. The first of these cases applies:
+//!
+//! 1. Services were changed by hand since the present deployment. They return to it.
+//! 2. The present deployment is a rollback that has not ended. It continues.
+//! 3. The stack returns to the latest deployment in its history that has worked.
+//!
+//! Settings are identified by their `origin`, the number of the deployment that first had them. If
+//! deployment 3 has rolled back 2, its origin is 1. Going back from 4 leads to 3, and never to 2.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,41 +18,95 @@ use types::deployment::{Deployment, Outcome};
 use types::network::NetworkTarget;
 use types::secret::Content;
 use types::stack::{Stack, StackObjects};
+use types::update::UpdateState;
+use types::{Service, ServiceSpec};
 
+use super::history::present_entry;
+use crate::service::stack_services;
 use crate::{ControlApi, Error, history};
 
 /// Maximum number of images that are looked up at once.
 const LOOKUPS_MAX: usize = 16;
 
+/// The deployment that a user requests in a rollback.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RollbackGoal {
+    Number(u64),
+    /// The latest one that worked before the present settings. A second rollback goes further back.
+    Earlier,
+    /// The latest one with other settings that worked. A second rollback can undo the first.
+    Other,
+}
+
+impl From<Option<u64>> for RollbackGoal {
+    fn from(number: Option<u64>) -> Self {
+        number.map_or(Self::Other, Self::Number)
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    AllObjects,
+    /// Networks, secrets and configs stay as they are.
+    Services,
+}
+
 /// The deployment to which a rollback returns.
 pub(super) struct Target {
     pub(super) objects: StackObjects,
+    pub(super) scope: Scope,
+    /// A sentence for the user.
+    pub(super) description: String,
     /// The number of the deployment that first had these settings; `None` without a history.
     pub(super) origin: Option<u64>,
     /// A warning if the rollback skips deployments that came after the target.
     pub(super) warning: Option<String>,
 }
 
-/// The deployment with the number `requested`, or else the latest one that worked. `None` if the
-/// stack is unknown or has no earlier deployment.
+/// The target of a rollback. `None` if the stack is unknown or has no earlier deployment.
 pub(super) fn select(
     state: &State,
     name: &str,
-    requested: Option<u64>,
+    goal: RollbackGoal,
 ) -> Result<Option<Target>, Error> {
     let Some(stack) = state.stack_by_name(name) else { return Ok(None) };
     let entries = state.history(ObjectId::Stack(stack.id));
     // Older daemons record no deployment. The default has the number 0, which matches no entry.
     let present = stack.deployment.clone().unwrap_or_default();
-    let earlier = match requested {
-        Some(number) => history::find_earlier(entries, present.number, number)?,
-        None if entries.is_empty() => return Ok(target_without_history(stack)),
-        None => latest_that_worked(entries, &present).ok_or_else(|| {
-            Error::Precondition(format!(
-                "no other deployment of the stack has worked: select one of `swarmctl stack \
-                 history {name}` with --to"
-            ))
-        })?,
+    let accepts_present = match goal {
+        RollbackGoal::Number(number) => number == present.number,
+        RollbackGoal::Earlier | RollbackGoal::Other => {
+            match present_entry(state, state, name).outcome {
+                Outcome::Succeeded => true,
+                Outcome::Unfinished => present.restores.is_some() || entries.is_empty(),
+                Outcome::Failed => false,
+            }
+        }
+    };
+    if accepts_present
+        && stack.deployment.is_some()
+        && let Some(target) = without_changes_by_hand(state, name, &present)
+    {
+        return Ok(Some(target));
+    }
+    if let Some(target) = unfinished_rollback(state, stack, &present, goal) {
+        return Ok(Some(target));
+    }
+    let none_has_worked = |which: &str| {
+        Error::Precondition(format!(
+            "no {which} deployment of the stack has worked: select one of `swarmctl stack history \
+             {name}` with --to"
+        ))
+    };
+    let earlier = match goal {
+        RollbackGoal::Number(number) => history::find_earlier(entries, present.number, number)?,
+        _ if entries.is_empty() => return Ok(target_without_history(stack)),
+        RollbackGoal::Earlier => {
+            latest_ancestor(entries, &present).ok_or_else(|| none_has_worked("earlier"))?
+        }
+        RollbackGoal::Other => {
+            latest_that_worked(entries, &present).ok_or_else(|| none_has_worked("other"))?
+        }
     };
     let number = earlier.deployment.number;
     let mut objects = earlier.objects().ok_or_else(|| history::too_large_error(earlier))?;
@@ -53,20 +116,157 @@ pub(super) fn select(
         add_removed_data(&mut objects.configs, &later.configs);
     }
     use_present_networks(state, &mut objects);
-    let skips_deployments = requested.is_none() && number + 1 < present.number;
+    let skips_deployments = !matches!(goal, RollbackGoal::Number(_)) && number + 1 < present.number;
     let warning = skips_deployments
         .then(|| format!("returning to deployment {number}, and skipping the later ones"));
-    Ok(Some(Target { objects, origin: Some(earlier.deployment.origin()), warning }))
+    let origin = earlier.deployment.origin();
+    let description = if origin == number {
+        format!("Stack {name} returns to deployment {number}.")
+    } else {
+        format!("Stack {name} returns to deployment {number}, which has restored {origin}.")
+    };
+    Ok(Some(Target {
+        objects,
+        scope: Scope::AllObjects,
+        description,
+        origin: Some(origin),
+        warning,
+    }))
 }
 
 /// The target for a stack without a history, which an older daemon has deployed.
 fn target_without_history(stack: &Stack) -> Option<Target> {
-    Some(Target { objects: stack.previous.clone()?, origin: None, warning: None })
+    Some(Target {
+        objects: stack.previous.clone()?,
+        scope: Scope::AllObjects,
+        description: format!("Stack {} returns to its previous deployment.", stack.name),
+        origin: None,
+        warning: None,
+    })
+}
+
+/// The target that only undoes the changes of single services since the `present` deployment. `None`
+/// if there are none, or if the user has begun to leave that deployment with `service rollback`.
+fn without_changes_by_hand(state: &State, name: &str, present: &Deployment) -> Option<Target> {
+    let mut services = vec![];
+    let mut changed = vec![];
+    let mut warning = None;
+    for service in stack_services(state, name) {
+        let own = service.present_deployment();
+        let entries = state.history(ObjectId::Service(service.id));
+        let is_later = |deployment: &Deployment| deployment.created_at > present.created_at;
+        let entry = entries.iter().rfind(|entry| !is_later(&entry.deployment)).or(entries.first());
+        let Some(entry) = entry.filter(|_| is_later(&own)) else {
+            services.push(service.spec.clone());
+            continue;
+        };
+        if own.origin() < entry.deployment.origin() {
+            return None;
+        }
+        // The entry lacks a spec that is very large.
+        let spec = entry.spec().or_else(|| service.previous_spec.clone());
+        let Some(spec) = spec.filter(|spec| has_other_settings(spec, &service.spec)) else {
+            services.push(service.spec.clone());
+            continue;
+        };
+        if is_later(&entry.deployment) {
+            warning = Some(format!(
+                "service {} returns to the oldest settings in its history, which are later ones",
+                spec.name
+            ));
+        }
+        changed.push(service.spec.name.as_str());
+        services.push(ServiceSpec { mode: service.spec.mode, ..spec });
+    }
+    changed.sort_unstable();
+    (!changed.is_empty()).then(|| Target {
+        objects: StackObjects { services, ..StackObjects::default() },
+        scope: Scope::Services,
+        description: format!(
+            "Stack {name} returns to deployment {}, without the later changes of {}.",
+            present.number,
+            changed.join(", ")
+        ),
+        origin: Some(present.origin()),
+        warning,
+    })
+}
+
+/// Whether `new` differs in more than its scale, restarts and newer secrets. An operator tries these
+/// on a bad release, and then still expects a rollback to remove that release.
+fn has_other_settings(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let task = if old.task.is_only_behind(&new.task) { &new.task } else { &old.task };
+    !ServiceSpec { task: task.clone(), ..old.clone() }.is_same_deployment(new)
+}
+
+/// The `present` deployment as a target, if it is a rollback that the request repeats.
+fn unfinished_rollback(
+    state: &State,
+    stack: &Stack,
+    present: &Deployment,
+    goal: RollbackGoal,
+) -> Option<Target> {
+    let origin = present.restores?;
+    let name = &stack.name;
+    let entries = state.history(ObjectId::Stack(stack.id));
+    // A move forward, as to a release that has failed before, can be rolled back like an update.
+    let goes_backward = entries.last().is_some_and(|last| origin <= last.deployment.origin());
+    let has_worked = |entry: &Earlier| {
+        entry.deployment.origin() == origin && entry.outcome == Outcome::Succeeded
+    };
+    let is_repetition = match goal {
+        RollbackGoal::Number(_) => false,
+        RollbackGoal::Earlier => goes_backward,
+        RollbackGoal::Other => goes_backward || entries.iter().any(has_worked),
+    };
+    let is_unfinished = |service: &Arc<Service>| {
+        let has_part = service.present_deployment().created_at == present.created_at
+            && !service.spec.mode.is_job()
+            && service.open_trial().is_none();
+        match (service.update_state(), service.rollout().outcome) {
+            (Some(UpdateState::RollbackStarted), _) => true,
+            (Some(UpdateState::RollbackPaused), _) => goal == RollbackGoal::Earlier,
+            // A service that the rollback has created again has no update.
+            (None, Outcome::Unfinished) => has_part,
+            (_, Outcome::Failed) => has_part && goal == RollbackGoal::Earlier,
+            (_, Outcome::Succeeded | Outcome::Unfinished) => false,
+        }
+    };
+    if !is_repetition || !stack_services(state, name).any(is_unfinished) {
+        return None;
+    }
+    let services = stack_services(state, name).map(|service| service.spec.clone()).collect();
+    Some(Target {
+        objects: StackObjects { services, ..StackObjects::default() },
+        scope: Scope::Services,
+        description: format!("Stack {name} is already returning to deployment {origin}."),
+        origin: Some(origin),
+        warning: None,
+    })
+}
+
+/// The latest deployment that has succeeded before the present settings, or else the latest without
+/// a result. Deployments that a rollback has left behind do not count.
+fn latest_ancestor<'a>(entries: &'a [Earlier], present: &Deployment) -> Option<&'a Earlier> {
+    let mut limit = present.origin();
+    let mut unproven = None;
+    for entry in entries.iter().rev() {
+        if entry.deployment.number > limit {
+            continue;
+        }
+        limit = entry.deployment.origin();
+        match entry.outcome {
+            _ if limit == present.origin() => {}
+            Outcome::Succeeded => return Some(entry),
+            Outcome::Unfinished => unproven = unproven.or(Some(entry)),
+            Outcome::Failed => {}
+        }
+    }
+    unproven
 }
 
 /// The latest deployment that has succeeded, among those whose settings differ from the present
-/// ones. Settings are identified by their `origin`, the number of the deployment that first had
-/// them. If none has succeeded, the result is the latest of these substitutes:
+/// ones. If none has succeeded, the result is the latest of these substitutes:
 ///
 /// - The predecessor, if the user has just rolled it back. A second rollback thus undoes the first.
 /// - One without a result, unless the present deployment has already returned to a time before it.

@@ -6,6 +6,7 @@ mod prune;
 mod removal;
 mod rollback;
 mod rules;
+mod sequence;
 
 use std::sync::Arc;
 

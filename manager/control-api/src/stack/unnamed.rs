@@ -49,7 +49,10 @@ impl ControlApi {
         for mount in mounts.iter_mut().filter(|mount| !is_stateless && is_unnamed(mount)) {
             mount.source = unnamed_volume(&stack, &spec.name, &mount.target);
             mount.volume.labels.insert(STACK_LABEL.to_owned(), stack.clone());
-            if self.deployer.is_some() {
+            let old = stored.and_then(|old| old.task.container.mount_at(&mount.target));
+            if self.deployer.is_some()
+                || old.is_some_and(|old| old.volume.labels.contains_key(CONFINED_LABEL))
+            {
                 mount.volume.labels.insert(CONFINED_LABEL.to_owned(), "true".to_owned());
             }
         }

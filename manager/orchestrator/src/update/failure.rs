@@ -20,22 +20,16 @@ pub(crate) fn fail_because(
     cause: UpdateCause,
     plan: &mut ServicePlan<'_>,
 ) {
-    // Only some phases of a deployment permit an automatic rollback.
-    let may_roll_back = context.update_config().failure_action == FailureAction::Rollback
-        && context.service.phase().effect(Event::Failure) == Effect::Fail;
-    let (state, obstacle) = if context.is_rolling_back() {
-        (UpdateState::RollbackPaused, None)
-    } else if may_roll_back {
-        match usable_previous(context.state, context.service) {
-            Ok(previous) => {
-                plan.service = Some(after_rollback(context, previous, cause));
-                return;
-            }
-            Err(problem) => (UpdateState::Paused, Some(problem)),
+    let obstacle = match automatic_rollback(context, cause) {
+        Ok(Some(returned)) => {
+            plan.service = Some(returned);
+            return;
         }
-    } else {
-        (UpdateState::Paused, None)
+        Ok(None) => None,
+        Err(problem) => Some(problem),
     };
+    let state =
+        if context.is_rolling_back() { UpdateState::RollbackPaused } else { UpdateState::Paused };
     let status = status.with_state(state, Some(cause)).with_remark(obstacle.as_deref());
     let mut service = context.service.clone().with_status(Some(status));
     if let Some(rollout) = &mut service.rollout {
@@ -45,6 +39,24 @@ pub(crate) fn fail_because(
             && tasks.any(|task| has_started_with_data(task) && task.spec == service.spec.task);
     }
     plan.service = Some(service);
+}
+
+/// The service after its failure action has rolled it back; `None` if it pauses instead. The error
+/// is the reason why the previous spec cannot return.
+pub(crate) fn automatic_rollback(
+    context: &ServiceContext<'_>,
+    cause: UpdateCause,
+) -> Result<Option<Service>, String> {
+    let service = context.service;
+    let rolls_back = context.update_config().failure_action == FailureAction::Rollback
+        && service.phase().effect(Event::Failure) == Effect::Fail
+        && !context.is_rolling_back()
+        && !service.is_migration();
+    if !rolls_back {
+        return Ok(None);
+    }
+    let previous = usable_previous(context.state, service)?;
+    Ok(Some(after_rollback(context, previous, cause)))
 }
 
 /// The service after an automatic rollback. The rollback is a deployment of its own, so that the

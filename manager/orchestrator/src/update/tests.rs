@@ -281,6 +281,30 @@ fn paused_update_changes_nothing() {
 }
 
 #[test]
+fn task_runs_until_a_node_suits_its_successor() {
+    use store::Planner as _;
+    let constrained = updating(1, |_| {}).task(old(1)).service(|service| {
+        let placement = &mut std::sync::Arc::make_mut(&mut service.spec.task).placement;
+        placement.constraints.push("node.labels.db==1".into());
+    });
+    let mut fixture = constrained.now(10);
+    let message = "Updating: update in progress; waiting for the successor of web.1: no suitable \
+                   node (scheduling constraints not satisfied on 4 nodes)";
+    assert_eq!(fixture.actions(), [message]);
+
+    let mut orchestrator = Orchestrator::default();
+    orchestrator.resync(&fixture.state);
+    fixture.plan_with(&mut orchestrator);
+    let mut node = types::Node::clone(fixture.state.nodes().last().unwrap());
+    node.spec.labels.insert("db".into(), "1".into());
+    for change in fixture.apply(at(10), vec![Action::Update(node.into())]) {
+        orchestrator.observe(&change);
+    }
+    assert!(!fixture.plan_with(&mut orchestrator).transactions.is_empty(), "the label wakes it");
+    assert_eq!(fixture.actions(), ["1 shutdown", "create 1 ready"]);
+}
+
+#[test]
 fn status_message_names_waiting_task() {
     let mut fixture = updating(1, |_| {}).tasks([replaced(1), new(1).unassigned()]).now(12);
     assert_eq!(fixture.actions(), NO_ACTIONS);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use store::State;
 use types::constraint::all_match;
+use types::deployment::Phase;
 use types::feature_level::{BACKUP_LEVEL, VOLUME_MOVE_LEVEL, supports};
 use types::network::PublishedPort;
 use types::node::{Availability, NodeState};
@@ -383,7 +384,14 @@ fn all_users<'s>(state: &'s State, node: &Node) -> Vec<VolumeUser<'s>> {
             let present_spec = &service.spec.task;
             let is_up_to_date = task.spec.is_same_work(present_spec)
                 && all_match(&present_spec.placement.constraints, node);
-            let spec = if task.is_runnable() && !is_up_to_date { &task.spec } else { present_spec };
+            // An update that only waits for the volume replaces the task as soon as it stops.
+            let update_follows = || {
+                has_current_mounts
+                    && matches!(service.phase(), Phase::Rolling | Phase::Returning)
+                    && crate::Successors::new(state, service).obstacle(task).is_some()
+            };
+            let keeps_spec = task.is_runnable() && !is_up_to_date && !update_follows();
+            let spec = if keeps_spec { &task.spec } else { present_spec };
             let is_running_job =
                 task.job_iteration.is_some() && task.is_runnable() && task.holds_resources();
             let is_single_attempt =

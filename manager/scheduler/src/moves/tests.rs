@@ -268,6 +268,24 @@ fn removed_constraint_does_not_prevent_a_move() {
 }
 
 #[test]
+fn volume_follows_an_update_that_waits_for_it() {
+    use types::update::{UpdateState, UpdateStatus};
+    let mut world = World::new();
+    let mut pinned = world.task(1).clone();
+    world.remove_task(1);
+    Arc::make_mut(&mut pinned.spec).placement.constraints = vec!["node.hostname==n1".into()];
+    pinned.spec_version = Version { index: 999 };
+    world.apply(vec![Action::Create(pinned.into())]);
+    world.edit_service(|service| {
+        Arc::make_mut(&mut service.spec.task).placement.constraints =
+            vec!["node.hostname==n2".into()];
+        service.update_status =
+            Some(UpdateStatus::begin(UpdateState::Updating, Default::default()));
+    });
+    world.start_move_to(2).unwrap();
+}
+
+#[test]
 fn volumes_of_one_task_move_together() {
     let mut world = World::new();
     world.start_move_to(2).unwrap();

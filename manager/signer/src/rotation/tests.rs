@@ -189,3 +189,21 @@ async fn rotation_waits_for_nodes_that_are_down_unless_skipped() {
         assert_eq!(world.stored_root_ca().rotation.is_none(), completes, "{down_nodes:?} {state}");
     }
 }
+
+#[tokio::test]
+async fn new_root_marks_the_clients_as_locked_out() {
+    let world = World::new(0, DownNodes::Skip).await;
+    let mut cluster = Cluster::clone(world.store.state().cluster().unwrap());
+    let client = types::access::Client {
+        name: "ci".into(),
+        role: types::access::ClientRole::Operator,
+        created_at: world.now,
+        expires_at: world.now,
+        confinement: None,
+        is_locked_out: false,
+    };
+    let id = types::ClientId::from_number(1);
+    cluster.access.clients.insert(id, client);
+    let rotated = with_new_root(&cluster, cluster.root_ca.rotation.as_ref().unwrap()).unwrap();
+    assert!(rotated.access.clients[&id].is_locked_out);
+}

@@ -11,7 +11,8 @@
 //! It sends `ROLE NODE TASK DATA`, where `DATA` is `empty` for a volume without rows and else
 //! `-`. Later it sends `exit` before it exits by itself, or `terminated` on SIGTERM.
 //!
-//! The role `Wiki` is a database that has no witness, and also answers the request `files`.
+//! The role `Wiki` is a database that has no witness, and also answers the request `files`. The roles
+//! `Books`, `BooksDatabase` and `Migration` have no witness either: `run/books.rs` describes them.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -29,6 +30,8 @@ const PORT: u16 = 8080;
 const ROWS_FILE: &str = "/data/rows";
 const IO_TIMEOUT: Duration = Duration::from_secs(2);
 const BUSY_TIME: Duration = Duration::from_millis(10);
+/// The time after which a hanging migration gives up.
+const HANG_TIME: Duration = Duration::from_secs(12);
 /// Maximum time for open requests after SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -46,10 +49,15 @@ fn env_or_empty(name: &str) -> String {
 fn main() -> io::Result<()> {
     let mut signals = Signals::new([SIGTERM])?;
     let role = env_or_empty("ROLE");
-    if role == "Wiki" {
-        LazyLock::force(&FILES_AT_START);
-        serve(&TcpListener::bind(("0.0.0.0", PORT))?, wiki);
-        return Ok(());
+    match role.as_str() {
+        "Wiki" => {
+            LazyLock::force(&FILES_AT_START);
+            return serve_until_killed(wiki);
+        }
+        "Books" => return serve_until_killed(web),
+        "BooksDatabase" => return serve_until_killed(database),
+        "Migration" => return migrate(),
+        _ => {}
     }
     let mut witness = UnixStream::connect("/witness/socket")?;
     let is_empty = (role == "Database" || role == "Reader") && !std::fs::exists(ROWS_FILE)?;
@@ -84,6 +92,10 @@ fn main() -> io::Result<()> {
         std::thread::sleep(Duration::from_millis(5));
     }
     Ok(())
+}
+
+fn serve_until_killed(handler: Handler) -> io::Result<()> {
+    TcpListener::bind(("0.0.0.0", PORT)).map(|listener| serve(&listener, handler))
 }
 
 fn serve(listener: &TcpListener, handler: Handler) {
@@ -189,4 +201,31 @@ fn file_editions() -> io::Result<String> {
         editions.push(edition.unwrap_or("damaged").to_owned());
     }
     Ok(editions.join(" "))
+}
+
+/// Like Alembic, this fails without its database, and refuses a schema that is newer than its own.
+fn migrate() -> io::Result<()> {
+    let query = |request: &str| {
+        let response = query_database(request)?;
+        if response.ends_with("ok") { Ok(response) } else { Err(io::Error::other(response)) }
+    };
+    let version: u64 = env_or_empty("VERSION").parse().map_err(io::Error::other)?;
+    query(&format!("write begin {version}"))?;
+    let known = match env_or_empty("BEHAVIOR").as_str() {
+        "Fails" => return Err(io::Error::other("the migration is invalid")),
+        "Hangs" => {
+            std::thread::sleep(HANG_TIME);
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        "Outdated" => 0,
+        _ => version,
+    };
+    let rows = query("rows")?;
+    let mut schemas = rows
+        .lines()
+        .filter_map(|row| row.strip_prefix("schema ")?.strip_suffix('.')?.parse::<u64>().ok());
+    if let Some(schema) = schemas.find(|schema| *schema > known) {
+        return Err(io::Error::other(format!("schema {schema} is unknown")));
+    }
+    query(&format!("write schema {version}")).map(drop)
 }

@@ -85,7 +85,7 @@ fn deploy_command(cluster: &Cluster) -> String {
 
 /// Whether a volume has data that must survive the run.
 pub(super) fn is_needed_volume(name: &str) -> bool {
-    name == VOLUME || super::wiki::VOLUMES.contains(&name)
+    [VOLUME, "books_data", "wiki.dir.data", "wiki.files"].contains(&name)
 }
 
 /// Whether a node has such a volume.
@@ -202,11 +202,11 @@ pub(super) fn expect_good_web(cluster: &Cluster) -> Result<()> {
     web_problem(cluster)?.map_or(Ok(()), |problem| Err(anyhow!(problem)))
 }
 
-/// Removes everything that [`install`], the wiki's author and the simulated operator have created.
+/// Removes everything that [`install`] and the simulated users have created.
 pub(super) fn remove(cluster: &Cluster) -> Result<()> {
     let manager = cluster.retry(TIMEOUT, || cluster.manager())?;
     cluster.ctl_within(TIMEOUT, manager, "service rm tick")?;
-    cluster.ctl_within(TIMEOUT, manager, "stack rm --wait shop wiki")?;
+    cluster.ctl_within(TIMEOUT, manager, "stack rm --wait shop wiki books")?;
     for node in cluster.nodes() {
         cluster.retry(WORK_TIMEOUT, || {
             cluster.ctl(node, "volume prune --all --force")?;

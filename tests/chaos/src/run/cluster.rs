@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::os::unix::net::UnixStream;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -224,6 +224,14 @@ impl Cluster {
             errors.trim()
         );
         Ok(printed)
+    }
+
+    /// Runs `swarmctl` as a user whose home and project are `dir`. The line selects the daemon.
+    pub(super) fn ctl_in(&self, limit: Duration, dir: &Path, line: &str) -> Result<()> {
+        let mut command = Command::new("timeout");
+        command.args(["--foreground", "--signal=KILL", &limit.as_secs().to_string()]);
+        command.arg(&self.lab().programs().swarmctl).args(words(line));
+        harness::run(command.env_clear().env("HOME", dir).current_dir(dir)).map(drop)
     }
 
     /// Calls Docker's API, for example `POST /configs/create`. `null` is an empty body.

@@ -8,8 +8,8 @@ use harness::{Probe, TIMEOUT};
 use serde_json::Value;
 
 use super::application::{self, WORK_TIMEOUT};
+use super::clients;
 use super::cluster::{Cluster, ListedNode, Membership, items, text};
-use super::{clients, wiki};
 use crate::history::{Role, node_name};
 
 /// A running task as Docker's API shows it, with the name of its service.
@@ -125,8 +125,7 @@ fn check_containers(cluster: &Cluster, nodes: &[ListedNode], tasks: &[Task<'_>])
     let local_container =
         |node: &ListedNode| (node.index + 1, format!("local-{}", node_name(node.index)));
     let mut expected: Vec<(usize, String)> = nodes.iter().map(local_container).collect();
-    // The wiki does not report to the witness.
-    for Task { json: task, .. } in tasks.iter().filter(|task| task.service != wiki::SERVICE) {
+    for Task { json: task, .. } in tasks.iter().filter(|task| !has_no_witness(task.service)) {
         let listed = nodes.iter().find(|node| node.id == text(&task["NodeID"]));
         let node = listed.context("a task runs on a node that is not listed")?;
         expected.push((node.index + 1, text(&task["ID"]).to_owned()));
@@ -138,6 +137,10 @@ fn check_containers(cluster: &Cluster, nodes: &[ListedNode], tasks: &[Task<'_>])
     found.sort();
     ensure!(found == expected, "the nodes run {found:?}, but should run {expected:?}");
     Ok(())
+}
+
+fn has_no_witness(service: &str) -> bool {
+    service.starts_with("wiki_") || service.starts_with("books_")
 }
 
 /// Each task resolves the addresses of exactly the running tasks of the web service.

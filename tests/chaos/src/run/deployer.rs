@@ -7,7 +7,6 @@
 //!
 //! The stack has no replicas, because a deployer's containers cannot mount the witness.
 
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -124,10 +123,6 @@ impl Deployer<'_> {
 
     /// Runs `swarmctl` outside of the swarm, with the contexts in the directory of the lab.
     fn ctl(&self, line: &str) -> Result<()> {
-        let dir = &self.cluster.dir;
-        let mut command = Command::new("timeout");
-        command.args(["--foreground", "--signal=KILL", &WORK_TIMEOUT.as_secs().to_string()]);
-        command.arg(&self.cluster.lab().programs().swarmctl).args(harness::words(line));
-        harness::run(command.env_clear().env("HOME", dir).current_dir(dir)).map(drop)
+        self.cluster.ctl_in(WORK_TIMEOUT, &self.cluster.dir, line)
     }
 }

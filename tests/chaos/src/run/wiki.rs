@@ -14,7 +14,6 @@ use std::io::{self, Read as _};
 use std::net::{Shutdown, SocketAddr};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -26,8 +25,6 @@ use super::clients;
 use super::cluster::Cluster;
 use crate::history::WikiVisit;
 
-pub(super) const SERVICE: &str = "wiki_pages";
-pub(super) const VOLUMES: [&str; 2] = ["wiki.dir.data", "wiki.files"];
 const PORT: u16 = 8081;
 const EDITION_PAUSE: Duration = Duration::from_secs(6);
 const VISIT_PAUSE: Duration = Duration::from_millis(500);
@@ -161,10 +158,7 @@ impl<'a> Author<'a> {
     fn deploy(&self, socket: &Path, flags: &str) -> Result<()> {
         let line =
             format!("-H unix://{} deploy -q --resolve-image changed {flags}", socket.display());
-        let mut command = Command::new("timeout");
-        command.args(["--foreground", "--signal=KILL", &WORK_TIMEOUT.as_secs().to_string()]);
-        command.arg(&self.cluster.lab().programs().swarmctl).args(harness::words(&line));
-        harness::run(command.env_clear().env("HOME", &self.dir).current_dir(&self.dir)).map(drop)
+        self.cluster.ctl_in(WORK_TIMEOUT, &self.dir, &line)
     }
 
     /// Writes a row, and records what the task has. Returns the edition of its deployment.

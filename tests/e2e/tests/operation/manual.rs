@@ -1,5 +1,7 @@
 //! The commands in the tutorial and the guides run as written, and print what the pages show.
 
+mod slow;
+
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 
@@ -14,9 +16,9 @@ fn guides() -> Vec<PathBuf> {
     paths
 }
 
-fn follow(path: &std::path::Path) -> anyhow::Result<()> {
+fn follow(path: &std::path::Path, mode: Mode) -> anyhow::Result<()> {
     let Some(lab) = Playground::is_testable().then(harness::lab).flatten() else { return Ok(()) };
-    run_page(&mut Playground::start(lab)?, path, Mode::Check)
+    run_page(&mut Playground::start(lab)?, path, mode)
 }
 
 #[test]
@@ -48,18 +50,5 @@ fn tutorial_works_as_written() {
 /// It restores the swarm in three ways, once with image and volume after the loss of all machines.
 #[test]
 fn guide_to_backup_files_works_as_written() {
-    follow(&pages::directory().join("howto/backup-files.md")).unwrap();
-}
-
-mod slow {
-    use super::*;
-
-    #[test]
-    fn guides_work_as_written() {
-        let has_commands = |path: &PathBuf| Page::read(path).unwrap().tested_blocks > 0;
-        let results = guides().into_iter().filter(has_commands).map(|path| follow(&path));
-        let errors: Vec<String> =
-            results.filter_map(Result::err).map(|error| format!("{error:#}")).collect();
-        assert!(errors.is_empty(), "{}", errors.join("\n\n"));
-    }
+    follow(&pages::directory().join("howto/backup-files.md"), Mode::Check).unwrap();
 }

@@ -97,9 +97,35 @@ fn check_rollback(lab: &Lab) {
     assert!(again.contains("nothing changed"), "{again}");
 }
 
+/// Commands run for a service without tasks, and its data ends with the stack.
+fn check_preview(lab: &Lab) {
+    const FILE: &str = "\
+services:
+  db: {image: 'busybox:1', environment: [STEP], volumes: ['data:/data'], deploy: {replicas: 0}}
+volumes: {data: {}}
+";
+    stack(lab, FILE, "seven", "deploy pr").unwrap();
+    let node = lab.node(0);
+    let run = |flag: &str, script: &str| {
+        let args = ["service", "run", flag, "pr_db", "--", "/bin/busybox", "sh", "-c", script];
+        let input = std::fs::File::open(lab.dir().join("compose.yaml")).unwrap();
+        let output = node.ctl_command(&args).stdin(input).output().unwrap();
+        (output.status.code(), String::from_utf8(output.stdout).unwrap())
+    };
+    assert_eq!(
+        run("--volumes", "echo >/data/row && echo $STEP; exit 7"),
+        (Some(7), "seven\n".into())
+    );
+    assert_eq!(run("-i", "test ! -e /data/row && /bin/busybox cat"), (Some(0), FILE.into()));
+    let text = stack(lab, FILE, "", "rm --volumes pr").unwrap();
+    assert!(text.contains("Removing volume pr_data"), "{text}");
+    assert!(!node.run("service ls").contains("pr_db"));
+}
+
 #[test]
 fn invalid_deployments_change_nothing_and_failed_ones_are_rolled_back() {
     let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else { return };
     check_rejection(&lab);
     check_rollback(&lab);
+    check_preview(&lab);
 }

@@ -113,11 +113,12 @@ fn check_access_log(lab: &Lab) {
 }
 
 fn check_refusals(lab: &Lab, shop: &Laptop) {
-    for line in ["service rm shop_web", "secret ls", "config ls", "join-token worker", "route logs"]
-    {
+    for line in ["secret ls", "config ls", "join-token worker", "route logs"] {
         shop.refuses(line, "a remote deployer may not call");
     }
     for (line, expected) in [
+        ("service rm shop_web", "a deployer removes a service with"),
+        ("service scale shop_web=9", "a deployer changes services with"),
         ("exec --privileged shop_web busybox true", "--privileged"),
         ("stack deploy --no-build shop_x", "cannot use stack shop_x"),
         ("build -t busybox:1 .", "localhost/STACK/NAME"),

@@ -108,6 +108,7 @@ fn service_returns_with_its_data_after_the_loss_of_its_node() {
         .wait_output(&format!("node inspect --format {{{{.Status.State}}}} n{}", lost + 1), "down");
     manager.refuses("service restore db", "--yes");
     assert_eq!(manager.run("service restore --lost --yes"), "first\nsecond\n");
+    assert!(manager.tasks("db").unwrap()[0].is_running(), "the restore waits for its task");
     assert_eq!(shell(manager, describe), saved);
 
     // The returning node keeps its copy under another name, and starts nothing.

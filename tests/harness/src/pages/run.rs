@@ -31,13 +31,36 @@ pub enum Mode {
     Check,
     /// Writes such output to the page.
     Write,
+    /// Acts like a reader who pastes the commands, and only waits where the page says so. Other
+    /// commands that only read run once, with any result.
+    Paste,
 }
 
 pub fn run_page(playground: &mut Playground, path: &Path, mode: Mode) -> Result<()> {
+    run_sections(playground, path, mode, |_heading| ())
+}
+
+/// Like [`run_page`], and passes the heading of each command's section to `announce` before it runs.
+pub fn run_sections(
+    playground: &mut Playground,
+    path: &Path,
+    mode: Mode,
+    mut announce: impl FnMut(&str),
+) -> Result<()> {
     let page = Page::read(path)?;
     let mut changes = Vec::new();
     let mut token = String::new();
+    let mut follows_reader = false;
     let result = page.steps.iter().try_for_each(|step| {
+        // A hidden condition may wait for a hidden command, but not for one of the reader.
+        if mode == Mode::Paste && follows_reader && step.is_hidden && !step.output.is_empty() {
+            return Ok(());
+        }
+        follows_reader = !step.is_hidden;
+        let mut above = page.lines[..step.output.start].iter().rev();
+        if let Some(heading) = above.find_map(|line| line.strip_prefix("## ")) {
+            announce(heading);
+        }
         let place = || format!("{}:{}: {}", path.display(), step.output.start, step.command);
         let output = run_step(playground, &page, step, mode, &mut token).with_context(place)?;
         changes.extend(output.map(|lines| (step.output.clone(), lines)));
@@ -71,6 +94,8 @@ fn run_step(
     let is_reading =
         command.split(' ').any(|word| READING_WORDS.split(' ').any(|known| word == known))
             && !command.contains("POST");
+    let is_glance =
+        mode == Mode::Paste && is_reading && !step.is_hidden && !comment.contains("repeat until");
     let expected_code = comment.split_once("exits with ").map(|(_, rest)| rest);
     let is_shown = |output: &[String]| matches(&shown, output, comment.contains("numbers vary"));
     let line = step.command.replace("SWMTKN-1-...", token);
@@ -86,7 +111,7 @@ fn run_step(
         }
         let has_code = is_interrupted
             || expected_code.map_or(code == "0", |text| text.split(' ').any(|word| word == code));
-        let is_done = has_code && is_shown(&output);
+        let is_done = is_glance || has_code && is_shown(&output);
         let is_new = may_write && has_code && shown.is_empty();
         if !is_done && !is_new && (is_reading || is_condition) && !is_late() {
             std::thread::sleep(REPEAT_INTERVAL);

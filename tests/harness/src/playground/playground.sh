@@ -9,7 +9,7 @@ send() {
     while [ -e "$request" ]; do sleep 0.05; done
 }
 
-# These two functions repeat the tutorial up to the first order, for the guides that build on it.
+# These functions repeat the tutorial up to the first order, for the guides that build on it.
 create_swarm() {
     swarmctl context create playground --host ssh://root@machine-1
     swarmctl context use playground
@@ -19,18 +19,28 @@ create_swarm() {
     done
 }
 
+enable_https() {
+    swarmctl update --acme https://10.0.0.254:14000/dir --acme-root ~/playground-ca.crt
+}
+
 deploy_shop() {
     cd ~/shop
     swarmctl build -q --tag shop:1 .
     swarmctl build -q --build-arg VERSION=2 --tag shop:2 .
     openssl rand -hex 16 > db_password
-    swarmctl update --acme https://10.0.0.254:14000/dir --acme-root ~/playground-ca.crt
+    enable_https
     swarmctl deploy
 }
 
 case "$# ${1:-} ${2:-}" in
     '1 swarm ') create_swarm ;;
     '1 shop ') create_swarm; deploy_shop ;;
+    '1 guestbook ')
+        send guestbook
+        cp -r "$(dirname "$request")/guestbook" ~
+        create_swarm
+        enable_https
+        ;;
     '2 power-on machine-'[1-5] | '2 power-off machine-'[1-5] | '2 wipe machine-'[1-5] | \
         '2 unplug machine-'[1-5] | '2 plug machine-'[1-5])
         send "$1 $2"
@@ -52,6 +62,7 @@ Usage: playground COMMAND
   plug MACHINE        Connect it again
   swarm               Create the three-node swarm of the tutorial
   shop                Create that swarm, and deploy the shop on it
+  guestbook           Create that swarm, and the files and images for the guide to PostgreSQL
   s3                  Start https://s3.example.com/acme, with the keys example-key and example-secret
 END
         exit 2

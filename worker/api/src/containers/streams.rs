@@ -8,6 +8,7 @@ use runtime::Container;
 use runtime::files::{FileError, FileRequest};
 use runtime::spec::TerminalSize;
 use tokio::sync::oneshot;
+use types::TaskId;
 
 use super::Containers;
 use super::lookup::NodeContainer;
@@ -16,6 +17,8 @@ use crate::{Error, ErrorKind};
 /// The run of a container to which a client attaches.
 pub enum AttachTarget {
     Running(Container),
+    /// The container of a one-off job, whose program waits for [`Containers::note_attached`].
+    OneOff(Container, TaskId),
     /// The next run of a stopped container. Its program only starts when the front end drops the
     /// [`PreparedRun`], so that the client can attach first and misses no output.
     Next(oneshot::Receiver<PreparedRun>),
@@ -69,7 +72,15 @@ impl Containers {
         if found.task.is_local() && !found.is_running() {
             return Ok(AttachTarget::Next(self.local()?.next_run(found.runtime_id())?));
         }
+        if found.task.spec.is_one_off() && !found.task.status.state.is_terminal() {
+            return Ok(AttachTarget::OneOff(self.open(&found).await?, found.task.id));
+        }
         self.running(key).await.map(AttachTarget::Running)
+    }
+
+    /// Starts the program of an [`AttachTarget::OneOff`], unless it already runs.
+    pub fn note_attached(&self, task: TaskId) -> Result<(), Error> {
+        self.executor().map(|executor| executor.note_attached(task))
     }
 
     /// Changes the size of the terminal of a container to which no client is attached.

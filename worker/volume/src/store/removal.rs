@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use background::blocking;
+use types::deployer::Confinement;
+use types::stack::STACK_LABEL;
 use types::{Event, EventKind, Timestamp};
 
 use super::{Activity, State, VolumeStore};
@@ -11,6 +13,8 @@ use crate::{Error, Volume};
 
 /// How long a removal waits for the node to delete the containers of tasks that have ended.
 const RELEASE_WAIT_MAX: Duration = Duration::from_secs(5);
+/// How long the removal of a stack's volumes waits for the leader to report that they have no owner.
+const OWNERS_WAIT_MAX: Duration = Duration::from_secs(15);
 const RELEASE_POLL: Duration = Duration::from_millis(20);
 
 impl State {
@@ -76,6 +80,41 @@ impl VolumeStore {
         while is_awaited() && tokio::time::Instant::now() < deadline {
             tokio::time::sleep(RELEASE_POLL).await;
         }
+    }
+
+    /// Removes the volumes with the label of a removed stack. Returns the name of each, or the reason
+    /// why it stays. A deployer only removes plain directories, as it can create no other volumes.
+    pub async fn remove_of_stack(
+        &self,
+        stack: &str,
+        deployer: Option<&Confinement>,
+    ) -> Vec<Result<String, Error>> {
+        let is_selected = |volume: &Volume| {
+            volume.task.is_none()
+                && volume.labels.get(STACK_LABEL).is_some_and(|own| own == stack)
+                && deployer
+                    .is_none_or(|deployer| deployer.has_stack(stack) && volume.has_directory())
+        };
+        let mut volumes: Vec<Volume> = self.shared.lock().volumes.values().cloned().collect();
+        volumes.retain(is_selected);
+        let deadline = tokio::time::Instant::now() + OWNERS_WAIT_MAX;
+        let mut results = vec![];
+        for Volume { name, .. } in volumes {
+            let mut removed = self.remove_unowned(&name).await;
+            while matches!(removed, Err(Error::InUse { is_local: false, .. } | Error::Kept(_)))
+                && tokio::time::Instant::now() < deadline
+            {
+                tokio::time::sleep(RELEASE_POLL).await;
+                removed = self.remove_unowned(&name).await;
+            }
+            results.push(match removed {
+                Ok(()) | Err(Error::Unknown(_)) => Ok(name),
+                // A deployer must not learn the names of other stacks' tasks.
+                Err(Error::InUse { .. }) if deployer.is_some() => Err(Error::Kept(name)),
+                Err(error) => Err(error),
+            });
+        }
+        results
     }
 
     /// Removes a volume that the user has not named, unless it may have the data of a service.

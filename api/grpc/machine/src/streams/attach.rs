@@ -41,6 +41,11 @@ impl Streams {
                 let process = attach(&container, &options).await?;
                 Either::Left((container, process))
             }
+            AttachTarget::OneOff(container, task) => {
+                let process = attach(&container, &options).await?;
+                self.api.note_attached(task).map_err(status::of)?;
+                Either::Left((container, process))
+            }
             AttachTarget::Next(next_run) => Either::Right(next_run),
         };
         Ok(self.responder.respond(|responses| async move {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ctl_client::error::Error;
 use types::stack::Rules;
+use types::update::UpdateCause;
 use types::{Service, TaskState};
 
 use crate::commands::service::Operation;
@@ -151,6 +152,8 @@ pub(super) struct ServiceLine<'b, 's> {
     failures: BTreeMap<String, usize>,
     /// Whether the latest progress shows a completed rollback.
     pub(super) is_rolled_back: bool,
+    /// Whether its update has ended because of another service.
+    pub(super) has_failed_dependency: bool,
 }
 
 impl<'b, 's> ServiceLine<'b, 's> {
@@ -161,6 +164,7 @@ impl<'b, 's> ServiceLine<'b, 's> {
             failed_tasks: BTreeSet::new(),
             failures: BTreeMap::new(),
             is_rolled_back: false,
+            has_failed_dependency: false,
         }
     }
 
@@ -221,15 +225,21 @@ fn starting_state(progress: &Progress) -> Option<TaskState> {
 impl ProgressDisplay for ServiceLine<'_, '_> {
     fn show(&mut self, progress: &Progress) -> Result<(), Error> {
         self.is_rolled_back = progress.convergence() == Convergence::RolledBack;
+        let cause = progress.service.update_status.as_ref().and_then(|status| status.cause);
+        self.has_failed_dependency = matches!(cause, Some(UpdateCause::DependencyFailed(_)));
         self.count_failures(progress)?;
         self.note_activity(progress);
         let name = &progress.service.spec.name;
         let mut line = format!("{name}: {} of {} tasks", progress.running(), progress.desired);
         if let Some(text) = progress.trial_or_rebalancing_line() {
             line = format!("{name}: {text}");
+        } else if progress.service.stage().is_held() && !progress.update_message().is_empty() {
+            line = format!("{name}: {}", progress.update_message());
         } else if let Some(reason) = progress.main_reason() {
             let has_restarted = progress.running() == progress.desired;
             line += &format!(", {}{reason}", if has_restarted { "restarted after: " } else { "" });
+        } else if progress.service.stage().is_held() {
+            line = format!("{name}: waiting for its turn");
         } else if progress.service.spec.task.rules() == Rules::Compose {
             if self.board.borrow().output.is_log() {
                 // A log only gets the headline and obstacles, and not each step of each service.

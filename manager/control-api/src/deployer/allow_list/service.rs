@@ -14,13 +14,18 @@ use types::resources::{
 use types::route::{Route, Tls};
 use types::schedule::Overlap;
 use types::service::{ServiceMode, labels};
+use types::stack::volumes::Derived;
 use types::stack::{ComposeOptions, STACK_IMAGE_LABEL};
 use types::task::{Placement, RestartPolicy};
 use types::update::UpdateConfig;
 use types::{ContainerSpec, LogDriver, Schedule, ServiceSpec, TaskSpec};
 
 use super::{AllowList, Stage};
-use crate::deployer::WORKERS_ONLY;
+use crate::deployer::additions::WORKERS_ONLY;
+
+/// The others select memory of the node, or patterns that its daemon evaluates.
+const LOG_OPTIONS: [&str; 7] = ["max-size", "max-file", "compress", "mode", "tag", "labels", "env"];
+const LOG_BYTES_MAX: u64 = 1 << 30;
 
 impl AllowList<'_> {
     pub(in crate::deployer) fn check_service(&mut self, spec: &ServiceSpec) {
@@ -42,7 +47,8 @@ impl AllowList<'_> {
         let [route, listen, steps, matches, error_rate, autoscale, rebalance, backup, command] =
             labels::ALL;
         let settings = [route, listen, steps, matches, error_rate, autoscale, rebalance, backup];
-        let known = [settings.as_slice(), &[command, STACK_IMAGE_LABEL]].concat();
+        let known =
+            [settings.as_slice(), &[command, STACK_IMAGE_LABEL], &types::schedule::LABELS].concat();
         self.check_labels("Labels", labels, &known);
         spec.routes().iter().for_each(|route| self.check_route(route));
         if let Some(settings) = spec.backup() {
@@ -108,6 +114,7 @@ impl AllowList<'_> {
         let is_only_ours = |name: &str| {
             let suffix = self.suffix(name).map(|rest| rest.replace("{{.Task.Slot}}", ""));
             suffix.is_some_and(|rest| !rest.contains(['_', '{']))
+                || Derived::of(name).is_some_and(|(stack, _)| stack == self.stack)
         };
         let mut volumes = spec.task.container.mounts.iter().filter(|mount| {
             mount.kind == MountKind::Volume && !mount.source.is_empty() && !failover.is_zero()
@@ -157,10 +164,11 @@ impl AllowList<'_> {
             required: _,
         } = dependency;
         let is_allowed = match (self.state.service_by_name(service), self.stage) {
-            (Some(stored), Stage::Request(_) | Stage::Stored | Stage::Planned) => {
-                self.is_own(&stored.spec.labels)
-            }
-            (None, Stage::Request(_) | Stage::Stored | Stage::Planned) => {
+            (
+                Some(stored),
+                Stage::Request(_) | Stage::Stored | Stage::Planned | Stage::Restored,
+            ) => self.is_own(&stored.spec.labels),
+            (None, Stage::Request(_) | Stage::Stored | Stage::Planned | Stage::Restored) => {
                 self.suffix(service).is_some()
             }
         };
@@ -169,7 +177,7 @@ impl AllowList<'_> {
         }
     }
 
-    fn check_task(&mut self, task: &TaskSpec) {
+    pub(in crate::deployer) fn check_task(&mut self, task: &TaskSpec) {
         let TaskSpec {
             container,
             resources,
@@ -188,14 +196,26 @@ impl AllowList<'_> {
         self.check_resources(resources);
         let is_placed = self.deployer.has("managers") || constraints.contains(&WORKERS_ONLY.into());
         let what = "managers: the grant managers would allow it";
-        self.require(is_placed || !self.needs_additions(), "Placement", what);
+        self.require(is_placed || !self.needs_limit_and_constraint(), "Placement", what);
         self.require(!networks.is_empty(), "Networks", "the default bridge of a node");
         networks.iter().for_each(|attachment| self.check_attachment(attachment, container));
+        log_driver.iter().for_each(|driver| self.check_log_driver(driver));
+    }
+
+    fn check_log_driver(&mut self, driver: &LogDriver) {
+        const FIELD: &str = "LogDriver";
+        let LogDriver { name, options } = driver;
         // The driver syslog can open the sockets and the key files of the node.
-        if let Some(LogDriver { name, options }) = log_driver {
-            let is_off = name == "none" && options.is_empty();
-            self.require(is_off, "LogDriver", "settings for logs, except the driver none");
+        let is_local = ["json-file", "local", "none"].contains(&name.as_str());
+        self.require(is_local, FIELD, "other drivers for logs than json-file, local and none");
+        for key in options.keys().filter(|key| !LOG_OPTIONS.contains(&key.as_str())) {
+            self.refuse(FIELD, key, &format!("the option {key} for logs"));
         }
+        // The validation of the service reports invalid values.
+        let files = driver.parse().ok().and_then(|settings| settings.files);
+        let bytes = files.map_or(0, |files| files.size_max.saturating_mul(files.count_max.into()));
+        let what = "more than 1 GiB of logs in a task: lower max-size or max-file";
+        self.require(bytes <= LOG_BYTES_MAX, FIELD, what);
     }
 
     fn check_resources(&mut self, resources: &ResourceRequirements) {
@@ -207,15 +227,21 @@ impl AllowList<'_> {
             cpu,
             block_io,
         } = resources;
+        if *nano_cpus > self.deployer.nano_cpus() {
+            self.refuse_without_grant("Resources", "cpus", &types::cpus::decimal(*nano_cpus));
+        }
         let mut require = |is_allowed, what: &str| self.require(is_allowed, "Resources", what);
         require(*pids <= PIDS_DEFAULT, &format!("more than {PIDS_DEFAULT} processes"));
-        let reserves_only_memory = *nano_cpus == 0 && *generic == GenericResources::default();
-        require(reserves_only_memory, "reservations other than memory");
-        require(reserved_bytes <= limit_bytes, "a reservation above the memory limit");
+        require(
+            *generic == GenericResources::default(),
+            "reservations of devices or generic resources",
+        );
+        let fits_limit = *limit_bytes == 0 || reserved_bytes <= limit_bytes;
+        require(fits_limit, "a reservation above the memory limit");
         require(swap_bytes.is_none() && memory_swappiness.is_none(), "settings for swap");
         require(*cpu == CpuOptions::default(), "shares or sets of processors");
         require(*block_io == BlockIo::default(), "settings for block devices");
-        let is_limited = *limit_bytes > 0 || !self.needs_additions();
+        let is_limited = *limit_bytes > 0 || !self.needs_limit_and_constraint();
         self.require(is_limited, "Resources", "a service without a memory limit");
     }
 
@@ -237,14 +263,15 @@ impl AllowList<'_> {
             NetworkTarget::Unresolved(name) => self.state.network_by_name(name),
         };
         let is_own = match (stored, self.stage) {
-            (Some(network), Stage::Request(_) | Stage::Stored | Stage::Planned) => {
-                self.is_own(&network.spec.labels)
-            }
+            (
+                Some(network),
+                Stage::Request(_) | Stage::Stored | Stage::Planned | Stage::Restored,
+            ) => self.is_own(&network.spec.labels),
             (None, Stage::Request(request)) => {
                 request.networks.iter().any(|network| network.name == requested)
             }
             // Only a version that has been replaced can refer to a removed network.
-            (None, Stage::Stored | Stage::Planned) => true,
+            (None, Stage::Stored | Stage::Planned | Stage::Restored) => true,
         };
         if is_own {
             return;

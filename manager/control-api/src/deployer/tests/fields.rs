@@ -91,8 +91,7 @@ const CONTAINER: &[Case] = &[
 
 const SERVICE: &[Case] = &[
     (|spec| task(spec).resources.limits.pids = 20_000, "processes", ""),
-    (|spec| task(spec).resources.reservations.nano_cpus = 1_000_000_000, "reservations", ""),
-    (|spec| task(spec).resources.reservations.memory_bytes = 1 << 30, "above the memory limit", ""),
+    (|spec| task(spec).resources.reservations.nano_cpus = 2_000_000_000, "cpus=2", "cpus=2"),
     (|spec| task(spec).resources.swap_bytes = Some(-1), "swap", ""),
     (|spec| task(spec).resources.memory_swappiness = Some(0), "swap", ""),
     (|spec| task(spec).resources.cpu.shares = 2048, "processors", ""),
@@ -206,6 +205,7 @@ const NAMES: &[Case] = &[
 
 /// Small requests that would use up the memory of a daemon, or the ports of the swarm.
 const SIZES: &[Case] = &[
+    (|spec| task(spec).resources.reservations.memory_bytes = 1 << 30, "above the memory limit", ""),
     (
         |spec| {
             let reference = |number| types::secret::ConfigReference {
@@ -270,6 +270,9 @@ async fn what_an_operator_has_added_closes_the_stack_and_its_history() {
         let api = deployer(&fixture, "route=*.preview.test");
         let waits = false;
         assert_refused(deploy(&api, stack("shop")).await, "only an operator can change stack");
+        for service in api.state().services() {
+            assert_refused(api.run_job(&service.spec.name).await, "only an operator can change");
+        }
         assert_refused(api.remove_stack("shop", waits).await, expected);
 
         deploy(&fixture.api, stack("shop")).await.unwrap();

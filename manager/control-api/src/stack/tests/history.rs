@@ -42,10 +42,78 @@ async fn rollback_skips_any_number_of_failed_deployments() {
     assert_eq!(stored_service(&fixture, "shop_db").spec, good);
 
     // The same command again does not bring a failed deployment back.
+    end_updates(&fixture, UpdateState::RollbackCompleted).await;
     let error = roll_back(&fixture, None).await.unwrap_err();
     assert!(error.contains("no other deployment"), "{error}");
     roll_back(&fixture, Some(13)).await.expect("a failed deployment can be selected by number");
     assert_ne!(stored_service(&fixture, "shop_db").spec, good);
+}
+
+/// Runs one word of a history on the database, whose host name stands for its version.
+async fn run_step(fixture: &Fixture, step: &str) -> Result<(), Error> {
+    let by_hand = async |change: &dyn Fn(&mut ServiceSpec)| {
+        let Service { id, meta, mut spec, .. } = stored_service(fixture, "shop_db");
+        change(&mut spec);
+        let to = crate::UpdateTo::Spec(Box::new(spec));
+        let image = crate::ImageOptions::default();
+        let update = crate::UpdateService { id, version: meta.version, to, image };
+        fixture.api.update_service(update).await.map(drop)
+    };
+    let go = async |goal: RollbackGoal| {
+        let plan = fixture.api.roll_back_stack("shop", goal, NO_DRY_RUN).await?;
+        assert!(plan.target.is_some_and(|target| target.contains("to deployment")));
+        Ok::<(), Error>(())
+    };
+    match step.split_once(':').unwrap_or((step, "")) {
+        ("ok", _) => end_updates(fixture, UpdateState::Completed).await,
+        ("fails", _) => end_updates(fixture, UpdateState::Paused).await,
+        ("back", _) => go(RollbackGoal::Earlier).await?,
+        ("other", _) => go(RollbackGoal::Other).await?,
+        ("to", number) => go(RollbackGoal::Number(number.parse().unwrap())).await?,
+        ("hand", version) => by_hand(&|spec| container(spec).hostname = version.into()).await?,
+        ("restart", _) => by_hand(&|spec| Arc::make_mut(&mut spec.task).force_update += 1).await?,
+        (version, _) => {
+            let mut stack = shop(fixture, "a", "1");
+            container(&mut stack.services[DB]).hostname = version.into();
+            deploy(fixture, stack).await;
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn rollback_undoes_the_last_change() {
+    for (steps, expected) in [
+        ("v3 ok back back", "v2"),
+        ("v3 ok other other", "v2"),
+        ("v3 ok back ok back", "v1"),
+        ("v3 ok other ok other", "v3"),
+        ("v3 ok back fails back", "v2"),
+        ("back ok back", "no earlier deployment"),
+        ("back v3 ok back", "v1"),
+        ("back ok v3 ok v4 ok back ok back", "v1"),
+        ("back ok to:2 back", "v1"),
+        ("hand:v3 ok other", "v2"),
+        ("hand:v3 fails hand:v4 ok back back", "v2"),
+        ("hand:v3 ok to:2", "v2"),
+        ("hand:v3 ok back ok back", "v1"),
+        ("hand:v3 ok back ok back ok to:2", "v2"),
+        ("restart ok back", "v1"),
+        ("v3 fails hand:v4 fails back", "v2"),
+    ] {
+        let fixture = Fixture::single_manager().await;
+        let mut result = Ok(());
+        for step in format!("v1 ok v2 ok {steps}").split(' ') {
+            result.unwrap_or_else(|error: Error| panic!("{steps}: {error}"));
+            result = Box::pin(run_step(&fixture, step)).await;
+        }
+        let found = match result {
+            Ok(()) => stored_service(&fixture, "shop_db").spec.task.container.hostname.clone(),
+            Err(error) => error.to_string(),
+        };
+        assert!(found.starts_with(expected), "{steps}: {found}");
+        assert!(fixture.store.state().secret_by_name("shop_key").is_some(), "{steps}");
+    }
 }
 
 #[tokio::test]

@@ -115,9 +115,9 @@ async fn interrupted_prune_and_rollback_reach_the_same_result_when_repeated() {
     // A second rollback returns to the small stack. It begins with the same 200 removals, because
     // it writes the record of the stack last.
     let api = interrupted_after(&fixture, 1);
-    api.roll_back_stack("big", None, NO_DRY_RUN).await.unwrap_err();
+    api.roll_back_stack("big", Some(2), NO_DRY_RUN).await.unwrap_err();
     assert_eq!(counts(&fixture), Counts { services: 1, configs: 39 });
-    fixture.api.roll_back_stack("big", None, NO_DRY_RUN).await.unwrap();
+    fixture.api.roll_back_stack("big", Some(2), NO_DRY_RUN).await.unwrap();
     assert_eq!(counts(&fixture), Counts { services: 1, configs: 1 });
 }
 

@@ -33,7 +33,7 @@ fn image_that_a_deployer_has_loaded_survives_its_node() {
     }
     let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(1, 2).unwrap();
-    let shop = Laptop::of_deployer(&lab, "shop", "--stack shop");
+    let shop = Laptop::of_deployer(&lab, "shop", "--stack shop --one-line");
     write_archive(&ImageRecipe::busybox(), &shop.dir.join("oci.tar")).unwrap();
     let copy = "--insecure-policy copy oci-archive:oci.tar docker-archive:web.tar:shop:7";
     run(shop.command("skopeo".as_ref()).args(words(copy))).unwrap();
@@ -45,8 +45,10 @@ fn image_that_a_deployer_has_loaded_survives_its_node() {
     let printed = shop.run(&format!("{LOAD} web.tar"));
     let pinned = printed.trim().strip_prefix("Loaded image: ").unwrap();
     let listed = lab.node(0).run("images --all-nodes --format {{.Node}},{{.Repository}}");
-    let (holder, name) = listed.trim().split_once(',').unwrap();
-    assert_eq!(name, "localhost/shop/web");
+    let (holder, _) = listed.split_once(',').unwrap();
+    let mut lines = Vec::from_iter(listed.lines());
+    lines.sort_unstable();
+    assert_eq!(lines, ["a", "web"].map(|name| format!("{holder},localhost/shop/{name}")));
     check_remote_save(&lab, &shop, pinned, holder);
     shop.write("compose.yaml", STACK);
     shop.run("stack deploy --wait -q");
@@ -59,7 +61,7 @@ fn image_that_a_deployer_has_loaded_survives_its_node() {
     lab.node(3 - index).wait_output("ps", "shop_web");
 }
 
-/// While a load is running, its deployer starts nothing else. A truncated stream ends that.
+/// While a load is running, a build of its deployer waits. A truncated stream ends that.
 fn check_load_counts_as_build(lab: &Lab, shop: &Laptop) {
     let mut command = shop.command(&lab.programs().swarmctl);
     command.args(words(LOAD)).stdin(Stdio::piped()).stderr(Stdio::piped());
@@ -72,10 +74,11 @@ fn check_load_counts_as_build(lab: &Lab, shop: &Laptop) {
     };
     harness::eventually("the start of the load", || Ok(is_receiving())).unwrap();
     shop.write("Dockerfile", "FROM scratch\nLABEL a=b");
-    shop.refuses("build -t localhost/shop/a .", "already building or loading");
-    shop.refuses(&format!("{LOAD} web.tar"), "already building or loading");
+    let mut builder = shop.command(&lab.programs().swarmctl);
+    let mut build = builder.args(words("build -q -t localhost/shop/a .")).spawn().unwrap();
     let ended = load.wait_with_output().unwrap();
     assert!(String::from_utf8_lossy(&ended.stderr).contains("truncated"), "{ended:?}");
+    assert!(build.wait().unwrap().success());
     assert!(!ended.status.success() && !is_receiving());
 }
 

@@ -1,0 +1,110 @@
+//! Tests of the risks that concern no data.
+
+use types::{NetworkSpec, Schedule};
+
+use super::*;
+
+/// The service `s_web`. Each word is a label, a variable, `job`, `nightly`, or a word for [`spec`].
+fn web(words: &str) -> ServiceSpec {
+    let is_own = |word: &&str| word.contains('=') || matches!(*word, "job" | "nightly");
+    let (own, others): (Vec<_>, Vec<_>) = words.split_whitespace().partition(is_own);
+    let mut web = spec("s_web", &others.join(" "));
+    web.labels.insert(STACK_LABEL.into(), "s".into());
+    for word in own {
+        match word.split_once('=') {
+            Some((key, value)) if key.contains('.') => {
+                web.labels.insert(key.into(), value.into());
+            }
+            Some(_) => Arc::make_mut(&mut web.task).container.env.push(word.into()),
+            None => web.mode = ReplicatedJob { max_concurrent: 1, total_completions: 1 },
+        }
+        if word == "nightly" {
+            web.schedule = Some(Schedule { expression: "@daily".into(), ..Schedule::default() });
+        }
+    }
+    web
+}
+
+async fn deploy(api: &ControlApi, words: &str) -> Vec<Risk> {
+    let spec = StackSpec { name: "s".into(), services: vec![web(words)], ..StackSpec::default() };
+    api.deploy_stack(DeployStack { spec, ..DeployStack::default() }).await.unwrap().risks
+}
+
+async fn update(api: &ControlApi, words: &str) -> Vec<Risk> {
+    let stored = api.get_service("s_web").unwrap().service;
+    let update = UpdateService::to(stored.id, stored.meta.version, web(words));
+    api.update_service(update).await.unwrap().risks
+}
+
+#[tokio::test]
+async fn deployment_names_what_it_ends_or_undoes() {
+    for (first, by_hand, second, expected) in [
+        ("A=1", Some("A=hidden B=hidden"), "A=1 C=1", "Undone variable A, variable B"),
+        ("", Some("A=hidden"), "", "Undone variable A"),
+        ("A=1", Some("A=2"), "A=2 B=1", ""),
+        ("A=1", Some("A=2"), "A=3", ""),
+        ("A=1", None, "", ""),
+        ("", Some("label"), "", "Undone label team"),
+        ("", Some("3"), "", "Undone the number of replicas"),
+        ("2", Some("3"), "2", "Undone the number of replicas"),
+        ("2", None, "", ""),
+        ("swarm.route=a.test,tls=off", None, "swarm.route=a.test,tls=off,port=81", ""),
+        (
+            "swarm.route=a.test,tls=off",
+            None,
+            "swarm.routes=a.test",
+            "UnknownLabel swarm.routes, Ended a.test",
+        ),
+        ("swarm.other=1", None, "swarm.other=1 A=1", ""),
+        ("nightly swarm.schedule=@daily", None, "job", "Ended schedule"),
+        ("job", Some("nightly"), "job swarm.schedule=", "Undone Schedule, Ended schedule"),
+        ("job", None, "job swarm.schedule=@daily", "UnknownLabel swarm.schedule"),
+    ] {
+        let fixture = Fixture::single_manager().await;
+        let api = &fixture.api;
+        let ingress = NetworkSpec { name: "ingress".into(), ingress: true, ..Default::default() };
+        api.create_network(ingress).await.unwrap();
+        deploy(api, first).await;
+        if let Some(words) = by_hand {
+            update(api, words).await;
+        }
+        let risks = deploy(api, second).await;
+        assert_eq!(summary(&risks), expected, "{first}, {by_hand:?}, {second}");
+        assert!(!format!("{risks:?}").contains("hidden"), "{risks:?}");
+        assert_eq!(deploy(api, second).await, [], "{second}");
+    }
+}
+
+#[tokio::test]
+async fn files_without_a_schedule_keep_it_and_start_no_run() {
+    let api = swarm().await.api;
+    deploy(&api, "job").await;
+    update(&api, "nightly").await;
+    let before = api.get_service("s_web").unwrap().service;
+    for words in ["job", "job A=1"] {
+        assert_eq!(deploy(&api, words).await, []);
+        let after = api.get_service("s_web").unwrap().service;
+        assert_eq!(after.spec.schedule, before.spec.schedule);
+        assert_eq!(after.job_status, before.job_status);
+    }
+}
+
+#[tokio::test]
+async fn update_names_the_task_whose_successor_has_no_node() {
+    for (words, expected) in [("n1 n2", "NoNode s_web.1"), ("n2", "")] {
+        let fixture = swarm().await;
+        deploy(&fixture.api, "").await;
+        start(&fixture, "s_web").await;
+        assert_eq!(summary(&update(&fixture.api, words).await), expected, "{words}");
+    }
+}
+
+#[tokio::test]
+async fn variable_that_is_set_by_hand_warns_of_the_files() {
+    let api = swarm().await.api;
+    deploy(&api, "").await;
+    let stored = api.get_service("s_web").unwrap().service;
+    let update = UpdateService::to(stored.id, stored.meta.version, web("A=1"));
+    let warnings = api.plan_update(update).await.unwrap().warnings;
+    assert_eq!(warnings, ["the next deployment of stack s takes the variables from its files"]);
+}

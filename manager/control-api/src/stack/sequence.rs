@@ -1,0 +1,149 @@
+//! Gives the services of a draft their [stages](Stage), which the orchestrator then advances.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use store::{Action, Object, ObjectId, State};
+use types::change_plan::ObjectEffect;
+use types::deployment::{Outcome, Rollout, Stage};
+use types::{Service, Timestamp};
+
+use super::draft::Draft;
+use crate::migration;
+use crate::service::stack_services;
+
+/// A service that the draft creates, changes or keeps.
+struct Member<'d> {
+    stored: Option<&'d Service>,
+    planned: &'d Service,
+    is_migration: bool,
+    /// The state with the changes of the draft.
+    state: &'d State,
+}
+
+/// Lets each changed service wait for its dependencies, and repeats the migrations that have failed.
+pub(super) fn queue(draft: &mut Draft<'_>) {
+    let now = draft.now;
+    revise(draft, |member, warnings| {
+        let service = queued(member, now)?;
+        if member.state.has_earlier_run(&service) {
+            warnings.push(migration::waiting_warning(&service));
+            return Some(service.with_stage(Stage::Waiting));
+        }
+        Some(service)
+    });
+}
+
+/// For a rollback: ends all waits, and lets no migration start.
+pub(super) fn skip(draft: &mut Draft<'_>) {
+    revise(draft, |member, warnings| {
+        let planned = member.planned;
+        if !member.is_migration {
+            let service = with_role(planned.clone(), member).with_stage(Stage::Free);
+            return (planned.stage() != Stage::Free).then_some(service);
+        }
+        let is_kept = member.stored.is_some_and(|stored| stored.spec == planned.spec);
+        if is_kept && (planned.stage() == Stage::Skipped || member.state.has_completed(planned)) {
+            return None;
+        }
+        let service = planned.clone().skipped(member.stored.unwrap_or(planned).job_status);
+        warnings.push(migration::skipping_warning(member.state, &service));
+        Some(service)
+    });
+}
+
+/// Warns of the running migrations that the draft removes, or whose dependencies it restarts.
+pub(super) fn warn_of_interruptions(draft: &mut Draft<'_>) {
+    let loses_tasks = |old: &Service| {
+        let new = draft.state.service(old.id);
+        new.is_none_or(|new| !old.is_migration() && old.spec.needs_other_tasks(&new.spec))
+    };
+    let warnings = migration::interruptions(&draft.api.state(), loses_tasks);
+    draft.changes.warnings.extend(warnings);
+}
+
+/// The service in the sequence that begins `now`; `None` if it has no part in it.
+fn queued(member: &Member<'_>, now: Timestamp) -> Option<Service> {
+    let planned = member.planned;
+    let must_repeat = member.is_migration && member.state.has_failed_run(planned);
+    // No other service waits for the end of this one any longer, so it may be a server.
+    let has_lost_role = planned.is_migration() && !member.is_migration;
+    let takes_part = must_repeat || has_lost_role || starts_tasks(member);
+    if !takes_part || planned.spec.schedule.is_some() {
+        return None;
+    }
+    let mut service = match planned.job_status {
+        _ if !must_repeat => planned.clone(),
+        Some(status) => planned.clone().with_run(Some(status.next(now))),
+        None => planned.restarted().with_status(None),
+    };
+    let mut rollout = Rollout { queued_at: now, ..service.rollout() };
+    if must_repeat {
+        rollout.outcome = Outcome::Unfinished;
+    }
+    service.rollout = Some(rollout);
+    let stage = if service.spec.depends_on.is_empty() { Stage::Free } else { Stage::Waiting };
+    Some(with_role(service, member).with_stage(stage))
+}
+
+fn with_role(service: Service, member: &Member<'_>) -> Service {
+    let rollout = Rollout { is_migration: member.is_migration, ..service.rollout() };
+    Service { rollout: Some(rollout), ..service }
+}
+
+/// Whether the draft starts or retries a version of the service, or restarts it.
+fn starts_tasks(member: &Member<'_>) -> bool {
+    let Member { stored: Some(stored), planned, .. } = member else { return true };
+    let returns =
+        stored.fallback().is_some_and(|working| !working.needs_other_tasks(&planned.spec));
+    if returns && !member.is_migration {
+        return false;
+    }
+    stored.spec.needs_other_tasks(&planned.spec)
+        || stored.job_iteration() != planned.job_iteration()
+        || stored.stage() == Stage::Blocked
+        || (stored.is_paused() && !planned.is_paused())
+}
+
+/// Writes the services for which `change` has a result, also if the draft has kept them so far.
+fn revise(
+    draft: &mut Draft<'_>,
+    change: impl Fn(&Member<'_>, &mut Vec<String>) -> Option<Service>,
+) {
+    warn_of_interruptions(draft);
+    let state = &draft.state;
+    let awaited: BTreeSet<_> = migration::awaited(state, stack_services(state, &draft.stack));
+    let mut revised = BTreeMap::new();
+    for (object_id, object) in &mut draft.changes.objects {
+        let ObjectId::Service(id) = *object_id else { continue };
+        let stored = draft.before.service(id).map(Arc::as_ref);
+        let warnings = &mut draft.changes.warnings;
+        let Some(planned) = state.service(id) else { continue };
+        let is_migration = planned.spec.schedule.is_none()
+            && (planned.spec.mode.is_job() || awaited.contains(&id));
+        let member = Member { stored, planned, is_migration, state };
+        let Some(service) = change(&member, warnings) else { continue };
+        if object.effect == ObjectEffect::Keep {
+            // The mere end of a wait is no change that users see.
+            if planned.stage() != Stage::Waiting || is_migration {
+                object.effect = ObjectEffect::Update;
+            }
+            draft.actions.push(Action::Update(service.into()));
+        } else {
+            revised.insert(id, service);
+        }
+    }
+    for action in &mut draft.actions {
+        if let Action::Create(Object::Service(written)) | Action::Update(Object::Service(written)) =
+            action
+            && let Some(service) = revised.remove(&written.id)
+        {
+            // The state of the draft has versions that the store does not have.
+            *written = Arc::new(Service {
+                meta: written.meta,
+                spec_version: written.spec_version,
+                ..service
+            });
+        }
+    }
+}

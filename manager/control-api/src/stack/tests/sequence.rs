@@ -1,0 +1,199 @@
+//! Tests the sequence of `shop_db`, the job `shop_migrate` and `shop_web`, with the orchestrator.
+//! A task is written as its service and version, such as `web2`.
+
+use std::time::Duration;
+
+use orchestrator::{Orchestrator, Results};
+use store::{Object, PlanContext, Planner as _};
+use types::dependency::DependencyCondition::{Completed, Healthy};
+use types::deployment::Stage;
+use types::service::ServiceMode;
+use types::task::RestartCondition;
+use types::update::FailureAction;
+use types::{Task, TaskStatus};
+
+use super::*;
+use crate::UpdateService;
+use crate::testing::node_id;
+
+fn release(db_version: u32, version: u32) -> StackSpec {
+    let service = |name: &str, version: u32| {
+        let mut spec = service_named(&format!("shop_{name}"));
+        container(&mut spec).hostname = format!("{name}{version}");
+        // Only `Results` monitors such updates.
+        spec.update_config.failure_action = FailureAction::Continue;
+        spec
+    };
+    let after = |name: &str, condition| {
+        vec![Dependency { service: name.into(), condition, ..Dependency::default() }]
+    };
+    let mut migrate = ServiceSpec {
+        mode: ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 },
+        depends_on: after("shop_db", Healthy),
+        update_config: ServiceSpec::default().update_config,
+        ..service("migrate", version)
+    };
+    Arc::make_mut(&mut migrate.task).restart_policy.condition = RestartCondition::None;
+    let web =
+        ServiceSpec { depends_on: after("shop_migrate", Completed), ..service("web", version) };
+    StackSpec {
+        name: "shop".into(),
+        services: vec![service("db", db_version), migrate, web],
+        ..StackSpec::default()
+    }
+}
+
+fn report(task: &Task, state: TaskState) -> Action {
+    Action::TaskStatus { task: task.id, status: TaskStatus { state, ..task.status.clone() } }
+}
+
+fn results_after_monitoring(fixture: &Fixture) -> Vec<Action> {
+    let state = fixture.store.state();
+    let system = &fixture.api.system;
+    let now = system.now().plus(Duration::from_secs(100));
+    let mut results = Results::default();
+    results.resync(&state);
+    let plan = results.plan(&mut PlanContext { state: &state, now, ids: &mut system.random() });
+    plan.transactions.concat()
+}
+
+/// Plans until nothing changes, with a new leader in each round. Tasks reach their desired states
+/// at once. Returns those that have started, in that order.
+async fn settle(fixture: &Fixture) -> Vec<String> {
+    let mut started = vec![];
+    for _ in 0..100 {
+        let state = fixture.store.state();
+        let mut orchestrator = Orchestrator::default();
+        orchestrator.resync(&state);
+        let system = &fixture.api.system;
+        let mut actions = orchestrator
+            .plan(&mut PlanContext { state: &state, now: system.now(), ids: &mut system.random() })
+            .transactions
+            .concat();
+        for task in state.tasks().filter(|task| !task.status.state.is_terminal()) {
+            let next = task.desired_state.min(TaskState::Shutdown);
+            if task.status.state < next {
+                actions.push(report(task, next));
+                started.extend(
+                    (next == TaskState::Running).then(|| task.spec.container.hostname.clone()),
+                );
+            }
+        }
+        if actions.is_empty() {
+            actions = results_after_monitoring(fixture);
+        }
+        if actions.is_empty() {
+            return started;
+        }
+        for mut action in actions {
+            if let Action::Create(Object::Task(task)) = &mut action {
+                let assigned = Arc::make_mut(task);
+                assigned.node_id = Some(node_id("n1"));
+                assigned.status.state = TaskState::Assigned;
+            }
+            fixture.commit(action).await;
+        }
+    }
+    panic!("the orchestrator does not settle");
+}
+
+/// Ends the running migration, and returns the tasks that start then.
+async fn end_migration(fixture: &Fixture, result: TaskState) -> Vec<String> {
+    let state = fixture.store.state();
+    let running = state.migrating_tasks(&stored_service(fixture, "shop_migrate"));
+    assert_eq!(running.len(), 1);
+    fixture.commit(report(running[0], result)).await;
+    settle(fixture).await
+}
+
+async fn with_first_release() -> Fixture {
+    let fixture = Fixture::single_manager().await;
+    deploy(&fixture, release(1, 1)).await;
+    assert_eq!(settle(&fixture).await, ["db1", "migrate1"]);
+    assert_eq!(end_migration(&fixture, TaskState::Complete).await, ["web1"]);
+    fixture
+}
+
+async fn with_second_migration_running() -> Fixture {
+    let fixture = with_first_release().await;
+    deploy(&fixture, release(1, 2)).await;
+    assert_eq!(settle(&fixture).await, ["migrate2"]);
+    fixture
+}
+
+#[tokio::test]
+async fn services_wait_for_the_deployments_before_them() {
+    let fixture = with_first_release().await;
+    let request = DeployStack { spec: release(2, 2), dry_run: true, ..DeployStack::default() };
+    let plan = fixture.api.deploy_stack(request).await.unwrap();
+    for name in ["shop_db.1", "shop_migrate.1", "shop_web.1"] {
+        assert!(plan.tasks.iter().any(|task| task.name == name), "{name}: {plan:?}");
+    }
+    deploy(&fixture, release(2, 2)).await;
+    assert_eq!(settle(&fixture).await, ["db2", "migrate2"]);
+    assert_eq!(end_migration(&fixture, TaskState::Complete).await, ["web2"]);
+}
+
+#[tokio::test]
+async fn failed_migration_leaves_the_working_version_in_charge() {
+    let fixture = with_second_migration_running().await;
+    assert!(end_migration(&fixture, TaskState::Failed).await.is_empty());
+    let web = stored_service(&fixture, "shop_web");
+    assert_eq!((web.stage(), web.is_paused()), (Stage::Blocked, true));
+    let scaled = ServiceSpec { mode: ServiceMode::Replicated { replicas: 2 }, ..web.spec.clone() };
+    fixture.api.update_service(UpdateService::to(web.id, web.meta.version, scaled)).await.unwrap();
+    assert_eq!(settle(&fixture).await, ["web1"]);
+
+    assert_eq!(deploy(&fixture, release(1, 2)).await, ["=shop_db", "~shop_migrate", "~shop_web"]);
+    assert_eq!(settle(&fixture).await, ["migrate2"]);
+    assert!(end_migration(&fixture, TaskState::Failed).await.is_empty());
+    fixture.api.run_job("shop_migrate").await.unwrap();
+    assert_eq!(settle(&fixture).await, ["migrate2"]);
+    assert_eq!(end_migration(&fixture, TaskState::Complete).await, ["web2"]);
+}
+
+#[tokio::test]
+async fn running_migration_ends_before_the_next_run() {
+    let fixture = with_second_migration_running().await;
+    let plan = try_deploy(&fixture, release(1, 3), Unlisted::Keep).await.unwrap();
+    assert!(plan.warnings.iter().any(|text| text.contains("job run shop_migrate")), "{plan:?}");
+    assert!(settle(&fixture).await.is_empty());
+    assert_eq!(end_migration(&fixture, TaskState::Complete).await, ["migrate3"]);
+    assert_eq!(end_migration(&fixture, TaskState::Complete).await, ["web3"]);
+}
+
+#[tokio::test]
+async fn rollback_runs_no_migration_and_waits_for_nothing() {
+    let fixture = with_second_migration_running().await;
+    assert_eq!(end_migration(&fixture, TaskState::Complete).await, ["web2"]);
+    deploy(&fixture, release(1, 3)).await;
+    assert_eq!(settle(&fixture).await, ["migrate3"]);
+    roll_back(&fixture, Some(1)).await.unwrap();
+    assert_eq!(settle(&fixture).await, ["web1"]);
+    assert!(end_migration(&fixture, TaskState::Failed).await.is_empty());
+    assert_eq!(deploy(&fixture, release(1, 1)).await, ["=shop_db", "=shop_migrate", "=shop_web"]);
+}
+
+#[tokio::test]
+async fn new_secret_waits_for_the_migration_that_uses_it() {
+    let fixture = Fixture::single_manager().await;
+    let with_secret = |content: &str| {
+        let source = shop(&fixture, content, "unused");
+        let mut spec = StackSpec { secrets: source.secrets, ..release(1, 1) };
+        for service in &mut spec.services[1..] {
+            container(service).secrets.clone_from(&source.services[DB].task.container.secrets);
+        }
+        spec
+    };
+    deploy(&fixture, with_secret("old")).await;
+    settle(&fixture).await;
+    end_migration(&fixture, TaskState::Complete).await;
+    deploy(&fixture, with_secret("new")).await;
+    assert_eq!(settle(&fixture).await, ["migrate1"]);
+    assert!(end_migration(&fixture, TaskState::Failed).await.is_empty());
+    let web = stored_service(&fixture, "shop_web");
+    assert_eq!(web.fallback().unwrap().task.container.secrets[0].version, 1);
+    deploy(&fixture, with_secret("new")).await;
+    assert_eq!(settle(&fixture).await, ["migrate1"]);
+    assert_eq!(end_migration(&fixture, TaskState::Complete).await, ["web1"]);
+}

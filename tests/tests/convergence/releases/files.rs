@@ -1,0 +1,124 @@
+//! The application as its Compose files define it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use types::container_spec::{Mount, MountKind};
+use types::dependency::{Dependency, DependencyCondition};
+use types::service::ServiceMode;
+use types::stack::{Rules, STACK_LABEL};
+use types::task::RestartCondition;
+use types::update::{FailureAction, UpdateOrder};
+use types::{ServiceSpec, StackSpec, TaskSpec};
+
+use super::command::Release;
+
+pub(super) const STACK: &str = "s";
+pub(super) const DATABASE: &str = "s_db";
+pub(super) const MIGRATION: &str = "s_migrate";
+pub(super) const WEB: &str = "s_web";
+pub(super) const WORKER: &str = "s_worker";
+
+/// The values that a container finds in its environment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Settings {
+    /// The version of the program, and of the schema that it needs.
+    pub(super) version: u64,
+    pub(super) password: u64,
+}
+
+impl Settings {
+    pub(super) fn of(spec: &TaskSpec) -> Self {
+        let number = |prefix: &str| -> u64 {
+            let value = spec.container.env.iter().find_map(|entry| entry.strip_prefix(prefix));
+            value.unwrap().parse().unwrap()
+        };
+        Self { version: number("VERSION="), password: number("PASSWORD=") }
+    }
+}
+
+pub(super) struct Files {
+    pub(super) settings: Settings,
+    pub(super) release: Release,
+    rules: Rules,
+    last_version: u64,
+}
+
+impl Files {
+    pub(super) fn new(rules: Rules) -> Self {
+        let settings = Settings { version: 1, password: 1 };
+        Self { settings, release: Release::Good, rules, last_version: 1 }
+    }
+
+    pub(super) fn edit(&mut self, release: Release) {
+        self.release = release;
+        self.last_version += 1;
+        self.settings.version = if release == Release::Reverted { 1 } else { self.last_version };
+    }
+
+    pub(super) fn stack(&self) -> StackSpec {
+        let behavior = if self.release == Release::WebCrashes { "+crash" } else { "+start@1s" };
+        let mut web = self.service(WEB, behavior);
+        web.mode = ServiceMode::Replicated { replicas: 2 };
+        web.update_config.order = UpdateOrder::StartFirst;
+        web.update_config.failure_action = FailureAction::Rollback;
+        web.depends_on = vec![dependency(MIGRATION, DependencyCondition::Completed)];
+        let mut worker = self.service(WORKER, "+stop@1s");
+        worker.depends_on = vec![
+            dependency(DATABASE, DependencyCondition::Healthy),
+            dependency(MIGRATION, DependencyCondition::Completed),
+        ];
+        let services = vec![self.database(), self.migration(), web, worker];
+        StackSpec { name: STACK.to_owned(), services, ..StackSpec::default() }
+    }
+
+    fn database(&self) -> ServiceSpec {
+        let mut spec = self.service(DATABASE, "+start@2s+stop@2s");
+        let mut mount = Mount {
+            kind: MountKind::Volume,
+            source: "s_data".to_owned(),
+            target: "/data".into(),
+            ..Mount::default()
+        };
+        mount.volume.labels.insert(STACK_LABEL.to_owned(), STACK.to_owned());
+        Arc::make_mut(&mut spec.task).container.mounts = vec![mount];
+        spec
+    }
+
+    fn migration(&self) -> ServiceSpec {
+        let behavior = match self.release {
+            Release::MigrationFails => "+fail@2s",
+            Release::MigrationHangs => "",
+            Release::Good | Release::WebCrashes | Release::Reverted => "+exit@3s",
+        };
+        let mut spec = self.service(MIGRATION, behavior);
+        // Under Compose's rules, a migration is an ordinary service that is not restarted.
+        if self.rules == Rules::Docker {
+            spec.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+        }
+        Arc::make_mut(&mut spec.task).restart_policy.condition = RestartCondition::None;
+        spec.depends_on = vec![dependency(DATABASE, DependencyCondition::Healthy)];
+        spec
+    }
+
+    /// `behavior` has the suffixes that `swarm_tests::scenario` defines for simulated containers.
+    fn service(&self, name: &str, behavior: &str) -> ServiceSpec {
+        let mode = ServiceMode::Replicated { replicas: 1 };
+        let mut spec = ServiceSpec { name: name.to_owned(), mode, ..ServiceSpec::default() };
+        let version = if name == DATABASE { 1 } else { self.settings.version };
+        let task = Arc::make_mut(&mut spec.task);
+        task.compose = (self.rules == Rules::Compose).then(Default::default);
+        task.restart_policy.delay = Duration::from_secs(1);
+        task.container.image = "app:1".into();
+        task.container.env = vec![
+            format!("DOES={behavior}"),
+            format!("PASSWORD={}", self.settings.password),
+            format!("VERSION={version}"),
+        ];
+        spec
+    }
+}
+
+fn dependency(service: &str, condition: DependencyCondition) -> Dependency {
+    Dependency { service: service.to_owned(), condition, ..Dependency::default() }
+}

@@ -1,0 +1,217 @@
+//! Executes commands as an operator and a pipeline would, and checks what runs in the end.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use identity::ClientIdentity;
+use manager::control_api::{
+    ControlApi, DeployStack, ResolveImages, RollbackGoal, UpdateService, UpdateTo,
+};
+use tokio::runtime::Runtime;
+use transport::authorize::{CallerIdentity, Origin};
+use types::access::{Client, ClientRole};
+use types::deployer::Confinement;
+use types::service::ServiceMode;
+use types::stack::Rules;
+use types::{ClientId, NodeId, Service, ServiceSpec};
+
+use super::command::{Command, Release, User};
+use super::database::{Database, running};
+use super::files::{DATABASE, Files, STACK, Settings, WEB, WORKER};
+use crate::convergence::cluster::Manager;
+use crate::convergence::search::{Verdict, ensure};
+
+const SETTLE_SECS: u64 = 120;
+const DEPLOYS: &str = "a good release can be deployed";
+const ROLLS_BACK: &str = "a rollback always works";
+const SCALES: &str = "the working version has all its replicas";
+
+pub(super) struct Team {
+    runtime: Runtime,
+    manager: Arc<Manager>,
+    operator: ControlApi,
+    deployer: ControlApi,
+    files: Files,
+    database: Database,
+    /// The settings with which the application must end up, and the rule that says so.
+    goal: Option<(Settings, &'static str)>,
+    /// The highest version that was deployed.
+    newest_version: u64,
+    /// Whether the last change of the stack has introduced that version, on top of another.
+    has_just_released: bool,
+}
+
+impl Team {
+    pub(super) fn start(rules: Rules) -> Self {
+        let (manager, operator) = Manager::start(3);
+        Self {
+            runtime: tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap(),
+            deployer: add_deployer(&manager, &operator),
+            manager,
+            operator,
+            files: Files::new(rules),
+            database: Database::default(),
+            goal: None,
+            newest_version: 1,
+            has_just_released: false,
+        }
+    }
+
+    pub(super) fn issue(&mut self, command: Command) -> Verdict {
+        // Distinct timestamps keep the effects of consecutive commands in order.
+        self.manager.world().skip(Duration::from_millis(1));
+        self.manager.publish();
+        match command {
+            Command::ComposeRules => {}
+            Command::Edit(release) => self.files.edit(release),
+            Command::NewPassword => self.files.settings.password += 1,
+            Command::Deploy(user) => self.deploy(user)?,
+            Command::Rollback(user) => self.roll_back(user, RollbackGoal::Earlier)?,
+            Command::StackRollback(user) => self.roll_back(user, RollbackGoal::Other)?,
+            Command::Scale(replicas) => self.scale(replicas)?,
+            Command::Lock => {
+                self.database.is_locked = true;
+                self.goal.take_if(|(_, rule)| *rule == DEPLOYS);
+            }
+            Command::Unlock => self.database.is_locked = false,
+            Command::Reboot(node) => {
+                self.manager.world().reboot(NodeId::from_number(node));
+                self.database.is_disturbed = true;
+            }
+            Command::ChangeLeader => self.manager.world().change_leader(),
+            Command::Wait(seconds) => self.wait(seconds)?,
+            Command::Settle => self.settle()?,
+        }
+        Ok(())
+    }
+
+    /// A line for each service, with its containers and the status of its update.
+    pub(super) fn summary(&self) -> String {
+        let world = self.manager.world();
+        let mut text = format!("\n  the schema is {}", self.database.schema);
+        for service in world.state().services() {
+            let name = &service.spec.name;
+            let containers = Vec::from_iter(running(&world, name).into_values());
+            let status = service.update_status.as_ref().map(|status| &status.message);
+            text += &format!("\n  {name} runs {containers:?}: {status:?}");
+        }
+        text
+    }
+
+    fn api(&self, user: User) -> &ControlApi {
+        match user {
+            User::Operator => &self.operator,
+            User::Deployer => &self.deployer,
+        }
+    }
+
+    fn service(&self, name: &str) -> Arc<Service> {
+        self.manager.world().state().service_by_name(name).unwrap().clone()
+    }
+
+    fn deploy(&mut self, user: User) -> Verdict {
+        let request = DeployStack {
+            spec: self.files.stack(),
+            images: ResolveImages::Never,
+            ..DeployStack::default()
+        };
+        let result = self.runtime.block_on(self.api(user).deploy_stack(request));
+        let plan = result.map_err(|error| (DEPLOYS, error.to_string()))?;
+        self.database.note_warnings(&plan.warnings);
+        self.database.is_rolled_back = false;
+        let settings = self.files.settings;
+        let is_good = self.files.release == Release::Good && !self.database.is_locked;
+        self.goal = is_good.then_some((settings, DEPLOYS));
+        self.has_just_released = settings.version > self.newest_version;
+        self.newest_version = self.newest_version.max(settings.version);
+        Ok(())
+    }
+
+    fn roll_back(&mut self, user: User, goal: RollbackGoal) -> Verdict {
+        let has_target = std::mem::take(&mut self.has_just_released);
+        let dry_run = false;
+        let result = self.runtime.block_on(self.api(user).roll_back_stack(STACK, goal, dry_run));
+        let plan = match result {
+            Ok(plan) => plan,
+            Err(error) => return ensure(!has_target, ROLLS_BACK, || error.to_string()),
+        };
+        self.database.note_warnings(&plan.warnings);
+        self.database.is_rolled_back = true;
+        let target = Settings::of(&self.service(WEB).spec.task);
+        self.goal = Some((target, ROLLS_BACK));
+        ensure(!has_target || target.version < self.newest_version, ROLLS_BACK, || {
+            format!("its target is {target:?}")
+        })
+    }
+
+    fn scale(&self, replicas: u64) -> Verdict {
+        let web = self.service(WEB);
+        let spec = ServiceSpec { mode: ServiceMode::Replicated { replicas }, ..web.spec.clone() };
+        let to = UpdateTo::Spec(Box::new(spec));
+        let update = UpdateService { to, ..UpdateService::rollback(web.id, web.meta.version) };
+        let result = self.runtime.block_on(self.operator.update_service(update));
+        result.map(drop).map_err(|error| (SCALES, error.to_string()))
+    }
+
+    fn wait(&mut self, seconds: u64) -> Verdict {
+        let mut verdict = Ok(());
+        self.manager.world().advance_with(Duration::from_secs(seconds), &mut |world| {
+            if verdict.is_ok() {
+                verdict = self.database.observe(world);
+            }
+        });
+        verdict
+    }
+
+    fn settle(&mut self) -> Verdict {
+        self.wait(SETTLE_SECS)?;
+        // A reboot can fail any step, and a release may wait for an earlier migration that hangs.
+        let is_disturbed = std::mem::take(&mut self.database.is_disturbed);
+        let is_migrating = self.database.is_migrating();
+        self.goal.take_if(|(_, rule)| is_disturbed || (is_migrating && *rule == DEPLOYS));
+        for name in [DATABASE, WEB, WORKER] {
+            let containers = running(&self.manager.world(), name);
+            let service = self.service(name);
+            if let Some((goal, rule)) = self.goal {
+                let expected =
+                    if name == DATABASE { Settings { version: 1, ..goal } } else { goal };
+                let has_arrived = containers.values().all(|settings| *settings == expected);
+                ensure(has_arrived && !service.is_changing(), rule, || {
+                    format!("{name} has not reached {expected:?}")
+                })?;
+            }
+            let replicas = service.spec.mode.replicas();
+            ensure(replicas == Some(containers.len() as u64), SCALES, || {
+                format!("{name} should have {replicas:?}")
+            })?;
+        }
+        Ok(())
+    }
+}
+
+/// Stores the key of a pipeline, and returns the API as that client reaches it.
+fn add_deployer(manager: &Manager, api: &ControlApi) -> ControlApi {
+    let client_id = ClientId::from_number(1);
+    let role = ClientRole::Deployer;
+    let created_at = manager.world().now();
+    let expires_at = created_at.plus(Duration::from_secs(24 * 3600));
+    let confinement = Some(Confinement {
+        stacks: vec![STACK.to_owned()],
+        grants: vec!["image=app".to_owned(), "memory=8g".to_owned()],
+        ..Confinement::default()
+    });
+    let client = Client {
+        name: "ci".to_owned(),
+        role,
+        created_at,
+        expires_at,
+        confinement,
+        is_locked_out: false,
+    };
+    manager.world().edit_cluster(|cluster| _ = cluster.access.clients.insert(client_id, client));
+    let cluster_id = manager.publish().cluster().unwrap().id;
+    let identity = ClientIdentity { client_id, role, cluster_id, cert_not_after: expires_at };
+    let origin =
+        Origin { peer: CallerIdentity::Client(identity), remote_addr: None, forwarded_by: None };
+    api.on_behalf_of(&origin, "DeployStack")
+}

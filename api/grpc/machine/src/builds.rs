@@ -33,15 +33,16 @@ use proto::builds::builds_server::Builds;
 use proto::containers::exec_response::Response as ShellEvent;
 use proto::containers::{ExecRequest, ExecResponse};
 use proto::rpc::{Responses, Streaming};
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedMutexGuard, mpsc};
 use tonic::{Request, Status};
 use types::deployer::Confinement;
 use worker_api::MachineApi;
-use worker_api::builds::{Builder, Error, KeptCache};
+use worker_api::builds::{Builder, Client as _, Error, KeptCache, StepState};
 
 use crate::responder::Responder;
 use crate::service::{Reply, service};
 use crate::streams::{RESPONSES_MAX, exec};
+use crate::turns::Ticket;
 use crate::{BuildingDeployers, ExitCode, TasksOnly, status};
 use client::RemoteClient;
 use delivery::Delivery;
@@ -49,6 +50,8 @@ use shells::{Shell, Shells};
 
 /// Maximum size in bytes of the chunks in which archives and cached steps are sent.
 const CHUNK_BYTES: usize = 256 << 10;
+/// The number of the step that shows a wait. The builder, which counts upward, never reaches it.
+const WAITING_STEP: u32 = u32::MAX;
 
 /// Builds images for users of this machine, and for those that a manager has permitted.
 #[derive(Clone)]
@@ -120,7 +123,7 @@ async fn build(
         let client = RemoteClient::new(responses, &start, shells);
         let building = async {
             let _turn = match ticket {
-                Some(ticket) => Some(ticket.turn().await),
+                Some(ticket) => Some(wait_for_turn(ticket, &client).await),
                 None => None,
             };
             Box::pin(delivery.run(&client)).await
@@ -135,6 +138,22 @@ async fn build(
         });
         Ok(Some(wire::BuildResponse { response }))
     }))
+}
+
+/// Shows the wait for the deployer's earlier builds as a step, if there are any.
+async fn wait_for_turn(ticket: Ticket, client: &RemoteClient) -> OwnedMutexGuard<()> {
+    if ticket.is_free() {
+        return ticket.turn().await;
+    }
+    let step = |state| worker_api::builds::Event::Step {
+        number: WAITING_STEP,
+        title: "waiting for the earlier builds of this deployer".to_owned().into(),
+        state,
+    };
+    client.report(step(StepState::Started)).await;
+    let turn = ticket.turn().await;
+    client.report(step(StepState::Completed)).await;
+    turn
 }
 
 /// Connects the client to the debugging shell of a failed step, whose key the build has sent to it.

@@ -35,6 +35,11 @@ impl BuildingDeployers {
 }
 
 impl Ticket {
+    /// Whether its turn would begin at once.
+    pub(crate) fn is_free(&self) -> bool {
+        self.0.try_lock().is_ok()
+    }
+
     /// While the result exists, its deployer starts no other build or load here.
     pub(crate) async fn turn(self) -> OwnedMutexGuard<()> {
         self.0.lock_owned().await
@@ -51,12 +56,11 @@ mod tests {
         let enqueue = |stack: &str| {
             deployers.enqueue(&Confinement { stacks: vec![stack.into()], ..Confinement::default() })
         };
-        let is_free = |ticket: &Ticket| ticket.0.try_lock().is_ok();
         let turn = enqueue("pr-*").unwrap().turn().await;
         let waiting: Vec<_> = (1..QUEUED_MAX).map(|_| enqueue("pr-*").unwrap()).collect();
-        assert!(!is_free(&waiting[0]) && enqueue("pr-*").is_err());
-        assert!(is_free(&enqueue("shop").unwrap()));
+        assert!(!waiting[0].is_free() && enqueue("pr-*").is_err());
+        assert!(enqueue("shop").unwrap().is_free());
         drop(turn);
-        assert!(is_free(&waiting[0]) && enqueue("pr-*").is_ok());
+        assert!(waiting[0].is_free() && enqueue("pr-*").is_ok());
     }
 }

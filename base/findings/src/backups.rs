@@ -1,8 +1,13 @@
 //! Problems of scheduled backups, and volumes that have none.
 
+use std::collections::BTreeSet;
+
+use proto::convert::ServiceView;
 use syntax::human;
 use types::backup::{BackupList, BackupState, BackupView};
 use types::host_check::{Check, Finding};
+use types::service::labels::BACKUP;
+use types::stack::STACK_LABEL;
 use types::{Node, Timestamp};
 
 use crate::{NamedFinding, Subject};
@@ -10,16 +15,29 @@ use crate::{NamedFinding, Subject};
 /// With fewer managers, the loss of one also ends every lease.
 const FAILOVER_MANAGERS_MIN: usize = 3;
 
-pub(crate) fn findings(list: &BackupList, nodes: &[Node], now: Timestamp) -> Vec<NamedFinding> {
+pub(crate) fn findings(
+    list: &BackupList,
+    services: &[ServiceView],
+    nodes: &[Node],
+    now: Timestamp,
+) -> Vec<NamedFinding> {
     let managers = nodes.iter().filter(|node| node.manager_status.is_some()).count();
     let mut found = vec![];
     for view in &list.backups {
         let of_view = missed(view, now).into_iter().chain(unsafe_failover(view, managers));
         found.extend(of_view.map(|finding| (Subject::Backup(view.record.name.clone()), finding)));
     }
+    let specs = services.iter().map(|view| &view.service.spec);
+    let in_stacks: BTreeSet<_> =
+        specs.filter(|spec| spec.labels.contains_key(STACK_LABEL)).map(|spec| &spec.name).collect();
+    let setup = if list.address.is_empty() { "run `swarmctl backup setup`, and then " } else { "" };
     for service in &list.unsaved_services {
-        let setup = if list.address.is_empty() { "`swarmctl backup setup`, and then " } else { "" };
-        let remedy = format!("run {setup}`swarmctl service update --backup every=1h {service}`");
+        // The next deployment of a stack would undo the flag.
+        let remedy = if in_stacks.contains(service) {
+            format!("{setup}deploy it with `{BACKUP}: every=1h` in deploy.labels")
+        } else {
+            format!("{setup}run `swarmctl service update --backup every=1h {service}`")
+        };
         found.push((
             Subject::Service(service.clone()),
             Finding::warning(Check::Backup, "its volumes have no backup", remedy),
@@ -96,7 +114,7 @@ mod tests {
             ..BackupList::default()
         };
         let [(late_name, late), (unsaved_name, unsaved)] =
-            findings(&list, &[], now).try_into().unwrap();
+            findings(&list, &[], &[], now).try_into().unwrap();
         assert_eq!([late_name.name(), unsaved_name.name()], ["db.1", "files"]);
         assert!(
             late.is_error && late.problem.ends_with("2 hours ago: its task does not run"),
@@ -105,5 +123,17 @@ mod tests {
         assert!(
             late.remedy.contains("service restore db") && unsaved.remedy.contains("backup setup")
         );
+
+        let labels = [(STACK_LABEL.to_owned(), "shop".to_owned())].into();
+        let spec = types::ServiceSpec { name: "files".to_owned(), labels, ..Default::default() };
+        let member = ServiceView {
+            service: types::Service::new(types::ServiceId::MIN, spec),
+            running_tasks: 1,
+            desired_tasks: 1,
+            completed_tasks: 0,
+            job: None,
+        };
+        let [_, (_, in_stack)] = findings(&list, &[member], &[], now).try_into().unwrap();
+        assert!(unsaved.remedy.contains("--backup") && in_stack.remedy.contains("deploy.labels"));
     }
 }

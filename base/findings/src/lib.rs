@@ -55,7 +55,7 @@ impl Objects<'_> {
             found.extend(volumes::findings(list, self.services, &nodes));
         }
         found.extend(routes::findings(self.routes, now));
-        found.extend(backups::findings(self.backups, &nodes, now));
+        found.extend(backups::findings(self.backups, self.services, &nodes, now));
         if !self.notify_failure.is_empty() {
             let problem = format!("the last message has not arrived: {}", self.notify_failure);
             let remedy = "repair the receiver, or change its URL with `swarmctl secret update`";

@@ -160,6 +160,10 @@ impl ControlApi {
                 Some(spec) if spec.backup().is_some() => {
                     Err(Error::Precondition(format!("service {} has no task", spec.name)))
                 }
+                Some(spec) if spec.labels.contains_key(types::stack::STACK_LABEL) => Err(Error::Precondition(format!(
+                    "service {} has no backup: deploy it with `swarm.backup: every=1h` in deploy.labels",
+                    spec.name
+                ))),
                 Some(spec) => Err(Error::Precondition(format!(
                     "service {0} has no backup: add one with `swarmctl service update --backup every=1h {0}`",
                     spec.name

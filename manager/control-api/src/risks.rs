@@ -222,7 +222,7 @@ fn lasting(survey: &Survey<'_>) -> Vec<Risk> {
             .state
             .services()
             .map(AsRef::<Service>::as_ref)
-            .filter(|service| task_count(service) > 0)
+            .filter(|service| task_count(service) > 0 && !service.spec.task.is_one_off())
     };
     let hazards = services().flat_map(|service| hazards::of(survey, service));
     let risks = hazards.filter(|hazard| hazard.lasts).map(|hazard| hazard.risk);

@@ -1,9 +1,10 @@
-//! The control loop that starts the runs of scheduled jobs, and removes old one-off jobs.
+//! The control loop that starts the runs of scheduled jobs, and cleans up after one-off jobs.
 //!
 //! The service stores the last scheduled time that was started or skipped, and the store rejects an
 //! update of an old version. Therefore each time starts at most one run, whichever manager leads.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use store::{Action, Change, Object, ObjectId, Plan, PlanContext, Planner, State};
 use types::one_off::KEPT_FOR;
@@ -29,6 +30,10 @@ impl Planner for JobStarter {
             if change.new.is_some() {
                 self.mark(service);
             }
+        } else if let Object::Task(task) = change.object()
+            && task.spec.is_one_off()
+        {
+            self.dirty.insert(task.service_id);
         }
     }
 
@@ -51,6 +56,10 @@ impl Planner for JobStarter {
                     let updated = Service { job_status: Some(status), ..Service::clone(service) };
                     plan.transactions.push(vec![Action::Update(updated.into())]);
                     // The job stays marked until the state shows that the run was stored.
+                    self.dirty.insert(id);
+                }
+                Decision::Release => {
+                    plan.transactions.push(vec![Action::Update(released(service).into())]);
                     self.dirty.insert(id);
                 }
                 Decision::Remove => {
@@ -80,15 +89,28 @@ impl JobStarter {
 enum Decision {
     /// A time of the schedule is due: store this status, which starts or skips its run.
     Store(JobStatus),
+    /// A one-off job has ended, but still has mounts, secrets or configs.
+    Release,
     /// A one-off job has been idle for long enough.
     Remove,
     /// Nothing is due before this time, or ever if it is `None`.
     Wait(Option<Timestamp>),
 }
 
-/// Decides when a one-off job goes. One that still has a container is examined again at the
-/// earliest time at which it could be due, so its tasks need no watching.
-fn decide_removal(state: &State, service: &Service, now: Timestamp) -> Decision {
+/// A one-off job that only stays for its logs. It keeps no volume, secret or config in use.
+fn released(service: &Service) -> Service {
+    let mut job = Service { previous_spec: None, ..service.clone() };
+    let container = &mut Arc::make_mut(&mut job.spec.task).container;
+    container.mounts.clear();
+    container.secrets.clear();
+    container.configs.clear();
+    job
+}
+
+fn decide_one_off(state: &State, service: &Service, now: Timestamp) -> Decision {
+    if job::active_runs(state, service, now) == 0 && released(service).spec != service.spec {
+        return Decision::Release;
+    }
     let times = state.tasks_of_service(service.id).map(|task| {
         let is_active =
             task.node_id.is_some() && task.is_runnable() && !task.status.state.is_terminal();
@@ -102,7 +124,7 @@ fn decide_removal(state: &State, service: &Service, now: Timestamp) -> Decision 
 /// those beyond the `window`, which says how late a run may start.
 fn decide(state: &State, service: &Service, now: Timestamp) -> Decision {
     if service.spec.task.is_one_off() && service.spec.mode.is_job() {
-        return decide_removal(state, service, now);
+        return decide_one_off(state, service, now);
     }
     let (Some(schedule), Some(status)) = (&service.spec.schedule, service.job_status) else {
         return Decision::Wait(None);
@@ -132,7 +154,7 @@ mod tests {
     use types::service::{JobIteration, ServiceMode};
 
     use super::*;
-    use crate::fixture::{Fixture, START_SECS, slot};
+    use crate::fixture::{Fixture, START_SECS, at, slot};
 
     /// A job on one node that is due every hour, may start 600 s late, and has run at `START_SECS`.
     fn hourly(overlap: Overlap) -> Fixture {
@@ -221,20 +243,43 @@ mod tests {
         assert!(fixture.actions().is_empty());
     }
 
+    fn one_off_job() -> Fixture {
+        let mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+        Fixture::with_mode(mode, 1).service(|service| {
+            let labels = &mut Arc::make_mut(&mut service.spec.task).container.labels;
+            labels.insert(types::one_off::RUN_LABEL.to_owned(), "web".to_owned());
+        })
+    }
+
+    #[test]
+    fn one_off_job_releases_its_mounts_at_its_end() {
+        for (task, mount_count) in [(slot(1), 1), (slot(1).is(Complete), 0)] {
+            let job = one_off_job().service(|service| {
+                let mounts = &mut Arc::make_mut(&mut service.spec.task).container.mounts;
+                mounts.push(types::container_spec::Mount::default());
+            });
+            let mut fixture = job.task(task).now(10);
+            let mut starter = JobStarter::default();
+            starter.resync(&fixture.state);
+            for actions in fixture.plan_with(&mut starter).transactions {
+                fixture.apply(at(10), actions);
+            }
+            let stored = fixture.state.services().next().unwrap();
+            assert_eq!(stored.spec.task.container.mounts.len(), mount_count);
+            assert!(fixture.plan_with(&mut starter).transactions.is_empty());
+            assert!(fixture.actions().is_empty(), "the command is not repeated");
+        }
+    }
+
     #[test]
     fn one_off_job_is_removed_an_hour_after_its_end() {
-        let mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
         for (task, now, is_removed) in [
             (slot(1), 9000, false),
             (slot(1).is(Failed).reached(100), 3699, false),
             (slot(1).is(Failed).reached(100), 3700, true),
             (slot(1).is(types::TaskState::Pending).unassigned(), 9000, true),
         ] {
-            let job = Fixture::with_mode(mode, 1).service(|service| {
-                let labels = &mut std::sync::Arc::make_mut(&mut service.spec.task).container.labels;
-                labels.insert(types::one_off::RUN_LABEL.to_owned(), "web".to_owned());
-            });
-            let fixture = job.task(task).now(now);
+            let fixture = one_off_job().task(task).now(now);
             let mut starter = JobStarter::default();
             starter.resync(&fixture.state);
             let plan = fixture.plan_with(&mut starter);

@@ -261,7 +261,9 @@ impl<'s> Survey<'s> {
     fn find_users(&self, source: &str) -> Users<'s> {
         let mut users = Users::new();
         let mut expanded = self.expanded.borrow_mut();
-        for service in self.volumes.possible_owners(source) {
+        // A one-off job shares a volume on request, and does not continue the work of a service.
+        let owners = self.volumes.possible_owners(source).into_iter();
+        for service in owners.filter(|service| !service.spec.task.is_one_off()) {
             // Tasks keep the working spec for as long as an update is paused.
             let working = service.fallback().filter(|_| service.is_paused());
             let held = working.into_iter().flat_map(|spec| &spec.task.container.mounts);

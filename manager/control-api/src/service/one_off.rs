@@ -157,8 +157,7 @@ fn follow_first_task(state: &State, service: &Service, spec: &mut TaskSpec) {
             mount.source = name;
         }
     }
-    // The scheduler finds the only copy of a volume by itself, and a constraint would keep that
-    // volume from moving for as long as the job exists.
+    // The scheduler finds the only copy of a volume by itself.
     let needs_node = !volumes::runs_on_one_node(&service.spec)
         || mounts.iter().any(|mount| mount.kind == MountKind::Bind && !mount.read_only);
     if let Some(node) = first.and_then(|task| task.node_id).filter(|_| needs_node) {

@@ -36,6 +36,7 @@ async fn one_off_job_gets_no_traffic_and_only_ends_with_its_stack() {
     let request = RunCommand { has_volumes: true, ..command("shop_web") };
     let with_data = api.run_command(request).await.unwrap().service;
     assert_eq!(with_data.spec.task.container.mounts[0].source, "shop_data1");
+    assert_eq!(fixture.api.list_volumes().risks, [], "the user has asked for the second writer");
     api.remove_service(&with_data.spec.name).await.unwrap();
 
     deploy(&api, spec).await.unwrap();

@@ -46,20 +46,23 @@ fn is_served(state: &State, route: &Route) -> bool {
 pub(super) fn ineffective_labels(old: Option<&Service>, new: &Service) -> Vec<Risk> {
     let known = old.map(|old| label_keys(&old.spec)).unwrap_or_default();
     let name = &new.spec.name;
-    let to_risk = |key: &&str| {
-        // Docker's clients and earlier releases do not turn this label into a schedule.
-        let is_unread = *key == schedule::LABEL
-            && new.spec.schedule.is_none()
-            && schedule::expression(&new.spec.labels).is_some();
-        let remedy = if is_unread {
-            "deploy the file with a current swarmctl, or use --schedule".to_owned()
-        } else {
-            labels::advice_if_unknown(key)?
-        };
+    let to_risk = |key: &str, remedy: &str| {
         let problem = format!("label {key:?} of service {name} has no effect");
-        Some(risk(RiskKind::UnknownLabel, new, key, problem, &remedy))
+        risk(RiskKind::UnknownLabel, new, key, problem, remedy)
     };
-    label_keys(&new.spec).difference(&known).filter_map(to_risk).collect()
+    let added = &label_keys(&new.spec) - &known;
+    let unknown =
+        added.into_iter().filter_map(|key| Some(to_risk(key, &labels::advice_if_unknown(key)?)));
+    let remedy = "deploy the file with a current swarmctl, or use --schedule";
+    unknown.chain(has_unread_schedule(old, new).then(|| to_risk(schedule::LABEL, remedy))).collect()
+}
+
+/// Flags, Docker's clients and earlier releases set the label without turning it into a schedule.
+fn has_unread_schedule(old: Option<&Service>, new: &Service) -> bool {
+    let label = schedule::expression(&new.spec.labels);
+    label.is_some()
+        && label != old.and_then(|old| schedule::expression(&old.spec.labels))
+        && label != new.spec.schedule.as_ref().map(|schedule| schedule.expression.as_str())
 }
 
 fn label_keys(spec: &ServiceSpec) -> BTreeSet<&str> {

@@ -59,6 +59,12 @@ async fn deployment_names_what_it_ends_or_undoes() {
         ("nightly swarm.schedule=@daily", None, "job", "Ended schedule"),
         ("job", Some("nightly"), "job swarm.schedule=", "Undone Schedule, Ended schedule"),
         ("job", None, "job swarm.schedule=@daily", "UnknownLabel swarm.schedule"),
+        (
+            "nightly swarm.schedule=@daily",
+            None,
+            "job swarm.schedule=@hourly",
+            "UnknownLabel swarm.schedule",
+        ),
     ] {
         let fixture = Fixture::single_manager().await;
         let api = &fixture.api;

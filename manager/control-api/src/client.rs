@@ -206,11 +206,12 @@ fn extend_client(
     cluster: &mut Cluster,
     id: ClientId,
     client: &Client,
-    _now: Timestamp,
+    now: Timestamp,
 ) -> Result<(), Error> {
     let revoked = || Error::Unknown { what: KIND, key: client.name.clone() };
     let stored = cluster.access.clients.get_mut(&id).ok_or_else(revoked)?;
-    *stored = Client { expires_at: stored.expires_at.max(client.expires_at), ..client.clone() };
+    let valid_until = if stored.is_locked_out { now } else { stored.expires_at };
+    *stored = Client { expires_at: valid_until.max(client.expires_at), ..client.clone() };
     Ok(())
 }
 
@@ -348,6 +349,12 @@ mod tests {
         let longer = renew(7200).await.unwrap().view;
         assert!(longer.id == first.id && longer.client.expires_at > first.client.expires_at);
         assert_eq!(fixture.api.list_clients().unwrap(), [longer]);
+
+        let mut cluster = Cluster::clone(&fixture.api.stored_cluster().unwrap());
+        cluster.access.clients.get_mut(&first.id).unwrap().is_locked_out = true;
+        fixture.commit(store::Action::Update(cluster.into())).await;
+        let only_valid = renew(60).await.unwrap().view;
+        assert_eq!(fixture.api.list_clients().unwrap(), [only_valid]);
         fixture.api.remove_client("ci").await.unwrap();
         assert!(renew(60).await.is_err());
     }

@@ -40,6 +40,13 @@ const TASKS_MAX: u64 = 100;
 const PORTS_MAX: u64 = 100;
 const CONTENTS_MAX: u64 = 100;
 
+/// The effects of a deployer's additions on the services that have run without them.
+#[derive(Default)]
+pub(crate) struct Takeover {
+    pub(crate) risks: Vec<Risk>,
+    pub(crate) warnings: Vec<String>,
+}
+
 impl ControlApi {
     /// The stacks and grants of the caller, if it is a deployer.
     pub fn confinement(&self) -> Option<&Confinement> {
@@ -59,21 +66,21 @@ impl ControlApi {
     }
 
     /// Adds the settings that the services of a deployer must have, and checks its request.
-    /// Returns the risks of these settings.
-    pub(crate) fn confine_request(&self, spec: &mut StackSpec) -> Result<Vec<Risk>, Error> {
+    pub(crate) fn confine_request(&self, spec: &mut StackSpec) -> Result<Takeover, Error> {
         let state = self.store.state();
         let Some(deployer) = &self.deployer else {
             keep_additions(&state, spec);
-            return Ok(vec![]);
+            return Ok(Takeover::default());
         };
         self.check_own_stack(&spec.name)?;
         let stored =
             |name: &str| state.service_by_name(name).filter(|old| deployer.owns(&old.spec.labels));
-        let mut risks = vec![];
+        let mut takeover = Takeover::default();
         for service in &mut spec.services {
-            risks.extend(
-                stored(&service.name).and_then(|old| additions::memory_risk(old, &service.task)),
-            );
+            if let Some(old) = stored(&service.name) {
+                takeover.risks.extend(additions::memory_risk(old, &service.task));
+                takeover.warnings.extend(additions::restart_warning(old));
+            }
             // Docker's clients would show this text instead of the settings, and write it back.
             service.spelling = Spelling::default();
             additions::add(deployer, &spec.name, Arc::make_mut(&mut service.task));
@@ -92,7 +99,7 @@ impl ControlApi {
                 list.add_problem("Placement", "", problem);
             }
         }
-        list.finish().map(|()| risks)
+        list.finish().map(|()| takeover)
     }
 
     /// Confines a spec to which a deployer returns, and which an operator may have deployed.
@@ -114,8 +121,9 @@ impl ControlApi {
         let mut stacks = BTreeSet::new();
         for service in state.services().filter(|service| deployer.owns(&service.spec.labels)) {
             let ServiceSpec { name, labels, task, .. } = &service.spec;
-            if let Some(stack) = labels.get(STACK_LABEL)
-                && stacks.insert(stack)
+            // A one-off job lacks this label, and is never deployed.
+            let Some(stack) = labels.get(STACK_LABEL) else { continue };
+            if stacks.insert(stack)
                 && let Err(error) = check_stack(deployer, &state, stack, Stage::Stored)
             {
                 warnings.push(format!("this deployer can only read stack {stack}: {error}"));
@@ -123,8 +131,10 @@ impl ControlApi {
             let problem = additions::placement_problem(deployer, &state, service, task);
             warnings.extend(problem.map(|problem| format!("service {name}: {problem}")));
             warnings.extend(additions::memory_risk(service, task).map(|risk| risk.to_string()));
+            warnings.extend(additions::restart_warning(service));
         }
-        warnings.extend(check_totals(deployer, &state).err().map(|error| error.to_string()));
+        let totals = check_totals(deployer, &state, Unlimited::GetsDefault);
+        warnings.extend(totals.err().map(|error| error.to_string()));
         warnings
     }
 
@@ -154,7 +164,7 @@ impl ControlApi {
         for service in stack_services(state, name) {
             firewall::check(required, &service.spec.name, &service.spec.task)?;
         }
-        check_totals(deployer, state)
+        check_totals(deployer, state, Unlimited::Stays)
     }
 
     /// The node on which a deployer builds. Unless it has `requested` one, it is always the same,
@@ -249,7 +259,15 @@ fn check_stack(
     list.finish()
 }
 
-fn check_totals(deployer: &Confinement, state: &State) -> Result<(), Error> {
+/// How a service counts to which an operator has given no memory limit.
+#[derive(Clone, Copy)]
+enum Unlimited {
+    Stays,
+    /// The totals are those after the deployer has deployed it.
+    GetsDefault,
+}
+
+fn check_totals(deployer: &Confinement, state: &State, unlimited: Unlimited) -> Result<(), Error> {
     let node_count = state.nodes().count() as u64;
     let mut tasks = 0_u64;
     let mut memory_bytes = 0_u64;
@@ -272,8 +290,11 @@ fn check_totals(deployer: &Confinement, state: &State) -> Result<(), Error> {
         // A service without tasks also takes addresses and ports.
         tasks = tasks.saturating_add(count.max(1));
         ports += spec.endpoint.ports.len();
-        let bytes = count.saturating_mul(spec.task.resources.limits.memory_bytes);
-        memory_bytes = memory_bytes.saturating_add(bytes);
+        let limit = match (spec.task.resources.limits.memory_bytes, unlimited) {
+            (0, Unlimited::GetsDefault) => additions::MEMORY_BYTES_DEFAULT,
+            (bytes, _) => bytes,
+        };
+        memory_bytes = memory_bytes.saturating_add(count.saturating_mul(limit));
         let reserved = count.saturating_mul(spec.task.resources.reservations.nano_cpus);
         nano_cpus = nano_cpus.saturating_add(reserved);
     }

@@ -80,7 +80,7 @@ impl ControlApi {
     /// # Errors
     /// [`Error::Objects`] lists everything that is invalid. Nothing changed then.
     pub async fn deploy_stack(&self, mut request: DeployStack) -> Result<ChangePlan, Error> {
-        let risks = self.confine_request(&mut request.spec)?;
+        let takeover = self.confine_request(&mut request.spec)?;
         let name = request.spec.name.clone();
         let dry_run = request.dry_run;
         let accepted_risks = request.accepted_risks.take();
@@ -102,8 +102,8 @@ impl ControlApi {
         };
         let (plan, _ids) =
             self.change_stack(&name, dry_run, Recording::WithServices, fill_draft).await?;
-        Ok(ChangePlan { warnings: [inputs.warnings, plan.warnings].concat(), ..plan }
-            .with_risks(risks))
+        let warnings = [inputs.warnings, takeover.warnings, plan.warnings].concat();
+        Ok(ChangePlan { warnings, ..plan }.with_risks(takeover.risks))
     }
 
     /// Restores the objects of an earlier deployment.

@@ -142,6 +142,16 @@ pub(super) fn memory_risk(stored: &Service, task: &TaskSpec) -> Option<Risk> {
     })
 }
 
+/// A service with a volume stops before its successor starts, so users notice its restart.
+pub(super) fn restart_warning(stored: &Service) -> Option<String> {
+    let spec = &stored.spec;
+    let is_unmarked =
+        named_volumes(&spec.task).any(|mount| !mount.volume.labels.contains_key(CONFINED_LABEL));
+    (is_unmarked && !spec.mode.is_job() && spec.mode.replicas() != Some(0)).then(|| {
+        format!("the first deployment of a deployer restarts service {}, to confine it", spec.name)
+    })
+}
+
 fn lacks_constraint(deployer: &Confinement, task: &TaskSpec) -> bool {
     !deployer.has("managers") && !task.placement.constraints.contains(&WORKERS_ONLY.into())
 }

@@ -9,7 +9,7 @@ use types::one_off::{RUN_LABEL, RUN_STACK_LABEL, owning_stack};
 use types::{Service, ServiceSpec, TaskSpec, Version};
 
 use super::allow_list::{AllowList, Stage};
-use super::{additions, check_totals, firewall};
+use super::{Unlimited, additions, check_totals, firewall};
 use crate::{ContainerTarget, ControlApi, Error, UpdateService, UpdateTo, key};
 
 impl ControlApi {
@@ -50,7 +50,7 @@ impl ControlApi {
         state
             .apply(version, &Transaction { now: self.system.now(), actions })
             .map_err(|refusal| Error::from_propose(store::ProposeError::Refused(refusal)))?;
-        check_totals(deployer, &state)
+        check_totals(deployer, &state, Unlimited::Stays)
     }
 
     /// A deployer only removes single services if they are one-off jobs.

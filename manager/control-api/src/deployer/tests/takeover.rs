@@ -43,12 +43,22 @@ async fn takeover_stops_no_service_that_needs_a_manager() {
 }
 
 #[tokio::test]
+async fn new_deployer_learns_the_memory_that_its_added_limits_need() {
+    let fixture = swarm().await;
+    deploy(&fixture.api, stack("shop")).await.unwrap();
+    let small = deployer(&fixture, "memory=100m");
+    let warnings = fixture.api.takeover_warnings(small.confinement().unwrap());
+    assert!(warnings.iter().any(|text| text.contains("grant memory=512m")), "{warnings:?}");
+}
+
+#[tokio::test]
 async fn deployer_undoes_its_limit_and_constraint_but_stays_confined() {
     let fixture = swarm().await;
     deploy(&fixture.api, database()).await.unwrap();
     let api = deployer(&fixture, "");
     for expected in [1, 0] {
-        let risks = deploy(&api, database()).await.unwrap().risks;
+        let ChangePlan { risks, warnings, .. } = deploy(&api, database()).await.unwrap();
+        assert_eq!(warnings.iter().filter(|text| text.contains("restarts")).count(), expected);
         assert_eq!(risks.iter().filter(|risk| risk.subject == "memory").count(), expected);
     }
     api.roll_back_stack("shop", Some(1), NO_DRY_RUN).await.unwrap();

@@ -35,6 +35,10 @@ fn addrs(status: &Status, own_addr: &str) -> Vec<String> {
     members.into_iter().map(addr).collect()
 }
 
+fn can_vote(status: &Status, raft_id: u64) -> bool {
+    status.members.iter().any(|member| member.id == raft_id && member.voter && member.reachable)
+}
+
 #[boxed::future]
 impl MembershipStatus for LocalMembership {
     fn self_id(&self) -> NodeId {
@@ -50,8 +54,7 @@ impl MembershipStatus for LocalMembership {
     }
 
     fn reachable(&self, raft_id: u64) -> bool {
-        let receiver = self.raft.status();
-        receiver.borrow().members.iter().any(|member| member.id == raft_id && member.reachable)
+        can_vote(&self.raft.status().borrow(), raft_id)
     }
 
     fn managers(&self) -> Vec<RaftMember> {
@@ -69,6 +72,16 @@ impl MembershipStatus for LocalMembership {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn learner_does_not_count_as_reachable() {
+        for (voter, reachable, expected) in
+            [(true, true, true), (false, true, false), (true, false, false)]
+        {
+            let members = vec![Member { id: 2, addr: "m2".to_owned(), voter, reachable }];
+            assert_eq!(can_vote(&Status { members, ..Status::default() }, 2), expected);
+        }
+    }
 
     #[test]
     fn own_address_is_last_unless_this_manager_leads() {

@@ -184,7 +184,7 @@ fn cluster_with_root_ca() -> Cluster {
     }
 }
 
-/// Creates tasks for all replicas, and replaces tasks with an old spec.
+/// Completes promotions, creates tasks for all replicas, and replaces tasks with an old spec.
 async fn orchestrate(
     store: Store,
     mut watch: Watch,
@@ -194,6 +194,12 @@ async fn orchestrate(
     loop {
         watch.next().await;
         let state = store.state();
+        let mut managers = state.nodes().filter(|node| node.spec.role == NodeRole::Manager);
+        if let Some(promoted) = managers.find(|node| node.manager_status.is_none()) {
+            let status = ManagerStatus { raft_id: 2, addr: "10.0.0.2:2377".to_owned() };
+            let node = Node { manager_status: Some(status), ..Node::clone(promoted) };
+            drop(proposer.propose(vec![Action::Update(node.into())]).await);
+        }
         for service in state.services() {
             let actions = reconcile(&state, service, &fake);
             if !actions.is_empty() {

@@ -15,7 +15,8 @@ pub trait MembershipStatus: Send + Sync + 'static {
     fn time_without_leader(&self) -> Duration {
         Duration::ZERO
     }
-    /// Whether the member has recently responded to the leader, or without one to this manager.
+    /// Whether the member is a voter that has recently responded to the leader, or without one to
+    /// this manager.
     fn reachable(&self, raft_id: u64) -> bool;
     /// The voters of the Raft group.
     fn managers(&self) -> Vec<RaftMember>;

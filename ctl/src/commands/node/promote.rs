@@ -1,10 +1,20 @@
 //! `swarmctl node promote`
 
+use std::time::Duration;
+
 use clap::Args;
-use ctl_client::connection::connect::Host;
+use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::node_spec::set_role;
+use ctl_client::output;
+use proto::control::GetNodeRequest;
+use tokio::time::{Instant, sleep, timeout_at};
 use types::NodeRole;
+use types::node::NodeState;
+
+/// A node that the other managers cannot reach never gets its vote.
+const VOTE_WAIT_MAX: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Promote one or more workers to managers
 #[derive(Args, Debug)]
@@ -18,6 +28,37 @@ pub(crate) struct Promote {
 
 impl Promote {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        set_role(&host.connect().await?, &self.nodes, NodeRole::Manager).await
+        let connection = host.connect().await?;
+        set_role(&connection, &self.nodes, NodeRole::Manager).await?;
+        // The user may stop another manager next, which needs the votes of the new ones.
+        let deadline = Instant::now() + VOTE_WAIT_MAX;
+        let waits = self.nodes.iter().map(|key| timeout_at(deadline, gets_vote(&connection, key)));
+        for (key, result) in self.nodes.iter().zip(futures::future::join_all(waits).await) {
+            if result != Ok(true) {
+                output::note(format!(
+                    "warning: node {key} only counts for the quorum once `swarmctl node ls` shows \
+                     it as Reachable"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Waits until the node votes. Returns `false` if it is absent, or someone has demoted it again.
+async fn gets_vote(connection: &Connection, key: &str) -> bool {
+    loop {
+        let request = GetNodeRequest { key: key.to_owned() };
+        // A request can fail while the voters change, so it is repeated too.
+        if let Ok(response) = connection.control().get_node(request).await
+            && let Ok(view) = response.into_view()
+        {
+            let is_absent =
+                matches!(view.node.status.state, NodeState::Down | NodeState::Disconnected);
+            if view.is_reachable || is_absent || view.node.spec.role != NodeRole::Manager {
+                return view.is_reachable;
+            }
+        }
+        sleep(POLL_INTERVAL).await;
     }
 }

@@ -18,8 +18,8 @@ fn swarm_is_formed_over_ipv6() {
         lab.node(index).run(&format!("join --token {token} {}", first.address_v6()));
     }
     first.run("node promote n3");
+    assert_eq!(first.run("node ls -f name=n3 --format {{.ManagerStatus}}"), "Reachable\n");
     lab.wait_nodes_ready(3);
-    first.wait_output("node ls -f name=n3 --format {{.ManagerStatus}}", "Reachable");
     for address in lab.nodes().iter().flat_map(|node| [node.address(), node.address_v6()]) {
         wait_ok("the manager's port", || lab.outside(|| Ok(TcpStream::connect((address, 2377))?)));
     }

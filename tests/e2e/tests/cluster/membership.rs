@@ -107,9 +107,9 @@ impl Sequence<'_> {
         let Some(id) = self.refresh_id(machine) else { return self.join(machine) };
         let manager = self.random_manager();
         // Of eight commands, three promote, two demote, one leaves and two remove a node. Any of
-        // them may be rejected.
+        // them may be rejected. `node promote` would wait, so that no command could overlap with it.
         match choice {
-            0..=2 => self.run_command(manager, &format!("node promote {id}")),
+            0..=2 => self.run_command(manager, &format!("node update --role manager {id}")),
             3 | 4 => self.run_command(manager, &format!("node demote {id}")),
             5 if self.is_running[machine] => self.leave(machine),
             _ => self.remove(manager, &id),
@@ -192,7 +192,7 @@ impl Sequence<'_> {
         let result = if output.status.success() { "done" } else { &errors };
         assert!(!result.is_empty(), "`{text}` failed without a reason");
         self.report(&format!("{name}: {text}: {result} ({:?})", start.elapsed()));
-        // Results are counted by verb, such as `promote` in `node promote ID`.
+        // Results are counted by verb, such as `demote` in `node demote ID`.
         let verb = words(text).into_iter().find(|word| *word != "node").unwrap();
         *self.results.entry(format!("{verb}: {result}")).or_default() += 1;
         output.status.success()

@@ -2,6 +2,7 @@
 
 use store::State;
 use types::Task;
+use types::backup::{BackupRecord, Subject};
 use types::cluster::abandon_command;
 use types::node::{Availability, NodeState};
 use volumes::{Obstacle, Placement, Volumes};
@@ -55,10 +56,14 @@ fn removal_advice(
     let copies = placement.volumes.iter().flat_map(|name| model.copies(name));
     let mut nodes = copies.filter_map(|copy| state.node(copy.node));
     let name = nodes.find(|node| node.status.state == NodeState::Down)?.hostname();
-    Some(format!(
-        "; if node {name} is lost, run `swarmctl service restore --lost`, and then `swarmctl node \
-         rm {name}`"
-    ))
+    // The backup of another service can have the volumes that this task lacks.
+    let mut siblings = model.compose_services_beside(state.service(task.service_id)?);
+    let has_backup = siblings.any(|sibling| {
+        let record = state.backup_record(Subject { service: Some(sibling.id), slot: 1 });
+        record.is_some_and(BackupRecord::has_snapshot)
+    });
+    let restore = if has_backup { "`swarmctl service restore --lost`, and then " } else { "" };
+    Some(format!("; if node {name} is lost, run {restore}`swarmctl node rm {name}`"))
 }
 
 fn describe_nodes(

@@ -99,6 +99,31 @@ fn restores_bring_a_group_to_one_node_and_each_volume_once() {
 }
 
 #[test]
+fn restore_is_only_advised_if_the_stack_has_a_snapshot() {
+    for (snapshot, command) in [("", "node rm n1"), ("1a2b", "service restore --lost")] {
+        let mut world = application(&["db", "cache"]);
+        let record = BackupRecord {
+            subject: world.task(2).backup_subject(),
+            result: BackupResult { snapshot: snapshot.to_owned(), ..BackupResult::default() },
+            ..BackupRecord::default()
+        };
+        let mut cluster = Cluster::clone(world.state.cluster().unwrap());
+        cluster.backups = Some(Backups { records: vec![record], ..Backups::default() });
+        let old = world.task(3).clone();
+        let successor = Task { slot: old.slot, ..task(4, 3, &old.spec) };
+        world.edit_node(1, |node| node.status.state = NodeState::Down);
+        world.apply(vec![
+            Action::Update(cluster.into()),
+            Action::TaskDesired { task: old.id, desired: TaskState::Shutdown },
+            Action::Create(successor.into()),
+        ]);
+        world.plan_at(NOW_SECS);
+        let status = &world.task(4).status;
+        assert!(status.err.contains(&format!("is lost, run `swarmctl {command}`")), "{status:?}");
+    }
+}
+
+#[test]
 fn backups_include_the_unnamed_volumes_of_migrations() {
     let mut world = application(&["db", "named s.own.migrate.a.{{.Task.Slot}}", "s.own.web.a.1"]);
     let service = |number| world.state.service(ServiceId::from_number(number)).unwrap();

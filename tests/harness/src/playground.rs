@@ -163,9 +163,11 @@ impl Playground {
         }
     }
 
-    /// Starts MinIO at `https://s3.example.com`, with the bucket `acme`.
+    /// Starts MinIO at `https://s3.example.com`, with the bucket `acme`, and provides restic.
     fn start_s3(&mut self) -> Result<()> {
         let minio = Client::Minio.install().context("the S3 server needs micromamba")?;
+        let restic = Client::DebianRestic.install().context("failed to download restic")?;
+        fs::copy(restic, self.file("restic"))?;
         fs::create_dir_all(self.file("s3/acme"))?;
         let command = format!(
             "HOME=$PWD MINIO_ROOT_USER=example-key MINIO_ROOT_PASSWORD=example-secret \

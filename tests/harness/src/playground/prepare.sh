@@ -28,6 +28,8 @@ if [ ! -e /root/.ssh ]; then
     install -D -m 644 "$files/daemon.json" /etc/swarmd/daemon.json
     echo 'SWARMD_OPTIONS=' > /etc/default/swarmd
     install -D /dev/null /etc/systemd/system/swarmd.service
+    # `playground s3` creates the target.
+    ln -sf "$files/restic" /usr/local/bin
     if [ "$1" = laptop ]; then
         printf '%s\n' "PS1='laptop\$ '" > /root/.bashrc
         cp -r "$files/shop" /root

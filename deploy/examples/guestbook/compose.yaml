@@ -18,7 +18,7 @@ services:
   migrate:
     image: guestbook
     command: alembic upgrade head
-    secrets: [admin_password, web_login]
+    secrets: [admin_password, app_login]
     depends_on:
       db: {condition: service_healthy}
     deploy:
@@ -29,7 +29,7 @@ services:
     image: guestbook
     build: app
     restart: always
-    secrets: [web_login]
+    secrets: [app_login]
     depends_on:
       migrate: {condition: service_completed_successfully}
     deploy:
@@ -39,8 +39,19 @@ services:
       update_config: {order: start-first, failure_action: rollback}
       rollback_config: {order: start-first}
 
+  worker:
+    image: guestbook
+    command: python3 worker.py
+    restart: always
+    secrets: [app_login]
+    depends_on:
+      migrate: {condition: service_completed_successfully}
+    deploy:
+      replicas: 1
+      update_config: {failure_action: rollback}
+
 volumes:
   data15:
 secrets:
   admin_password: {file: admin_password}
-  web_login: {file: web_login}
+  app_login: {file: app_login}

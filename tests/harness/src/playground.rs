@@ -40,11 +40,13 @@ macro_rules! example_files {
 }
 
 /// The example applications. They are part of the program, which also runs without the repository.
-const EXAMPLES: [(&str, &str); 14] = example_files!(
+const EXAMPLES: [(&str, &str); 16] = example_files!(
     "guestbook/compose.yaml",
     "guestbook/app/Dockerfile",
     "guestbook/app/alembic.ini",
+    "guestbook/app/database.py",
     "guestbook/app/web.py",
+    "guestbook/app/worker.py",
     "guestbook/app/migrations/env.py",
     "guestbook/app/migrations/versions/1.py",
     "shop/compose.yaml",

@@ -1,21 +1,10 @@
 """Stores the entries of a guestbook, and shows them."""
 
-from contextlib import closing
-from pathlib import Path
-
 import flask
-import psycopg2
+
+from database import query
 
 app = flask.Flask(__name__)
-user, password = Path("/run/secrets/web_login").read_text().strip().split(":", 1)
-
-
-def query(statement, *values):
-    """Commits a statement, and returns its first row."""
-    connection = psycopg2.connect(host="db", dbname="postgres", user=user, password=password, connect_timeout=5)
-    with closing(connection), connection, connection.cursor() as cursor:
-        cursor.execute(statement, values)
-        return cursor.fetchone()
 
 
 @app.post("/")

@@ -1,4 +1,4 @@
-"""Creates the login of the web service and migrates the schema, in one transaction."""
+"""Creates the login of the application and migrates the schema, in one transaction."""
 
 from pathlib import Path
 
@@ -23,6 +23,6 @@ url = sqlalchemy.engine.URL.create("postgresql+psycopg2", "postgres", secret("ad
 with sqlalchemy.create_engine(url, hide_parameters=True).begin() as connection:
     # While a migration waits for the lock of a table, all requests for that table wait behind it.
     connection.exec_driver_sql("SET lock_timeout = '5s'")
-    create_login(connection, *secret("web_login").split(":", 1))
+    create_login(connection, *secret("app_login").split(":", 1))
     context.configure(connection=connection)
     context.run_migrations()

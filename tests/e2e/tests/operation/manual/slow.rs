@@ -10,7 +10,7 @@ use harness::site::Site;
 
 use super::*;
 
-const REQUEST_PAUSE: Duration = Duration::from_millis(100);
+const REQUEST_PAUSE: Duration = Duration::from_millis(200);
 /// The sections of the guide to PostgreSQL that replace the task of the database.
 const RESTARTING_SECTIONS: [u32; 2] = [6, 8];
 
@@ -78,9 +78,17 @@ fn guide_to_postgres_loses_no_row_and_only_fails_requests_in_restarts() {
     pages::run_sections(&mut playground, &guide, Mode::Check, announce).unwrap();
     let entries = visitor.join().unwrap().unwrap();
 
-    let mut query = playground.command(LAPTOP, "swarmctl").unwrap();
-    query.args(harness::words("exec guestbook_db psql -U postgres -At -c"));
-    let rows = harness::run(query.arg("SELECT text FROM entries")).unwrap();
+    let query = |statement: &str| {
+        let mut psql = playground.command(LAPTOP, "swarmctl").unwrap();
+        psql.args(harness::words("exec guestbook_db psql -U postgres -At -c"));
+        harness::run(psql.arg(statement)).unwrap()
+    };
+    harness::wait_ok("the worker", || {
+        let waiting = query("SELECT id FROM entries WHERE words IS NULL");
+        anyhow::ensure!(waiting.is_empty(), "these entries wait: {waiting}");
+        Ok(())
+    });
+    let rows = query("SELECT text FROM entries");
     let stored: BTreeSet<&str> = rows.lines().collect();
     let (confirmed, mut failed): (Vec<_>, Vec<_>) =
         entries.iter().partition(|entry| entry.error.is_none());

@@ -5,4 +5,4 @@ down_revision = None
 
 
 def upgrade():
-    op.execute("CREATE TABLE entries (id serial PRIMARY KEY, text text NOT NULL)")
+    op.execute("CREATE TABLE entries (id serial PRIMARY KEY, text text NOT NULL, words integer)")

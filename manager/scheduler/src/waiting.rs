@@ -2,9 +2,9 @@
 
 use store::State;
 use types::Task;
-use types::backup::{BackupRecord, Subject};
 use types::cluster::abandon_command;
 use types::node::{Availability, NodeState};
+use types::stack::STACK_LABEL;
 use volumes::{Obstacle, Placement, Volumes};
 
 use crate::filter::{RejectionCounts, Requirements};
@@ -57,10 +57,11 @@ fn removal_advice(
     let mut nodes = copies.filter_map(|copy| state.node(copy.node));
     let name = nodes.find(|node| node.status.state == NodeState::Down)?.hostname();
     // The backup of another service can have the volumes that this task lacks.
-    let mut siblings = model.compose_services_beside(state.service(task.service_id)?);
-    let has_backup = siblings.any(|sibling| {
-        let record = state.backup_record(Subject { service: Some(sibling.id), slot: 1 });
-        record.is_some_and(BackupRecord::has_snapshot)
+    let stack_of = |id| state.service(id)?.spec.labels.get(STACK_LABEL);
+    let stack = stack_of(task.service_id);
+    let mut records = state.backups().into_iter().flat_map(|backups| &backups.records);
+    let has_backup = records.any(|record| {
+        record.has_snapshot() && record.subject.service.is_some_and(|id| stack_of(id) == stack)
     });
     let restore = if has_backup { "`swarmctl service restore --lost`, and then " } else { "" };
     Some(format!("; if node {name} is lost, run {restore}`swarmctl node rm {name}`"))

@@ -25,6 +25,8 @@ use types::duration;
 
 use super::context::{save, to_one_line};
 
+const NO_DOCKER_API: &str = "a deployer cannot use Docker's API: remove --docker-certs";
+
 /// The subcommands of `swarmctl client`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -128,9 +130,7 @@ impl Create {
             ..Confinement::default()
         };
         let problem = match self.role {
-            RoleFlag::Deployer if self.key.docker_certs.is_some() => {
-                "a deployer cannot use Docker's API: remove --docker-certs".to_owned()
-            }
+            RoleFlag::Deployer if self.key.docker_certs.is_some() => NO_DOCKER_API.to_owned(),
             RoleFlag::Deployer => {
                 return confinement.check().map(|()| Some(confinement)).map_err(Error::Usage);
             }
@@ -184,9 +184,17 @@ pub(crate) struct Renew {
 impl Renew {
     async fn run(self, host: &Host) -> Result<(), Error> {
         let (private_key, csr_pem) = self.key.generate(&self.name)?;
+        let control = host.connect().await?.control();
+        if self.key.docker_certs.is_some() {
+            let views = control.list_clients(ListClientsRequest {}).await?.clients;
+            let mut clients = views.into_iter().filter_map(|view| view.client);
+            if clients.any(|client| client.name == self.name && client.confinement.is_some()) {
+                return Err(Error::Failed(NO_DOCKER_API.to_owned()));
+            }
+        }
         let expires_in = self.key.expires_in();
         let request = RenewClientRequest { key: self.name.clone(), expires_in, csr_pem };
-        let response = host.connect().await?.control().renew_client(request).await?;
+        let response = control.renew_client(request).await?;
         self.key.save(&self.name, &private_key, response)
     }
 }

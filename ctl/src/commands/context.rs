@@ -333,9 +333,11 @@ pub(crate) fn to_one_line(text: &str) -> String {
     STANDARD.encode(text) + "\n"
 }
 
-/// `None` for any other text, such as the usual form, whose braces Base64 lacks.
+/// `None` for any other text, such as the usual form, whose braces Base64 lacks. A terminal may have
+/// wrapped the word.
 fn from_one_line(line: &str) -> Option<String> {
-    String::from_utf8(STANDARD.decode(line.trim()).ok()?).ok()
+    let word: String = line.split_whitespace().collect();
+    String::from_utf8(STANDARD.decode(word).ok()?).ok()
 }
 
 /// Writes a context to a new file, or to standard output for `-`.

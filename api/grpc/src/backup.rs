@@ -47,9 +47,10 @@ pub(crate) async fn restore(
             id,
             absent_node: String::new(),
             other_services: Vec::from_iter(api.others_in_restore(id)),
+            warnings: crate::warnings(&api.risks_of_move(id)),
         },
         Restoring::NeedsConfirmation(absent_node) => {
-            wire::RestoreServiceResponse { id: 0, absent_node, other_services: vec![] }
+            wire::RestoreServiceResponse { absent_node, ..Default::default() }
         }
     })
 }

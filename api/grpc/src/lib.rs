@@ -217,3 +217,7 @@ control_service! {
         service_logs(ServiceLogsRequest) -> ServiceLogsResponse = service::logs;
     }
 }
+
+fn warnings(risks: &[types::risk::Risk]) -> Vec<String> {
+    risks.iter().map(ToString::to_string).collect()
+}

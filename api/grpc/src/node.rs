@@ -51,10 +51,12 @@ pub(crate) async fn remove(
     if request.force {
         abandoned_volumes.extend(api.volumes_abandoned_with(&request.key));
     }
+    let warnings = crate::warnings(&api.risks_of_node_removal(&request.key));
     let id = api.remove_node(&request.key, request.force).await?;
     Ok(wire::RemoveNodeResponse {
         id: id.to_string(),
         abandoned_volumes,
+        warnings,
         lost_volumes: api.lost_volumes(id).iter().map(Into::into).collect(),
     })
 }

@@ -121,7 +121,11 @@ pub(crate) async fn rebalance(
         from: planned.from,
         to: planned.to,
     });
-    Ok(wire::RebalanceResponse { moves: moves.collect(), skipped: plan.skipped })
+    Ok(wire::RebalanceResponse {
+        moves: moves.collect(),
+        skipped: plan.skipped,
+        warnings: crate::warnings(&plan.risks),
+    })
 }
 
 pub(crate) async fn plan(
@@ -144,8 +148,9 @@ pub(crate) async fn remove(
     request: wire::RemoveServiceRequest,
 ) -> Result<wire::RemoveServiceResponse, Error> {
     let released_volumes = api.volumes_released_by_service(&request.key)?;
+    let warnings = crate::warnings(&api.risks_of_service_removal(&request.key)?);
     let id = api.remove_service(&request.key).await?.to_string();
-    Ok(wire::RemoveServiceResponse { id, released_volumes })
+    Ok(wire::RemoveServiceResponse { id, released_volumes, warnings })
 }
 
 pub(crate) async fn list_tasks(

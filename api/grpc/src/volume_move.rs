@@ -14,7 +14,9 @@ pub(crate) async fn start_or_cancel(
     } else {
         api.move_volume(volume, unless_empty(from), unless_empty(to)).await?
     };
-    Ok(wire::MoveVolumeResponse { id, warnings: Vec::from_iter(api.volume_move_warning(id)) })
+    let mut warnings = crate::warnings(&api.risks_of_move(id));
+    warnings.extend(api.volume_move_warning(id));
+    Ok(wire::MoveVolumeResponse { id, warnings })
 }
 
 pub(crate) async fn get(

@@ -19,6 +19,7 @@
 //! * The `slots` of the volumes of a node.
 //! * The `cause` in the status of a task or an update. `proto::legacy` restores it from the text.
 //! * The table of the tags of images.
+//! * The `used_paths` of a node.
 
 use crate::bandwidth::Bandwidth;
 use crate::blocked::BLOCKED_LABEL;

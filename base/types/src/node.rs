@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::image_tag::{NodeTag, Visibility};
 use crate::resources::Resources;
-use crate::volume_layout::Layout;
+use crate::volume_layout::{Layout, UsedPath};
 use crate::volume_move::MoveReport;
 use crate::{Labels, Meta, NodeId, Platform, Timestamp};
 
@@ -56,6 +56,12 @@ impl Node {
             network_index: 0,
             certificate: NodeCertificate::default(),
         }
+    }
+
+    /// See [`NodeDescription::used_paths`].
+    #[must_use]
+    pub fn used_paths(&self) -> &[UsedPath] {
+        self.description.as_ref().map_or(&[], |description| &description.used_paths)
     }
 
     /// See [`NodeDescription::missing_volumes`].
@@ -221,6 +227,9 @@ pub struct NodeDescription {
     pub feature_level: u32,
     /// Whether its default log driver keeps no local logs, so that `service logs` shows nothing.
     pub has_unreadable_logs: bool,
+    /// The bind mounts in which services have stored data, the latest first. Set by managers.
+    #[serde(skip)]
+    pub used_paths: Vec<UsedPath>,
 }
 
 /// Maximum number of images that a node reports.

@@ -1,6 +1,25 @@
 //! Layouts: the paths that decide whether a program finds its files in a volume.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use crate::container_spec::{ContainerSpec, Mount, MountKind};
+
+/// Bind mounts below these paths give access to the machine, and hold no data of an application.
+const MACHINE_PATHS: [&str; 12] = [
+    "/dev",
+    "/etc/hosts",
+    "/etc/localtime",
+    "/etc/machine-id",
+    "/etc/resolv.conf",
+    "/etc/timezone",
+    "/lib/modules",
+    "/proc",
+    "/run",
+    "/sys",
+    "/var/log",
+    "/var/run",
+];
 
 /// How the containers of a service see one mount.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,6 +40,28 @@ pub struct DataPaths {
     pub mounts: BTreeSet<String>,
     /// Paths by the name of their variable or option, such as `PGDATA` or `--datadir`.
     pub settings: BTreeMap<String, String>,
+}
+
+/// A path of a node to which a service has written through a bind mount.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct UsedPath {
+    pub source: String,
+    pub layout: Layout,
+}
+
+/// Whether an application can keep data at this source of a bind mount.
+#[must_use]
+pub fn is_data_path(source: &str) -> bool {
+    let path = Path::new(source);
+    path.parent().is_some()
+        && path.extension().is_none_or(|extension| extension != "sock")
+        && !MACHINE_PATHS.iter().any(|prefix| path.starts_with(prefix))
+}
+
+/// The bind mounts in which a container can store data.
+pub fn data_binds(container: &ContainerSpec) -> impl Iterator<Item = &Mount> {
+    let written = container.mounts.iter().filter(|mount| !mount.read_only);
+    written.filter(|mount| mount.kind == MountKind::Bind && is_data_path(&mount.source))
 }
 
 /// Whether the name of a variable suggests that it selects a directory of data, as `PGDATA` does.

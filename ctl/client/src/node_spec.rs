@@ -66,6 +66,11 @@ pub async fn set_role(
             spec.role = role;
             Ok(())
         };
+        // A constraint on the role can end tasks. Older managers cannot plan, and the change itself
+        // reports all other errors.
+        if let Ok(planned) = plan(connection, key, assign_role).await {
+            output::warnings(&planned.risks);
+        }
         match change(connection, key, assign_role).await {
             Ok(UpdateOutcome::Updated) => output::line(match role {
                 NodeRole::Manager => format!("Node {key} promoted to a manager in the swarm."),

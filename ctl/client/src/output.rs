@@ -39,6 +39,13 @@ pub fn note(line: impl Display) {
     note_text(escape::line(&line.to_string()));
 }
 
+/// Prints each text as a warning on standard error.
+pub fn warnings(texts: &[impl Display]) {
+    for text in texts {
+        note(format_args!("warning: {text}"));
+    }
+}
+
 /// Writes a text of several lines, and a line break, to standard error.
 pub fn note_text(text: impl Display) {
     prompt(format!("{text}\n"));

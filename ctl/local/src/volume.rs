@@ -111,6 +111,13 @@ pub async fn prunable_names(
         }
     }
     volumes.retain(|volume| filter_properties(volume).is_pruned(includes_named, filters));
+    for volume in volumes.iter().filter(|volume| types::volume::is_old_copy_name(&volume.name)) {
+        output::note(format_args!(
+            "warning: this deletes the old copy {}; after a restore, a failover or an import, it \
+             can have writes that no other copy has",
+            volume.name
+        ));
+    }
     Ok(volumes.into_iter().map(|volume| volume.name).collect())
 }
 

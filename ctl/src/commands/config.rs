@@ -6,6 +6,7 @@ use clap::Args;
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::flags::parse::key_value;
+use ctl_client::output;
 use proto::control as wire;
 use types::{Config, ConfigId, ConfigSpec, Service};
 
@@ -87,7 +88,9 @@ impl ContentKind for ConfigId {
             data,
             services,
         };
-        Ok(connection.control().update_config(request).await?.into_services()?)
+        let response = connection.control().update_config(request).await?;
+        output::warnings(&response.warnings);
+        Ok(response.into_services()?)
     }
 
     async fn remove(connection: &Connection, key: String) -> Result<(), tonic::Status> {

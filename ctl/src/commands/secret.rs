@@ -6,6 +6,7 @@ use clap::Args;
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::flags::parse::key_value;
+use ctl_client::output;
 use proto::control as wire;
 use seal::{Plain, SealKey};
 use types::secret::Driver;
@@ -112,7 +113,9 @@ impl ContentKind for SecretId {
             sealed,
             services,
         };
-        Ok(connection.control().update_secret(request).await?.into_services()?)
+        let response = connection.control().update_secret(request).await?;
+        output::warnings(&response.warnings);
+        Ok(response.into_services()?)
     }
 
     async fn remove(connection: &Connection, key: String) -> Result<(), tonic::Status> {

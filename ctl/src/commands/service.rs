@@ -9,7 +9,7 @@ mod history;
 pub(crate) mod image_copies;
 pub(crate) mod inspect;
 pub(crate) mod last_output;
-mod local_ports;
+pub(crate) mod local_ports;
 pub(crate) mod ls;
 mod pretty;
 pub(crate) mod progress;

@@ -15,6 +15,7 @@ use seal::{Plain, StoreKey};
 use store::{Action, Kind, Object, State, TRANSACTION_ACTIONS_MAX, TRANSACTION_BYTES_MAX};
 use types::feature_level::RELEASE_LEVEL;
 use types::filter::{self, Filter, Filters};
+use types::risk::Risk;
 use types::secret::{Content, ContentId, ContentSpec};
 use types::{Cluster, ContainerSpec, Meta, SecretBytes, Service, ServiceId, ServiceSpec, Version};
 
@@ -51,6 +52,8 @@ pub struct ContentChanged<Id> {
     pub content: Arc<Content<Id>>,
     /// Services that were updated to its newest version.
     pub services: Vec<Arc<Service>>,
+    /// The risks of replacing their tasks.
+    pub risks: Vec<Risk>,
 }
 
 /// The objects that a valid [`UpdateContent`] refers to.
@@ -221,6 +224,7 @@ impl ControlApi {
             return Ok(ContentChanged {
                 content: find_without_data(&self.state(), &stored.id.to_string())?,
                 services: vec![],
+                risks: vec![],
             });
         }
         let unwritten = (changed != unchanged).then_some(changed);
@@ -240,6 +244,7 @@ impl ControlApi {
         let newest = unwritten.as_ref().unwrap_or(stored).newest();
         let mut unwritten = unwritten.map(Arc::new);
         let mut updated = BTreeSet::new();
+        let mut risks = vec![];
         let mut retries = 0;
         loop {
             let state = self.state();
@@ -254,8 +259,13 @@ impl ControlApi {
                 settings::check_nodes(&state, RELEASE_LEVEL)?;
             }
             self.raise_level_for_actions(&batch.actions).await?;
-            match self.propose(batch.actions).await {
-                Ok(_) => {
+            let written = match self.risks_of_actions(&batch.actions) {
+                Ok(found) => self.propose(batch.actions).await.map(|_| found),
+                Err(error) => Err(error),
+            };
+            match written {
+                Ok(found) => {
+                    risks.extend(found);
                     unwritten = None;
                     updated.extend(batch.services);
                 }
@@ -274,6 +284,7 @@ impl ControlApi {
         let services = updated.into_iter().filter_map(|id| state.service(id).map(redacted));
         Ok(ContentChanged {
             services: services.collect(),
+            risks,
             content: find_without_data(&state, &stored.id.to_string())?,
         })
     }

@@ -352,6 +352,7 @@ pub(crate) fn visible_part(deployer: &Confinement, visible: &State, node: &Node)
             image.names.retain(is_own_name);
             !image.names.is_empty() || is_used(image)
         });
+        description.used_paths.clear();
         description.volumes.clear();
         description.removed_volumes.clear();
         description.missing_volumes.clear();

@@ -12,10 +12,13 @@
 //! For example, setting start-first on a database is a risk. Adding a label afterward is none. A new
 //! image is one again, because it replaces the task. Meanwhile, [`lasting`] shows the hazard to
 //! `swarmctl doctor`. [`settings`] and [`by_hand`] have the risks that concern no data.
+//! [`endings`] applies the same rules to the writes that end tasks without a new spec, as a drain does.
 
 mod by_hand;
+mod endings;
 mod hazards;
 mod losses;
+mod paths;
 mod settings;
 mod shifts;
 mod survey;
@@ -27,8 +30,9 @@ use types::deployer::Confinement;
 use types::risk::{Risk, RiskKind};
 use types::service::ServiceMode::{Global, GlobalJob, Replicated, ReplicatedJob};
 use types::volume_view::SwarmVolumes;
-use types::{Node, Service, ServiceId, Version};
+use types::{Service, ServiceId, Version};
 
+pub(crate) use self::endings::Ending;
 use self::hazards::{Cause, Hazard};
 use self::survey::{Survey, is_written_bind, mounts};
 use crate::image::DeclaredVolumes;
@@ -74,37 +78,11 @@ impl ControlApi {
         // Services that a deployer cannot see also keep a volume.
         let state = self.store.state();
         let mut sources = volumes::Volumes::new(&state).owned_only_by(services);
-        // No layout is stored for a bind mount, so its removal is the last occasion to name it.
         let all =
             services.iter().filter_map(|id| state.service(*id)).flat_map(|service| mounts(service));
         let paths = all.filter(|mount| is_written_bind(mount) && mount.source.starts_with('/'));
         sources.extend(paths.map(|mount| mount.source.clone()));
         Vec::from_iter(sources)
-    }
-
-    /// The files that are lost when the tasks of these services end, as in a drain or a removal.
-    pub(crate) fn risks_of_ending(
-        &self,
-        state: &State,
-        services: &BTreeSet<ServiceId>,
-    ) -> Vec<Risk> {
-        let declared = self.declared_volumes.lock().clone();
-        let survey = Survey::new(state, &declared, self.deployer.as_deref());
-        let ending = services.iter().filter_map(|id| survey.service(*id));
-        sorted(ending.flat_map(|service| losses::deleted_files(&survey, service)).collect())
-    }
-
-    /// The data that these services leave on a node whose new spec ends their tasks.
-    pub(crate) fn risks_of_leaving(
-        &self,
-        state: &State,
-        services: &BTreeSet<ServiceId>,
-        node: &Node,
-    ) -> Vec<Risk> {
-        let declared = self.declared_volumes.lock().clone();
-        let survey = Survey::new(state, &declared, self.deployer.as_deref());
-        let leaving = services.iter().filter_map(|id| survey.service(*id));
-        sorted(leaving.flat_map(|service| losses::of_eviction(&survey, service, node)).collect())
     }
 
     pub(crate) fn risks_of_write(&self, write: Write<'_>) -> Vec<Risk> {
@@ -114,17 +92,25 @@ impl ControlApi {
 
     /// The risks of a transaction that is not written yet. Fails if the store would refuse it.
     pub(crate) fn risks_of_actions(&self, actions: &[Action]) -> Result<Vec<Risk>, Error> {
-        let before = self.store.state();
+        self.risks_for(&self.store.state(), &crate::plan::changed_services(actions), actions)
+    }
+
+    fn risks_for(
+        &self,
+        before: &State,
+        services: &BTreeSet<ServiceId>,
+        actions: &[Action],
+    ) -> Result<Vec<Risk>, Error> {
         // The copy shares all objects and indexes, so only the changed ones cost time.
-        let mut after = State::clone(&before);
+        let mut after = before.clone();
         let transaction = Transaction { now: self.system.now(), actions: actions.to_vec() };
         after
             .apply(Version { index: before.version().index + 1 }, &transaction)
             .map_err(|refusal| Error::from_propose(ProposeError::Refused(refusal)))?;
         Ok(self.risks_of_write(Write {
-            before: &before,
+            before,
             after: &after,
-            services: &crate::plan::changed_services(actions),
+            services,
             leftovers: &BTreeSet::new(),
             is_from_files: false,
         }))
@@ -146,6 +132,7 @@ fn introduced(
             (None, Some(new)) => {
                 risks.extend(settings::ineffective_labels(None, new));
                 risks.extend(losses::of_creation(&after, new));
+                risks.extend(paths::of_creation(&after, new));
                 risks.extend(of_added_mounts(&before, &after, new));
                 risks.extend(hazards::of(&after, new).into_iter().map(|hazard| hazard.risk));
             }
@@ -188,7 +175,7 @@ fn of_added_mounts<'s>(before: &Survey<'s>, after: &Survey<'s>, new: &'s Service
     for mount in mounts(new) {
         if earlier.iter().all(|old| old.read_only || old.source != mount.source) {
             risks.extend(shifts::of_added_mount(before, after, new, mount));
-            risks.extend(losses::of_added_bind(before, new, mount));
+            risks.extend(paths::of_added_bind(before, after, new, mount));
             risks.extend(hazards::of_twin(before, after, new, mount));
         }
     }
@@ -204,14 +191,19 @@ fn hazards_of_update(
 ) -> Vec<Risk> {
     let key = |hazard: &Hazard| (hazard.cause, hazard.risk.subject.clone());
     let known: BTreeSet<_> = hazards::of(before, old).iter().map(key).collect();
-    let is_set_off = |cause| match cause {
+    let is_set_off = |hazard: &Hazard| match hazard.cause {
+        // The service may be older than the second node, so that no earlier write has warned.
+        Cause::Untied => {
+            hazard.lasts
+                && task_count(new) > 0
+                && (before.replaces_tasks(old, new) || task_count(old) == 0)
+        }
         Cause::StartFirst => before.replaces_tasks(old, new) && task_count(new) > 0,
         Cause::Replicas => task_count(new) > task_count(old),
         Cause::Overlap | Cause::OtherService | Cause::LocalContainer | Cause::Unkept => false,
     };
     let hazards = hazards::of(after, new).into_iter();
-    let reported =
-        hazards.filter(|hazard| !known.contains(&key(hazard)) || is_set_off(hazard.cause));
+    let reported = hazards.filter(|hazard| !known.contains(&key(hazard)) || is_set_off(hazard));
     reported.map(|hazard| hazard.risk).collect()
 }
 

@@ -32,6 +32,7 @@ use types::{NodeId, StackSpec};
 
 use crate::api::STALE_RETRIES_MAX;
 use crate::content::Vault;
+use crate::risks::Ending;
 use crate::{ControlApi, Error};
 
 use draft::{Changes, Draft};
@@ -132,7 +133,7 @@ impl ControlApi {
         let dry_run = false;
         let fill_draft = |draft: &mut Draft<'_>| {
             let ids = draft.before.services_of_stack(name).map(|service| service.id).collect();
-            draft.changes.risks = self.risks_of_ending(&draft.before, &ids);
+            draft.changes.risks = self.risks_of_ending(&draft.before, &ids, Ending::Plain);
             draft.remove_whole_stack();
             sequence::warn_of_interruptions(draft);
             Ok(())

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use imbl::OrdSet;
 use types::node::NodeVolume;
+use types::volume_layout::UsedPath;
 use types::{Node, NodeId};
 
 use crate::Object;
@@ -17,6 +18,10 @@ pub enum VolumeKey {
     LastUser(String),
     /// See [`Self::endings`].
     Endings(String),
+    /// A service has written to this path of the node.
+    Path(String),
+    /// A service with this name has written to a path of the node.
+    PathUser(String),
 }
 
 impl VolumeKey {
@@ -61,6 +66,7 @@ impl VolumeIndex {
 
 #[derive(Default, PartialEq)]
 struct Lists<'n> {
+    paths: &'n [UsedPath],
     listed: &'n [NodeVolume],
     missing: &'n [String],
 }
@@ -68,6 +74,7 @@ struct Lists<'n> {
 impl<'n> Lists<'n> {
     fn of(node: &'n Node) -> Self {
         node.description.as_ref().map_or_else(Self::default, |description| Self {
+            paths: &description.used_paths,
             listed: &description.volumes,
             missing: &description.missing_volumes,
         })
@@ -81,6 +88,10 @@ impl<'n> Lists<'n> {
                 keys.insert(VolumeKey::LastUser(slot.service.clone()));
                 keys.insert(VolumeKey::endings(&slot.service, &volume.name));
             }
+        }
+        for path in self.paths {
+            keys.insert(VolumeKey::Path(path.source.clone()));
+            keys.insert(VolumeKey::PathUser(path.layout.service.clone()));
         }
         keys
     }

@@ -13,7 +13,8 @@ use types::image::ImageName;
 use types::node::NodeImage;
 use types::volume_layout::{DataPaths, Layout, names_data};
 
-const PGDATA: &str = "PGDATA";
+/// The variable with the directory of PostgreSQL.
+pub const PGDATA: &str = "PGDATA";
 /// The options with which MySQL, etcd, MongoDB and PostgreSQL select their directories.
 const DATA_OPTIONS: [&str; 4] = ["--datadir", "--data-dir", "--dbpath", "data_directory"];
 
@@ -171,6 +172,22 @@ pub fn stray_settings(
     container: &ContainerSpec,
     image: Option<&DataPaths>,
 ) -> BTreeMap<String, String> {
+    let mut targets =
+        Vec::from_iter(container.mounts.iter().map(|mount| clean_path(&mount.target)));
+    targets.extend(image.into_iter().flat_map(|image| image.mounts.iter().cloned()));
+    let mut settings = data_directories(container, image);
+    settings.retain(|_, path| {
+        !targets.iter().any(|target| is_within(path, target) || is_within(target, path))
+    });
+    settings
+}
+
+/// The directories in which a program is known to store its data, by the names of their settings.
+#[must_use]
+pub fn data_directories(
+    container: &ContainerSpec,
+    image: Option<&DataPaths>,
+) -> BTreeMap<String, String> {
     let mut values = values_of(container);
     // With another command, the image of a database usually serves as its client.
     let runs_server = container.command.is_empty()
@@ -178,17 +195,11 @@ pub fn stray_settings(
     if runs_server && let Some(path) = image.and_then(|image| image.settings.get(PGDATA)) {
         values.entry(PGDATA).or_insert(path.as_str());
     }
-    let mut targets =
-        Vec::from_iter(container.mounts.iter().map(|mount| clean_path(&mount.target)));
-    targets.extend(image.into_iter().flat_map(|image| image.mounts.iter().cloned()));
     let has_storage = container.mounts.iter().any(|mount| !mount.read_only);
     let mut settings = paths_of(values.into_iter());
-    settings.retain(|name, path| {
+    settings.retain(|name, _| {
         // Names such as GDAL_DATA or NLTK_DATA select files of the image, which are only read.
-        let is_written =
-            name == PGDATA || (has_storage && selects_data(name) && !name.ends_with("DATA"));
-        is_written
-            && !targets.iter().any(|target| is_within(path, target) || is_within(target, path))
+        name == PGDATA || (has_storage && selects_data(name) && !name.ends_with("DATA"))
     });
     settings
 }

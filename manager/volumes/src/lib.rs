@@ -23,6 +23,7 @@ mod losses;
 mod mounts;
 mod obstacle;
 mod owners;
+mod paths;
 mod placement;
 mod reports;
 mod slots;
@@ -39,13 +40,17 @@ use types::{NodeId, ServiceId};
 
 pub use copies::{VolumeCopy, hostname, is_evicted};
 pub use groups::{Bond, Group, is_single, runs_on_one_node};
-pub use layouts::{Shift, image_key, image_paths, keys_of_image, layout, shift, stray_settings};
+pub use layouts::{
+    PGDATA, Shift, data_directories, image_key, image_paths, keys_of_image, layout, shift,
+    stray_settings,
+};
 pub use losses::{abandon_lost, abandon_missing, note_switch};
 pub use mounts::{
     fixed_name, has_node_in_name, has_slot_in_name, has_task_in_name, has_volumes, is_data_bind,
     name_on, named_volumes, saved_mounts, written_binds,
 };
 pub use obstacle::Obstacle;
+pub use paths::nodes_to_note;
 pub use placement::Placement;
 pub use reports::{Occasion, note_description, reject_without_volumes, with_noted_slots};
 pub use table::{Effect, Event, TABLE};

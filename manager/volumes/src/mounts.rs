@@ -1,36 +1,15 @@
 //! The kinds of mounts, and the names that their sources have after placeholders are expanded.
 
-use std::path::Path;
-
 use template::task::{TaskNode, expand};
 use types::container_spec::{Mount, MountKind};
 use types::stack::Rules;
+use types::volume_layout::is_data_path;
 use types::{Node, Platform, Service, Task, TaskId, TaskSpec, Timestamp};
-
-/// Bind mounts below these paths give access to the machine, and hold no data of an application.
-const MACHINE_PATHS: [&str; 12] = [
-    "/dev",
-    "/etc/hosts",
-    "/etc/localtime",
-    "/etc/machine-id",
-    "/etc/resolv.conf",
-    "/etc/timezone",
-    "/lib/modules",
-    "/proc",
-    "/run",
-    "/sys",
-    "/var/log",
-    "/var/run",
-];
 
 /// Whether a mount binds a path in which an application can keep data.
 #[must_use]
 pub fn is_data_bind(mount: &Mount) -> bool {
-    let path = Path::new(&mount.source);
-    mount.kind == MountKind::Bind
-        && path.parent().is_some()
-        && path.extension().is_none_or(|extension| extension != "sock")
-        && !MACHINE_PATHS.iter().any(|prefix| path.starts_with(prefix))
+    mount.kind == MountKind::Bind && is_data_path(&mount.source)
 }
 
 /// The bind mounts that tie a task to their node. Under Docker's rules, none does.

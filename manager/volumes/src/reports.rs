@@ -63,6 +63,7 @@ pub fn with_noted_slots(state: &State, stored: &Node) -> Option<Node> {
 }
 
 fn note_slots(volumes: &Volumes<'_>, stored: &Node, new: &mut NodeDescription) {
+    new.used_paths = crate::paths::used_paths(volumes.state, stored, new);
     if new.volumes.is_empty() {
         return;
     }
@@ -139,7 +140,7 @@ fn has_layout(report: Option<&NodeVolume>, service: &str) -> bool {
     report.is_some_and(|report| report.layouts.iter().any(|known| known.service == service))
 }
 
-fn stored_bytes(layout: &Layout) -> usize {
+pub(crate) fn stored_bytes(layout: &Layout) -> usize {
     const FRAMING_BYTES: usize = 4;
     let paths = layout.image.iter().chain([&layout.spec]).flat_map(|paths| {
         paths.mounts.iter().chain(paths.settings.keys()).chain(paths.settings.values())

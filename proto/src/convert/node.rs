@@ -6,7 +6,7 @@ use types::node::{
     NodeState, NodeStatus, NodeVolume, SlotName, TlsInfo,
 };
 use types::resources::Resources;
-use types::volume_layout::{DataPaths, Layout};
+use types::volume_layout::{DataPaths, Layout, UsedPath};
 use types::{Node, NodeRole, NodeSpec, Platform};
 
 use super::message::{enums, messages, plain_messages};
@@ -30,6 +30,7 @@ messages! {
     required NodeSpec = objects::NodeSpec { name, labels, role, availability }
     default NodeDescription = objects::NodeDescription {
         hostname, platform, resources, engine_version, engine_labels, network, tls, images, volumes,
+        used_paths,
         feature_level, has_unreadable_logs, volume_moves, removed_volumes, missing_volumes, volume_drivers,
     }
     default NodeStatus = objects::NodeStatus { state, message, addr, is_unreachable }
@@ -46,6 +47,7 @@ messages! {
         name, is_shared, is_tmpfs, imported_at, slots, has_local_writer, layouts,
     }
     default Layout = objects::VolumeLayout { service, target, subpath, spec, image }
+    default UsedPath = objects::UsedPath { source, layout }
     default DataPaths = objects::DataPaths { mounts, settings }
     default SlotName = objects::SlotName { service, slot }
     default TlsInfo = objects::TlsInfo {

@@ -11,7 +11,7 @@ use types::node::{
     NodeStatus, NodeVolume, TlsInfo,
 };
 use types::trust::TrustedKey;
-use types::volume_layout::{DataPaths, Layout};
+use types::volume_layout::{DataPaths, Layout, UsedPath};
 use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
 use types::{Cluster, ClusterId, ClusterSpec, Node, NodeRole, NodeSpec};
 
@@ -41,6 +41,7 @@ fn node_roundtrips() {
         role: NodeRole::Manager,
         description: Some(NodeDescription {
             hostname: "h".into(),
+            used_paths: vec![UsedPath { source: "/srv".into(), layout: layout() }],
             feature_level: 2,
             has_unreadable_logs: true,
             volume_drivers: vec!["local".into()],

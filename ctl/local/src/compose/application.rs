@@ -54,14 +54,12 @@ pub(super) struct Application {
 
 impl Application {
     /// Fails if one of these services would mount a volume that a service of the swarm owns. Warns of
-    /// the bind mounts that a stack with the same name uses.
+    /// the bind mounts that tasks use.
     pub(super) async fn check_volume_owners(&self, services: &[&Service]) -> Result<(), Error> {
         let tasks: Vec<_> =
             services.iter().map(|service| self.project.container(service, 1).spec.task).collect();
         let paths = written_paths(tasks.iter().map(|task| &**task));
-        for text in
-            second_writers(&self.connection, Rival::Stack(&self.project.name), &paths).await?
-        {
+        for text in second_writers(&self.connection, Rival::Tasks, &paths).await? {
             output::note(format!("warning: {text}"));
         }
         let mounts = tasks.iter().flat_map(|task| &task.container.mounts);

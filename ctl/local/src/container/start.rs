@@ -9,10 +9,13 @@ use ctl_client::output::object::described;
 use proto::daemon::InspectVolumeRequest;
 use proto::local::StartRequest;
 use proto::local::local_containers_client::LocalContainersClient;
+use types::container_spec::clean_path;
 use types::local::RestartCondition;
+use types::volume_layout::is_data_path;
 
 use super::each::{Fallback, for_each_container};
 use super::foreground;
+use crate::volume::paths::{Rival, second_writers};
 
 /// Start one or more stopped containers
 #[derive(Args, Debug)]
@@ -72,10 +75,15 @@ impl Start {
     }
 }
 
-/// Names the volumes of services to which a container writes. Its creation has not warned of a
+/// Names the volumes and paths of services to which a container writes. Its creation has not warned of a
 /// service that is younger than the container.
 async fn warn_of_owners(connection: &Connection, key: &str) -> Result<(), Error> {
     let mounts = described(&connection.container(key)?).await?.mounts;
+    let binds = mounts
+        .iter()
+        .filter(|mount| mount.kind == "bind" && mount.is_writable && is_data_path(&mount.source));
+    let paths = binds.map(|mount| clean_path(&mount.source)).collect();
+    output::warnings(&second_writers(connection, Rival::Tasks, &paths).await?);
     for mount in mounts.into_iter().filter(|mount| mount.kind == "volume" && mount.is_writable) {
         let request = InspectVolumeRequest { name: mount.name };
         let Some(volume) = connection.volumes()?.inspect(request).await?.volume else { continue };

@@ -1,4 +1,4 @@
-//! Finds a second writer on a bind mount, where one application runs both as a stack and as a project.
+//! Finds a second writer on a bind mount, where a task meets a local container.
 //! Paths have no owners, and nodes do not report them, so the client asks for the containers.
 
 use std::collections::BTreeSet;
@@ -6,23 +6,22 @@ use std::collections::BTreeSet;
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use proto::local::{Container, ListRequest};
-use types::TaskSpec;
-use types::container_spec::{MountKind, clean_path};
+use types::container_spec::clean_path;
 use types::local::PROJECT_LABEL;
-use types::stack::STACK_LABEL;
+use types::volume_layout::data_binds;
+use types::{StackSpec, TaskSpec};
 
 /// The containers that may already use the paths.
 #[derive(Clone, Copy)]
 pub enum Rival<'a> {
-    Stack(&'a str),
-    Project(&'a str),
+    Tasks,
+    /// The local containers of a project with the name of this stack, or with one of its images.
+    LocalCopy(&'a StackSpec),
 }
 
-/// The sources of the writable bind mounts, except for sockets.
+/// The sources of the writable bind mounts that can have data.
 pub fn written_paths<'s>(specs: impl Iterator<Item = &'s TaskSpec>) -> BTreeSet<String> {
-    let written = specs.flat_map(|spec| &spec.container.mounts).filter(|mount| {
-        mount.kind == MountKind::Bind && !mount.read_only && !mount.source.ends_with(".sock")
-    });
+    let written = specs.flat_map(|spec| data_binds(&spec.container));
     written.map(|mount| clean_path(&mount.source)).collect()
 }
 
@@ -43,19 +42,28 @@ pub async fn second_writers(
 }
 
 fn describe(containers: &[Container], rival: Rival<'_>, paths: &BTreeSet<String>) -> Vec<String> {
-    let (is_task, label, name, command) = match rival {
-        Rival::Stack(name) => (true, STACK_LABEL, name, format!("stack rm {name}")),
-        Rival::Project(name) => (false, PROJECT_LABEL, name, "compose down".to_owned()),
+    let is_rival = |container: &Container| match rival {
+        Rival::Tasks => container.is_task,
+        Rival::LocalCopy(stack) => {
+            let mut images =
+                stack.services.iter().map(|spec| spec.task.container.image.to_string());
+            !container.is_task
+                && (container.labels.get(PROJECT_LABEL) == Some(&stack.name)
+                    || images.any(|image| image == container.image))
+        }
+    };
+    let remedy = match rival {
+        Rival::Tasks => "scale its service to 0",
+        Rival::LocalCopy(_) => "remove that container, as `swarmctl compose down` does",
     };
     let sentences = paths.iter().filter_map(|path| {
         let user = containers.iter().find(|container| {
-            container.is_task == is_task
-                && container.labels.get(label).is_some_and(|value| value == name)
+            is_rival(container)
                 && container.mounts.iter().any(|source| source.starts_with('/') && clean_path(source) == *path)
         })?;
         Some(format!(
             "container {} already uses bind mount {path}, and a second writer can corrupt its data: \
-             use another path, or first run `swarmctl {command}`",
+             use another path, or first {remedy}",
             user.name
         ))
     });
@@ -68,16 +76,23 @@ mod tests {
 
     #[test]
     fn only_the_other_form_of_the_same_application_is_a_rival() {
+        let mut service = types::ServiceSpec::default();
+        std::sync::Arc::make_mut(&mut service.task).container.image = "pg:17".into();
         let containers = [Container {
+            image: "pg:17".to_owned(),
             labels: [(PROJECT_LABEL.to_owned(), "shop".to_owned())].into(),
             mounts: vec!["/srv/pg/".to_owned(), "data".to_owned()],
             ..Container::default()
         }];
+        let [shop, blog] =
+            ["shop", "blog"].map(|name| StackSpec { name: name.into(), ..StackSpec::default() });
+        let same_image = StackSpec { services: vec![service], ..blog.clone() };
         for (rival, path, count) in [
-            (Rival::Project("shop"), "/srv/pg", 1),
-            (Rival::Project("shop"), "/data", 0),
-            (Rival::Project("blog"), "/srv/pg", 0),
-            (Rival::Stack("shop"), "/srv/pg", 0),
+            (Rival::LocalCopy(&shop), "/srv/pg", 1),
+            (Rival::LocalCopy(&shop), "/data", 0),
+            (Rival::LocalCopy(&blog), "/srv/pg", 0),
+            (Rival::LocalCopy(&same_image), "/srv/pg", 1),
+            (Rival::Tasks, "/srv/pg", 0),
         ] {
             assert_eq!(describe(&containers, rival, &[path.to_owned()].into()).len(), count);
         }

@@ -217,6 +217,21 @@ async fn plan_next_version<Id: ContentKind>(
         [] => "No task restarts.".to_owned(),
         names => format!("This will restart the tasks of: {}.", names.join(", ")),
     });
+    // The managers cannot plan a new version, but a restart replaces the same tasks.
+    let restart = |spec: &mut ServiceSpec| {
+        std::sync::Arc::make_mut(&mut spec.task).force_update += 1;
+        Ok(())
+    };
+    for service in &service_names {
+        let update = SpecUpdate::Change(&restart);
+        match Box::pin(update_spec::plan(connection, service, &update, ImageFlags::default())).await
+        {
+            Ok(planned) => plan = plan.with_risks(planned.risks),
+            Err(error) => {
+                plan.warnings.push(format!("The risks for {service} are unknown: {error}"))
+            }
+        }
+    }
     Ok(plan)
 }
 

@@ -49,6 +49,7 @@ impl Rm {
         output::each(self.nodes, async |key| {
             let request = RemoveNodeRequest { key, force: self.force };
             let response = control.remove_node(request).await?;
+            output::warnings(&response.warnings);
             for name in &response.abandoned_volumes {
                 output::note(format!(
                     "warning: volume {name} of this node is given up, so tasks can start on another \

@@ -113,7 +113,13 @@ async fn check(swarm: &Swarm, nodes: &[Node], host: SshHost) -> Result<Removal, 
         }),
     };
     if let Some(node) = node {
-        check_not_needed(&swarm.connection().await?, node).await?;
+        let connection = swarm.connection().await?;
+        check_not_needed(&connection, node).await?;
+        let plan = node_spec::plan(&connection, node.id.as_str(), |spec| {
+            spec.availability = Availability::Drain;
+            Ok(())
+        });
+        output::warnings(&plan.await?.risks);
     }
     let mut volumes = vec![];
     if machine.status.is_some() {
@@ -174,7 +180,11 @@ async fn remove_node(swarm: &Swarm, machine: &Machine, node: &Node) -> Result<()
             .await
         {
             Err(error) if !error.is_missing() => Err(error),
-            Ok(_) | Err(_) => Ok(()),
+            Err(_) => Ok(()),
+            Ok(removed) => {
+                output::warnings(&removed.warnings);
+                Ok(())
+            }
         }
     })
     .await

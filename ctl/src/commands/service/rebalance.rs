@@ -35,6 +35,7 @@ impl Rebalance {
         let request = RebalanceRequest { keys: self.services, dry_run };
         let response = connection.control().rebalance(request).await?;
         print_moves(&response)?;
+        output::warnings(&response.warnings);
         if dry_run {
             return Ok(());
         }

@@ -31,7 +31,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
   swarmctl service restore --lost             Every task whose data is gone
 
 A running task only stops when the restored volumes are complete and verified. The replaced ones
-stay as NAME.moved-ID. To cancel a restore, use `swarmctl volume move --cancel VOLUME`.")]
+stay as NAME.moved-ID until you remove or prune them. To cancel a restore, use
+`swarmctl volume move --cancel VOLUME`.")]
 pub(crate) struct Restore {
     /// Service name or ID
     #[arg(required_unless_present = "lost")]
@@ -133,6 +134,7 @@ impl Restore {
                 .restore_service(RestoreServiceRequest { is_switched_off: true, ..request })
                 .await?;
         }
+        output::warnings(&response.warnings);
         if !response.other_services.is_empty() {
             let names = response.other_services.join(", ");
             output::note(format!(
@@ -175,6 +177,9 @@ impl Restore {
                 output::note(format!(
                     "if node {source} still has volume {volume}, it keeps that as {old}"
                 ));
+                output::note(
+                    "warning: only that copy has the writes since the snapshot, and `volume prune --all` deletes it",
+                );
             }
             output::line(volume)?;
         }

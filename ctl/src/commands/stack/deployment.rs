@@ -98,8 +98,9 @@ impl<'f> Deployment<'f> {
         let mut predecessors = vec![];
         if host.role()? == Some(ClientRole::Deployer) {
             flags.rename_for_deployer(&mut project);
-        } else if rules == Rules::Compose && deployed.is_empty() {
-            predecessors = Box::pin(predecessors::find(&connection, &project.name)).await?;
+        } else if rules == Rules::Compose {
+            predecessors =
+                Box::pin(predecessors::find(&connection, &project.stack(), &deployed)).await?;
         }
         Ok(Self {
             flags,
@@ -184,7 +185,7 @@ impl<'f> Deployment<'f> {
         &new - &old
     }
 
-    /// Describes the containers of `compose up` that use these paths on the nodes of the planned tasks.
+    /// Describes the local containers that use these paths on the nodes of the planned tasks.
     async fn local_writers(&self, plan: &ChangePlan) -> Result<Vec<String>, Error> {
         let paths = self.new_paths();
         if paths.is_empty() {
@@ -199,7 +200,7 @@ impl<'f> Deployment<'f> {
         for node in nodes {
             let hostname = node.hostname();
             let connection = self.connection.on_node(node.id.as_str());
-            match second_writers(&connection, Rival::Project(&self.project.name), &paths).await {
+            match second_writers(&connection, Rival::LocalCopy(&self.spec), &paths).await {
                 Ok(texts) => {
                     found.extend(texts.iter().map(|text| format!("on node {hostname}, {text}")))
                 }

@@ -1,5 +1,5 @@
-//! Finds the containers that `compose up` has created for an application that now becomes a stack.
-//! The managers do not know them, so the client asks the nodes.
+//! Finds the containers that `compose up` has created for an application that now becomes a stack,
+//! and those that hold its ports. The managers do not know them, so the client asks the nodes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,17 +10,32 @@ use ctl_client::flags::node;
 use ctl_client::output;
 use futures::StreamExt as _;
 use proto::local::{Container, ListRequest, State};
-use types::Node;
 use types::local::PROJECT_LABEL;
 use types::node::NodeState;
+use types::{Node, ServiceSpec, StackSpec};
 
 use super::failure::list;
+use crate::commands::service::local_ports::{self, fixed_ports};
 
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 const CONCURRENT_NODES_MAX: usize = 32;
 
-/// The warnings about the projects with the name of a stack. Prints which nodes cannot tell.
-pub(super) async fn find(connection: &Connection, stack: &str) -> Result<Vec<String>, Error> {
+/// The warnings about the projects with the name of a new stack. Prints which of the added ports are
+/// taken, and which nodes cannot tell.
+pub(super) async fn find(
+    connection: &Connection,
+    spec: &StackSpec,
+    deployed: &[ServiceSpec],
+) -> Result<Vec<String>, Error> {
+    let stack = &spec.name;
+    let known = BTreeSet::from_iter(
+        deployed.iter().flat_map(fixed_ports).map(|port| (port.protocol, port.published_port)),
+    );
+    let mut ports = Vec::from_iter(spec.services.iter().flat_map(fixed_ports));
+    ports.retain(|port| !known.contains(&(port.protocol, port.published_port)));
+    if !deployed.is_empty() && ports.is_empty() {
+        return Ok(vec![]);
+    }
     let nodes = node::nodes(connection).await?;
     let ready = nodes.iter().filter(|node| node.status.state == NodeState::Ready);
     let requests = ready.map(|node| async move {
@@ -31,14 +46,17 @@ pub(super) async fn find(connection: &Connection, stack: &str) -> Result<Vec<Str
     let mut silent = BTreeSet::new();
     while let Some((hostname, answer)) = answers.next().await {
         if let Ok(Ok(containers)) = answer {
-            warnings.extend(describe(stack, &hostname, &containers));
+            warnings
+                .extend(describe(stack, &hostname, &containers).filter(|_| deployed.is_empty()));
+            let node = format!("node {hostname}");
+            local_ports::warnings(&ports, &containers, &node).iter().for_each(output::note);
         } else {
             silent.insert(hostname);
         }
     }
     if !silent.is_empty() {
         let names = list(&silent.iter().map(String::as_str).collect());
-        output::note(format!("warning: cannot check {names} for a Compose project {stack}"));
+        output::note(format!("warning: cannot check the local containers of {names}"));
     }
     Ok(warnings)
 }

@@ -170,7 +170,8 @@ impl Transfer {
         self.refuse(
             Change::Blocked,
             "the node has files of its own in the place of",
-            "remove them in the container",
+            "they may be data of the application, so rename or remove these paths in the project, \
+             and the node keeps its own",
         )?;
         if if_changed == IfChanged::Refuse {
             self.refuse(

@@ -1,10 +1,13 @@
 //! `swarmctl leave`
 
 use clap::Args;
-use ctl_client::connection::connect::Host;
+use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::output;
+use ctl_client::output::object::described;
 use proto::daemon::{LeaveRequest, ListVolumesRequest};
+use proto::local::ListRequest;
+use types::volume_layout::is_data_path;
 
 /// Leave the swarm
 #[derive(Args, Debug)]
@@ -32,6 +35,9 @@ impl Leave {
                 vec![]
             }
         };
+        let warnings = Box::pin(other_data(&connection)).await.unwrap_or_else(|error| {
+            vec![format!("cannot check whether tasks have data outside of named volumes: {error}")]
+        });
         let left = connection.daemon()?.leave(LeaveRequest { force: self.force }).await?;
         output::line("Node left the swarm.")?;
         if !left.disconnected_containers.is_empty() {
@@ -40,6 +46,7 @@ impl Leave {
                 left.disconnected_containers.join(", ")
             ));
         }
+        output::warnings(&warnings);
         for volume in volumes.iter().filter(|volume| !volume.is_shared) {
             if let Some(holder) = volume.ownership().holder(&volume.labels) {
                 output::note(format_args!(
@@ -50,4 +57,40 @@ impl Leave {
         }
         Ok(())
     }
+}
+
+/// Describes the data that the tasks of this node have in bind mounts and in volumes without a name.
+async fn other_data(connection: &Connection) -> Result<Vec<String>, Error> {
+    let containers = match connection.local_containers()?.list(ListRequest::default()).await {
+        Ok(listed) => listed.containers,
+        Err(status) if status.code() == tonic::Code::Unimplemented => vec![],
+        Err(status) => return Err(status.into()),
+    };
+    let mut texts = vec![];
+    for task in containers.iter().filter(|container| container.is_task) {
+        let mounts = match described(&connection.container(&task.id)?).await {
+            Ok(document) => document.mounts,
+            Err(error) if error.is_missing() => continue,
+            Err(error) => return Err(error),
+        };
+        for mount in mounts.iter().filter(|mount| mount.is_writable) {
+            let is_named =
+                task.mounts.iter().any(|source| types::volume::can_name(source, &mount.name));
+            if mount.kind == "bind"
+                && task.mounts.contains(&mount.source)
+                && is_data_path(&mount.source)
+            {
+                texts.push(format!(
+                    "bind mount {} has the data of task {}, and stays on this machine",
+                    mount.source, task.name
+                ));
+            } else if mount.kind == "volume" && !is_named {
+                texts.push(format!(
+                    "task {} loses its files in {}, because that volume has no name",
+                    task.name, mount.destination
+                ));
+            }
+        }
+    }
+    Ok(texts)
 }

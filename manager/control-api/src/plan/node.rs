@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use store::{Action, ProposeError, State};
 use types::container_spec::MountKind;
-use types::node::Availability;
 use types::node::NodeState;
 use types::{ChangePlan, Node, NodeId, Service, ServiceId};
 
@@ -20,14 +19,7 @@ impl ControlApi {
         state: Arc<State>,
         node: Node,
     ) -> Result<ChangePlan, Error> {
-        let evicted = state.tasks_on_node(node.id).filter(|task| {
-            task.is_runnable()
-                && (node.spec.availability == Availability::Drain
-                    || !types::constraint::all_match(&task.spec.placement.constraints, &node))
-        });
-        let ending = evicted.map(|task| task.service_id).collect();
-        let mut risks = self.risks_of_ending(&state, &ending);
-        risks.extend(self.risks_of_leaving(&state, &ending, &node));
+        let risks = self.risks_of_node_update(&state, &node)?;
         let system = self.system.clone();
         background::blocking(move || {
             let id = node.id;

@@ -38,6 +38,8 @@ pub(super) enum Cause {
     OtherService,
     LocalContainer,
     Unkept,
+    /// Nothing keeps a task on the node of its bind mount.
+    Untied,
 }
 
 pub(super) fn of(survey: &Survey<'_>, service: &Service) -> Vec<Hazard> {
@@ -62,6 +64,15 @@ pub(super) fn of(survey: &Survey<'_>, service: &Service) -> Vec<Hazard> {
                 found.extend(overlap(service, mount));
                 found.extend(other_service(survey, service, mount));
                 found.extend(local_container(survey, service, mount));
+            }
+        } else if has_one_writer(mount)
+            && task_count(service) > 0
+            && survey.has_database(service, mount)
+        {
+            // Shared storage is meant for several writers, but the files of PostgreSQL are not.
+            found.extend(overlap(service, mount));
+            if task_count(service) > 1 {
+                found.extend(replicas_on_one_node(service, mount));
             }
         }
     }
@@ -395,7 +406,11 @@ fn unkept_volume(service: &Service, path: &str) -> Hazard {
 }
 
 /// Unlike with a volume, the scheduler does not return a task to the node of its bind mount.
-fn untied_bind_mount(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Option<Hazard> {
+pub(super) fn untied_bind_mount(
+    survey: &Survey<'_>,
+    service: &Service,
+    mount: &Mount,
+) -> Option<Hazard> {
     let spec = &service.spec;
     let is_tied_by_volume =
         mounts(service).iter().any(|other| survey.is_local_volume(service, other));
@@ -417,7 +432,7 @@ fn untied_bind_mount(survey: &Survey<'_>, service: &Service, mount: &Mount) -> O
     let hostname = node.map_or_else(|| "NODE".to_owned(), |node| node.hostname());
     let remedy = format!("add the constraint node.hostname=={hostname}, or use a named volume");
     Some(Hazard {
-        cause: Cause::Unkept,
+        cause: Cause::Untied,
         risk: risk(UnkeptData, service, &mount.source, problem, &remedy),
         // With a label, users select the nodes that have a network file system at this path.
         lasts: !spec.task.placement.constraints.iter().any(Constraint::requires_label),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use store::VolumeKey;
 use types::container_spec::{Mount, MountKind, clean_path};
 use types::node::NodeVolume;
 use types::risk::Risk;
@@ -16,7 +17,7 @@ use super::survey::{
     Survey, admits, describe, holds_data, is_written_bind, mounts, per_task_mount, source_in,
     target_of,
 };
-use super::{abbreviated, risk, shifts, task_count};
+use super::{abbreviated, paths, risk, shifts, task_count};
 
 /// The risks of a service that is created again, as after `swarmctl stack rm`.
 pub(super) fn of_creation(after: &Survey<'_>, new: &Service) -> Vec<Risk> {
@@ -43,6 +44,9 @@ fn changed_copies(after: &Survey<'_>, new: &Service, mount: &Mount) -> Option<Ri
         .collect();
     let data = abbreviated(&copies);
     if new.spec.mode.is_global() {
+        if let Some((node, _)) = earlier.iter().find(|(node, _)| !admits(new, node)) {
+            return Some(left_on_node(new, mount, node));
+        }
         // The tasks of a global service have the slot 0.
         let mut slots = earlier.iter().flat_map(|(_, volume)| &volume.slots);
         let was_replicated = slots.any(|slot| slot.service == *name && slot.slot > 0);
@@ -207,14 +211,8 @@ pub(super) fn of_returning_stack(
 fn left_path(before: &Survey<'_>, after: &Survey<'_>, new: &Service, source: &str) -> Option<Risk> {
     let node = before.recorded_node(new, source).filter(|_| source.starts_with('/'))?;
     let is_written = after.state.services_with_volume(&clean_path(source)).next().is_some();
-    (!is_written).then(|| {
-        let problem = format!(
-            "service {} starts without bind mount {source} on node {}, which may have its earlier data",
-            new.spec.name,
-            node.hostname()
-        );
-        risk(LeftData, new, source, problem, "if it needs the data, mount that path")
-    })
+    let noted = before.state.nodes_with_volume(VolumeKey::Path(clean_path(source))).next();
+    (!is_written).then(|| paths::missed_path(new, source, noted.unwrap_or(node)))
 }
 
 pub(super) fn of_update(before: &Survey<'_>, old: &Service, new: &Service) -> Vec<Risk> {
@@ -288,59 +286,38 @@ fn left_mount(before: &Survey<'_>, old: &Service, new: &Service, mount: &Mount) 
     Some(risk(LeftData, old, &mount.source, problem, remedy))
 }
 
-/// New constraints drive a task away from its bind mount, or let it wait for its volume.
+/// New constraints drive a task away from its data, or let it wait for its volume.
 fn left_node(before: &Survey<'_>, old: &Service, new: &Service, mount: &Mount) -> Option<Risk> {
     if old.spec.task.placement.constraints == new.spec.task.placement.constraints
-        || old.spec.mode.replicas().is_none()
+        || old.spec.mode.is_job()
     {
         return None;
     }
-    if mount.kind == MountKind::Volume {
+    if mount.kind == MountKind::Volume && !old.spec.mode.is_global() {
         return excluded_volume(before, old, new, mount);
     }
     let tasks = before.placed_tasks(old);
     let placed = tasks.iter().filter_map(|task| before.state.node(task.node_id?));
-    let mut nodes = placed.map(|node| &**node).chain(before.recorded_node(old, &mount.source));
-    nodes
-        .find(|node| admits(old, node) && !admits(new, node))
-        .map(|node| left_bind(new, mount, node))
+    let mut nodes = Vec::from_iter(placed.map(|node| &**node));
+    if before.is_local_volume(old, mount) {
+        nodes.extend(before.reports_of(old, mount).into_iter().map(|(node, _)| node));
+    } else if mount.kind == MountKind::Volume {
+        return None;
+    } else if nodes.is_empty() {
+        nodes = paths::nodes_of(before, old, mount);
+    }
+    let left = nodes.into_iter().find(|node| admits(old, node) && !admits(new, node))?;
+    Some(left_on_node(new, mount, left))
 }
 
-/// The data for which no task waits after `node` was drained, or has lost a required label.
-pub(super) fn of_eviction(before: &Survey<'_>, service: &Service, node: &Node) -> Vec<Risk> {
-    let spec = &service.spec;
-    let is_excluded = !admits(service, node);
-    let left = mounts(service).iter().filter(|mount| {
-        if spec.mode.is_global() {
-            // After a drain, the task of a global service returns to its node.
-            is_excluded
-                && holds_data(mount)
-                && (is_written_bind(mount) || before.is_local_volume(service, mount))
-        } else {
-            is_written_bind(mount)
-                && (is_excluded || (spec.task.compose.is_none() && before.can_spread(service)))
-        }
-    });
-    let remedy = "if it needs the data, undo the change, and allow the service only this node";
-    left.map(|mount| Risk { remedy: remedy.to_owned(), ..left_bind(service, mount, node) })
-        .collect()
-}
-
-/// A service gets a path of its stack, but its constraints exclude the node with the data.
-pub(super) fn of_added_bind(before: &Survey<'_>, new: &Service, mount: &Mount) -> Option<Risk> {
-    let node = before.recorded_node(new, &mount.source).filter(|_| is_written_bind(mount))?;
-    (!admits(new, node)).then(|| left_bind(new, mount, node))
-}
-
-fn left_bind(service: &Service, mount: &Mount, node: &Node) -> Risk {
+pub(super) fn left_on_node(service: &Service, mount: &Mount, node: &Node) -> Risk {
     let hostname = node.hostname();
     let problem = format!(
         "service {} leaves node {hostname}, which has the data of {}",
         service.spec.name,
         describe(mount)
     );
-    let remedy =
-        "return to the previous constraints, or copy the files while the service is scaled to 0";
+    let remedy = "if it needs the data, keep it on that node with a constraint, or copy the files while no task runs";
     risk(LeftData, service, &mount.source, problem, remedy)
 }
 

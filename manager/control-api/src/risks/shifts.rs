@@ -1,19 +1,21 @@
 //! The data that a service mounts, but may not find, because it was written with another layout.
 //!
 //! The earlier layout is that of the spec before the write, or else the one that the leader has
-//! stored with the volume. [`volumes::shift`] makes the same comparison for both.
+//! stored with the volume or the path. [`volumes::shift`] makes the same comparison for both.
 
 use types::Service;
 use types::container_spec::Mount;
-use types::node::NodeVolume;
 use types::risk::{Risk, RiskKind};
 use types::volume::can_name;
 use types::volume_layout::Layout;
 use volumes::Shift;
 
 use super::losses::describe_data;
-use super::risk;
-use super::survey::{Survey, has_one_writer, holds_data, mounts, target_of};
+use super::survey::{
+    Survey, admits, describe, has_one_writer, holds_data, is_written_bind, mounts, source_in,
+    target_of,
+};
+use super::{paths, risk};
 
 /// `new` continues the work of `old` on `mount`, and has the same data at `successor`.
 pub(super) fn of_mount(
@@ -44,8 +46,20 @@ pub(super) fn of_added_mount<'s>(
     if let Some(old) = renamed.first() {
         return Vec::from_iter(of_mount(before, *old, (new, mount)));
     }
+    if is_written_bind(mount) {
+        let source = source_in(new, mount, 1);
+        let uses = paths::last_uses(after, new, mount).into_iter();
+        return Vec::from_iter(uses.filter(|(node, _)| admits(new, node)).find_map(
+            |(node, layouts)| {
+                let shift = shift_since_last_use(before, after, (new, mount), &source, &layouts)?;
+                let data = format!("{} on node {}", describe(mount), node.hostname());
+                Some(shifted(new, &mount.source, &data, &shift))
+            },
+        ));
+    }
     let risks = after.reports_of(new, mount).into_iter().filter_map(|(node, volume)| {
-        let shift = shift_since_last_use(before, after, new, mount, volume)?;
+        let shift =
+            shift_since_last_use(before, after, (new, mount), &volume.name, &volume.layouts)?;
         let data = format!("volume {} on node {}", volume.name, node.hostname());
         Some(shifted(new, &volume.name, &data, &shift))
     });
@@ -57,22 +71,24 @@ pub(super) fn of_added_mount<'s>(
 fn shift_since_last_use(
     before: &Survey<'_>,
     after: &Survey<'_>,
-    new: &Service,
-    mount: &Mount,
-    volume: &NodeVolume,
+    (new, mount): (&Service, &Mount),
+    source: &str,
+    layouts: &[Layout],
 ) -> Option<Shift> {
     let continues = |service: &Service, layout: &Layout| {
-        let mut same = mounts(service).iter().filter(|other| can_name(&other.source, &volume.name));
+        let mut same = mounts(service).iter().filter(|other| {
+            can_name(&other.source, source) || source_in(service, other, 1) == source
+        });
         same.any(|other| shift_of(after, layout, service, other).is_none())
     };
     let (own, others): (Vec<_>, Vec<_>) =
-        volume.layouts.iter().partition(|layout| layout.service == new.spec.name);
+        layouts.iter().partition(|layout| layout.service == new.spec.name);
     let is_successor = own.is_empty()
         && has_one_writer(mount)
         && !new.spec.mode.is_job()
         && !others.iter().any(|layout| continues(new, layout));
     let left = if is_successor {
-        let users = after.volumes.possible_owners(&volume.name);
+        let users = after.volumes.possible_owners(source);
         others.into_iter().find(|layout| {
             let exists =
                 |survey: &Survey<'_>| survey.state.service_by_name(&layout.service).is_some();

@@ -280,25 +280,46 @@ impl<'s> Survey<'s> {
 
     /// The paths at which each task gets a new volume, although it probably stores data there.
     /// Replicas and jobs use such volumes for scratch files, unless one hides a part of a mount that
-    /// is meant to last.
+    /// is meant to last, or a setting such as `PGDATA` leads into it.
     pub(super) fn unkept_paths(&self, service: &Service) -> BTreeSet<String> {
         let spec = &service.spec;
         let targets: BTreeSet<_> = mounts(service).iter().map(target_of).collect();
         let declared = self.image_of(service).into_iter().flat_map(|image| image.mounts);
         let mut paths: BTreeSet<_> = declared.filter(|path| !targets.contains(path)).collect();
-        if spec.mode.replicas().is_some_and(|count| count <= 1) && spec.autoscale().is_none() {
-            let unnamed = mounts(service).iter().filter(|mount| {
-                mount.kind == MountKind::Volume
-                    && mount.source.is_empty()
-                    && mount.volume.driver_config.is_directory()
+        let hiding = Vec::from_iter(
+            paths.iter().filter(|path| mount_above(service, path).is_some()).cloned(),
+        );
+        let unnamed = mounts(service).iter().filter(|mount| {
+            mount.kind == MountKind::Volume
+                && mount.source.is_empty()
+                && mount.volume.driver_config.is_directory()
+        });
+        let per_task = named_volumes(&spec.task).filter(|mount| volumes::has_task_in_name(mount));
+        paths.extend(unnamed.chain(per_task).filter(|mount| !mount.read_only).map(target_of));
+        if spec.mode.replicas().is_none_or(|count| count > 1) || spec.autoscale().is_some() {
+            paths.retain(|path| {
+                hiding.contains(path)
+                    || self.data_directories(service).values().any(|data| {
+                        Path::new(data).starts_with(path) && mount_above(service, data).is_none()
+                    })
             });
-            let per_task =
-                named_volumes(&spec.task).filter(|mount| volumes::has_task_in_name(mount));
-            paths.extend(unnamed.chain(per_task).filter(|mount| !mount.read_only).map(target_of));
-        } else {
-            paths.retain(|path| mount_above(service, path).is_some());
         }
         paths
+    }
+
+    fn data_directories(&self, service: &Service) -> BTreeMap<String, String> {
+        if service.spec.mode.is_job() {
+            return BTreeMap::new();
+        }
+        volumes::data_directories(&service.spec.task.container, self.image_of(service).as_ref())
+    }
+
+    /// Whether a mount has the files of PostgreSQL, at the same path for all tasks.
+    pub(super) fn has_database(&self, service: &Service, mount: &Mount) -> bool {
+        holds_data(mount)
+            && self.data_directories(service).get(volumes::PGDATA).is_some_and(|data| {
+                !data.contains("{{") && mount_above(service, data) == Some(mount)
+            })
     }
 
     /// The directories of data that are in no mount, by the names of their variables or options.

@@ -1,5 +1,6 @@
 //! Tests of risks, through the requests of users. [`spec`] reads the short texts for services.
 
+mod endings;
 mod settings;
 
 use std::sync::Arc;
@@ -156,6 +157,10 @@ async fn new_service_has_the_risks_of_its_plan_and_some_last() {
         ("postgres", "UnkeptData /pg/data", true),
         ("postgres d:/pg global", "UnkeptData /pg/data", true),
         ("postgres d:/pg/data", "", false),
+        ("postgres PGDATA=/pg/data global", "UnkeptData /pg/data", true),
+        ("pg17 :/d 2", "UnkeptData /d", true),
+        ("pg17 nfs:/d start-first", "SecondWriter nfs", true),
+        ("pg17 nfs:/d nfs:/e 2", "SecondWriter nfs", false),
         ("d:/d PGDATA=/18", "UnkeptData /18", true),
         ("d:/e pg17", "UnkeptData /d/17", true),
         ("d:/e pg17 worker", "", false),
@@ -212,6 +217,11 @@ async fn update_only_has_the_risks_that_it_adds_or_sets_off() {
         ("nfs:/d", "", "LeftData nfs"),
         ("d:/d ro", "", ""),
         ("/srv:/d", "/srv:/d n1", ""),
+        ("/srv:/d", "/srv:/d label", ""),
+        ("/srv:/d", "/srv:/d force", "UnkeptData /srv"),
+        ("/srv:/d global n1", "/srv:/d global n2", "LeftData /srv"),
+        ("d:/d global n1", "d:/d global n2", "LeftData d"),
+        ("nfs:/d global n1", "nfs:/d global n2", ""),
         ("/srv:/d n1", "/srv:/d n1 2", "SecondWriter /srv"),
         ("/srv:/d n1 2", "/srv:/d n1 2 force", ""),
         ("/srv:/d n1", "/srv:/d n2", "LeftData /srv"),
@@ -273,6 +283,7 @@ async fn service_that_returns_with_other_settings_names_its_earlier_data() {
         ("nfs:/d", "LeftData old"),
         ("old:/d global", "SplitVolume old"),
         ("old:/d n2", "LeftData old"),
+        ("old:/d global n2", "LeftData old"),
     ] {
         let created = swarm().await.api.create_service(spec("removed", words)).await.unwrap();
         assert_eq!(summary(&created.risks), expected, "{words}");
@@ -364,37 +375,6 @@ async fn removal_of_a_node_names_the_data_for_which_no_task_will_wait() {
     assert_eq!(fixture.api.volumes_forgotten_with("n1"), ["my_shop_data"]);
     remove_database(&fixture).await;
     assert_eq!(fixture.api.volumes_forgotten_with("n1"), ["my_shop_data", "old"]);
-}
-
-#[tokio::test]
-async fn drain_and_removal_name_the_files_that_end_with_a_task() {
-    for (words, expected) in [("postgres", "UnkeptData /pg/data"), ("postgres old:/pg/data", "")] {
-        let fixture = swarm_with_database(words).await;
-        let api = &fixture.api;
-        let mut spec = api.get_node("n1").unwrap().node.spec.clone();
-        assert_eq!(api.plan_node_update("n1", spec.clone()).await.unwrap().risks, []);
-        spec.availability = types::node::Availability::Drain;
-        assert_eq!(summary(&api.plan_node_update("n1", spec).await.unwrap().risks), expected);
-        let waits = false;
-        assert_eq!(summary(&api.remove_stack("s", waits).await.unwrap().risks), expected);
-    }
-}
-
-#[tokio::test]
-async fn label_that_ends_a_task_names_the_data_for_which_none_waits() {
-    for (words, expected) in
-        [("/srv:/d", "LeftData /srv"), ("old:/d global", "LeftData old"), ("old:/d", "")]
-    {
-        let fixture = swarm().await;
-        let mut db = spec("db", words);
-        Arc::make_mut(&mut db.task).placement.constraints.push("node.labels.db!=no".into());
-        fixture.api.create_service(db).await.unwrap();
-        start(&fixture, "db").await;
-        let mut changed = fixture.api.get_node("n1").unwrap().node.spec.clone();
-        changed.labels.insert("db".into(), "no".into());
-        let plan = fixture.api.plan_node_update("n1", changed).await.unwrap();
-        assert_eq!(summary(&plan.risks), expected, "{words}");
-    }
 }
 
 #[tokio::test]

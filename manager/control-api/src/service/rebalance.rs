@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use store::{Action, State};
 use types::feature_level::RELEASE_LEVEL;
 use types::rebalance::Rebalancing;
+use types::risk::Risk;
 use types::update::UpdateOrder;
 use types::{NodeId, Service, ServiceId, Timestamp};
 
+use crate::risks::Ending;
 use crate::{ControlApi, Error, key};
 
 /// The expected result of a rebalancing.
@@ -16,6 +18,7 @@ pub struct RebalancePlan {
     pub moves: Vec<PlannedMove>,
     /// The reason why each skipped service does not move, by the name of the service.
     pub skipped: BTreeMap<String, String>,
+    pub risks: Vec<Risk>,
 }
 
 /// A task that is expected to move. `from` and `to` are hostnames, and empty for an unknown node.
@@ -40,8 +43,9 @@ impl ControlApi {
     ) -> Result<RebalancePlan, Error> {
         let state = self.state();
         let now = self.system.now();
-        let (expected, service_ids) =
+        let (mut expected, service_ids) =
             background::blocking(move || forecast(&state, &keys, now)).await?;
+        expected.risks = self.risks_of_ending(&self.state(), &service_ids, Ending::Plain);
         if !dry_run && !service_ids.is_empty() {
             // This feature level has introduced rebalancing.
             self.require_level(RELEASE_LEVEL).await?;

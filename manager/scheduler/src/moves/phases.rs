@@ -51,7 +51,7 @@ impl Planner for VolumeMover {
         if let (Some(Object::Task(old)), Some(Object::Task(new))) = (&change.old, &change.new)
             && old.status.container_status.is_none()
             && new.status.container_status.is_some()
-            && has_volumes(&new.spec)
+            && (has_volumes(&new.spec) || new.slot <= 1)
         {
             self.started_tasks.insert(new.id);
         }
@@ -116,6 +116,7 @@ impl Planner for VolumeMover {
             std::mem::take(&mut self.started_tasks).into_iter().filter_map(|id| state.task(id))
         {
             self.unchecked_nodes.extend(model.former_nodes(task));
+            self.unchecked_nodes.extend(volumes::nodes_to_note(state, task));
         }
         self.unchecked_nodes.retain(|id| {
             // Any other node will send a description when it returns.

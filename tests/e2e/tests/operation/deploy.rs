@@ -184,7 +184,7 @@ fn check_link_of_a_container(shop: &Shop) {
     shop.laptop.write("site/news/today", "two\n");
     shop.laptop.refuses(DEPLOY, "site/news");
     // The link is the container's own, so no option removes it.
-    shop.laptop.refuses(&format!("{DEPLOY} --overwrite-files"), "remove them in the container");
+    shop.laptop.refuses(&format!("{DEPLOY} --overwrite-files"), "may be data of the application");
     shop.shell("web", "rm /site/news");
     shop.laptop.run(&format!("{DEPLOY} --overwrite-files --yes"));
     assert_eq!(shop.shell("web", "cat /site/news/today"), "two\n");

@@ -2,10 +2,11 @@
 //! ID or an ID prefix. It never selects the container of a task here.
 
 use local::{Created, RemoveOptions, StopOptions};
-use types::container_spec::Signal;
+use types::container_spec::{ContainerSpec, Signal, clean_path};
 use types::filter::Filter;
-use types::local::{LocalSpec, Requested, RestartPolicy};
+use types::local::{LocalSpec, OWN_HASH_LABEL, Requested, RestartPolicy};
 use types::resources::ResourceRequirements;
+use types::volume_layout::data_binds;
 use types::{Event, EventKind, Timestamp};
 
 use super::Containers;
@@ -16,7 +17,11 @@ impl Containers {
     pub async fn create(&self, name: &str, mut spec: LocalSpec) -> Result<Created, Error> {
         // This records the mode in the spec, for `inspect` to show after other networks connect.
         containers::inspect::keep_network_mode(&mut spec);
-        let created = self.local()?.create(name, spec).await;
+        let warnings = self.bind_warnings(&spec.task.container).await;
+        let mut created = self.local()?.create(name, spec).await;
+        if let Ok(created) = &mut created {
+            created.warnings.extend(warnings);
+        }
         created.map_err(|error| match error {
             // During a creation, these errors mean that the spec is invalid. The last arm would
             // report them as internal, while a volume error on its own converts to `Invalid`.
@@ -28,6 +33,28 @@ impl Containers {
             ) => cause.into(),
             error => error.into(),
         })
+    }
+
+    /// Names the paths to which both a new container and a task write.
+    async fn bind_warnings(&self, new: &ContainerSpec) -> Vec<String> {
+        // `swarmctl compose` warns by itself, also if its containers already exist.
+        if data_binds(new).next().is_none() || new.labels.contains_key(OWN_HASH_LABEL) {
+            return vec![];
+        }
+        let mut tasks = self.tasks().await;
+        tasks.retain(|task| !task.status.state.is_terminal());
+        let warnings = data_binds(new).filter_map(|mount| {
+            let path = clean_path(&mount.source);
+            let writer = tasks.iter().find(|task| {
+                data_binds(&task.spec.container).any(|used| clean_path(&used.source) == path)
+            })?;
+            Some(format!(
+                "service {} writes to bind mount {path}, and a second writer can corrupt its data: \
+                 mount it read-only, or keep the service scaled to 0 while this container runs",
+                writer.service_name
+            ))
+        });
+        warnings.collect()
     }
 
     /// Starts a container. Returns false if it already runs.

@@ -1,0 +1,134 @@
+//! The risks of writes that end tasks without giving their services a new spec.
+//!
+//! Each such write only says whose tasks it ends, and why. All of them delete the files that end with
+//! a task. The [`Ending`] decides which other data the service leaves.
+
+use std::collections::BTreeSet;
+
+use store::{Action, State};
+use types::container_spec::Mount;
+use types::node::Availability;
+use types::risk::Risk;
+use types::{Node, Service, ServiceId};
+
+use super::survey::{Survey, admits, holds_data, is_written_bind, mounts};
+use super::{hazards, losses, sorted};
+use crate::{ControlApi, Error, key};
+
+#[derive(Clone, Copy)]
+pub(crate) enum Ending<'n> {
+    /// The tasks have no successors, or those find the same mounts.
+    Plain,
+    /// This node is drained, or no longer satisfies the constraints. It has its new spec.
+    Eviction(&'n Node),
+    /// This node is removed, or the tasks follow their volumes to another one.
+    Departure(&'n Node),
+}
+
+impl ControlApi {
+    pub(crate) fn risks_of_ending(
+        &self,
+        state: &State,
+        services: &BTreeSet<ServiceId>,
+        ending: Ending<'_>,
+    ) -> Vec<Risk> {
+        let declared = self.declared_volumes.lock().clone();
+        let survey = Survey::new(state, &declared, self.deployer.as_deref());
+        let mut risks = vec![];
+        for service in services.iter().filter_map(|id| survey.service(*id)) {
+            risks.extend(losses::deleted_files(&survey, service));
+            risks.extend(
+                mounts(service).iter().filter_map(|mount| left(&survey, service, mount, ending)),
+            );
+        }
+        sorted(risks)
+    }
+
+    /// The files that the removal of a service would delete.
+    pub fn risks_of_service_removal(&self, key: &str) -> Result<Vec<Risk>, Error> {
+        let state = self.state();
+        let id = key::service(&state, key)?.id;
+        Ok(self.risks_of_ending(&state, &[id].into(), Ending::Plain))
+    }
+
+    /// The data outside of named volumes that services would lose with a node.
+    #[must_use]
+    pub fn risks_of_node_removal(&self, key: &str) -> Vec<Risk> {
+        let state = self.state();
+        // The removal itself refuses a key that selects no node, or several.
+        let Ok(node) = key::node(&state, key, self.membership.self_id()) else { return vec![] };
+        let services = users_of(&state, node).map(|service| service.id).collect();
+        self.risks_of_ending(&state, &services, Ending::Departure(node))
+    }
+
+    /// The data that a move or a restore does not give to the tasks which it replaces.
+    #[must_use]
+    pub fn risks_of_move(&self, id: u64) -> Vec<Risk> {
+        let state = self.state();
+        let mut open = state.volume_moves().iter().filter(|moving| !moving.phase.is_decided());
+        let Some(moving) = open.find(|moving| moving.id == id) else { return vec![] };
+        let model = volumes::Volumes::new(&state);
+        let users = moving.volumes.iter().flat_map(|name| model.needs(name, moving.from));
+        let services = users.map(|(service, _)| service.id).collect();
+        let source = state.node(moving.from).filter(|_| moving.from != moving.to);
+        let ending = source.map_or(Ending::Plain, |node| Ending::Departure(node));
+        self.risks_of_ending(&state, &services, ending)
+    }
+
+    /// The risks for the services that the new spec of a node drives away, or admits.
+    pub(crate) fn risks_of_node_update(
+        &self,
+        state: &State,
+        changed: &Node,
+    ) -> Result<Vec<Risk>, Error> {
+        let old = key::node(state, changed.id.as_str(), self.membership.self_id())?;
+        // Constraints see the role, which follows the spec a moment later.
+        let new = Node { role: changed.spec.role, ..changed.clone() };
+        let drains = new.spec.availability == Availability::Drain
+            && old.spec.availability != Availability::Drain;
+        let evicted = users_of(state, old)
+            .filter(|service| drains || (admits(service, old) && !admits(service, &new)));
+        let ending = evicted.map(|service| service.id).collect();
+        let mut risks = self.risks_of_ending(state, &ending, Ending::Eviction(&new));
+        let admitted = state.services().filter(|service| {
+            mounts(service).iter().any(holds_data)
+                && !admits(service, old)
+                && admits(service, changed)
+        });
+        let arriving = BTreeSet::from_iter(admitted.map(|service| service.id));
+        if !arriving.is_empty() {
+            risks.extend(self.risks_for(
+                state,
+                &arriving,
+                &[Action::Update(changed.clone().into())],
+            )?);
+        }
+        Ok(risks)
+    }
+}
+
+/// The services with a task on a node, or with data in one of its paths.
+fn users_of<'s>(state: &'s State, node: &'s Node) -> impl Iterator<Item = &'s Service> {
+    let tasks = state.tasks_on_node(node.id).filter(|task| task.is_runnable());
+    let running = tasks.filter_map(|task| state.service(task.service_id));
+    let noted =
+        node.used_paths().iter().filter_map(|path| state.service_by_name(&path.layout.service));
+    running.chain(noted).map(|service| &**service)
+}
+
+/// The data of a mount, if it stays on a node for which no task waits.
+fn left(survey: &Survey<'_>, service: &Service, mount: &Mount, ending: Ending<'_>) -> Option<Risk> {
+    let is_bind = is_written_bind(mount);
+    let (node, is_left) = match ending {
+        Ending::Plain => return None,
+        Ending::Departure(node) => (node, is_bind),
+        Ending::Eviction(node) if admits(service, node) => {
+            (node, is_bind && hazards::untied_bind_mount(survey, service, mount).is_some())
+        }
+        Ending::Eviction(node) => {
+            let is_local = holds_data(mount) && survey.is_local_volume(service, mount);
+            (node, is_bind || (is_local && service.spec.mode.is_global()))
+        }
+    };
+    is_left.then(|| losses::left_on_node(service, mount, node))
+}

@@ -16,7 +16,7 @@
 //! * Stack: `deployment`, its history, `is_firewalled`, and `credentials` and `removed` of its
 //!   previous objects.
 //! * Task: `routes` and `listen_timeout`.
-//! * The `slots` of the volumes of a node.
+//! * The `slots` of the volumes of a node, and its `unlisted_volumes`.
 //! * The `cause` in the status of a task or an update. `proto::legacy` restores it from the text.
 //! * The table of the tags of images.
 //! * The `used_paths` of a node.

@@ -220,6 +220,9 @@ pub struct NodeDescription {
     /// Volumes that the node no longer reports although no user removed them. Set by managers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub missing_volumes: Vec<String>,
+    /// The slots and layouts of volumes that are missing, or that a move has locked. Set by managers.
+    #[serde(skip)]
+    pub unlisted_volumes: Vec<NodeVolume>,
     /// Progress of the volume moves in which the node takes part.
     #[serde(skip)]
     pub volume_moves: Vec<MoveReport>,

@@ -356,6 +356,7 @@ pub(crate) fn visible_part(deployer: &Confinement, visible: &State, node: &Node)
         description.volumes.clear();
         description.removed_volumes.clear();
         description.missing_volumes.clear();
+        description.unlisted_volumes.clear();
         description.volume_moves.clear();
     }
     Arc::new(node)

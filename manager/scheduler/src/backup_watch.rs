@@ -19,7 +19,7 @@ use types::backup::{BackupRecord, BackupSettings, Backups, RestoreKind, SWARM_RE
 use types::volume_move::{MovePhase, VolumeMove};
 use types::volume_view::VolumeState;
 use types::{Cluster, NodeId, Timestamp};
-use volumes::Volumes;
+use volumes::{Volumes, fixed_name, saved_mounts};
 
 use crate::backups::{is_ready, latest_task};
 use crate::moves::{RestoreRequest, plan_restore};
@@ -128,7 +128,7 @@ impl BackupWatch {
                 let since = *self.absent_since.entry(node_id).or_insert(now);
                 // A later task may have started there without a lease.
                 let latest = latest_task(state, subject, |task| task.node_id.is_some());
-                if latest.is_some_and(|task| task.id != lease.task) {
+                if latest.is_some_and(|task| task.id != lease.task) || has_other_writer(state, record, node_id) {
                     return None;
                 }
                 (RestoreKind::Failover, since.plus(lease.duration + LEASE_MARGIN))
@@ -146,6 +146,18 @@ impl BackupWatch {
         }
         Some(kind)
     }
+}
+
+/// Whether a task of another service may still write to the saved volumes. No lease stops it. Updates
+/// refuse that combination, but a rollback can bring it back, and a node can have missed a removal.
+fn has_other_writer(state: &State, record: &BackupRecord, node: NodeId) -> bool {
+    state.tasks_on_node(node).any(|task| {
+        let written = saved_mounts(&task.spec).filter(|mount| !mount.read_only);
+        let mut names = written.filter_map(|mount| fixed_name(mount, task));
+        Some(task.service_id) != record.subject.service
+            && task.holds_resources()
+            && names.any(|name| record.result.volumes.contains(&name))
+    })
 }
 
 fn last_restore(state: &State, subject: Subject) -> Option<&VolumeMove> {

@@ -21,6 +21,8 @@ pub struct VolumeCopy<'s> {
     pub state: VolumeState,
     /// `None` if the node does not list the volume.
     pub(crate) report: Option<&'s NodeVolume>,
+    /// The entry with its slots and layouts, also while it is missing or on its way to this node.
+    pub(crate) notes: Option<&'s NodeVolume>,
 }
 
 impl<'s> VolumeCopy<'s> {
@@ -49,7 +51,7 @@ impl<'s> VolumeCopy<'s> {
     /// The slots that have last used it, as far as the leader has noted them.
     #[must_use]
     pub fn last_slots(self) -> &'s [SlotName] {
-        self.report.map_or(&[], |report| &report.slots)
+        self.notes.map_or(&[], |notes| &notes.slots)
     }
 
     /// The numbers of those [`Self::last_slots`] that belong to the service with this name.
@@ -66,12 +68,13 @@ impl<'s> Volumes<'s> {
         let Some(node) = self.state.node(id) else {
             let is_lost = self.lost_on(id).any(|lost| lost.name == name);
             let state = if is_lost { VolumeState::Lost } else { VolumeState::New };
-            return VolumeCopy { node: id, state, report: None };
+            return VolumeCopy { node: id, state, report: None, notes: None };
         };
         let report = reports(node).iter().find(|report| report.name == name);
         let mut has_data = report.is_some();
         let mut is_missing = node.missing_volumes().iter().any(|missing| missing == name);
         let mut state_with_data = VolumeState::Present;
+        let mut origin = Some(node);
         for moving in self.open_moves_of(name, id) {
             let is_restore = moving.restore.is_some();
             let has_switched = moving.phase == MovePhase::Switched;
@@ -83,6 +86,9 @@ impl<'s> Volumes<'s> {
             if has_switched && !has_data {
                 is_missing = false;
             }
+            if has_switched && has_data {
+                origin = self.state.node(moving.from);
+            }
             state_with_data = if is_restore { VolumeState::Restoring } else { VolumeState::Moving };
         }
         let state = match (is_missing, has_data) {
@@ -90,7 +96,8 @@ impl<'s> Volumes<'s> {
             (false, true) => state_with_data,
             (false, false) => VolumeState::New,
         };
-        VolumeCopy { node: id, state, report }
+        let kept = || notes_on(origin.filter(|_| state != VolumeState::New)?, name);
+        VolumeCopy { node: id, state, report, notes: report.or_else(kept) }
     }
 
     /// The state of [`Self::copy`].
@@ -199,6 +206,12 @@ impl<'s> Volumes<'s> {
 
 pub(crate) fn reports(node: &Node) -> &[NodeVolume] {
     node.description.as_ref().map_or(&[], |description| &description.volumes)
+}
+
+pub(crate) fn notes_on<'n>(node: &'n Node, name: &str) -> Option<&'n NodeVolume> {
+    let description = node.description.as_ref()?;
+    let mut all = description.volumes.iter().chain(&description.unlisted_volumes);
+    all.find(|volume| volume.name == name)
 }
 
 /// Whether a node may have volumes for which its list had no room.

@@ -71,7 +71,7 @@ impl<'s> Volumes<'s> {
     /// Whether only other slots of the service have used a copy, even if they no longer exist.
     fn is_of_other_slot(&self, claim: &Claim<'_>, copy: VolumeCopy<'_>) -> bool {
         let mut slots = Vec::from_iter(copy.slots_of(&claim.task.service_name));
-        if slots.is_empty() && copy.imported_at().is_none() {
+        if slots.is_empty() {
             // The service may have had another name.
             let former = copy
                 .last_slots()
@@ -223,14 +223,18 @@ impl<'s> Volumes<'s> {
         if rivals.len() <= waiting_count.max(1) {
             return Ok(free);
         }
-        let mut used = rivals.clone();
-        used.retain(|copy| copy.last_slots().iter().any(|last| last.service == task.service_name));
         let import = self.latest_import(claim, &free, task.meta.created_at);
-        import.map(|copy| vec![copy]).ok_or_else(|| Obstacle::RivalCopies {
+        import.map(|copy| vec![copy]).ok_or_else(|| self.rivalry(claim, &rivals))
+    }
+
+    pub(crate) fn rivalry(&self, claim: &Claim<'_>, rivals: &[VolumeCopy<'_>]) -> Obstacle {
+        let mut used = rivals.to_vec();
+        used.retain(|copy| copy.slots_of(&claim.task.service_name).next().is_some());
+        Obstacle::RivalCopies {
             volume: claim.name.clone(),
-            nodes: self.hostnames(&rivals),
+            nodes: self.hostnames(rivals),
             last_used: self.hostnames(&used),
-        })
+        }
     }
 
     /// If an assigned task mounts an import instead of the copy of its predecessor: the node with

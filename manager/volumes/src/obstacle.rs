@@ -33,7 +33,7 @@ pub enum Obstacle {
         source: String,
         nodes: Vec<String>,
     },
-    /// An import has left several copies, and no task shows which one is valid.
+    /// An import or a recovery has left several copies, and no task shows which one is valid.
     RivalCopies {
         volume: String,
         nodes: Vec<String>,
@@ -84,7 +84,7 @@ impl fmt::Display for Obstacle {
             }
             Self::RivalCopies { volume, nodes, last_used } => {
                 let mut text = format!(
-                    "volume {volume}, which has different copies on {} since an import: remove the \
+                    "volume {volume}, which has different copies on {}: remove the \
                      outdated ones with `swarmctl volume rm --node NODE {volume}`, or select one \
                      with a constraint",
                     nodes.join(", ")

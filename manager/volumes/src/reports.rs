@@ -5,6 +5,9 @@
 //! The stored description then names `db` as missing. That ends when n2 returns with the volume,
 //! after an import, or after `swarmctl node abandon`. A new volume with the same name does not
 //! count: a local container creates one just by mounting it.
+//!
+//! The slots and layouts stay with the data. They are kept while a volume is missing or a move has
+//! locked it, and the target of a move or a restore takes them over from the source.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
@@ -17,7 +20,7 @@ use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
 use types::volume_view::VolumeState;
 use types::{Node, NodeId, Task, TaskState, TaskStatus, Timestamp};
 
-use crate::copies::{may_be_truncated, reports};
+use crate::copies::{may_be_truncated, notes_on};
 use crate::mounts::{is_directory, lasting_volumes};
 use crate::placement::missing_obstacle;
 use crate::slots::{Claim, is_waiting};
@@ -50,6 +53,7 @@ pub fn note_description(
     let volumes = Volumes::new(state);
     new.missing_volumes = volumes.missing_in(stored, new, occasion);
     new.removed_volumes.clear();
+    new.unlisted_volumes = volumes.unlisted_in(stored, new);
     note_slots(&volumes, stored, new);
 }
 
@@ -64,6 +68,11 @@ pub fn with_noted_slots(state: &State, stored: &Node) -> Option<Node> {
 
 fn note_slots(volumes: &Volumes<'_>, stored: &Node, new: &mut NodeDescription) {
     new.used_paths = crate::paths::used_paths(volumes.state, stored, new);
+    for volume in &mut new.unlisted_volumes {
+        if new.missing_volumes.contains(&volume.name) {
+            volume.slots.retain(|slot| !volumes.uses_other_copy(slot, &volume.name, stored.id));
+        }
+    }
     if new.volumes.is_empty() {
         return;
     }
@@ -74,7 +83,8 @@ fn note_slots(volumes: &Volumes<'_>, stored: &Node, new: &mut NodeDescription) {
         .iter()
         .flat_map(|image| keys_of_image(image).map(move |key| (key, image)))
         .collect();
-    let mut free_bytes = NODE_LAYOUT_BYTES_MAX;
+    let kept = new.unlisted_volumes.iter().flat_map(|volume| &volume.layouts);
+    let mut free_bytes = NODE_LAYOUT_BYTES_MAX.saturating_sub(kept.map(stored_bytes).sum());
     for volume in &mut new.volumes {
         let tasks = users.get(&volume.name).map_or(&[][..], Vec::as_slice);
         let present = tasks
@@ -83,10 +93,11 @@ fn note_slots(volumes: &Volumes<'_>, stored: &Node, new: &mut NodeDescription) {
         let restored = volumes.restored_slot(&volume.name, stored.id);
         let mut slots = Vec::from_iter(present.chain(restored).collect::<BTreeSet<_>>());
         let copy = volumes.copy(&volume.name, stored.id);
-        let is_new_import = volume.imported_at > copy.imported_at().unwrap_or_default();
+        // An import over the spare copy of a former slot is meant for the task that waits.
+        let is_replaced = copy.notes.is_some_and(|notes| notes.imported_at < volume.imported_at)
+            && volumes.arrival(&volume.name, stored.id).is_none()
+            && volumes.is_awaited(&volume.name, stored.id);
         for slot in copy.last_slots() {
-            // An import over the spare copy of a former slot is meant for the task that waits.
-            let is_replaced = is_new_import && volumes.has_waiting_task(&slot.service);
             if !is_replaced && !slots.contains(slot) {
                 slots.push(slot.clone());
             }
@@ -95,7 +106,7 @@ fn note_slots(volumes: &Volumes<'_>, stored: &Node, new: &mut NodeDescription) {
         slots.truncate(LAST_SLOTS_MAX);
         slots.sort();
         volume.slots = slots;
-        let layouts = last_layouts(stored, volume, tasks, &images);
+        let layouts = last_layouts(stored, volume, copy.notes, tasks, &images);
         let bytes: usize = layouts.iter().map(stored_bytes).sum();
         volume.layouts.clear();
         if !volume.is_shared && bytes <= free_bytes.min(VOLUME_LAYOUT_BYTES_MAX) {
@@ -109,10 +120,10 @@ fn note_slots(volumes: &Volumes<'_>, stored: &Node, new: &mut NodeDescription) {
 fn last_layouts(
     stored: &Node,
     volume: &NodeVolume,
+    report: Option<&NodeVolume>,
     tasks: &[&Task],
     images: &HashMap<&str, &NodeImage>,
 ) -> Vec<Layout> {
-    let report = reports(stored).iter().find(|report| report.name == volume.name);
     let mut layouts = vec![];
     for service in BTreeSet::from_iter(volume.slots.iter().map(|slot| &slot.service)) {
         let own = tasks.iter().filter(|task| task.service_name == *service);
@@ -199,6 +210,18 @@ impl Volumes<'_> {
         missing
     }
 
+    /// The notes of the volumes that a new description lacks, because they are missing or moving.
+    fn unlisted_in(&self, node: &Node, new: &NodeDescription) -> Vec<NodeVolume> {
+        let leaving = self.open_moves().iter().filter(|moving| moving.from == node.id);
+        let mut names: BTreeSet<_> =
+            leaving.flat_map(|moving| &moving.volumes).chain(&new.missing_volumes).collect();
+        for volume in &new.volumes {
+            names.remove(&volume.name);
+        }
+        let notes = |name: &String| self.copy(name, node.id).notes.or_else(|| notes_on(node, name));
+        names.into_iter().filter_map(notes).cloned().collect()
+    }
+
     /// Whether a move has brought a volume to a node that only misses it because of an earlier move,
     /// which restored managers have forgotten.
     fn has_moved_back(&self, name: &str, node: NodeId) -> bool {
@@ -221,8 +244,8 @@ impl Volumes<'_> {
         is_own.then(|| SlotName { slot: restore.subject.slot, service: service.clone() })
     }
 
-    fn has_waiting_task(&self, service_name: &str) -> bool {
-        self.state.service_by_name(service_name).is_some_and(|service| {
+    fn is_awaited(&self, name: &str, node: NodeId) -> bool {
+        self.needs(name, node).any(|(service, _)| {
             self.state.tasks_of_service(service.id).any(|task| is_waiting(task))
         })
     }

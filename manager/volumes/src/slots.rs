@@ -27,7 +27,8 @@ use crate::{
     saved_mounts,
 };
 
-pub(crate) type SlotsByNode = HashMap<NodeId, BTreeSet<u64>>;
+/// The slots of one service that use the copies of each node, by the names of the volumes.
+pub(crate) type SlotsByNode = HashMap<NodeId, HashMap<String, BTreeSet<u64>>>;
 
 /// The need of a task for the volume of one mount.
 pub(crate) struct Claim<'t> {
@@ -47,17 +48,14 @@ impl<'t> Claim<'t> {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum LastUser {
     ThisSlot,
-    /// The copy is missing, lost or restored, and its users have vanished with its report. It may be
-    /// the copy of this slot.
+    /// The copy is missing, lost or being restored. It may have the data of this slot.
     Unlisted,
-    /// The same for a copy that a move has fenced. A move must not end the wait for another copy.
-    Fenced,
     /// The present slot of a single service.
     GroupMember,
     /// A slot with the same number in another service, as before the service was renamed.
     SameNumber,
     Unknown,
-    OtherSlot,
+    OtherSlot(u64),
 }
 
 impl<'s> Volumes<'s> {
@@ -77,7 +75,7 @@ impl<'s> Volumes<'s> {
                 let mut copies = self.without_rival_imports(claim, free)?;
                 let reserved = self.reserved_node(claim);
                 copies.retain(|copy| Some(copy.node) != reserved);
-                self.most_familiar(claim, copies)
+                self.most_familiar(claim, copies)?
             }
         };
         let found = self.without_empty_start(claim, found)?;
@@ -136,7 +134,8 @@ impl<'s> Volumes<'s> {
             self.state.tasks_in_slot(task.service_id, slot).any(|other| is_waiting(other))
         });
         let slots = self.slots_by_node(task.service_id);
-        is_returning || slots.get(&copy.node).into_iter().flatten().any(|slot| *slot != task.slot)
+        let users = slots.get(&copy.node).and_then(|by_name| by_name.get(&claim.name));
+        is_returning || users.into_iter().flatten().any(|slot| *slot != task.slot)
     }
 
     /// Whether the slots of a service are meant to have different copies under this name.
@@ -165,7 +164,7 @@ impl<'s> Volumes<'s> {
         let copies = self.locate(&Claim::new(&first, mount)).ok()?;
         let [only] = copies[..] else { return None };
         let is_own = only.slots_of(&task.service_name).min() == Some(task.slot);
-        (only.is_listed() && !is_own).then_some(only.node)
+        (only.state.has_data() && !is_own).then_some(only.node)
     }
 
     /// The nodes that a task should prefer, so that it does not mount a copy before the slot for
@@ -187,7 +186,7 @@ impl<'s> Volumes<'s> {
         &self,
         claim: &Claim<'_>,
         mut copies: Vec<VolumeCopy<'s>>,
-    ) -> Vec<VolumeCopy<'s>> {
+    ) -> Result<Vec<VolumeCopy<'s>>, Obstacle> {
         let task = claim.task;
         // A copy is not awaited if a move that restored managers have forgotten has taken it away.
         let all = copies.clone();
@@ -203,19 +202,17 @@ impl<'s> Volumes<'s> {
                 (true, true) => LastUser::ThisSlot,
                 _ if is_member => LastUser::GroupMember,
                 (true, false) => LastUser::SameNumber,
-                (false, _) => LastUser::OtherSlot,
+                (false, _) => LastUser::OtherSlot(last.slot),
             }
         };
         let last_user = |copy: &VolumeCopy<'_>| {
-            if !copy.is_listed() {
-                let is_moving = copy.state == VolumeState::Moving;
-                return if is_moving { LastUser::Fenced } else { LastUser::Unlisted };
-            }
             // An import that no slot has used was made for the slot that comes next. Recovered
             // managers may have forgotten the users of an earlier one.
             let is_import = copy.imported_at() > self.recovered_at();
             let default = if is_import { LastUser::ThisSlot } else { LastUser::Unknown };
-            copy.last_slots().iter().map(classify).min().unwrap_or(default)
+            let noted = copy.last_slots().iter().map(classify).min().unwrap_or(default);
+            let is_at_hand = copy.is_listed() || copy.state == VolumeState::Moving;
+            if is_at_hand { noted } else { noted.min(LastUser::Unlisted) }
         };
         // A constraint selects among copies, but only an import outweighs the slot's own data.
         let has_import =
@@ -224,10 +221,14 @@ impl<'s> Volumes<'s> {
             let is_own = copy.last_slots().iter().any(|last| classify(last) == LastUser::ThisSlot);
             self.is_allowed(task, **copy) || (is_own && !has_import)
         });
-        if let Some(best) = candidates.map(last_user).min() {
-            copies.retain(|copy| last_user(copy) == best);
+        let ranks: BTreeSet<_> = candidates.map(last_user).collect();
+        let Some(&best) = ranks.first() else { return Ok(copies) };
+        // Since the backup of the managers, the first slot can have taken a spare copy, or a new one.
+        if best == LastUser::Unknown && ranks.len() > 1 && task.slot == 1 && self.recovered_at().is_some() {
+            return Err(self.rivalry(claim, &copies));
         }
-        copies
+        copies.retain(|copy| last_user(copy) == best);
+        Ok(copies)
     }
 
     /// Whether the constraints of a task allow the node of a copy, or that node is unknown.
@@ -279,7 +280,7 @@ impl<'s> Volumes<'s> {
                         && may_have_written(task)
                         && task.desired_state < TaskState::Remove
                     {
-                        slots.entry(node).or_default().insert(task.slot);
+                        self.add_user(&mut slots, task, node);
                     }
                 }
                 slots
@@ -287,9 +288,17 @@ impl<'s> Volumes<'s> {
         })
     }
 
+    fn add_user(&self, slots: &mut SlotsByNode, task: &Task, node: NodeId) {
+        for mount in named_volumes(&task.spec) {
+            let name = Claim::new(task, mount).name;
+            let holder = self.follow_moves(task, &name).unwrap_or(node);
+            slots.entry(holder).or_default().entry(name).or_default().insert(task.slot);
+        }
+    }
+
     /// Notes an assignment that is not stored yet, so that no other slot takes the same copy.
     pub fn assign(&mut self, task: &Task, node: NodeId) {
-        self.slots_by_node(task.service_id).entry(node).or_default().insert(task.slot);
+        self.add_user(&mut self.slots_by_node(task.service_id), task, node);
     }
 
     /// The slots that a service has, also if their tasks wait or have failed.

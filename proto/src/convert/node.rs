@@ -32,6 +32,7 @@ messages! {
         hostname, platform, resources, engine_version, engine_labels, network, tls, images, volumes,
         used_paths,
         feature_level, has_unreadable_logs, volume_moves, removed_volumes, missing_volumes, volume_drivers,
+        unlisted_volumes,
     }
     default NodeStatus = objects::NodeStatus { state, message, addr, is_unreachable }
     default NodeCertificate = objects::NodeCertificate { keys, renew_now }

@@ -47,6 +47,7 @@ fn node_roundtrips() {
             volume_drivers: vec!["local".into()],
             removed_volumes: vec!["old".into()],
             missing_volumes: vec!["lost".into()],
+            unlisted_volumes: vec![NodeVolume { name: "lost".into(), ..NodeVolume::default() }],
             volume_moves: vec![MoveReport {
                 id: 9,
                 step: MoveStep::Failed,

@@ -75,6 +75,7 @@ impl Machine {
             volume_moves: steps.into_iter().map(report).collect(),
             removed_volumes: self.daemon.removed_volumes.clone(),
             missing_volumes: vec![],
+            unlisted_volumes: vec![],
             ..stored.description.clone().unwrap_or_default()
         };
         if occasion == Occasion::Change && self.daemon.described.as_ref() == Some(&description) {

@@ -128,7 +128,9 @@ impl BackupWatch {
                 let since = *self.absent_since.entry(node_id).or_insert(now);
                 // A later task may have started there without a lease.
                 let latest = latest_task(state, subject, |task| task.node_id.is_some());
-                if latest.is_some_and(|task| task.id != lease.task) || has_other_writer(state, record, node_id) {
+                if latest.is_some_and(|task| task.id != lease.task)
+                    || has_other_writer(state, record, node_id)
+                {
                     return None;
                 }
                 (RestoreKind::Failover, since.plus(lease.duration + LEASE_MARGIN))

@@ -224,7 +224,11 @@ impl<'s> Volumes<'s> {
         let ranks: BTreeSet<_> = candidates.map(last_user).collect();
         let Some(&best) = ranks.first() else { return Ok(copies) };
         // Since the backup of the managers, the first slot can have taken a spare copy, or a new one.
-        if best == LastUser::Unknown && ranks.len() > 1 && task.slot == 1 && self.recovered_at().is_some() {
+        if best == LastUser::Unknown
+            && ranks.len() > 1
+            && task.slot == 1
+            && self.recovered_at().is_some()
+        {
             return Err(self.rivalry(claim, &copies));
         }
         copies.retain(|copy| last_user(copy) == best);

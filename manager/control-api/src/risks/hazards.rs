@@ -233,7 +233,7 @@ fn replicas(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Option<Haz
     let volume = &mount.source;
     let tasks = survey.placed_tasks(service);
     let nodes: BTreeSet<_> = tasks.iter().map(|task| task.node_id).collect();
-    let is_shared = survey.is_mounted_by_others(service, mount, |_mount| true);
+    let is_shared = survey.is_mounted_by_others(service, mount);
     let is_split = is_shared && nodes.len() > 1;
     if has_one_writer(mount) && service.spec.task.placement.max_replicas != 1 {
         let writers = format!("replicas of service {name} on one node");
@@ -273,7 +273,7 @@ fn replicas_on_one_node(service: &Service, mount: &Mount) -> Option<Hazard> {
 
 /// Replicas belong to no group, so nothing keeps one beside another service that mounts its volume.
 fn shared_slot_volume(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Option<Hazard> {
-    let is_shared = survey.is_mounted_by_others(service, mount, |_mount| true);
+    let is_shared = survey.is_mounted_by_others(service, mount);
     (is_shared && survey.can_spread(service)).then(|| {
         let volume = &mount.source;
         let problem = format!(

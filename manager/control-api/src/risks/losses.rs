@@ -33,6 +33,20 @@ pub(super) fn of_creation(after: &Survey<'_>, new: &Service) -> Vec<Risk> {
     found
 }
 
+/// The slots of a service select their copies anew after a scale to 0, and for an added mount.
+pub(super) fn of_selection(after: &Survey<'_>, old: &Service, new: &Service) -> Vec<Risk> {
+    let selected = mounts(new).iter().filter(|mount| {
+        (task_count(old) == 0 || mounts(old).iter().all(|other| other.source != mount.source))
+            && new.spec.mode.replicas() > Some(0)
+            && holds_data(mount)
+            && after.is_local_volume(new, mount)
+    });
+    let risks_of = |mount: &Mount| {
+        passed_over_copy(after, new, mount).into_iter().chain(changed_copies(after, new, mount))
+    };
+    selected.flat_map(risks_of).collect()
+}
+
 /// The service has had fewer copies of a volume than it gets now, or more.
 fn changed_copies(after: &Survey<'_>, new: &Service, mount: &Mount) -> Option<Risk> {
     let name = &new.spec.name;
@@ -67,27 +81,32 @@ fn changed_copies(after: &Survey<'_>, new: &Service, mount: &Mount) -> Option<Ri
 /// A removed service has left one of several copies, and the new one may get another. Nothing shows
 /// whether it is that service under a new name, or should join the users of the other copy.
 fn passed_over_copy(after: &Survey<'_>, new: &Service, mount: &Mount) -> Vec<Risk> {
-    let mut reports = after.reports_of(new, mount);
-    if reports.len() < 2 || !volumes::is_single(&new.spec) {
+    let name = source_in(new, mount, 1);
+    let mut copies = after.volumes.copies(&name);
+    if copies.len() < 2 || new.spec.mode.is_global() {
         return vec![];
     }
-    let views = after.volumes.views_of(new);
-    reports.retain(|(node, volume)| {
-        let mut first_slots = volume.slots.iter().filter(|slot| slot.slot == 1);
-        first_slots.any(|slot| after.state.service_by_name(&slot.service).is_none())
-            && views.iter().any(|view| view.name == volume.name && view.node != Some(node.id))
+    let mut views = after.volumes.views_of(new);
+    let first = after.volumes.slots(new).first().copied().unwrap_or(1);
+    views.retain(|view| view.owners.iter().any(|owner| owner.slots.contains(&first)));
+    // Further replicas take the copies of the slots with their numbers.
+    let further = 2..=task_count(new);
+    copies.retain(|copy| {
+        let users = copy.last_slots();
+        users.iter().any(|last| {
+            after.state.service_by_name(&last.service).is_none() && !further.contains(&last.slot)
+        }) && views.iter().any(|view| view.name == name && view.node != Some(copy.node))
     });
-    let risks = reports.into_iter().map(|(node, volume)| {
+    let risks = copies.into_iter().map(|copy| {
         let problem = format!(
-            "a removed service has left its data in volume {} on node {}, but service {} can start \
-             on another copy",
-            volume.name,
-            node.hostname(),
+            "a removed service has left its data in volume {name} on node {}, but service {} can \
+             start on another copy",
+            volumes::hostname(after.state, copy.node),
             new.spec.name
         );
         let remedy = "if it needs that data, export and remove the other copies first (see \
                       `swarmctl volume ls --all-nodes`)";
-        risk(SplitVolume, new, &volume.name, problem, remedy)
+        risk(SplitVolume, new, &name, problem, remedy)
     });
     risks.collect()
 }
@@ -243,11 +262,17 @@ pub(super) fn of_update(before: &Survey<'_>, old: &Service, new: &Service) -> Ve
 }
 
 /// The risks of a service that a deployment or a rollback removes from its stack.
-pub(super) fn of_removal(before: &Survey<'_>, after: &Survey<'_>, old: &Service) -> Vec<Risk> {
+pub(super) fn of_removal<'s>(
+    before: &Survey<'s>,
+    after: &Survey<'s>,
+    old: &'s Service,
+) -> Vec<Risk> {
     let left = mounts(old).iter().filter(|mount| {
-        // A writer with another target, such as a backup job, does not continue the service's work.
+        // A service outside of the stack does not continue its work. Nor does a writer with another
+        // target, such as a backup job.
         let continues = |other: &Mount| holds_data(other) && target_of(other) == target_of(mount);
-        holds_data(mount) && !after.is_mounted_by_others(old, mount, continues)
+        holds_data(mount)
+            && !after.siblings_on(old, mount).iter().any(|(_, other)| continues(other))
     });
     let risks = left.filter_map(|mount| {
         let data = describe_data(before, old, mount)?;

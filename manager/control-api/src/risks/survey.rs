@@ -186,16 +186,11 @@ impl<'s> Survey<'s> {
         all.filter(|(_, volume)| is_match(volume)).collect()
     }
 
-    /// Whether another service uses the same volume or path, with a mount that counts.
-    pub(super) fn is_mounted_by_others(
-        &self,
-        service: &Service,
-        mount: &Mount,
-        counts: impl Fn(&Mount) -> bool,
-    ) -> bool {
+    /// Whether another service uses the same volume or path.
+    pub(super) fn is_mounted_by_others(&self, service: &Service, mount: &Mount) -> bool {
         let all = self.users_of_mount(service, mount);
         let mut users = all.iter().flat_map(|applications| applications.values()).flatten();
-        users.any(|user| user.service.id != service.id && counts(user.mount))
+        users.any(|user| user.service.id != service.id)
     }
 
     /// The services of the same application that mount the same source, with their mounts.

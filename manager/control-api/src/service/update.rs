@@ -166,6 +166,8 @@ impl ControlApi {
         warnings
             .extend(changed.is_migration().then(|| migration::skipping_warning(state, &changed)));
         warnings.extend(validate::warnings(&changed.spec));
+        let conflict = crate::backup::check_shared_volumes(state, &changed).err();
+        warnings.extend(conflict.map(|error| error.to_string()));
         Ok((changed, warnings))
     }
 

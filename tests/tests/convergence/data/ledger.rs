@@ -25,6 +25,18 @@ pub(super) struct Claim {
     pub(super) node: NodeId,
     /// The last confirmed row that a backup has.
     pub(super) saved_row: Option<Row>,
+    standing: Standing,
+}
+
+/// Replicas have different rows, and a database with fewer replicas cannot keep all of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Standing {
+    /// The first replica has confirmed rows on this copy. No warning about replicas excuses its loss.
+    Original,
+    /// Only other tasks have.
+    Additional,
+    /// The same, and a command has warned that the database does not keep all copies.
+    Named,
 }
 
 #[derive(Default)]
@@ -74,11 +86,19 @@ impl Ledger {
             return Ok(()); // No client reaches it, so it confirms nothing.
         }
         let may_have_own_copy = self.may_have_own_copy(state, task, &volume);
+        let is_first = task.slot == 1 && Role::of(&task.service_name) == Role::Database;
+        let standing = if is_first { Standing::Original } else { Standing::Additional };
         match self.claims.get_mut(&volume) {
             // After a restore, the copy of a removed replica can also have the row of the snapshot.
             Some(claim) if may_have_own_copy && claim.node != node && !is_wanted(state, task) => {}
-            Some(claim) if rows.contains(&claim.row) => *claim = Claim { row, node, ..*claim },
+            Some(claim) if rows.contains(&claim.row) => {
+                let kept = if is_first { standing } else { claim.standing };
+                *claim = Claim { row, node, standing: kept, ..*claim };
+            }
             _ if may_have_own_copy => {}
+            Some(claim) if claim.standing == Standing::Named => {
+                *claim = Claim { row, node, saved_row: None, standing };
+            }
             Some(claim) => {
                 let problem = format!(
                     "{} runs on {} without row {} of {volume}",
@@ -89,7 +109,7 @@ impl Ledger {
                 return Err(("a task has the confirmed rows", problem));
             }
             None if is_wanted(state, task) && !self.doubtful.contains(&volume) => {
-                self.claims.insert(volume, Claim { row, node, saved_row: None });
+                self.claims.insert(volume, Claim { row, node, saved_row: None, standing });
             }
             None => {}
         }
@@ -160,12 +180,20 @@ impl Ledger {
         // The user was warned that the database may not get the very copy with the confirmed rows.
         for (volume, claim) in self.claims.clone() {
             let node = volumes::hostname(after, claim.node);
-            if risks.iter().any(|risk| {
-                risk.kind == RiskKind::SplitVolume
-                    && Role::of(&risk.service) == Role::Database
-                    && risk.problem.contains(&format!("volume {volume} on node {node}"))
-            }) {
+            let names_copy = |kind| {
+                risks.iter().any(|risk| {
+                    risk.kind == kind
+                        && Role::of(&risk.service) == Role::Database
+                        && risk.problem.contains(&format!("volume {volume} on node {node}"))
+                })
+            };
+            if names_copy(RiskKind::SplitVolume) {
                 self.mark_doubtful(&volume);
+            } else if names_copy(RiskKind::LeftData)
+                && claim.standing == Standing::Additional
+                && self.replicated.contains(&volume)
+            {
+                self.claims.insert(volume, Claim { standing: Standing::Named, ..claim });
             }
         }
         self.risks.extend(risks);
@@ -213,14 +241,23 @@ impl Ledger {
     }
 
     /// Gives up the rows after `row`, because the user has asked for a restore or for failovers.
-    pub(super) fn fall_back(&mut self, state: &State, volume: &str, row: Row, node: NodeId) {
+    pub(super) fn fall_back(
+        &mut self,
+        state: &State,
+        volume: &str,
+        slot: u64,
+        row: Row,
+        node: NodeId,
+    ) {
         // The replicas may have shared one copy, and none of their restored ones is the original.
         if (has_replicas(state) && self.replicated.contains(volume))
             || self.doubtful.contains(volume)
         {
             self.give_up(volume);
         } else {
-            self.claims.insert(volume.to_owned(), Claim { row, node, saved_row: Some(row) });
+            let standing = if slot == 1 { Standing::Original } else { Standing::Additional };
+            self.claims
+                .insert(volume.to_owned(), Claim { row, node, saved_row: Some(row), standing });
         }
     }
 }

@@ -10,7 +10,7 @@ use manager::control_api::{
 use store::State;
 use tokio::runtime::Runtime;
 use types::backup::{BackupResult, Repository, RestoreKind};
-use types::node::{Availability, NodeState, NodeVolume};
+use types::node::{Availability, NodeState};
 use types::risk::Risk;
 use types::service::ServiceMode;
 use types::volume_move::VolumeMove;
@@ -220,10 +220,6 @@ impl Operator {
                 let from = self.node(NodeChoice::Data);
                 let to = self.node(to);
                 self.call(api.move_volume(&volume, Some(from.as_str()), Some(to.as_str())))?;
-                // A copy that moves without tasks looks like that of a replica which the backup lacks.
-                if self.has_restored_managers && self.site.ledger.replicated.contains(&volume) {
-                    self.site.ledger.mark_doubtful(&volume);
-                }
             }
             Command::CancelMove => _ = self.call(api.cancel_volume_move(&volume, any_source))?,
             Command::RunBackup => _ = self.call(api.run_backup(None))?,
@@ -381,13 +377,7 @@ impl Operator {
             let may_be_confused = self.site.switched.contains(&volume)
                 && (self.site.ledger.replicated.contains(&volume)
                     || self.site.lists_only_outdated(&volume));
-            // The first replica can have taken a copy that the backup only knows as a spare one.
-            let is_spare = |listed: &NodeVolume| {
-                listed.slots.first().is_some_and(|first| first.slot > 1)
-                    && backup.tasks_on_node(claim.node).all(|task| !task.is_runnable())
-            };
-            let is_known =
-                listed.any(|listed| listed.name == volume && !is_spare(listed)) && !may_be_confused;
+            let is_known = listed.any(|listed| listed.name == volume) && !may_be_confused;
             // They cancel a move whose switch they have missed, which unlocks the copy of its source.
             let revives_source = backup.volume_moves().iter().any(|moving| {
                 let source = self.site.machines.get(&moving.from);

@@ -13,6 +13,7 @@ use types::{NodeId, Timestamp};
 use super::disk::{Fence, Volume};
 use super::ledger::Rows;
 use super::site::{Machine, Site, used_volumes};
+use super::stack::database;
 use crate::convergence::search::{Verdict, ensure};
 
 #[derive(Default)]
@@ -176,12 +177,15 @@ impl Site {
 
     /// Whether a restore has outlasted its replica, whose copy did not have the confirmed rows.
     fn restores_removed_replica(&self, world: &World, order: &MoveOrder, name: &str) -> bool {
-        let has_slot = order.restore.as_ref().is_some_and(|restore| {
-            world
-                .state()
-                .tasks()
-                .any(|task| task.is_runnable() && task.backup_subject() == restore.subject)
-        });
+        let state = world.state();
+        let tasks =
+            database(state).into_iter().flat_map(|service| state.tasks_of_service(service.id));
+        let mut slots =
+            Vec::from_iter(tasks.filter(|task| task.is_runnable()).map(|task| task.slot));
+        // A database that was removed or scaled to 0 returns with its first replica.
+        slots.extend(slots.is_empty().then_some(1));
+        let has_slot =
+            order.restore.as_ref().is_some_and(|restore| slots.contains(&restore.subject.slot));
         let claim = self.ledger.claims.get(name);
         !has_slot
             && self.ledger.replicated.contains(name)
@@ -202,9 +206,10 @@ impl Site {
             self.switched.insert(name.clone());
         }
         if let Some(row) = restored_row.filter(|_| order.phase == MovePhase::Switched)
+            && let Some(restore) = &order.restore
             && !self.restores_removed_replica(world, order, name)
         {
-            self.ledger.fall_back(world.state(), name, row, node);
+            self.ledger.fall_back(world.state(), name, restore.subject.slot, row, node);
         }
         Some(MoveStep::Finished)
     }

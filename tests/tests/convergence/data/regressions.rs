@@ -2,7 +2,7 @@
 
 use super::command::Command::{
     self, Abandon, Deploy, Drain, Edit, Fail, Move, Prune, RemoveNode, RemoveStack, Restore,
-    RestoreManagers, Rollback, SaveManagers, Scale, Wait,
+    RestoreManagers, Rollback, SaveManagers, Scale, ToggleStranger, Wait,
 };
 use super::command::Edit::{Backup, RenameDatabase, RenameVolume, Share, VolumePerSlot};
 use super::command::Fault::{CutOff, LoseDisk, PowerOff, Reboot, StopDaemon};
@@ -87,9 +87,26 @@ const SEQUENCES: &[&[Command]] = &[
     // A removed replica keeps running on an absent node during a restore.
     &[Edit(Backup(FAILOVER)), Deploy, Wait(2), SaveManagers, Move(Node(2)), Wait(4), Restore(None), Wait(4),
         RestoreManagers(Node(2)), Scale(2), Wait(0), Fail(StopDaemon, Data), Scale(1), Wait(3), Restore(Some(Node(1)))],
-    // The backup knows the valid copy as a spare one, and lacks a second copy, so the restore must warn.
+    // The backup knows the valid copy as a spare one, and lacks a second copy.
     &[Deploy, Scale(2), Wait(8), RemoveStack, RemoveNode(Node(1)), Deploy, SaveManagers, Wait(4), Scale(2), Wait(0),
         RestoreManagers(Node(2))],
+    // A rollback brings the failover back, although another service now shares the volume.
+    &[Edit(Backup(FAILOVER)), Deploy, Edit(Share), Edit(Backup(BACKUP)), Deploy, Rollback, Wait(8), Fail(StopDaemon, Data),
+        Wait(150), Wait(4)],
+    // The database and its volume are renamed, while a service outside of the stack mounts the volume.
+    &[Deploy, Wait(2), Edit(RenameDatabase), ToggleStranger, Edit(RenameVolume)],
+    // A database is renamed after the failover and the removal of its second replica.
+    &[Edit(Backup(FAILOVER)), SaveManagers, RestoreManagers(Data), Deploy, Scale(2), Wait(4), Fail(LoseDisk, Node(2)),
+        Wait(2), Rollback, Wait(4), Edit(RenameDatabase)],
+    // The copy of the first replica moves without tasks, beside a spare one.
+    &[Deploy, Wait(2), Scale(2), Wait(4), Scale(1), Wait(4), RemoveStack, Wait(4), Move(Node(3)), Wait(8),
+        Edit(RenameDatabase)],
+    // A restore outlasts the tasks of the first replica.
+    &[Edit(Backup(BACKUP)), Deploy, Wait(2), SaveManagers, Restore(Some(Node(2))), Wait(3), RestoreManagers(Data), Scale(2),
+        Wait(1), Scale(0), Wait(0), Restore(None)],
+    // Only the second replica has data when both return, so scaling down must name its copy.
+    &[Deploy, Wait(2), Edit(Share), Deploy, RemoveNode(Node(1)), Scale(2), Wait(0), Abandon, Scale(1), Wait(0), Scale(0),
+        Wait(8), Scale(2)],
 ];
 
 #[test]

@@ -343,9 +343,12 @@ pub struct RemoveNodeResponse {
     /// Volumes of the node for which tasks keep waiting.
     #[prost(message, repeated, tag = "2")]
     pub lost_volumes: ::prost::alloc::vec::Vec<super::super::objects::v1::LostVolume>,
-    /// Volumes of services that `force` has given up.
+    /// Volumes with data of services for which no task will wait: those that `force` has given up, and
+    /// those of global or removed services.
     #[prost(string, repeated, tag = "3")]
     pub abandoned_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "4")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AbandonVolumesRequest {
@@ -471,6 +474,8 @@ pub struct RestoreServiceResponse {
     /// The other services that the restore stops, because they mount its volumes.
     #[prost(string, repeated, tag = "3")]
     pub other_services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "4")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListNeededVolumesRequest {
@@ -678,6 +683,8 @@ pub struct RebalanceResponse {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The name of a service, and the hostnames between which the task of a slot is expected to move.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -828,9 +835,12 @@ pub struct RemoveServiceRequest {
 pub struct RemoveServiceResponse {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
-    /// The local volumes that lose their last owner, so that a prune can remove them.
+    /// The local volumes that lose their last owner, so that a prune can remove them, and the sources
+    /// of writable bind mounts, which start with a slash.
     #[prost(string, repeated, tag = "2")]
     pub released_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchServiceRequest {
@@ -990,7 +1000,8 @@ pub struct RemoveStackRequest {
 pub struct RemoveStackResponse {
     #[prost(message, optional, tag = "1")]
     pub plan: ::core::option::Option<ChangePlan>,
-    /// The local volumes that lose their last owner, so that a prune can remove them.
+    /// The local volumes that lose their last owner, so that a prune can remove them, and the sources
+    /// of writable bind mounts, which start with a slash.
     #[prost(string, repeated, tag = "2")]
     pub released_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -1197,6 +1208,8 @@ pub struct UpdateSecretResponse {
     /// Services that were updated to the new version.
     #[prost(message, repeated, tag = "2")]
     pub services: ::prost::alloc::vec::Vec<super::super::objects::v1::Service>,
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveSecretRequest {
@@ -1263,6 +1276,8 @@ pub struct UpdateConfigResponse {
     pub config: ::core::option::Option<super::super::objects::v1::Config>,
     #[prost(message, repeated, tag = "2")]
     pub services: ::prost::alloc::vec::Vec<super::super::objects::v1::Service>,
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveConfigRequest {

@@ -857,9 +857,23 @@ pub struct NodeDescription {
     /// Volumes of services that the node had, and has lost. Only managers set it.
     #[prost(string, repeated, tag = "202")]
     pub missing_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The slots and layouts of volumes that are missing, or that a move has locked. Only managers set it.
+    #[prost(message, repeated, tag = "204")]
+    pub unlisted_volumes: ::prost::alloc::vec::Vec<NodeVolume>,
     /// Drivers of volumes, including `local`. Empty from nodes of earlier releases.
     #[prost(string, repeated, tag = "203")]
     pub volume_drivers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Only managers set it.
+    #[prost(message, repeated, tag = "205")]
+    pub used_paths: ::prost::alloc::vec::Vec<UsedPath>,
+}
+/// A path of a node to which a service has written through a bind mount.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UsedPath {
+    #[prost(string, tag = "1")]
+    pub source: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub layout: ::core::option::Option<VolumeLayout>,
 }
 /// A volume on a node.
 #[derive(Clone, PartialEq, ::prost::Message)]

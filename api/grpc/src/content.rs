@@ -64,7 +64,7 @@ macro_rules! content_rpcs {
             Ok(wire::$update_response {
                 $object_field: Some((&*changed.content).into()),
                 services: changed.services.iter().map(|service| (&**service).into()).collect(),
-                warnings: crate::warnings(&changed.risks),
+                warnings: [changed.warnings, crate::warnings(&changed.risks)].concat(),
             })
         }
 

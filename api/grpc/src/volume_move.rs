@@ -15,6 +15,7 @@ pub(crate) async fn start_or_cancel(
         api.move_volume(volume, unless_empty(from), unless_empty(to)).await?
     };
     let mut warnings = crate::warnings(&api.risks_of_move(id));
+    warnings.extend(api.volume_move_interruptions(id));
     warnings.extend(api.volume_move_warning(id));
     Ok(wire::MoveVolumeResponse { id, warnings })
 }

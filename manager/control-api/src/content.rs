@@ -13,15 +13,18 @@ use std::sync::Arc;
 use prost::Message as _;
 use seal::{Plain, StoreKey};
 use store::{Action, Kind, Object, State, TRANSACTION_ACTIONS_MAX, TRANSACTION_BYTES_MAX};
+use types::deployment::Stage;
 use types::feature_level::RELEASE_LEVEL;
 use types::filter::{self, Filter, Filters};
 use types::risk::Risk;
 use types::secret::{Content, ContentId, ContentSpec};
-use types::{Cluster, ContainerSpec, Meta, SecretBytes, Service, ServiceId, ServiceSpec, Version};
+use types::{
+    Cluster, ContainerSpec, Meta, SecretBytes, Service, ServiceId, ServiceSpec, Timestamp, Version,
+};
 
 use crate::api::STALE_RETRIES_MAX;
 use crate::service::{redacted, settings};
-use crate::{ControlApi, Error, Invalid, key, validate};
+use crate::{ControlApi, Error, Invalid, key, migration, validate};
 
 pub(crate) use kind::ContentKind;
 pub(crate) use reference::{NEWEST_VERSION, resolve};
@@ -54,6 +57,7 @@ pub struct ContentChanged<Id> {
     pub services: Vec<Arc<Service>>,
     /// The risks of replacing their tasks.
     pub risks: Vec<Risk>,
+    pub warnings: Vec<String>,
 }
 
 /// The objects that a valid [`UpdateContent`] refers to.
@@ -225,6 +229,7 @@ impl ControlApi {
                 content: find_without_data(&self.state(), &stored.id.to_string())?,
                 services: vec![],
                 risks: vec![],
+                warnings: vec![],
             });
         }
         let unwritten = (changed != unchanged).then_some(changed);
@@ -248,8 +253,14 @@ impl ControlApi {
         let mut retries = 0;
         loop {
             let state = self.state();
-            let batch =
-                Batch::plan(&state, content_id, newest, unwritten.as_ref(), services.as_ref());
+            let batch = Batch::plan(
+                &state,
+                content_id,
+                newest,
+                unwritten.as_ref(),
+                services.as_ref(),
+                self.system.now(),
+            );
             if batch.actions.is_empty() {
                 break;
             }
@@ -281,10 +292,14 @@ impl ControlApi {
             }
         }
         let state = self.state();
+        let warnings = migration::interruptions(&state, |service| {
+            updated.contains(&service.id) && !service.is_migration()
+        });
         let services = updated.into_iter().filter_map(|id| state.service(id).map(redacted));
         Ok(ContentChanged {
             services: services.collect(),
             risks,
+            warnings,
             content: find_without_data(&state, &stored.id.to_string())?,
         })
     }
@@ -367,6 +382,7 @@ impl Batch {
         newest_version: u64,
         unwritten: Option<&Arc<Content<Id>>>,
         selected: Option<&BTreeSet<ServiceId>>,
+        now: Timestamp,
     ) -> Self {
         let mut actions = vec![];
         let mut free_bytes = BATCH_BYTES_MAX;
@@ -379,7 +395,14 @@ impl Batch {
             .services()
             .filter(|service| selected.is_none_or(|selected| selected.contains(&service.id)));
         for service in candidates {
-            let Some(changed) = with_version(service, id, newest_version) else { continue };
+            let Some(mut changed) = with_version(service, id, newest_version) else { continue };
+            // A migration that is no job runs again, but only after its dependencies and its last run.
+            if changed.is_migration()
+                && changed.job_status.is_none()
+                && changed.stage() == Stage::Free
+            {
+                changed = changed.queued(Stage::Waiting, now);
+            }
             let size = proto::objects::Service::from(&changed).encoded_len();
             let is_full = actions.len() >= TRANSACTION_ACTIONS_MAX || size > free_bytes;
             // An oversized service is proposed alone, because an empty batch would end the update.

@@ -20,10 +20,10 @@ pub struct JobView {
 }
 
 impl ControlApi {
-    /// Starts the next run of a job now.
+    /// Starts the next run of a job or a migration now.
     ///
     /// # Errors
-    /// Fails if the service is not a job, or if its schedule forbids a run while another one is
+    /// Fails if the service is neither, or if its schedule forbids a run while another one is
     /// active.
     pub async fn run_job(&self, key: &str) -> Result<Arc<Service>, Error> {
         let proposal = self.propose_with_retries(|| {
@@ -38,6 +38,10 @@ impl ControlApi {
             }
             if let Some(stack) = service.spec.labels.get(types::stack::STACK_LABEL) {
                 self.check_open_stack(&self.store.state(), stack)?;
+            }
+            if service.is_migration() {
+                let changed = service.repeated(self.system.now());
+                return Ok((vec![Action::Update(changed.into())], service.id));
             }
             if service.job_status.is_none() {
                 return Err(Error::Precondition(format!("service {name} is not a job")));

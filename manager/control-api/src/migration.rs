@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use store::State;
+use store::{ObjectId, State};
 use types::dependency::DependencyCondition;
+use types::deployment::Outcome;
 use types::{Service, ServiceId};
 
 /// The services for whose completion one of the `dependents` waits.
@@ -19,17 +20,11 @@ pub(crate) fn awaited<'s>(
         .collect()
 }
 
-/// The command that stops the present run of a migration, and starts another.
-fn run_command(service: &Service) -> String {
-    let command = if service.spec.mode.is_job() { "job run" } else { "service update --force" };
-    format!("`swarmctl {command} {}`", service.spec.name)
-}
-
 pub(crate) fn waiting_warning(service: &Service) -> String {
+    let name = &service.spec.name;
     format!(
-        "{} is still running, and its next run waits for its end: if it hangs, replace it with {}",
-        service.spec.name,
-        run_command(service)
+        "{name} is still running, and its next run waits for its end: if it hangs, replace it with \
+         `swarmctl job run {name}`"
     )
 }
 
@@ -41,11 +36,26 @@ pub(crate) fn skipping_warning(state: &State, service: &Service) -> String {
              stop it with `swarmctl kill {}`",
             task.name()
         ),
-        None => format!(
-            "the rollback does not run {name}, and does not undo its changes to data: {} runs it",
-            run_command(service)
+        None if has_never_completed(state, service) => format!(
+            "the rollback does not run {name}, although this version of it has never completed: if \
+             the data needs it, run `swarmctl job run {name}`"
         ),
+        None => format!("the rollback does not run {name}, and does not undo its changes to data"),
     }
+}
+
+/// Whether the history has deployments of the migration's spec, none of which has succeeded.
+fn has_never_completed(state: &State, service: &Service) -> bool {
+    let attempts = state.history(ObjectId::Service(service.id)).iter().filter(|entry| {
+        entry.deployment.restores.is_none()
+            && entry.spec().is_some_and(|spec| spec.is_same_release(&service.spec))
+    });
+    attempts.map(|entry| entry.outcome).min().is_some_and(|best| best != Outcome::Succeeded)
+}
+
+/// Whether the change of a service replaces or removes tasks.
+pub(crate) fn stops_tasks(old: &Service, new: &Service) -> bool {
+    old.spec.needs_other_tasks(&new.spec) || new.spec.mode.replicas() < old.spec.mode.replicas()
 }
 
 /// The warnings for the running migrations that lose their own tasks, or those of a dependency.

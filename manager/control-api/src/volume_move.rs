@@ -9,7 +9,7 @@ use store::State;
 use types::NodeId;
 use types::feature_level::VOLUME_MOVE_LEVEL;
 use types::node::NodeState;
-use types::volume::is_valid_volume_name;
+use types::volume::{can_name, is_valid_volume_name};
 use types::volume_move::{MoveReport, VolumeMove};
 
 use crate::{ControlApi, Error, Invalid, key};
@@ -82,6 +82,22 @@ impl ControlApi {
     pub fn volume_move_warning(&self, id: u64) -> Option<String> {
         let state = self.state();
         former_node_warning(&state, id).or_else(|| scheduler::move_warning(&state, id))
+    }
+
+    /// The warnings for the running migrations that a move interrupts.
+    #[must_use]
+    pub fn volume_move_interruptions(&self, id: u64) -> Vec<String> {
+        let state = self.state();
+        let Some(moving) = state.volume_moves().iter().find(|moving| moving.id == id) else {
+            return vec![];
+        };
+        crate::migration::interruptions(&state, |service| {
+            let on_source = state
+                .tasks_of_service(service.id)
+                .filter(|task| task.is_runnable() && task.node_id == Some(moving.from));
+            let mut mounts = on_source.flat_map(|task| volumes::named_volumes(&task.spec));
+            mounts.any(|mount| moving.volumes.iter().any(|name| can_name(&mount.source, name)))
+        })
     }
 
     /// Cancels the move of a volume unless it has switched to the target, and returns its ID.

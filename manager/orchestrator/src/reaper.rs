@@ -14,6 +14,7 @@ use types::{ClusterSpec, NodeId, Service, ServiceId, Task, TaskId, TaskState, Ti
 
 use crate::held::has_started;
 use crate::service_plan::SlotKey;
+use crate::slot::has_ended_badly;
 
 /// Time in which changed tasks and slots are gathered, to delete many tasks at once, as in Swarm.
 const GATHER_DELAY: Duration = Duration::from_millis(250);
@@ -231,8 +232,12 @@ fn history_limit(state: &State, service: &Service, tasks: &[&Task]) -> Option<us
     // A negative limit keeps all tasks.
     let configured = usize::try_from(configured).ok()?;
     let attempts = service.spec.task.restart_policy.max_attempts;
+    let is_retried_migration = service.is_migration()
+        && tasks.iter().any(|task| task.is_runnable())
+        && tasks.iter().any(|task| has_ended_badly(task));
     // Limited restarts are counted from the stored tasks. The maximum 0 means no limit.
     let for_attempts = match usize::try_from(attempts).unwrap_or(usize::MAX) {
+        0 if is_retried_migration => store::MIGRATION_FAILURES_MAX + 1,
         0 => 0,
         attempts => attempts.saturating_add(1),
     };

@@ -148,9 +148,9 @@ fn judge(state: &State, service: &Service, now: Timestamp) -> (Rollout, Option<T
         .map(AsRef::as_ref)
         .collect();
     // A program that keeps failing also runs for a moment, so a task only counts as working after
-    // the monitoring period.
+    // the monitoring period. That of a migration must complete.
     let proven_at = |task: &Task| match task.status.state {
-        TaskState::Running if task.is_runnable() => {
+        TaskState::Running if task.is_runnable() && !service.is_migration() => {
             Some(task.status.applied_at.plus(service.spec.update_config.monitor))
         }
         // A task that has done its work needs no monitoring.
@@ -188,7 +188,7 @@ fn outcome_of_job(state: &State, service: &Service, now: Timestamp) -> Outcome {
     if service.spec.schedule.is_some() {
         // The deployment of a scheduled job does not wait for a run.
         Outcome::Succeeded
-    } else if has_failed(state, service) {
+    } else if has_failed(state, service) || state.keeps_failing(service) {
         Outcome::Failed
     } else if active_runs(state, service, now) > 0 {
         Outcome::Unfinished

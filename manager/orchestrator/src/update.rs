@@ -275,6 +275,7 @@ fn only_restarts_remain(context: &ServiceContext<'_>, filled: &Slots<'_>) -> boo
 fn is_taking_over(service: &Service, progress: &UpdateProgress<'_>) -> bool {
     let rollout = service.rollout();
     rollout.working == Working::Previous
+        && !service.is_migration()
         && progress.failed_slots == 0
         && (progress.has_working_task || rollout.has_taken_over)
 }
@@ -293,9 +294,10 @@ fn store_completion(
     let status = UpdateStatus { completed_at: context.now, ..completed };
     let mut service = context.service.clone().with_status(Some(status));
     // An update that ignores failures, or without a task that has worked, proves nothing about its
-    // spec. The control loop in `results` then decides on the outcome.
-    let is_proven =
-        context.update_config().failure_action != FailureAction::Continue && progress.has_worked();
+    // spec, and a migration must complete. The control loop in `results` then decides.
+    let is_proven = context.update_config().failure_action != FailureAction::Continue
+        && progress.has_worked()
+        && !context.service.is_migration();
     let phase_permits_success = context.service.phase().effect(Event::Success) == Effect::Succeed;
     if is_proven && phase_permits_success {
         service.rollout = Some(service.rollout().succeeded());

@@ -16,6 +16,9 @@ use types::{NodeId, Service, Task, TaskState};
 
 use crate::State;
 
+/// Number of failures after which a migration with unlimited attempts fails its deployment.
+pub const MIGRATION_FAILURES_MAX: usize = 5;
+
 impl State {
     /// The reason why a prepared task (READY, without an error) waits for another service, if any.
     pub fn awaited_dependency(&self, task: &Task) -> Option<String> {
@@ -182,6 +185,25 @@ impl State {
                     && !task.is_runnable()
                     && is_of_present_run(service, task)
             })
+    }
+
+    /// Whether a migration with unlimited attempts has failed too often in its present run.
+    pub fn keeps_failing(&self, service: &Service) -> bool {
+        let has_failed_too_often = |last: &&Arc<Task>| {
+            let failures = self.tasks_in_slot(service.id, last.slot).filter(|task| {
+                position(task) == position(last)
+                    && task.job_iteration == last.job_iteration
+                    && task.spec_version == last.spec_version
+                    && matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
+            });
+            last.status.state != TaskState::Complete
+                && is_of_present_run(service, last)
+                && failures.count() >= MIGRATION_FAILURES_MAX
+        };
+        service.is_migration()
+            && service.stage() == Stage::Free
+            && service.spec.task.restart_policy.max_attempts == 0
+            && self.last_tasks(service).iter().any(has_failed_too_often)
     }
 
     /// The tasks of a migration that are at work. Other services have none.

@@ -40,7 +40,7 @@ pub use address_range::AddressRange;
 pub use allocations::{AddressOwner, Allocations, allocated_port};
 pub use conflict::PREDEFINED;
 pub use cores::{TASKS_PER_PLAN, without_delaying_raft};
-pub use dependencies::is_first_start;
+pub use dependencies::{MIGRATION_FAILURES_MAX, is_first_start};
 pub use earlier::{Earlier, decode_changes, encode_changes};
 pub use object::{Kind, Object, ObjectId};
 pub use planner::{Plan, PlanContext, Planner};

@@ -53,6 +53,8 @@ impl State {
             let must_complete = dependency.condition == DependencyCondition::Completed;
             if has_failed_since(needed, rollout.queued_at)
                 || (must_complete && self.has_failed_run(needed))
+                // A first deployment keeps waiting, because a new database can take long to start.
+                || (must_complete && rollout.working != Working::Neither && self.keeps_failing(needed))
             {
                 return Some(Obstacle::Failed(self.first_to_fail(needed)));
             }

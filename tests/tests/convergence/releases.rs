@@ -12,8 +12,10 @@ mod team;
 
 use test_machine::short_or_long;
 use types::stack::Rules;
+use types::task::RestartCondition;
 
 use self::command::Command;
+use self::files::Files;
 use self::team::Team;
 use crate::convergence::search::{Search, Verdict};
 
@@ -21,7 +23,12 @@ use crate::convergence::search::{Search, Verdict};
 fn run(commands: &[Command]) -> Verdict {
     let rules =
         if commands.contains(&Command::ComposeRules) { Rules::Compose } else { Rules::Docker };
-    let mut team = Team::start(rules);
+    let restart = if commands.contains(&Command::Retries) {
+        RestartCondition::OnFailure
+    } else {
+        RestartCondition::None
+    };
+    let mut team = Team::start(Files::new(rules, restart));
     let mut all = command::OPENING.iter().chain(commands).chain(&command::ENDING);
     all.try_for_each(|command| team.issue(*command))
         .map_err(|(rule, problem)| (rule, problem + &team.summary()))
@@ -35,14 +42,14 @@ fn no_sequence_of_releases_with_migrations_gets_stuck() {
 #[test]
 fn everyday_releases_with_migrations_keep_the_rules() {
     use command::Command::{
-        ChangeLeader, ComposeRules, Deploy, Edit, Lock, NewPassword, Rollback, Scale, Settle,
-        Unlock, Wait,
+        ChangeLeader, ComposeRules, Deploy, Edit, Lock, NewPassword, Retries, Rollback,
+        RunMigration, Scale, Settle, Tune, Unlock, Wait,
     };
     use command::Release::{Good, MigrationFails, MigrationHangs};
     use command::User::{Deployer, Operator};
 
     #[rustfmt::skip]
-    let sequences: [&[Command]; 6] = [
+    let sequences: [&[Command]; 9] = [
         // One deployment restarts the database and migrates it.
         &[NewPassword, Edit(Good), Deploy(Operator), Wait(1), ChangeLeader],
         // The earlier migration would refuse the schema.
@@ -55,6 +62,12 @@ fn everyday_releases_with_migrations_keep_the_rules() {
         &[Edit(Good), Deploy(Operator), Wait(1), Edit(Good), Deploy(Operator)],
         // A rollback does not wait for a migration that never ends.
         &[Edit(MigrationHangs), Deploy(Operator), Wait(8), Rollback(Operator)],
+        // A pipeline replaces a migration that never ends.
+        &[Edit(MigrationHangs), Deploy(Deployer), Settle, Edit(Good), Deploy(Deployer), RunMigration(Deployer)],
+        // Endless attempts do not keep the deployment open.
+        &[Retries, Edit(MigrationFails), Deploy(Operator)],
+        // The database restarts during a migration.
+        &[Edit(Good), Deploy(Operator), Wait(1), Tune, Deploy(Operator)],
     ];
     for commands in sequences {
         for variant in [commands.to_vec(), [&[ComposeRules][..], commands].concat()] {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use super::{Service, ServiceMode, ServiceSpec};
 use crate::autoscale::Scaling;
+use crate::dependency::DependencyCondition;
 use crate::deployment::{Deployment, Effect, Event, Outcome, Rollout, Stage, Working};
 use crate::trial::{Trial, TrialState};
 use crate::update::{UpdateState, UpdateStatus};
@@ -19,8 +20,30 @@ impl Service {
     /// The service after a user has written this spec.
     #[must_use]
     pub fn with_spec(&self, spec: ServiceSpec) -> Self {
-        let mut changed = self.with_spec_at_present_scale(spec);
-        match self.phase().effect(self.event_of(&changed.spec)) {
+        let changed = self.with_spec_at_present_scale(spec);
+        self.after_write(self.event_of(&changed.spec), changed)
+    }
+
+    /// The service after a deployment of its stack has written this spec. A new secret may only
+    /// become valid through the migration, so the version that works must not get it.
+    #[must_use]
+    pub fn with_deployed_spec(&self, spec: ServiceSpec) -> Self {
+        let follows_migration = self.is_migration()
+            || self.stage().is_held()
+            || spec
+                .depends_on
+                .iter()
+                .any(|other| other.condition == DependencyCondition::Completed);
+        let has_new_secret = self.spec.task.later_secrets(&spec.task).next().is_some();
+        if follows_migration && has_new_secret && self.trial.is_none() {
+            self.after_write(Event::NewVersion, self.with_spec_at_present_scale(spec))
+        } else {
+            self.with_spec(spec)
+        }
+    }
+
+    fn after_write(&self, event: Event, mut changed: Self) -> Self {
+        match self.phase().effect(event) {
             // The present version has taken over, so the new one is deployed on top of it.
             Effect::TakeOver if !self.is_working_version(&changed.spec) => {
                 self.taken_over().begin_deployment(changed, TrialPolicy::Start)

@@ -41,6 +41,23 @@ impl Service {
         }
     }
 
+    /// The migration with a new run, which starts regardless of a sequence.
+    #[must_use]
+    pub fn repeated(&self, now: Timestamp) -> Self {
+        let service = match self.job_status {
+            Some(status) => Self { job_status: Some(status.next(now)), ..self.clone() },
+            None => self.restarted().with_status(None),
+        };
+        service.with_stage(Stage::Free)
+    }
+
+    /// The service at this stage of a sequence that begins `now`.
+    #[must_use]
+    pub fn queued(mut self, stage: Stage, now: Timestamp) -> Self {
+        self.rollout = Some(Rollout { queued_at: now, ..self.rollout() });
+        self.with_stage(stage)
+    }
+
     /// The migration after a rollback has restored its spec. An earlier version would refuse the
     /// present schema, so a job keeps `last_run`, which no release of the daemon repeats.
     #[must_use]

@@ -30,8 +30,8 @@ impl Run {
         let before = connection.control().get_service(lookup).await?.into_view()?;
         let request = RunJobRequest { key: self.job.clone() };
         let service = connection.control().run_job(request).await?.into_service()?;
-        let was_active = before.job.is_some_and(|job| job.active_runs > 0);
-        if was_active && service.job_status.is_some_and(|status| status.earlier_runs == 0) {
+        let was_active = before.job.map_or(before.running_tasks > 0, |job| job.active_runs > 0);
+        if was_active && service.job_status.is_none_or(|status| status.earlier_runs == 0) {
             let name = &service.spec.name;
             output::note(format!("warning: job {name} was still running, and that run is stopped"));
         }

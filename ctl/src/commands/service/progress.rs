@@ -149,7 +149,8 @@ impl Progress {
         }
         let running = self.running();
         let ended = self.ended();
-        let is_running_job = self.service.spec.mode.is_job() && running > 0;
+        let is_running_job =
+            (self.service.spec.mode.is_job() || self.service.is_migration()) && running > 0;
         if self.service.trial.is_some() || is_running_job {
             return Convergence::Progressing;
         }

@@ -119,7 +119,7 @@ impl ControlApi {
         let mut spec = ServiceSpec::clone(spec);
         keep_rules(&stored.spec, &mut spec)?;
         // This call only reports errors before the slow query of the registry.
-        self.with_new_spec(&state, stored, spec.clone())?;
+        self.with_new_spec(&state, stored, spec.clone(), Service::with_spec)?;
         self.check_feature_level(required_level(&spec))?;
         // Only a changed image is resolved. The stored image is pinned to a digest, so a plain tag
         // always differs from it, and gets the newest image.
@@ -135,12 +135,12 @@ impl ControlApi {
             self.name_volumes(&mut spec, Some(&stored.spec))
         };
         let requested_mode = spec.mode;
-        let changed = self.with_new_spec(&state, stored, spec)?;
+        let changed = self.with_new_spec(&state, stored, spec, Service::with_spec)?;
         let mut warnings = validate::warnings(&changed.spec);
         warnings.extend(image_warning.into_iter().chain(volume_warning));
         warnings.extend(trial_warning(stored, &changed));
         warnings.extend(files_warning(&state, &stored.spec, &changed.spec));
-        if stored.job_status != changed.job_status || stored.spec.needs_other_tasks(&changed.spec) {
+        if stored.job_status != changed.job_status || migration::stops_tasks(stored, &changed) {
             warnings.extend(migration::interruptions(&state, |other| other.id == stored.id));
         }
         // The user has changed the number of replicas, but that of the autoscaler was kept.
@@ -163,8 +163,11 @@ impl ControlApi {
     ) -> Result<(Service, Vec<String>), Error> {
         let (changed, mut warnings) =
             history::rolled_back(state, stored, earlier, self.system.now())?;
-        warnings
-            .extend(changed.is_migration().then(|| migration::skipping_warning(state, &changed)));
+        if changed.is_migration() {
+            warnings.push(migration::skipping_warning(state, &changed));
+        } else if migration::stops_tasks(stored, &changed) {
+            warnings.extend(migration::interruptions(state, |other| other.id == stored.id));
+        }
         warnings.extend(validate::warnings(&changed.spec));
         let conflict = crate::backup::check_shared_volumes(state, &changed).err();
         warnings.extend(conflict.map(|error| error.to_string()));
@@ -177,11 +180,12 @@ impl ControlApi {
         state: &State,
         stored: &Service,
         mut spec: ServiceSpec,
+        write: fn(&Service, ServiceSpec) -> Service,
     ) -> Result<Service, Error> {
         check_change(&stored.spec, &spec)?;
         super::resolve(state, &mut spec)?;
         let changed =
-            with_proven_spec_marked(state, stored, &spec, self.system.now()).with_spec(spec);
+            write(&with_proven_spec_marked(state, stored, &spec, self.system.now()), spec);
         settings::check(state, Some(stored), &changed)?;
         state.check_route_conflicts(changed.id, &changed.spec).map_err(Error::from_check)?;
         // `secret update` also changes the spec of a job, but only this path starts a new run.

@@ -141,7 +141,8 @@ fn deploy_service(
     let present = if needs_restart { stored.restarted() } else { Service::clone(&stored) };
     // `force_update` counts restarts. The compose files lack it, so the stored count is kept.
     Arc::make_mut(&mut spec.task).force_update = present.spec.task.force_update;
-    let mut changed = draft.api.with_new_spec(&draft.state, &present, spec)?;
+    let mut changed =
+        draft.api.with_new_spec(&draft.state, &present, spec, Service::with_deployed_spec)?;
     if needs_restart && changed.spec == present.spec {
         // Only a dependency has changed. `with_new_spec` would resume a paused update, so the
         // restarted service is used directly. If it is a job, the restart repeats it.

@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use store::{Action, Object, ObjectId, State};
 use types::change_plan::ObjectEffect;
+use types::dependency::Dependency;
 use types::deployment::{Outcome, Rollout, Stage};
-use types::{Service, Timestamp};
+use types::task::RestartCondition;
+use types::{Service, TaskState, Timestamp};
 
 use super::draft::Draft;
 use crate::migration;
@@ -17,6 +19,9 @@ struct Member<'d> {
     stored: Option<&'d Service>,
     planned: &'d Service,
     is_migration: bool,
+    /// Whether another service waits for its completion.
+    is_awaited: bool,
+    before: &'d State,
     /// The state with the changes of the draft.
     state: &'d State,
 }
@@ -38,7 +43,7 @@ pub(super) fn queue(draft: &mut Draft<'_>) {
 pub(super) fn skip(draft: &mut Draft<'_>) {
     revise(draft, |member, warnings| {
         let planned = member.planned;
-        if !member.is_migration {
+        if !member.is_migration && !has_run_once(member) {
             let service = with_role(planned.clone(), member).with_stage(Stage::Free);
             return (planned.stage() != Stage::Free).then_some(service);
         }
@@ -56,7 +61,7 @@ pub(super) fn skip(draft: &mut Draft<'_>) {
 pub(super) fn warn_of_interruptions(draft: &mut Draft<'_>) {
     let loses_tasks = |old: &Service| {
         let new = draft.state.service(old.id);
-        new.is_none_or(|new| !old.is_migration() && old.spec.needs_other_tasks(&new.spec))
+        new.is_none_or(|new| !old.is_migration() && migration::stops_tasks(old, new))
     };
     let warnings = migration::interruptions(&draft.api.state(), loses_tasks);
     draft.changes.warnings.extend(warnings);
@@ -65,25 +70,56 @@ pub(super) fn warn_of_interruptions(draft: &mut Draft<'_>) {
 /// The service in the sequence that begins `now`; `None` if it has no part in it.
 fn queued(member: &Member<'_>, now: Timestamp) -> Option<Service> {
     let planned = member.planned;
-    let must_repeat = member.is_migration && member.state.has_failed_run(planned);
+    let must_repeat = member.is_migration && needs_another_run(member);
     // No other service waits for the end of this one any longer, so it may be a server.
     let has_lost_role = planned.is_migration() && !member.is_migration;
     let takes_part = must_repeat || has_lost_role || starts_tasks(member);
     if !takes_part || planned.spec.schedule.is_some() {
         return None;
     }
-    let mut service = match planned.job_status {
-        _ if !must_repeat => planned.clone(),
-        Some(status) => planned.clone().with_run(Some(status.next(now))),
-        None => planned.restarted().with_status(None),
-    };
-    let mut rollout = Rollout { queued_at: now, ..service.rollout() };
+    let mut service = planned.clone();
     if must_repeat {
-        rollout.outcome = Outcome::Unfinished;
+        service = service.repeated(now);
+        service.rollout = Some(Rollout { outcome: Outcome::Unfinished, ..service.rollout() });
     }
-    service.rollout = Some(rollout);
     let stage = if service.spec.depends_on.is_empty() { Stage::Free } else { Stage::Waiting };
-    Some(with_role(service, member).with_stage(stage))
+    Some(with_role(service, member).queued(stage, now))
+}
+
+/// Whether the present run of a migration is of no use for this deployment.
+fn needs_another_run(member: &Member<'_>) -> bool {
+    let Member { stored: Some(stored), planned, before, state, .. } = member else { return false };
+    if state.has_failed_run(planned) || state.keeps_failing(planned) {
+        return true;
+    }
+    if starts_tasks(member) {
+        // The data may have been restored since the run that a rollback has left behind.
+        return stored.stage() == Stage::Skipped && state.has_completed(planned);
+    }
+    let is_replaced = |dependency: &Dependency| {
+        let [old, new] = [before, state].map(|side| side.service_by_name(&dependency.service));
+        old.zip(new).is_some_and(|(old, new)| {
+            old.spec.needs_other_tasks(&new.spec) || (old.is_paused() && !new.is_paused())
+        })
+    };
+    // The run has had its turn, and would now lose its database.
+    member.is_awaited
+        && planned.stage() == Stage::Free
+        && !state.has_completed(planned)
+        && planned.spec.depends_on.iter().any(is_replaced)
+}
+
+/// Whether a service that no other one awaits has done its work, both in its present version and in
+/// the target of a rollback. The present one alone could be a faulty server that exits with 0.
+fn has_run_once(member: &Member<'_>) -> bool {
+    let Member { stored: Some(stored), planned, before, .. } = member else { return false };
+    let tasks = before.tasks_of_service(stored.id);
+    let of_target = tasks.filter(|task| task.spec.is_same_work(&planned.spec.task));
+    let last = of_target.max_by_key(|task| task.meta.created_at);
+    before.finished_slots(stored) > 0
+        && (stored.stage() == Stage::Skipped || before.has_completed(stored))
+        && planned.spec.task.restart_policy.condition != RestartCondition::Any
+        && last.is_some_and(|task| task.status.state == TaskState::Complete)
 }
 
 fn with_role(service: Service, member: &Member<'_>) -> Service {
@@ -119,9 +155,11 @@ fn revise(
         let stored = draft.before.service(id).map(Arc::as_ref);
         let warnings = &mut draft.changes.warnings;
         let Some(planned) = state.service(id) else { continue };
-        let is_migration = planned.spec.schedule.is_none()
-            && (planned.spec.mode.is_job() || awaited.contains(&id));
-        let member = Member { stored, planned, is_migration, state };
+        let is_awaited = awaited.contains(&id);
+        let is_migration =
+            planned.spec.schedule.is_none() && (planned.spec.mode.is_job() || is_awaited);
+        let member =
+            Member { stored, planned, is_migration, is_awaited, before: &draft.before, state };
         let Some(service) = change(&member, warnings) else { continue };
         if object.effect == ObjectEffect::Keep {
             // The mere end of a wait is no change that users see.

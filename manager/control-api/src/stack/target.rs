@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use store::{Earlier, ObjectId, State};
-use types::deployment::{Deployment, Outcome};
+use types::deployment::{Deployment, Outcome, Stage};
 use types::network::NetworkTarget;
 use types::secret::Content;
 use types::stack::{Stack, StackObjects};
@@ -105,7 +105,15 @@ pub(super) fn select(
             latest_ancestor(entries, &present).ok_or_else(|| none_has_worked("earlier"))?
         }
         RollbackGoal::Other => {
-            latest_that_worked(entries, &present).ok_or_else(|| none_has_worked("other"))?
+            // A later release that has not succeeded may lack its migration, which would not run.
+            let may_lack_migration = |entry: &Earlier| {
+                entry.outcome != Outcome::Succeeded
+                    && entry.deployment.origin() > present.origin()
+                    && stack_services(state, name).any(|service| service.stage() == Stage::Skipped)
+            };
+            latest_that_worked(entries, &present)
+                .filter(|entry| !may_lack_migration(entry))
+                .ok_or_else(|| none_has_worked("other"))?
         }
     };
     let number = earlier.deployment.number;

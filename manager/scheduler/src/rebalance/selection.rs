@@ -25,6 +25,9 @@ pub fn rebalancing_obstacle(service: &Service) -> Option<String> {
     if spec.mode.replicas().is_none() {
         return Some(format!("its mode is {}", spec.mode.as_str()));
     }
+    if service.is_migration() {
+        return Some("it is a migration".to_owned());
+    }
     // Data that outlives a task is in a named volume or in a writable bind mount.
     match spec.task.lasting_data() {
         Some(mount) if mount.kind == MountKind::Volume => {

@@ -24,11 +24,17 @@ pub(super) enum Release {
 pub(super) enum Command {
     /// Wherever it stands, the stack has Compose's rules from its creation on.
     ComposeRules,
+    /// Wherever it stands, a failed migration is restarted without a limit.
+    Retries,
     /// Puts another version into the files.
     Edit(Release),
     /// Changes all services in the files, including the database.
     NewPassword,
+    /// Changes only the database in the files.
+    Tune,
     Deploy(User),
+    /// Replaces a running migration, as a warning advises if it hangs.
+    RunMigration(User),
     Rollback(User),
     /// Unlike `Rollback`, its repetition can return to the later version.
     StackRollback(User),
@@ -62,6 +68,7 @@ pub(super) const ENDING: [Command; 7] = [
 pub(super) fn sequence(random: &mut Random) -> Vec<Command> {
     use Command::{Settle, Wait};
     let mut commands = Vec::from_iter(random.one_in(3).then_some(Command::ComposeRules));
+    commands.extend(random.one_in(3).then_some(Command::Retries));
     for _ in 0..2 + random.roll(7) {
         commands.extend(episode(random));
         if !random.one_in(6) {
@@ -85,7 +92,7 @@ fn episode(random: &mut Random) -> Vec<Command> {
     let user = random.one_of([User::Operator, User::Deployer]);
     let release =
         random.one_of([Good, Good, Good, MigrationFails, MigrationHangs, WebCrashes, Reverted]);
-    match random.roll(16) {
+    match random.roll(18) {
         0..=4 => vec![Edit(release), Deploy(user)],
         5 => vec![Command::NewPassword, Deploy(user)],
         6 => vec![Command::NewPassword, Edit(release), Deploy(user)],
@@ -95,6 +102,8 @@ fn episode(random: &mut Random) -> Vec<Command> {
         12 => vec![Command::StackRollback(user)],
         13 => vec![Command::Scale(1 + random.roll(4))],
         14 => vec![Command::Reboot(random.one_of([1, 2, 3]))],
+        15 => vec![Command::Tune, Deploy(user)],
+        16 => vec![Command::RunMigration(user)],
         _ => vec![Command::ChangeLeader],
     }
 }

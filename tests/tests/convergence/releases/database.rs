@@ -39,9 +39,13 @@ impl Database {
     }
 
     pub(super) fn note_warnings(&mut self, warnings: &[String]) {
-        if warnings.iter().any(|warning| warning.contains(MIGRATION)) {
-            self.named.extend(self.migrations.keys());
+        if warnings.iter().any(|warning| warning.contains(MIGRATION) && warning.contains("stops")) {
+            self.excuse_migrations();
         }
+    }
+
+    pub(super) fn excuse_migrations(&mut self) {
+        self.named.extend(self.migrations.keys());
     }
 
     pub(super) fn observe(&mut self, world: &mut World) -> Verdict {

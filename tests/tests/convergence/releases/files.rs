@@ -40,14 +40,23 @@ impl Settings {
 pub(super) struct Files {
     pub(super) settings: Settings,
     pub(super) release: Release,
+    pub(super) database_setting: u64,
     rules: Rules,
+    migration_restart: RestartCondition,
     last_version: u64,
 }
 
 impl Files {
-    pub(super) fn new(rules: Rules) -> Self {
+    pub(super) fn new(rules: Rules, migration_restart: RestartCondition) -> Self {
         let settings = Settings { version: 1, password: 1 };
-        Self { settings, release: Release::Good, rules, last_version: 1 }
+        Self {
+            settings,
+            release: Release::Good,
+            database_setting: 1,
+            rules,
+            migration_restart,
+            last_version: 1,
+        }
     }
 
     pub(super) fn edit(&mut self, release: Release) {
@@ -81,7 +90,9 @@ impl Files {
             ..Mount::default()
         };
         mount.volume.labels.insert(STACK_LABEL.to_owned(), STACK.to_owned());
-        Arc::make_mut(&mut spec.task).container.mounts = vec![mount];
+        let container = &mut Arc::make_mut(&mut spec.task).container;
+        container.mounts = vec![mount];
+        container.env.push(format!("SETTING={}", self.database_setting));
         spec
     }
 
@@ -92,11 +103,11 @@ impl Files {
             Release::Good | Release::WebCrashes | Release::Reverted => "+exit@3s",
         };
         let mut spec = self.service(MIGRATION, behavior);
-        // Under Compose's rules, a migration is an ordinary service that is not restarted.
+        // Under Compose's rules, a migration is an ordinary service.
         if self.rules == Rules::Docker {
             spec.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
         }
-        Arc::make_mut(&mut spec.task).restart_policy.condition = RestartCondition::None;
+        Arc::make_mut(&mut spec.task).restart_policy.condition = self.migration_restart;
         spec.depends_on = vec![dependency(DATABASE, DependencyCondition::Healthy)];
         spec
     }
@@ -105,6 +116,9 @@ impl Files {
     fn service(&self, name: &str, behavior: &str) -> ServiceSpec {
         let mode = ServiceMode::Replicated { replicas: 1 };
         let mut spec = ServiceSpec { name: name.to_owned(), mode, ..ServiceSpec::default() };
+        if self.rules == Rules::Compose {
+            spec.update_config.failure_action = FailureAction::Continue;
+        }
         let version = if name == DATABASE { 1 } else { self.settings.version };
         let task = Arc::make_mut(&mut spec.task);
         task.compose = (self.rules == Rules::Compose).then(Default::default);

@@ -12,16 +12,18 @@ use transport::authorize::{CallerIdentity, Origin};
 use types::access::{Client, ClientRole};
 use types::deployer::Confinement;
 use types::service::ServiceMode;
-use types::stack::Rules;
 use types::{ClientId, NodeId, Service, ServiceSpec};
 
 use super::command::{Command, Release, User};
 use super::database::{Database, running};
-use super::files::{DATABASE, Files, STACK, Settings, WEB, WORKER};
+use super::files::{DATABASE, Files, MIGRATION, STACK, Settings, WEB, WORKER};
 use crate::convergence::cluster::Manager;
 use crate::convergence::search::{Verdict, ensure};
 
-const SETTLE_SECS: u64 = 120;
+const SETTLE_SECS: u64 = 80;
+/// A migration that runs for this time never ends.
+const HANG_SECS: u64 = 5;
+const ENDS: &str = "a deployment succeeds or fails";
 const DEPLOYS: &str = "a good release can be deployed";
 const ROLLS_BACK: &str = "a rollback always works";
 const SCALES: &str = "the working version has all its replicas";
@@ -42,14 +44,14 @@ pub(super) struct Team {
 }
 
 impl Team {
-    pub(super) fn start(rules: Rules) -> Self {
+    pub(super) fn start(files: Files) -> Self {
         let (manager, operator) = Manager::start(3);
         Self {
             runtime: tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap(),
             deployer: add_deployer(&manager, &operator),
             manager,
             operator,
-            files: Files::new(rules),
+            files,
             database: Database::default(),
             goal: None,
             newest_version: 1,
@@ -62,9 +64,11 @@ impl Team {
         self.manager.world().skip(Duration::from_millis(1));
         self.manager.publish();
         match command {
-            Command::ComposeRules => {}
+            Command::ComposeRules | Command::Retries => {}
             Command::Edit(release) => self.files.edit(release),
             Command::NewPassword => self.files.settings.password += 1,
+            Command::Tune => self.files.database_setting += 1,
+            Command::RunMigration(user) => self.run_migration(user)?,
             Command::Deploy(user) => self.deploy(user)?,
             Command::Rollback(user) => self.roll_back(user, RollbackGoal::Earlier)?,
             Command::StackRollback(user) => self.roll_back(user, RollbackGoal::Other)?,
@@ -144,6 +148,17 @@ impl Team {
         })
     }
 
+    fn run_migration(&mut self, user: User) -> Verdict {
+        self.wait(0)?;
+        if !self.database.is_migrating() || self.database.is_rolled_back {
+            return Ok(());
+        }
+        self.manager.publish();
+        self.database.excuse_migrations();
+        let result = self.runtime.block_on(self.api(user).run_job(MIGRATION));
+        result.map(drop).map_err(|error| (DEPLOYS, error.to_string()))
+    }
+
     fn scale(&self, replicas: u64) -> Verdict {
         let web = self.service(WEB);
         let spec = ServiceSpec { mode: ServiceMode::Replicated { replicas }, ..web.spec.clone() };
@@ -165,10 +180,13 @@ impl Team {
 
     fn settle(&mut self) -> Verdict {
         self.wait(SETTLE_SECS)?;
+        let migrations = running(&self.manager.world(), MIGRATION);
+        self.wait(HANG_SECS)?;
         // A reboot can fail any step, and a release may wait for an earlier migration that hangs.
         let is_disturbed = std::mem::take(&mut self.database.is_disturbed);
-        let is_migrating = self.database.is_migrating();
-        self.goal.take_if(|(_, rule)| is_disturbed || (is_migrating && *rule == DEPLOYS));
+        let hangs =
+            !migrations.is_empty() && migrations == running(&self.manager.world(), MIGRATION);
+        self.goal.take_if(|(_, rule)| is_disturbed || (hangs && *rule == DEPLOYS));
         for name in [DATABASE, WEB, WORKER] {
             let containers = running(&self.manager.world(), name);
             let service = self.service(name);
@@ -180,6 +198,9 @@ impl Team {
                     format!("{name} has not reached {expected:?}")
                 })?;
             }
+            ensure(hangs || !service.is_changing() || service.is_paused(), ENDS, || {
+                format!("{name} still waits")
+            })?;
             let replicas = service.spec.mode.replicas();
             ensure(replicas == Some(containers.len() as u64), SCALES, || {
                 format!("{name} should have {replicas:?}")

@@ -13,7 +13,7 @@ use crate::UpdateService;
 use crate::testing::node_id;
 
 /// The image `db:1` declares the volume `/var/db`, and `web:1` none.
-async fn swarm() -> Fixture {
+pub(super) async fn swarm() -> Fixture {
     let fixture = Fixture::manager_with_workers(2).await;
     let image = |name: &str, volumes| NodeImage {
         names: vec![format!("docker.io/library/{name}:1")],

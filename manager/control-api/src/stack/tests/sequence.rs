@@ -188,12 +188,66 @@ async fn new_secret_waits_for_the_migration_that_uses_it() {
     deploy(&fixture, with_secret("old")).await;
     settle(&fixture).await;
     end_migration(&fixture, TaskState::Complete).await;
-    deploy(&fixture, with_secret("new")).await;
+    // The secret arrives while another release is blocked.
+    let mut blocked = with_secret("old");
+    for service in &mut blocked.services[1..] {
+        container(service).env.push("BLOCKED=1".into());
+    }
+    deploy(&fixture, blocked.clone()).await;
+    settle(&fixture).await;
+    end_migration(&fixture, TaskState::Failed).await;
+    deploy(&fixture, StackSpec { secrets: with_secret("new").secrets, ..blocked }).await;
     assert_eq!(settle(&fixture).await, ["migrate1"]);
     assert!(end_migration(&fixture, TaskState::Failed).await.is_empty());
+    deploy(&fixture, with_secret("newer")).await;
     let web = stored_service(&fixture, "shop_web");
     assert_eq!(web.fallback().unwrap().task.container.secrets[0].version, 1);
-    deploy(&fixture, with_secret("new")).await;
     assert_eq!(settle(&fixture).await, ["migrate1"]);
     assert_eq!(end_migration(&fixture, TaskState::Complete).await, ["web1"]);
+}
+
+#[tokio::test]
+async fn only_an_explicit_rollback_reaches_a_release_without_its_migration() {
+    let fixture = with_second_migration_running().await;
+    roll_back(&fixture, None).await.unwrap();
+    assert!(end_migration(&fixture, TaskState::Failed).await.is_empty());
+    let dry_run = true;
+    let error = fixture.api.roll_back_stack("shop", None, dry_run).await.unwrap_err();
+    assert!(error.to_string().contains("--to"), "{error}");
+    let plan = fixture.api.roll_back_stack("shop", Some(2), dry_run).await.unwrap();
+    assert!(plan.warnings.iter().any(|text| text.contains("never completed")), "{plan:?}");
+}
+
+#[tokio::test]
+async fn scale_that_takes_the_database_from_a_migration_warns() {
+    let fixture = with_second_migration_running().await;
+    let db = stored_service(&fixture, "shop_db");
+    let spec = ServiceSpec { mode: ServiceMode::Replicated { replicas: 0 }, ..db.spec.clone() };
+    let update = UpdateService::to(db.id, db.meta.version, spec);
+    let warnings = fixture.api.update_service(update).await.unwrap().warnings;
+    assert!(warnings.iter().any(|text| text.contains("stops shop_db")), "{warnings:?}");
+}
+
+#[tokio::test]
+async fn rollback_skips_a_service_that_has_completed_in_both_versions() {
+    for (completing, expected) in [(1..=2, &[][..]), (2..=2, &["db1"])] {
+        let fixture = super::rules::swarm().await;
+        for version in 1..=2 {
+            let mut spec = release(version, version);
+            spec.services.truncate(1);
+            let task = Arc::make_mut(&mut spec.services[0].task);
+            task.compose = Some(Default::default());
+            task.restart_policy.condition = RestartCondition::OnFailure;
+            deploy(&fixture, spec).await;
+            settle(&fixture).await;
+            if completing.contains(&version) {
+                let state = fixture.store.state();
+                let running = state.tasks().find(|task| task.is_runnable()).unwrap();
+                fixture.commit(report(running, TaskState::Complete)).await;
+                settle(&fixture).await;
+            }
+        }
+        roll_back(&fixture, None).await.unwrap();
+        assert_eq!(settle(&fixture).await, expected);
+    }
 }

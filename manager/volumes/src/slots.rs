@@ -158,10 +158,12 @@ impl<'s> Volumes<'s> {
             tasks.any(|other| other.desired_state < TaskState::Remove)
         })?;
         let first = self.next_task(self.state.service(task.service_id)?, slot);
-        if self.predecessor(&first, mount).is_some() {
+        let first_claim = Claim::new(&first, mount);
+        // Its tasks already show that it has this copy.
+        if self.last_use(&first_claim).is_some_and(|(_, copy)| copy.state.has_data()) {
             return None;
         }
-        let copies = self.locate(&Claim::new(&first, mount)).ok()?;
+        let copies = self.locate(&first_claim).ok()?;
         let [only] = copies[..] else { return None };
         let is_own = only.slots_of(&task.service_name).min() == Some(task.slot);
         (only.state.has_data() && !is_own).then_some(only.node)

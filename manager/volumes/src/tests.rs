@@ -138,6 +138,47 @@ fn machine_that_has_joined_again_gets_its_slot_back() {
     assert_eq!(world.volumes().placement(&next).unwrap().nodes, [id(3)].into());
 }
 
+fn move_to_second_node(phase: MovePhase) -> VolumeMove {
+    VolumeMove {
+        id: 1,
+        volumes: ["db".to_owned()].into(),
+        from: id(1),
+        to: id(2),
+        phase,
+        pending: [id(1), id(2)].into(),
+        tasks: BTreeSet::new(),
+        error: String::new(),
+        changed_at: Timestamp::default(),
+        restore: None,
+    }
+}
+
+#[test]
+fn copy_keeps_its_slots_while_it_moves_or_is_missing() {
+    for (phase, holder) in [(MovePhase::Switched, 2), (MovePhase::Canceled, 1)] {
+        let mut world = World::new(mounting("db"));
+        let slots =
+            |world: &World| Vec::from_iter(world.volumes().copy("db", id(holder)).slots_of("web"));
+        let task = world.add_task(7, Some(1));
+        world.describe(1, &["db"], Occasion::Change);
+        world.remove(ObjectId::Task(task.id));
+        for next in [MovePhase::Stopping, phase] {
+            world.edit_cluster(|cluster| cluster.volume_moves = vec![move_to_second_node(next)]);
+            world.describe(1, &[], Occasion::Change);
+        }
+        assert_eq!(slots(&world), [7], "{phase:?}");
+        world.describe(holder, &["db"], Occasion::Change);
+        world.edit_cluster(|cluster| cluster.volume_moves.clear());
+        for names in [&[][..], &[], &["db"]] {
+            world.describe(holder, names, Occasion::Registration);
+            assert_eq!(slots(&world), [7], "{phase:?} {names:?}");
+        }
+        world.describe(holder, &[], Occasion::Change);
+        world.describe(holder, &["db"], Occasion::Change);
+        assert!(slots(&world).is_empty(), "a user has removed the volume, so this is a new one");
+    }
+}
+
 #[test]
 fn move_has_one_valid_copy_whatever_its_nodes_report() {
     for (phase, expected) in [
@@ -148,19 +189,7 @@ fn move_has_one_valid_copy_whatever_its_nodes_report() {
     ] {
         for listing_nodes in [&[][..], &[1], &[2], &[1, 2]] {
             let mut world = World::new(mounting("db"));
-            let moving = VolumeMove {
-                id: 1,
-                volumes: ["db".to_owned()].into(),
-                from: id(1),
-                to: id(2),
-                phase,
-                pending: [id(1), id(2)].into(),
-                tasks: BTreeSet::new(),
-                error: String::new(),
-                changed_at: Timestamp::default(),
-                restore: None,
-            };
-            world.edit_cluster(|cluster| cluster.volume_moves.push(moving));
+            world.edit_cluster(|cluster| cluster.volume_moves.push(move_to_second_node(phase)));
             for number in listing_nodes {
                 world.describe(*number, &["db"], Occasion::Change);
             }

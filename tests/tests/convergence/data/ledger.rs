@@ -81,6 +81,7 @@ impl Ledger {
         let node = task.node_id.expect("a task that runs has a node");
         self.last_row += 1;
         let row = self.last_row;
+        let previous_row = rows.last().copied();
         rows.insert(row);
         if !is_known(state, task) {
             return Ok(()); // No client reaches it, so it confirms nothing.
@@ -89,8 +90,11 @@ impl Ledger {
         let is_first = task.slot == 1 && Role::of(&task.service_name) == Role::Database;
         let standing = if is_first { Standing::Original } else { Standing::Additional };
         match self.claims.get_mut(&volume) {
-            // After a restore, the copy of a removed replica can also have the row of the snapshot.
-            Some(claim) if may_have_own_copy && claim.node != node && !is_wanted(state, task) => {}
+            // After a restore, the own copy of another task can also have the row of the snapshot.
+            Some(claim)
+                if may_have_own_copy
+                    && claim.node != node
+                    && (previous_row != Some(claim.row) || !is_wanted(state, task)) => {}
             Some(claim) if rows.contains(&claim.row) => {
                 let kept = if is_first { standing } else { claim.standing };
                 *claim = Claim { row, node, standing: kept, ..*claim };

@@ -107,6 +107,9 @@ const SEQUENCES: &[&[Command]] = &[
     // Only the second replica has data when both return, so scaling down must name its copy.
     &[Deploy, Wait(2), Edit(Share), Deploy, RemoveNode(Node(1)), Scale(2), Wait(0), Abandon, Scale(1), Wait(0), Scale(0),
         Wait(8), Scale(2)],
+    // A replica is added before the first one has followed a move that the managers have forgotten.
+    &[Edit(Backup(BACKUP)), Edit(Share), Deploy, Wait(2), SaveManagers, Move(Node(3)), Wait(2), Edit(RenameVolume), Deploy,
+        Wait(2), RestoreManagers(Data), Scale(2), Wait(8), Scale(1), Wait(8), Restore(Some(Node(2))), Wait(3)],
 ];
 
 #[test]

@@ -44,9 +44,9 @@ pub(super) fn nodes_of<'s>(survey: &Survey<'s>, service: &Service, mount: &Mount
 }
 
 /// A service gets a path with earlier data, but will start on another node.
-pub(super) fn of_added_bind(
-    before: &Survey<'_>,
-    after: &Survey<'_>,
+pub(super) fn of_added_bind<'s>(
+    before: &Survey<'s>,
+    after: &Survey<'s>,
     new: &Service,
     mount: &Mount,
 ) -> Option<Risk> {

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use types::container_spec::{Mount, MountKind};
 use types::dependency::{Dependency, DependencyCondition};
+use types::network::NetworkAttachmentSpec;
 use types::service::ServiceMode;
 use types::stack::{Rules, STACK_LABEL};
 use types::task::RestartCondition;
 use types::update::{FailureAction, UpdateOrder};
-use types::{ServiceSpec, StackSpec, TaskSpec};
+use types::{NetworkSpec, ServiceSpec, StackSpec, TaskSpec};
 
 use super::command::Release;
 
@@ -18,6 +19,7 @@ pub(super) const DATABASE: &str = "s_db";
 pub(super) const MIGRATION: &str = "s_migrate";
 pub(super) const WEB: &str = "s_web";
 pub(super) const WORKER: &str = "s_worker";
+const NETWORK: &str = "s_default";
 
 /// The values that a container finds in its environment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +80,8 @@ impl Files {
             dependency(MIGRATION, DependencyCondition::Completed),
         ];
         let services = vec![self.database(), self.migration(), web, worker];
-        StackSpec { name: STACK.to_owned(), services, ..StackSpec::default() }
+        let networks = vec![NetworkSpec { name: NETWORK.to_owned(), ..NetworkSpec::default() }];
+        StackSpec { name: STACK.to_owned(), services, networks, ..StackSpec::default() }
     }
 
     fn database(&self) -> ServiceSpec {
@@ -123,6 +126,8 @@ impl Files {
         let task = Arc::make_mut(&mut spec.task);
         task.compose = (self.rules == Rules::Compose).then(Default::default);
         task.restart_policy.delay = Duration::from_secs(1);
+        task.networks =
+            vec![NetworkAttachmentSpec { target: NETWORK.into(), ..Default::default() }];
         task.container.image = "app:1".into();
         task.container.env = vec![
             format!("DOES={behavior}"),

@@ -66,10 +66,12 @@ pub(super) fn check_plan(planner: &str, actions: &[Action], state: &State) {
 fn may_update_node(planner: &str, stored: &types::Node, new: &types::Node) -> bool {
     let without_slots = |node: &types::Node| {
         let mut node = node.clone();
-        let volumes = node.description.iter_mut().flat_map(|description| &mut description.volumes);
-        for volume in volumes {
-            volume.slots.clear();
-            volume.layouts.clear();
+        if let Some(description) = &mut node.description {
+            description.used_paths.clear();
+            for volume in description.volumes.iter_mut().chain(&mut description.unlisted_volumes) {
+                volume.slots.clear();
+                volume.layouts.clear();
+            }
         }
         node
     };

@@ -110,6 +110,9 @@ const SEQUENCES: &[&[Command]] = &[
     // A replica is added before the first one has followed a move that the managers have forgotten.
     &[Edit(Backup(BACKUP)), Edit(Share), Deploy, Wait(2), SaveManagers, Move(Node(3)), Wait(2), Edit(RenameVolume), Deploy,
         Wait(2), RestoreManagers(Data), Scale(2), Wait(8), Scale(1), Wait(8), Restore(Some(Node(2))), Wait(3)],
+    // A prune has removed the trace of a forgotten move, and a failover outlasts the name of its service.
+    &[Edit(Backup(FAILOVER)), Deploy, Wait(2), SaveManagers, Move(Node(3)), Wait(8), Prune, Edit(RenameDatabase), Scale(3),
+        RestoreManagers(Node(3))],
 ];
 
 #[test]

@@ -43,7 +43,7 @@ pub(super) fn nodes_of<'s>(survey: &Survey<'s>, service: &Service, mount: &Mount
     uses.into_iter().map(|(node, _)| node).collect()
 }
 
-/// A service gets a path with earlier data, but will start on another node.
+/// A service gets a path with earlier data, but may start on another node.
 pub(super) fn of_added_bind<'s>(
     before: &Survey<'s>,
     after: &Survey<'s>,
@@ -57,8 +57,18 @@ pub(super) fn of_added_bind<'s>(
     let survey = if last_uses(after, new, mount).is_empty() { before } else { after };
     let nodes = nodes_of(survey, new, mount);
     let selected = after.recorded_node(new, &mount.source);
-    let returns =
-        nodes.iter().any(|node| admits(new, node) && selected.is_none_or(|own| own.id == node.id));
+    // A task keeps the node of its volumes, but if all of them are new, that is any node.
+    let local =
+        Vec::from_iter(mounts(new).iter().filter(|other| after.is_local_volume(new, other)));
+    let starts_anywhere = selected.is_none()
+        && new.spec.mode.replicas().is_some()
+        && !local.is_empty()
+        && local.iter().all(|other| after.reports_of(new, other).is_empty())
+        && after.can_spread(new);
+    let returns = !starts_anywhere
+        && nodes
+            .iter()
+            .any(|node| admits(new, node) && selected.is_none_or(|own| own.id == node.id));
     nodes.first().filter(|_| !returns).map(|node| left_on_node(new, mount, node))
 }
 

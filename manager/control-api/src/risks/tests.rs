@@ -73,6 +73,9 @@ fn spec(name: &str, words: &str) -> ServiceSpec {
 /// Two nodes. The first has images with different layouts, and five volumes.
 async fn swarm() -> Fixture {
     let fixture = Fixture::manager_with_workers(1).await;
+    let mut second = Node::clone(fixture.store.state().node(node_id("n2")).unwrap());
+    second.description.as_mut().unwrap().feature_level = types::feature_level::FEATURE_LEVEL;
+    fixture.commit(Action::Update(second.into())).await;
     let mut node = Node::clone(fixture.store.state().node(node_id("n1")).unwrap());
     let description = node.description.as_mut().unwrap();
     description.feature_level = types::feature_level::FEATURE_LEVEL;

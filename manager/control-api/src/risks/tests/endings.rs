@@ -147,6 +147,7 @@ async fn bind_mount_is_remembered_after_the_removal_of_its_service() {
         ("s_db", "/srv:/d pg17 n2", BIND),
         ("s_db", "/other:/d pg17 n1", BIND),
         ("s_db", "new:/d pg17", BIND),
+        ("s_db", "/srv:/d new:/e pg17", BIND),
         ("s_renamed", "/srv:/d pg17 n1", ""),
         ("s_renamed", "/srv:/d pg18 n1", BIND),
         ("s_renamed", "/srv:/d pg17 n2", BIND),

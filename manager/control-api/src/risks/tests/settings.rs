@@ -66,7 +66,7 @@ async fn deployment_names_what_it_ends_or_undoes() {
             "UnknownLabel swarm.schedule",
         ),
     ] {
-        let fixture = Fixture::single_manager().await;
+        let fixture = swarm().await;
         let api = &fixture.api;
         let ingress = NetworkSpec { name: "ingress".into(), ingress: true, ..Default::default() };
         api.create_network(ingress).await.unwrap();

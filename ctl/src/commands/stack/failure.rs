@@ -8,6 +8,7 @@ use ctl_client::error::Error;
 use proto::control::RollbackStackRequest;
 use tonic::Code;
 use types::change_plan::ObjectEffect;
+use types::deployment::Outcome;
 use types::stack::Rules;
 use types::update::UpdateState;
 use types::{ChangePlan, Service};
@@ -88,7 +89,10 @@ pub(super) async fn with_present_state(
     let with_tasks = views.iter().filter(|view| view.running_tasks > 0);
     let running: BTreeSet<&str> = with_tasks.map(|view| view.service.spec.name.as_str()).collect();
     let names = unfinished.iter().map(|service| service.spec.name.as_str());
-    let stopped: BTreeSet<&str> = names.filter(|name| !running.contains(name)).collect();
+    let mut stopped: BTreeSet<&str> = names.filter(|name| !running.contains(name)).collect();
+    for view in views.iter().filter(|view| has_migrated(&view.service)) {
+        stopped.remove(view.service.spec.name.as_str());
+    }
     let state = if stopped.is_empty() {
         return error;
     } else if running.is_empty() {
@@ -138,7 +142,9 @@ fn after_rollback<'a>(
             Some(UpdateState::RollbackStarted | UpdateState::RollbackCompleted)
         ) {
             changed.remove(name);
-        } else if service.spec.mode.is_job() && service.spec.schedule.is_none() {
+        } else if has_migrated(service)
+            || (service.spec.mode.is_job() && service.spec.schedule.is_none())
+        {
             // No rollback undoes the work of a job, such as a migration.
             jobs.extend(changed.take(name));
         }
@@ -153,6 +159,10 @@ fn after_rollback<'a>(
             list(&jobs)
         )
     }
+}
+
+fn has_migrated(service: &Service) -> bool {
+    service.is_migration() && service.rollout().outcome == Outcome::Succeeded
 }
 
 pub(super) fn list(names: &BTreeSet<&str>) -> String {

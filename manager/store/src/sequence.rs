@@ -45,13 +45,15 @@ impl State {
         let rollout = service.rollout();
         // The health check of a dependency may need a service that does not run yet.
         let is_first_server = rollout.working == Working::Neither && !service.is_migration();
+        // The version that works also suits the earlier version of a dependency.
+        let only_restarts = rollout.working == Working::Spec && !service.is_migration();
         let mut pending = None;
         let mut seen = BTreeSet::new();
         let mut edges: Vec<_> = service.spec.depends_on.iter().collect();
         while let Some(dependency) = edges.pop() {
             let Some(needed) = self.service_by_name(&dependency.service) else { continue };
             let must_complete = dependency.condition == DependencyCondition::Completed;
-            if has_failed_since(needed, rollout.queued_at)
+            if is_halted(needed) || (!only_restarts && was_rolled_back_since(needed, rollout.queued_at))
                 || (must_complete && self.has_failed_run(needed))
                 // A first deployment keeps waiting, because a new database can take long to start.
                 || (must_complete && rollout.working != Working::Neither && self.keeps_failing(needed))
@@ -114,12 +116,12 @@ impl State {
     }
 }
 
-/// Whether the update of a service is paused, or was rolled back after the time `start`.
-fn has_failed_since(service: &Service, start: Timestamp) -> bool {
-    let was_undone = service.deployment.as_ref().is_some_and(|deployment| {
+fn is_halted(service: &Service) -> bool {
+    service.stage() == Stage::Blocked || (service.is_paused() && service.trial.is_none())
+}
+
+fn was_rolled_back_since(service: &Service, start: Timestamp) -> bool {
+    service.deployment.as_ref().is_some_and(|deployment| {
         (deployment.is_automatic || deployment.restores.is_some()) && deployment.created_at > start
-    });
-    was_undone
-        || service.stage() == Stage::Blocked
-        || (service.is_paused() && service.trial.is_none())
+    })
 }

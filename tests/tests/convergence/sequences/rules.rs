@@ -11,7 +11,7 @@ use manager::control_api::ControlApi;
 use store::State;
 use swarm_tests::scenario::{Behavior, World};
 use types::deployment::{DeploymentView, Outcome};
-use types::update::{FailureAction, UpdateState};
+use types::update::{FailureAction, UpdateCause, UpdateState};
 use types::{Service, ServiceId, ServiceSpec, TaskSpec};
 
 use self::visitors::{VisitorView, check_stops, check_writers};
@@ -105,6 +105,15 @@ fn is_deploying(service: &Service) -> bool {
     let previous = service.previous_spec.as_ref();
     matches!(update_state(service), Some(UpdateState::Updating | UpdateState::Paused))
         && previous.is_some_and(|previous| version(&previous.task) < version(&service.spec.task))
+}
+
+/// Whether the status blames a dependency whose update is really paused or rolled back.
+fn names_failed_dependency(state: &State, service: &Service) -> bool {
+    let cause = service.update_status.as_ref().and_then(|status| status.cause);
+    let Some(UpdateCause::DependencyFailed(id)) = cause else { return false };
+    state
+        .service(id)
+        .is_some_and(|needed| needed.is_paused() || needed.present_deployment().restores.is_some())
 }
 
 /// Whether its secret is part of the deployment, and is rolled back with it.
@@ -389,9 +398,10 @@ impl Observations {
                 if self.oldest_allowed == version(&old.spec.task) {
                     self.oldest_allowed = 0;
                 }
-                ensure(!is_good(&old.spec.task) || has_relabeled, RULE, || {
-                    format!("a good version: {:?}", new.update_status)
-                })
+                let has_reason = !is_good(&old.spec.task)
+                    || has_relabeled
+                    || names_failed_dependency(state, new);
+                ensure(has_reason, RULE, || format!("a good version: {:?}", new.update_status))
             }
             Some(UpdateState::Updating) | None => {
                 let trials = old.trial.zip(new.trial);

@@ -251,3 +251,22 @@ async fn rollback_skips_a_service_that_has_completed_in_both_versions() {
         assert_eq!(settle(&fixture).await, expected);
     }
 }
+
+#[tokio::test]
+async fn rollback_of_a_dependency_only_blocks_a_new_version() {
+    for (version, expected) in [(1, Stage::Free), (2, Stage::Blocked)] {
+        let fixture = Fixture::single_manager().await;
+        let without_migration = |mut spec: StackSpec| {
+            let on_db = spec.services.remove(1).depends_on.remove(0);
+            spec.services[1].depends_on = vec![Dependency { restart: true, ..on_db }];
+            spec
+        };
+        deploy(&fixture, without_migration(release(1, 1))).await;
+        settle(&fixture).await;
+        deploy(&fixture, without_migration(release(2, version))).await;
+        let db = stored_service(&fixture, "shop_db");
+        fixture.api.update_service(UpdateService::rollback(db.id, db.meta.version)).await.unwrap();
+        settle(&fixture).await;
+        assert_eq!(stored_service(&fixture, "shop_web").stage(), expected);
+    }
+}

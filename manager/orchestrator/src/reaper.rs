@@ -237,7 +237,9 @@ fn history_limit(state: &State, service: &Service, tasks: &[&Task]) -> Option<us
         && tasks.iter().any(|task| has_ended_badly(task));
     // Limited restarts are counted from the stored tasks. The maximum 0 means no limit.
     let for_attempts = match usize::try_from(attempts).unwrap_or(usize::MAX) {
-        0 if is_retried_migration => store::MIGRATION_FAILURES_MAX + 1,
+        0 if is_retried_migration => {
+            store::MIGRATION_FAILURES_MAX + tasks.iter().filter(|task| !is_history(task)).count()
+        }
         0 => 0,
         attempts => attempts.saturating_add(1),
     };

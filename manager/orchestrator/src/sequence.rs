@@ -27,6 +27,14 @@ pub(crate) fn plan(
         }
     }
     if !must_rest(context) {
+        // The plan of a job ignores an earlier run that has ended, and the reaper would keep it.
+        let ended = tasks.iter().filter(|task| {
+            service.is_migration()
+                && task.job_iteration != service.job_iteration()
+                && task.is_runnable()
+                && task.status.state.is_terminal()
+        });
+        ended.for_each(|task| plan.add(vec![set_desired(task, TaskState::Shutdown)]));
         return ControlFlow::Continue(());
     }
     // A task that is at work may end, but none starts or is restarted.

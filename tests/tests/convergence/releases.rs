@@ -65,7 +65,7 @@ fn everyday_releases_with_migrations_keep_the_rules() {
         // A pipeline replaces a migration that never ends.
         &[Edit(MigrationHangs), Deploy(Deployer), Settle, Edit(Good), Deploy(Deployer), RunMigration(Deployer)],
         // Endless attempts do not keep the deployment open.
-        &[Retries, Edit(MigrationFails), Deploy(Operator)],
+        &[Retries, Edit(MigrationFails), Deploy(Operator), Wait(4), Deploy(Deployer)],
         // The database restarts during a migration.
         &[Edit(Good), Deploy(Operator), Wait(1), Tune, Deploy(Operator)],
     ];

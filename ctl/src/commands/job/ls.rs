@@ -9,6 +9,7 @@ use ctl_client::output::format::{Column, Row, hidden, row, shown};
 use ctl_client::output::{human, natural};
 use proto::control::{JobView, ListServicesRequest};
 use proto::convert::ServiceView;
+use types::deployment::Stage;
 use types::service::ServiceMode;
 use types::{Service, Timestamp, filter};
 
@@ -85,6 +86,7 @@ pub(crate) fn status(service: &Service, job: &JobView, completed_tasks: u64) -> 
     };
     let state = match job.active_runs {
         _ if service.awaits_first_run() => "waiting".to_owned(),
+        0 if service.stage() == Stage::Skipped => "skipped by a rollback".to_owned(),
         0 if job.has_failed => format!("failed ({progress})"),
         0 => "completed".to_owned(),
         1 => format!("running ({progress})"),

@@ -345,7 +345,12 @@ fn finish(
 fn remedy_for_pause(service: &Service) -> String {
     let name = &service.spec.name;
     if let Some(remedy) = findings::services::blocked_remedy(service) {
-        format!("To continue, {remedy}.")
+        let repair = service.fallback().map(|_| {
+            format!(
+                " To change the version that runs, first run `swarmctl service rollback {name}`."
+            )
+        });
+        format!("To continue, {remedy}.{}", repair.unwrap_or_default())
     } else if service.update_state() == Some(UpdateState::RollbackPaused) {
         // Another plain rollback would bring back the version that this one removes.
         format!("Repair the cause and run `swarmctl service update --force {name}`.")

@@ -44,6 +44,8 @@ pub(super) enum Command {
     Lock,
     Unlock,
     Reboot(u128),
+    /// A machine is off for so long that its node is down.
+    Outage(u128),
     ChangeLeader,
     /// Lets seconds pass. Between other commands, the leader loops do not run.
     Wait(u64),
@@ -92,7 +94,7 @@ fn episode(random: &mut Random) -> Vec<Command> {
     let user = random.one_of([User::Operator, User::Deployer]);
     let release =
         random.one_of([Good, Good, Good, MigrationFails, MigrationHangs, WebCrashes, Reverted]);
-    match random.roll(18) {
+    match random.roll(19) {
         0..=4 => vec![Edit(release), Deploy(user)],
         5 => vec![Command::NewPassword, Deploy(user)],
         6 => vec![Command::NewPassword, Edit(release), Deploy(user)],
@@ -104,6 +106,7 @@ fn episode(random: &mut Random) -> Vec<Command> {
         14 => vec![Command::Reboot(random.one_of([1, 2, 3]))],
         15 => vec![Command::Tune, Deploy(user)],
         16 => vec![Command::RunMigration(user)],
+        17 => vec![Command::Outage(random.one_of([1, 2, 3]))],
         _ => vec![Command::ChangeLeader],
     }
 }

@@ -11,6 +11,7 @@ use tokio::runtime::Runtime;
 use transport::authorize::{CallerIdentity, Origin};
 use types::access::{Client, ClientRole};
 use types::deployer::Confinement;
+use types::node::NodeState;
 use types::service::ServiceMode;
 use types::{ClientId, NodeId, Service, ServiceSpec};
 
@@ -20,6 +21,7 @@ use super::files::{DATABASE, Files, MIGRATION, STACK, Settings, WEB, WORKER};
 use crate::convergence::cluster::Manager;
 use crate::convergence::search::{Verdict, ensure};
 
+const OUTAGE_SECS: u64 = 10;
 const SETTLE_SECS: u64 = 80;
 /// A migration that runs for this time never ends.
 const HANG_SECS: u64 = 5;
@@ -81,6 +83,12 @@ impl Team {
             Command::Reboot(node) => {
                 self.manager.world().reboot(NodeId::from_number(node));
                 self.database.is_disturbed = true;
+            }
+            Command::Outage(node) => {
+                self.issue(Command::Reboot(node))?;
+                self.manager.world().set_node_state(NodeId::from_number(node), NodeState::Down);
+                self.wait(OUTAGE_SECS)?;
+                self.manager.world().set_node_state(NodeId::from_number(node), NodeState::Ready);
             }
             Command::ChangeLeader => self.manager.world().change_leader(),
             Command::Wait(seconds) => self.wait(seconds)?,

@@ -160,6 +160,7 @@ async fn running_migration_ends_before_the_next_run() {
     assert!(settle(&fixture).await.is_empty());
     assert_eq!(end_migration(&fixture, TaskState::Complete).await, ["migrate3"]);
     assert_eq!(end_migration(&fixture, TaskState::Complete).await, ["web3"]);
+    assert_eq!(fixture.store.state().tasks().filter(|task| task.is_runnable()).count(), 2);
 }
 
 #[tokio::test]

@@ -176,6 +176,9 @@ impl Volumes<'_> {
         let shows_absence = is_registration && !may_be_truncated(&new.volumes);
         let is_needed =
             |name: &str| self.needs(name, node.id).any(|(_, mount)| is_directory(mount));
+        // Since the backup of recovered managers, a service can have got its data on another node.
+        let is_outdated =
+            is_registration && self.silent_since_recovery().any(|silent| silent.id == node.id);
         let mut missing = vec![];
         for (name, copy) in self.copies_on(node.id) {
             // One that was already listed while it was missing is a new, empty volume.
@@ -185,7 +188,10 @@ impl Volumes<'_> {
                     || self.has_moved_back(name, node.id)
                     || (copy.state == VolumeState::Missing && !is_needed(name))
             };
-            let is_removed = || new.removed_volumes.iter().any(|removed| removed == name);
+            let is_removed = || {
+                new.removed_volumes.iter().any(|removed| removed == name)
+                    && !(is_outdated && is_needed(name))
+            };
             let event = match new.volumes.iter().find(|report| report.name == name) {
                 Some(report) => is_back(report).then_some(Event::Return),
                 None => {

@@ -1,5 +1,6 @@
 //! Tests of risks, through the requests of users. [`spec`] reads the short texts for services.
 
+mod copies;
 mod endings;
 mod settings;
 

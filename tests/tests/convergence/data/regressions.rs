@@ -113,6 +113,9 @@ const SEQUENCES: &[&[Command]] = &[
     // A prune has removed the trace of a forgotten move, and a failover outlasts the name of its service.
     &[Edit(Backup(FAILOVER)), Deploy, Wait(2), SaveManagers, Move(Node(3)), Wait(8), Prune, Edit(RenameDatabase), Scale(3),
         RestoreManagers(Node(3))],
+    // A further replica would create an empty copy where the backup of the managers has a pruned one.
+    &[Edit(Backup(BACKUP)), Deploy, Wait(2), SaveManagers, RemoveStack, Wait(8), Prune, Deploy, Restore(Some(Node(4))),
+        Wait(4), RestoreManagers(Node(4)), Scale(3), Wait(1)],
 ];
 
 #[test]

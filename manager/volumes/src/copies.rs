@@ -74,7 +74,6 @@ impl<'s> Volumes<'s> {
         let mut has_data = report.is_some();
         let mut is_missing = node.missing_volumes().iter().any(|missing| missing == name);
         let mut state_with_data = VolumeState::Present;
-        let mut origin = Some(node);
         for moving in self.open_moves_of(name, id) {
             let is_restore = moving.restore.is_some();
             let has_switched = moving.phase == MovePhase::Switched;
@@ -86,9 +85,6 @@ impl<'s> Volumes<'s> {
             if has_switched && !has_data {
                 is_missing = false;
             }
-            if has_switched && has_data {
-                origin = self.state.node(moving.from);
-            }
             state_with_data = if is_restore { VolumeState::Restoring } else { VolumeState::Moving };
         }
         let state = match (is_missing, has_data) {
@@ -96,7 +92,10 @@ impl<'s> Volumes<'s> {
             (false, true) => state_with_data,
             (false, false) => VolumeState::New,
         };
-        let kept = || notes_on(origin.filter(|_| state != VolumeState::New)?, name);
+        let kept = || {
+            let description = node.description.as_ref().filter(|_| state != VolumeState::New)?;
+            description.unlisted_volumes.iter().find(|notes| notes.name == name)
+        };
         VolumeCopy { node: id, state, report, notes: report.or_else(kept) }
     }
 
@@ -206,12 +205,6 @@ impl<'s> Volumes<'s> {
 
 pub(crate) fn reports(node: &Node) -> &[NodeVolume] {
     node.description.as_ref().map_or(&[], |description| &description.volumes)
-}
-
-pub(crate) fn notes_on<'n>(node: &'n Node, name: &str) -> Option<&'n NodeVolume> {
-    let description = node.description.as_ref()?;
-    let mut all = description.volumes.iter().chain(&description.unlisted_volumes);
-    all.find(|volume| volume.name == name)
 }
 
 /// Whether a node may have volumes for which its list had no room.

@@ -20,7 +20,7 @@ use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
 use types::volume_view::VolumeState;
 use types::{Node, NodeId, Task, TaskState, TaskStatus, Timestamp};
 
-use crate::copies::{may_be_truncated, notes_on};
+use crate::copies::may_be_truncated;
 use crate::mounts::{is_directory, lasting_volumes};
 use crate::placement::missing_obstacle;
 use crate::slots::{Claim, is_waiting};
@@ -218,13 +218,18 @@ impl Volumes<'_> {
 
     /// The notes of the volumes that a new description lacks, because they are missing or moving.
     fn unlisted_in(&self, node: &Node, new: &NodeDescription) -> Vec<NodeVolume> {
-        let leaving = self.open_moves().iter().filter(|moving| moving.from == node.id);
+        let moves = self.open_moves().iter().filter(|moving| moving.pending.contains(&node.id));
         let mut names: BTreeSet<_> =
-            leaving.flat_map(|moving| &moving.volumes).chain(&new.missing_volumes).collect();
+            moves.flat_map(|moving| &moving.volumes).chain(&new.missing_volumes).collect();
         for volume in &new.volumes {
             names.remove(&volume.name);
         }
-        let notes = |name: &String| self.copy(name, node.id).notes.or_else(|| notes_on(node, name));
+        // A target reports its progress before the switch, and so gets the notes of the source.
+        let notes = |name: &String| {
+            let undecided =
+                self.open_moves_of(name, node.id).find(|moving| !moving.phase.is_decided());
+            self.copy(name, undecided.map_or(node.id, |moving| moving.from)).notes
+        };
         names.into_iter().filter_map(notes).cloned().collect()
     }
 

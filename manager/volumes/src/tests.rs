@@ -165,6 +165,7 @@ fn copy_keeps_its_slots_while_it_moves_or_is_missing() {
         for next in [MovePhase::Stopping, phase] {
             world.edit_cluster(|cluster| cluster.volume_moves = vec![move_to_second_node(next)]);
             world.describe(1, &[], Occasion::Change);
+            world.describe(2, &[], Occasion::Change);
         }
         assert_eq!(slots(&world), [7], "{phase:?}");
         world.describe(holder, &["db"], Occasion::Change);

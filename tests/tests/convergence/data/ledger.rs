@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use store::State;
+use types::backup::Restore;
 use types::risk::{Risk, RiskKind};
 use types::update::UpdateOrder;
 use types::{NodeId, Service, Task};
@@ -249,7 +250,7 @@ impl Ledger {
         &mut self,
         state: &State,
         volume: &str,
-        slot: u64,
+        restore: &Restore,
         row: Row,
         node: NodeId,
     ) {
@@ -259,9 +260,11 @@ impl Ledger {
         {
             self.give_up(volume);
         } else {
-            let standing = if slot == 1 { Standing::Original } else { Standing::Additional };
-            self.claims
-                .insert(volume.to_owned(), Claim { row, node, saved_row: Some(row), standing });
+            // The database can have got another name, and thus another repository, during the restore.
+            let saved_row = state.service_by_name(&restore.service_name).map(|_| row);
+            let standing =
+                if restore.subject.slot == 1 { Standing::Original } else { Standing::Additional };
+            self.claims.insert(volume.to_owned(), Claim { row, node, saved_row, standing });
         }
     }
 }

@@ -209,7 +209,7 @@ impl Site {
             && let Some(restore) = &order.restore
             && !self.restores_removed_replica(world, order, name)
         {
-            self.ledger.fall_back(world.state(), name, restore.subject.slot, row, node);
+            self.ledger.fall_back(world.state(), name, restore, row, node);
         }
         Some(MoveStep::Finished)
     }

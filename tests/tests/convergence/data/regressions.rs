@@ -2,7 +2,7 @@
 
 use super::command::Command::{
     self, Abandon, Deploy, Drain, Edit, Fail, Move, Prune, RemoveNode, RemoveStack, Restore,
-    RestoreManagers, Rollback, SaveManagers, Scale, ToggleStranger, Wait,
+    RestoreManagers, Rollback, SaveManagers, Scale, StackRollback, ToggleStranger, Wait,
 };
 use super::command::Edit::{Backup, RenameDatabase, RenameVolume, Share, VolumePerSlot};
 use super::command::Fault::{CutOff, LoseDisk, PowerOff, Reboot, StopDaemon};
@@ -116,6 +116,12 @@ const SEQUENCES: &[&[Command]] = &[
     // A further replica would create an empty copy where the backup of the managers has a pruned one.
     &[Edit(Backup(BACKUP)), Deploy, Wait(2), SaveManagers, RemoveStack, Wait(8), Prune, Deploy, Restore(Some(Node(4))),
         Wait(4), RestoreManagers(Node(4)), Scale(3), Wait(1)],
+    // A second replica creates the volume again on the source of a move whose target is absent.
+    &[Deploy, Wait(2), Edit(RenameDatabase), Deploy, Move(Node(2)), Wait(3), Fail(CutOff, Node(2)), Scale(2), Wait(8),
+        Scale(1), Wait(2)],
+    // A database gets another name during its restore, and then fails over.
+    &[Edit(Backup(FAILOVER)), Deploy, Wait(2), Edit(RenameDatabase), Deploy, Move(Node(4)), Wait(8), Restore(Some(Node(3))),
+        StackRollback, Wait(8), Fail(StopDaemon, Data), Wait(150), Wait(3)],
 ];
 
 #[test]

@@ -253,7 +253,7 @@ mod tests {
 
     #[test]
     fn one_off_job_releases_its_mounts_at_its_end() {
-        for (task, mount_count) in [(slot(1), 1), (slot(1).is(Complete), 0)] {
+        for (task, mount_count) in [(slot(1), 1), (slot(1).ended(Complete), 0)] {
             let job = one_off_job().service(|service| {
                 let mounts = &mut Arc::make_mut(&mut service.spec.task).container.mounts;
                 mounts.push(types::container_spec::Mount::default());

@@ -375,8 +375,7 @@ fn all_users<'s>(state: &'s State, node: &Node) -> Vec<VolumeUser<'s>> {
         let Some(service) = state.service(task.service_id) else { continue };
         let has_current_mounts = service.spec.task.container.mounts == task.spec.container.mounts;
         let successor_may_mount = has_current_mounts && !service.spec.mode.is_global();
-        let is_finished_command = task.spec.is_one_off() && task.status.state.is_terminal();
-        if (task.is_runnable() || successor_may_mount) && !is_finished_command {
+        if task.is_runnable() || successor_may_mount {
             let mounts = named_volumes(&task.spec).filter(|mount| !has_task_in_name(mount));
             let names = mounts.filter_map(|mount| name_on(node, mount, task));
             // The target must suit the replacement of this task, which usually has the present spec

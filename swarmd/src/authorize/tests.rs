@@ -136,6 +136,7 @@ async fn store_with_revocations() -> Store {
         name: "ci".to_owned(),
         role: ClientRole::Reader,
         confinement: None,
+        is_locked_out: false,
         created_at: Timestamp::default(),
         expires_at: Timestamp::default(),
     };

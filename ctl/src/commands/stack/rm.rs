@@ -80,6 +80,9 @@ impl Rm {
             let mut response = match result {
                 Ok(response) => response,
                 Err(error) => {
+                    if self.volumes {
+                        output::note(format!("No volume of stack {name} was deleted."));
+                    }
                     errors.push(error);
                     continue;
                 }

@@ -11,13 +11,14 @@ use types::risk::Risk;
 use types::risk::RiskKind::{SecondWriter, SplitVolume, UnkeptData};
 use types::schedule::Overlap;
 use types::stack::STACK_LABEL;
+use types::stack::volumes::Derived;
 use types::update::UpdateOrder::StartFirst;
 use types::volume::{WRITERS_LABEL, can_name};
 use volumes::runs_on_one_node;
 
 use super::survey::{
     Survey, admits, describe, has_one_writer, holds_data, is_tmpfs_volume, is_written_bind,
-    mount_above, mounts, per_task_mount,
+    mount_above, mounts, per_task_mount, source_in, target_of,
 };
 use super::{abbreviated, risk, task_count};
 
@@ -223,6 +224,9 @@ fn replicas(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Option<Haz
     if task_count(service) < 2 {
         return None;
     }
+    if let Some(hazard) = unnamed_per_replica(survey, service, mount) {
+        return Some(hazard);
+    }
     if runs_on_one_node(&service.spec) {
         return replicas_on_one_node(service, mount);
     }
@@ -253,6 +257,30 @@ fn replicas(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Option<Haz
     let remedy = "if they need the same files, add a constraint for one node, or use an NFS volume";
     let risk = risk(SplitVolume, service, volume, problem, remedy);
     Some(Hazard { cause: Cause::Replicas, risk, lasts: is_split })
+}
+
+/// Under Compose's rules, each replica gets its own copy of a volume without a name. That suits the
+/// scratch files of workers, but gives the clients of a database different data.
+fn unnamed_per_replica(survey: &Survey<'_>, service: &Service, mount: &Mount) -> Option<Hazard> {
+    if mount.read_only || Derived::of(&mount.source)?.1 != Derived::Unnamed {
+        return None;
+    }
+    let target = target_of(mount);
+    let has_state = Path::new(&target).starts_with("/var/lib")
+        || survey
+            .data_directories(service)
+            .values()
+            .any(|data| mount_above(service, data) == Some(mount));
+    has_state.then(|| {
+        let problem = format!(
+            "each further replica of service {} has its own volume at {target}, without the data of volume {}",
+            service.spec.name,
+            source_in(service, mount, 1)
+        );
+        let remedy = "if all its clients need the same data, run one replica";
+        let risk = risk(SplitVolume, service, &target, problem, remedy);
+        Hazard { cause: Cause::Replicas, risk, lasts: false }
+    })
 }
 
 /// On a bind mount, and under Compose's rules, replicas share their files, which suits workers but no

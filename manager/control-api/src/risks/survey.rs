@@ -302,7 +302,7 @@ impl<'s> Survey<'s> {
         paths
     }
 
-    fn data_directories(&self, service: &Service) -> BTreeMap<String, String> {
+    pub(super) fn data_directories(&self, service: &Service) -> BTreeMap<String, String> {
         if service.spec.mode.is_job() {
             return BTreeMap::new();
         }

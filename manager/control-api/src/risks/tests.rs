@@ -201,6 +201,13 @@ async fn update_only_has_the_risks_that_it_adds_or_sets_off() {
         ("d:/d start-first", "d:/d many start-first", ""),
         ("d:/d", "d:/d 2", "SecondWriter d"),
         ("d:/d 2", "d:/d 3", "SecondWriter d"),
+        ("s.own.{{.Task.Slot}}:/d pg17", "s.own.{{.Task.Slot}}:/d pg17 2", "SplitVolume /d"),
+        (
+            "s.own.{{.Task.Slot}}:/var/lib",
+            "s.own.{{.Task.Slot}}:/var/lib 2",
+            "SplitVolume /var/lib",
+        ),
+        ("s.own.{{.Task.Slot}}:/cache", "s.own.{{.Task.Slot}}:/cache 2", ""),
         ("d:/d 2", "d:/d 2 force", ""),
         ("d:/d 2", "d:/d", "LeftData d"),
         ("d:/d", "d:/d 0", ""),

@@ -182,7 +182,7 @@ pub async fn retry_if_stale<T>(change: impl AsyncFn() -> Result<T, Error>) -> Re
 fn message(status: &tonic::Status) -> String {
     if let Some(CertificateRejection::OurCertificate) = refusal(status) {
         return "certificate rejected: it expired or the root CA was rotated; create a new one \
-                with `swarmctl client create` on a manager"
+                with `swarmctl client renew NAME` on a manager"
             .to_owned();
     }
     if let Some(rpc) = proto::legacy::unknown_rpc(status) {

@@ -11,6 +11,8 @@ use harness::site::Site;
 use super::*;
 
 const REQUEST_PAUSE: Duration = Duration::from_millis(200);
+/// The number of commands that can start during one request.
+const ANNOUNCEMENTS_MAX: usize = 100;
 /// The sections of the guide to PostgreSQL that replace the task of the database.
 const RESTARTING_SECTIONS: [u32; 2] = [6, 8];
 
@@ -65,7 +67,7 @@ fn guide_to_postgres_loses_no_row_and_only_fails_requests_in_restarts() {
     let mut playground = Playground::start(lab).unwrap();
     let site = Site::https("www.example.com", &playground.lab().dir().join("root.crt")).unwrap();
     let node = playground.lab().node(0).address();
-    let (sender, sections) = mpsc::channel();
+    let (sender, sections) = mpsc::sync_channel(ANNOUNCEMENTS_MAX);
     let visitor = playground.lab().stay_outside(move || Ok(add_entries(&site, node, &sections)));
     // The first section deploys the application.
     let announce = move |heading: &str| {

@@ -27,7 +27,9 @@ pub(super) fn ended(after: &State, old: &Service) -> Vec<Risk> {
         }
     }
     if old.spec.schedule.is_some() && new.is_none_or(|new| new.schedule.is_none()) {
-        let effect = if new.is_some() { ", so it runs when it is changed" } else { "" };
+        let starts_run =
+            after.service(old.id).is_some_and(|job| job.job_iteration() != old.job_iteration());
+        let effect = if starts_run { ", so this change also runs the job" } else { "" };
         add("schedule", format!("the schedule of job {name} ends{effect}"), schedule::LABEL);
     }
     if old.spec.backup().is_some() && new.is_none_or(|new| new.backup().is_none()) {

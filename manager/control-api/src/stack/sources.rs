@@ -10,7 +10,7 @@ use types::feature_level::{COMPOSE_LEVEL, supports};
 use types::stack::volumes::Derived;
 use types::stack::{Rules, STACK_LABEL};
 use types::{NodeId, Service};
-use volumes::{Volumes, hostname, named_volumes, runs_on_one_node};
+use volumes::{Obstacle, Volumes, hostname, named_volumes, runs_on_one_node};
 
 use super::draft::Draft;
 use super::inputs::problem_of;
@@ -192,6 +192,11 @@ impl Paths<'_> {
                  allow them a common node, or use configs"
             )),
             Err(NoNode::Data(data)) => Some(match &data.obstacle {
+                // Unlike a waiting task, a refused deployment leaves no service to restore.
+                Some(obstacle @ Obstacle::OnlyBackup { .. }) => format!(
+                    "the services of the new volume {volume} are {obstacle}; to get the data back, \
+                     do the same, deploy, and at once run `swarmctl service restore SERVICE`"
+                ),
                 Some(obstacle) => format!("the services of the new volume {volume} are {obstacle}"),
                 None => apart(volume, &data.volumes),
             }),

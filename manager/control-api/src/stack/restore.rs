@@ -32,7 +32,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, goal: RollbackGoal) -> Result<(), Erro
     };
     draft.stage = Stage::Restored;
     draft.restored_deployment = target.origin;
-    draft.changes.warnings.extend(target.warning);
+    draft.changes.warnings.extend(target.warnings);
     draft.changes.target = Some(target.description);
     let earlier = &target.objects;
     let networks = earlier.networks.iter().map(|network| (Kind::Network, &network.spec.name));

@@ -9,12 +9,13 @@
 //! Settings are identified by their `origin`, the number of the deployment that first had them. If
 //! deployment 3 has rolled back 2, its origin is 1. Going back from 4 leads to 3, and never to 2.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _};
-use store::{Earlier, ObjectId, State};
-use types::deployment::{Deployment, Outcome, Stage};
+use store::{Earlier, Kind, ObjectId, State};
+use types::change_plan::ObjectEffect;
+use types::deployment::{Deployment, Outcome, Stage, Working};
 use types::network::NetworkTarget;
 use types::secret::Content;
 use types::stack::{Stack, StackObjects};
@@ -59,8 +60,7 @@ pub(super) struct Target {
     pub(super) description: String,
     /// The number of the deployment that first had these settings; `None` without a history.
     pub(super) origin: Option<u64>,
-    /// A warning if the rollback skips deployments that came after the target.
-    pub(super) warning: Option<String>,
+    pub(super) warnings: Vec<String>,
 }
 
 /// The target of a rollback. `None` if the stack is unknown or has no earlier deployment.
@@ -125,8 +125,10 @@ pub(super) fn select(
     }
     use_present_networks(state, &mut objects);
     let skips_deployments = !matches!(goal, RollbackGoal::Number(_)) && number + 1 < present.number;
-    let warning = skips_deployments
-        .then(|| format!("returning to deployment {number}, and skipping the later ones"));
+    let mut warnings = keep_recreated_services(state, stack, earlier, &mut objects);
+    if skips_deployments {
+        warnings.push(format!("returning to deployment {number}, and skipping the later ones"));
+    }
     let origin = earlier.deployment.origin();
     let description = if origin == number {
         format!("Stack {name} returns to deployment {number}.")
@@ -138,8 +140,52 @@ pub(super) fn select(
         scope: Scope::AllObjects,
         description,
         origin: Some(origin),
-        warning,
+        warnings,
     }))
+}
+
+/// The history has the objects at the end of a deployment, so it lacks a service that a user has
+/// removed by hand. If that exists again, this adds its present spec, and returns a warning.
+fn keep_recreated_services(
+    state: &State,
+    stack: &Stack,
+    target: &Earlier,
+    objects: &mut StackObjects,
+) -> Vec<String> {
+    let number = target.deployment.number;
+    let changes = store::decode_changes(&target.deployment);
+    // A list with a warning is incomplete, and may lack removals.
+    let predecessor = state
+        .history(ObjectId::Stack(stack.id))
+        .iter()
+        .find(|entry| entry.deployment.number + 1 == number && changes.warnings.is_empty());
+    let inherited = predecessor.and_then(Earlier::objects).into_iter().flat_map(|old| old.services);
+    let mut missing: BTreeSet<String> = inherited.map(|spec| spec.name).collect();
+    for object in changes.objects.iter().filter(|object| object.kind == Kind::Service.to_string()) {
+        if object.effect == ObjectEffect::Remove {
+            missing.remove(&object.name);
+        } else {
+            missing.insert(object.name.clone());
+        }
+    }
+    for spec in &objects.services {
+        missing.remove(&spec.name);
+    }
+    let mut warnings = vec![];
+    for service in stack_services(state, &stack.name) {
+        let spec = service.fallback().unwrap_or(&service.spec);
+        let awaits_first_start =
+            service.stage().is_held() && service.rollout().working == Working::Neither;
+        if missing.contains(&spec.name) && !awaits_first_start {
+            objects.services.push(spec.clone());
+            warnings.push(format!(
+                "service {} keeps later settings, because `service rm` has deleted those of \
+                 deployment {number}",
+                spec.name
+            ));
+        }
+    }
+    warnings
 }
 
 /// The target for a stack without a history, which an older daemon has deployed.
@@ -149,7 +195,7 @@ fn target_without_history(stack: &Stack) -> Option<Target> {
         scope: Scope::AllObjects,
         description: format!("Stack {} returns to its previous deployment.", stack.name),
         origin: None,
-        warning: None,
+        warnings: vec![],
     })
 }
 
@@ -158,7 +204,7 @@ fn target_without_history(stack: &Stack) -> Option<Target> {
 fn without_changes_by_hand(state: &State, name: &str, present: &Deployment) -> Option<Target> {
     let mut services = vec![];
     let mut changed = vec![];
-    let mut warning = None;
+    let mut warnings = vec![];
     for service in stack_services(state, name) {
         let own = service.present_deployment();
         let entries = state.history(ObjectId::Service(service.id));
@@ -178,7 +224,7 @@ fn without_changes_by_hand(state: &State, name: &str, present: &Deployment) -> O
             continue;
         };
         if is_later(&entry.deployment) {
-            warning = Some(format!(
+            warnings.push(format!(
                 "service {} returns to the oldest settings in its history, which are later ones",
                 spec.name
             ));
@@ -196,7 +242,7 @@ fn without_changes_by_hand(state: &State, name: &str, present: &Deployment) -> O
             changed.join(", ")
         ),
         origin: Some(present.origin()),
-        warning,
+        warnings,
     })
 }
 
@@ -249,7 +295,7 @@ fn unfinished_rollback(
         scope: Scope::Services,
         description: format!("Stack {name} is already returning to deployment {origin}."),
         origin: Some(origin),
-        warning: None,
+        warnings: vec![],
     })
 }
 

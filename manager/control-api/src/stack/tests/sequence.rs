@@ -271,3 +271,18 @@ async fn rollback_of_a_dependency_only_blocks_a_new_version() {
         assert_eq!(stored_service(&fixture, "shop_web").stage(), expected);
     }
 }
+
+#[tokio::test]
+async fn rollback_keeps_a_service_that_was_removed_and_deployed_again() {
+    // The target has changed the web server, and has only inherited the database.
+    for name in ["shop_web", "shop_db"] {
+        let fixture = with_second_migration_running().await;
+        end_migration(&fixture, TaskState::Complete).await;
+        fixture.api.remove_service(name).await.unwrap();
+        deploy(&fixture, release(1, 2)).await;
+        settle(&fixture).await;
+        let plan = roll_back(&fixture, None).await.unwrap();
+        assert!(plan.warnings.iter().any(|text| text.contains(name)), "{plan:?}");
+        assert!(fixture.store.state().service_by_name(name).is_some());
+    }
+}

@@ -271,16 +271,35 @@ fn unnamed_per_replica(survey: &Survey<'_>, service: &Service, mount: &Mount) ->
             .data_directories(service)
             .values()
             .any(|data| mount_above(service, data) == Some(mount));
-    has_state.then(|| {
-        let problem = format!(
-            "each further replica of service {} has its own volume at {target}, without the data of volume {}",
-            service.spec.name,
-            source_in(service, mount, 1)
-        );
-        let remedy = "if all its clients need the same data, run one replica";
-        let risk = risk(SplitVolume, service, &target, problem, remedy);
-        Hazard { cause: Cause::Replicas, risk, lasts: false }
+    has_state.then(|| Hazard {
+        cause: Cause::Replicas,
+        risk: empty_replicas(service, mount),
+        lasts: false,
     })
+}
+
+/// A single database gets replicas with their own volumes. A service that has had several replicas
+/// from its start is probably made for that.
+pub(super) fn of_second_replica(after: &Survey<'_>, old: &Service, new: &Service) -> Vec<Risk> {
+    if task_count(old) != 1 || task_count(new) < 2 {
+        return vec![];
+    }
+    let per_slot = mounts(new)
+        .iter()
+        .filter(|mount| volumes::has_slot_in_name(mount) && after.has_database(new, mount));
+    let unkept = after.unkept_paths(new).into_iter().map(|path| unkept_volume(new, &path).risk);
+    per_slot.map(|mount| empty_replicas(new, mount)).chain(unkept).collect()
+}
+
+fn empty_replicas(service: &Service, mount: &Mount) -> Risk {
+    let target = target_of(mount);
+    let problem = format!(
+        "each further replica of service {} has its own files at {target}, without the data of {}",
+        service.spec.name,
+        describe(&Mount { source: source_in(service, mount, 1), ..mount.clone() })
+    );
+    let remedy = "if all its clients need the same data, run one replica";
+    risk(SplitVolume, service, &target, problem, remedy)
 }
 
 /// On a bind mount, and under Compose's rules, replicas share their files, which suits workers but no

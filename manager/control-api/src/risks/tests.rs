@@ -201,6 +201,10 @@ async fn update_only_has_the_risks_that_it_adds_or_sets_off() {
         ("d:/d start-first", "d:/d many start-first", ""),
         ("d:/d", "d:/d 2", "SecondWriter d"),
         ("d:/d 2", "d:/d 3", "SecondWriter d"),
+        ("d{{.Task.Slot}}:/d pg17", "d{{.Task.Slot}}:/d pg17 2", "SplitVolume /d"),
+        ("d{{.Task.Slot}}:/d pg17 2", "d{{.Task.Slot}}:/d pg17 3", ""),
+        (":/d pg17", ":/d pg17 2", "UnkeptData /d"),
+        (":/d", ":/d 2", ""),
         ("s.own.{{.Task.Slot}}:/d pg17", "s.own.{{.Task.Slot}}:/d pg17 2", "SplitVolume /d"),
         (
             "s.own.{{.Task.Slot}}:/var/lib",

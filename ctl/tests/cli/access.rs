@@ -93,6 +93,24 @@ fn client_context_is_imported_on_another_host() {
 }
 
 #[test]
+fn renewed_key_is_one_word_that_survives_wrapping() {
+    let daemon = Daemon::start();
+    let dir = tempfile::tempdir().unwrap();
+    let home = dir.path();
+    ok(&daemon, "client create ci --role operator --expiry 24h --output -");
+    let line = format!("client renew ci --output {}/missing/ci.context", home.display());
+    fails(&daemon, &line, FAILURE);
+    assert!(ok(&daemon, "client ls").contains("hours"), "a failed renewal extends nothing");
+
+    let mut key = ok(&daemon, "client renew ci --one-line --output -");
+    assert_eq!(key.split_whitespace().count(), 1);
+    key.insert(80, '\n');
+    std::fs::write(home.join("ci.context"), key).unwrap();
+    ok_with_home(home, "context import prod ci.context");
+    assert!(ok_with_home(home, "context inspect prod").contains("operator"));
+}
+
+#[test]
 fn context_flag_overrides_environment_and_current_context() {
     let daemon = Daemon::start();
     let dir = tempfile::tempdir().unwrap();

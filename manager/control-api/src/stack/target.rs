@@ -124,9 +124,8 @@ pub(super) fn select(
         add_removed_data(&mut objects.configs, &later.configs);
     }
     use_present_networks(state, &mut objects);
-    let skips_deployments = !matches!(goal, RollbackGoal::Number(_)) && number + 1 < present.number;
     let mut warnings = keep_recreated_services(state, stack, earlier, &mut objects);
-    if skips_deployments {
+    if !matches!(goal, RollbackGoal::Number(_)) && number + 1 < present.number {
         warnings.push(format!("returning to deployment {number}, and skipping the later ones"));
     }
     let origin = earlier.deployment.origin();

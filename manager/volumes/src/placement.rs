@@ -102,15 +102,12 @@ impl Volumes<'_> {
         }
         let mut found = Placement { volumes: vec![name.clone()], ..Placement::default() };
         for copy in copies {
-            match Event::Start.effect(copy.state) {
-                Effect::Follow => switch_on(&|node| node == copy.node)?,
-                // A removed node takes no task, and the caller excludes one that misses the volume.
-                Effect::Wait => {
-                    switch_on(&|node| node == copy.node)?;
-                    let lost = self.lost_on(copy.node).filter(|lost| can_name(name, &lost.name));
-                    found.lost.extend(lost.cloned());
-                }
-                _ => {}
+            // A restore also locks a copy that its node no longer lists, and would evict each new task.
+            switch_on(&|node| node == copy.node)?;
+            // A removed node takes no task, and the caller excludes one that misses the volume.
+            if Event::Start.effect(copy.state) == Effect::Wait {
+                let lost = self.lost_on(copy.node).filter(|lost| can_name(name, &lost.name));
+                found.lost.extend(lost.cloned());
             }
             found.nodes.insert(copy.node);
         }

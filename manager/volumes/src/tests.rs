@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use store::{Action, Object, ObjectId, Transaction};
+use types::backup::{Restore, RestoreKind, Subject};
 use types::cluster::LostVolume;
 use types::container_spec::{Mount, MountKind};
 use types::node::NodeVolume;
@@ -178,6 +179,25 @@ fn copy_keeps_its_slots_while_it_moves_or_is_missing() {
         world.describe(holder, &["db"], Occasion::Change);
         assert!(slots(&world).is_empty(), "a user has removed the volume, so this is a new one");
     }
+}
+
+#[test]
+fn task_waits_for_the_restore_of_a_copy_that_its_node_does_not_list() {
+    let mut world = World::new(mounting("db"));
+    world.add_task(1, Some(1));
+    let of_other_service = Restore {
+        subject: Subject { service: Some(ServiceId::from_number(9)), slot: 1 },
+        service_name: "other".to_owned(),
+        snapshot: String::new(),
+        volumes: vec![],
+        kind: RestoreKind::Replace,
+    };
+    let moving =
+        VolumeMove { restore: Some(of_other_service), ..move_to_second_node(MovePhase::Stopping) };
+    world.edit_cluster(|cluster| cluster.volume_moves.push(moving));
+    let next = world.add_task(1, None);
+    let obstacle = Obstacle::Moving { volume: "db".to_owned(), target: "n2".to_owned() };
+    assert_eq!(world.volumes().placement(&next), Some(obstacle.into()));
 }
 
 #[test]

@@ -50,7 +50,7 @@ pub(super) struct Ledger {
     pub(super) replicated: BTreeSet<String>,
     /// The volumes whose valid copy the managers cannot recognize. They get no new claim.
     doubtful: BTreeSet<String>,
-    last_row: Row,
+    pub(super) last_row: Row,
 }
 
 impl Ledger {

@@ -17,6 +17,7 @@ use types::volume_move::VolumeMove;
 use types::{NodeId, NodeSpec, Service, ServiceSpec, TaskState};
 
 use super::command::{Command, Fault, NodeChoice};
+use super::ledger::Row;
 use super::site::{Machine, Site};
 use super::stack::{self, ComposeFile, STACK, STRANGER, is_mounted, volume_of};
 use crate::convergence::cluster::Manager;
@@ -35,8 +36,8 @@ pub(super) struct Operator {
     api: ControlApi,
     site: Site,
     file: ComposeFile,
-    /// The backup of the managers, with the risks that the user had been warned of at that time.
-    saved: Option<(Arc<State>, Vec<Risk>)>,
+    /// The backup of the managers, with the named risks and the last row of that time.
+    saved: Option<(Arc<State>, Vec<Risk>, Row)>,
     has_restored_managers: bool,
 }
 
@@ -77,7 +78,10 @@ impl Operator {
             Command::Abandon => self.abandon(&before),
             Command::NodesUp => self.bring_nodes_up()?,
             Command::ChangeLeader(last) => self.elect_leader(self.node(last))?,
-            Command::SaveManagers => self.saved = Some((before, self.site.ledger.risks.clone())),
+            Command::SaveManagers => {
+                self.saved =
+                    Some((before, self.site.ledger.risks.clone(), self.site.ledger.last_row))
+            }
             Command::RestoreManagers(last) => self.restore_managers(self.node(last))?,
             request => {
                 // A refused request names no risk, and so excuses nothing.
@@ -367,17 +371,26 @@ impl Operator {
     }
 
     fn restore_managers(&mut self, last: NodeId) -> Verdict {
-        let Some((backup, risks)) = self.saved.clone() else { return Ok(()) };
+        let Some((backup, risks, last_row)) = self.saved.clone() else { return Ok(()) };
         let named = volumes::Volumes::new(&backup).uncertain_after_restore();
         // The managers cannot recognize a copy that their backup lacks, unless it is the only one.
         for (volume, claim) in self.site.ledger.claims.clone() {
-            let description = backup.node(claim.node).and_then(|node| node.description.as_ref());
-            let mut listed = description.into_iter().flat_map(|description| &description.volumes);
+            let was_listed = |node: NodeId| {
+                let description = backup.node(node).and_then(|node| node.description.as_ref());
+                description
+                    .is_some_and(|known| known.volumes.iter().any(|listed| listed.name == volume))
+            };
+            // A new copy can have taken the place of one that was given up since the backup.
+            let has_impostor = self.site.machines.iter().any(|(node, machine)| {
+                let first_row =
+                    machine.disk.volumes.get(&volume).and_then(|copy| copy.rows.first());
+                *node != claim.node && was_listed(*node) && first_row > Some(&last_row)
+            });
             // Another replica, or the source of a failover, can take the place of a copy that has moved.
             let may_be_confused = self.site.switched.contains(&volume)
                 && (self.site.ledger.replicated.contains(&volume)
                     || self.site.lists_only_outdated(&volume));
-            let is_known = listed.any(|listed| listed.name == volume) && !may_be_confused;
+            let is_known = was_listed(claim.node) && !may_be_confused && !has_impostor;
             // They cancel a move whose switch they have missed, which unlocks the copy of its source.
             let revives_source = backup.volume_moves().iter().any(|moving| {
                 let source = self.site.machines.get(&moving.from);

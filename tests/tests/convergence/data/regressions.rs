@@ -1,8 +1,8 @@
 //! Rare sequences that longer runs have found.
 
 use super::command::Command::{
-    self, Abandon, Deploy, Drain, Edit, Fail, Move, Prune, RemoveNode, RemoveStack, Restore,
-    RestoreManagers, Rollback, SaveManagers, Scale, StackRollback, ToggleStranger, Wait,
+    self, Abandon, Deploy, Drain, Edit, Fail, Move, Prune, RemoveNode, RemoveStack, RemoveVolume,
+    Restore, RestoreManagers, Rollback, SaveManagers, Scale, StackRollback, ToggleStranger, Wait,
 };
 use super::command::Edit::{Backup, RenameDatabase, RenameVolume, Share, VolumePerSlot};
 use super::command::Fault::{CutOff, LoseDisk, PowerOff, Reboot, StopDaemon};
@@ -122,6 +122,9 @@ const SEQUENCES: &[&[Command]] = &[
     // A database gets another name during its restore, and then fails over.
     &[Edit(Backup(FAILOVER)), Deploy, Wait(2), Edit(RenameDatabase), Deploy, Move(Node(4)), Wait(8), Restore(Some(Node(3))),
         StackRollback, Wait(8), Fail(StopDaemon, Data), Wait(150), Wait(3)],
+    // The replicas have swapped their nodes since the backup of the managers, so the restore must warn.
+    &[Deploy, Scale(2), Wait(4), SaveManagers, Scale(0), Wait(2), RemoveVolume(Node(1)), Wait(8), Scale(1), Wait(4), Scale(2),
+        Wait(2), RestoreManagers(Node(1))],
 ];
 
 #[test]

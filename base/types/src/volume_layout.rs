@@ -33,7 +33,7 @@ pub struct Layout {
     pub image: Option<DataPaths>,
 }
 
-/// What a spec or an image says about the places of data in a container.
+/// The places of data in a container, according to a spec or an image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DataPaths {
     /// The targets of writable mounts, or the paths of `VOLUME`.

@@ -20,7 +20,7 @@ pub(crate) fn is_boolean(text: &str) -> bool {
     matches!(text, "true" | "True" | "TRUE" | "false" | "False" | "FALSE")
 }
 
-/// The shortest decimal form; `None` if the text is no number.
+/// The shortest decimal form; `None` if the text is not a number.
 pub(crate) fn number(text: &str) -> Option<String> {
     if text.starts_with('_') {
         return None;

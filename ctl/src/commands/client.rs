@@ -185,7 +185,7 @@ impl Renew {
     async fn run(self, host: &Host) -> Result<(), Error> {
         let (private_key, csr_pem) = self.key.generate(&self.name)?;
         let control = host.connect().await?.control();
-        // A renewal cannot be undone, and `client ls` would show the expiry of a key that nobody has.
+        // A renewal cannot be undone, and `client ls` would show the expiry of a key that no one has.
         let directory = self.key.output.as_deref().and_then(Path::parent);
         if let Some(path) = directory.filter(|path| !path.as_os_str().is_empty()) {
             path.metadata().map_err(|source| Error::File { path: path.to_owned(), source })?;

@@ -35,20 +35,20 @@ const NAMED_MAX: usize = 10;
 #[derive(Default)]
 pub(super) struct Transfer {
     /// By the name of the volume. This includes the volumes that receive no files.
-    places: BTreeMap<String, Place>,
+    places: BTreeMap<String, KeptPaths>,
     volumes: Vec<VolumeFiles>,
     /// The missing paths that the user should know about.
     missing: Vec<(String, Missing)>,
 }
 
-/// Where the swarm keeps mounted paths.
-struct Place {
+/// The mounted paths of one volume, and the node that keeps them.
+struct KeptPaths {
     /// The directory that the volume holds, or else its single files.
     paths: String,
     hostname: Option<String>,
 }
 
-impl Place {
+impl KeptPaths {
     /// `mounted` has the paths of one volume, with the outermost one first.
     fn of(mounted: &[&MountedPath]) -> Option<Self> {
         let count = if mounted.first()?.subpath.is_empty() { 1 } else { mounted.len() };
@@ -99,7 +99,7 @@ impl Transfer {
         for (name, mut paths) in by_volume {
             // A directory must come first, even if it is written as `..` and its child as `./a`.
             paths.sort_by_key(|mounted| mounted.subpath.len());
-            places.extend(Place::of(&paths).map(|place| (name.to_owned(), place)));
+            places.extend(KeptPaths::of(&paths).map(|place| (name.to_owned(), place)));
             let mut volume = VolumeFiles::new(name);
             for mounted in paths {
                 volume.add(mounted, &directory, &mut tasks).await?;
@@ -217,10 +217,11 @@ impl Transfer {
 
     /// The lines that tell where the mounted paths are, and which files have changed.
     pub(super) fn summary(&self) -> Vec<String> {
-        let places = self.places.iter().map(|(volume, Place { paths, hostname })| match hostname {
-            Some(hostname) => format!("Keeping {paths} in volume {volume} on node {hostname}"),
-            None => format!("Keeping {paths} in volume {volume}"),
-        });
+        let places =
+            self.places.iter().map(|(volume, KeptPaths { paths, hostname })| match hostname {
+                Some(hostname) => format!("Keeping {paths} in volume {volume} on node {hostname}"),
+                None => format!("Keeping {paths} in volume {volume}"),
+            });
         let changed = self.volumes.iter().flat_map(VolumeFiles::changes).map(|(path, _)| path);
         places.chain(enumeration(changed).map(|paths| format!("Deploying files {paths}"))).collect()
     }

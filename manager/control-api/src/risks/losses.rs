@@ -33,7 +33,7 @@ pub(super) fn of_creation(after: &Survey<'_>, new: &Service) -> Vec<Risk> {
     found
 }
 
-/// The slots of a service select their copies anew after a scale to 0, and for an added mount.
+/// The slots of a service select their copies again after a scale to 0, and for an added mount.
 pub(super) fn of_selection(after: &Survey<'_>, old: &Service, new: &Service) -> Vec<Risk> {
     let selected = mounts(new).iter().filter(|mount| {
         (task_count(old) == 0 || mounts(old).iter().all(|other| other.source != mount.source))

@@ -325,7 +325,7 @@ impl<'s> Survey<'s> {
         volumes::stray_settings(&service.spec.task.container, self.image_of(service).as_ref())
     }
 
-    /// The paths that the image of a service declares; `None` if neither a registry nor a node has told.
+    /// The paths that the image of a service declares; `None` until a registry or a node reports them.
     pub(super) fn image_of(&self, service: &Service) -> Option<DataPaths> {
         let key = image_key(&service.spec.task.container)?;
         let on_nodes = || {

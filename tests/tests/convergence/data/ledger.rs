@@ -26,12 +26,12 @@ pub(super) struct Claim {
     pub(super) node: NodeId,
     /// The last confirmed row that a backup has.
     pub(super) saved_row: Option<Row>,
-    standing: Standing,
+    kind: CopyKind,
 }
 
 /// Replicas have different rows, and a database with fewer replicas cannot keep all of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
+enum CopyKind {
     /// The first replica has confirmed rows on this copy. No warning about replicas excuses its loss.
     Original,
     /// Only other tasks have.
@@ -89,7 +89,7 @@ impl Ledger {
         }
         let may_have_own_copy = self.may_have_own_copy(state, task, &volume);
         let is_first = task.slot == 1 && Role::of(&task.service_name) == Role::Database;
-        let standing = if is_first { Standing::Original } else { Standing::Additional };
+        let kind = if is_first { CopyKind::Original } else { CopyKind::Additional };
         match self.claims.get_mut(&volume) {
             // After a restore, the own copy of another task can also have the row of the snapshot.
             Some(claim)
@@ -97,12 +97,12 @@ impl Ledger {
                     && claim.node != node
                     && (previous_row != Some(claim.row) || !is_wanted(state, task)) => {}
             Some(claim) if rows.contains(&claim.row) => {
-                let kept = if is_first { standing } else { claim.standing };
-                *claim = Claim { row, node, standing: kept, ..*claim };
+                let kept = if is_first { kind } else { claim.kind };
+                *claim = Claim { row, node, kind: kept, ..*claim };
             }
             _ if may_have_own_copy => {}
-            Some(claim) if claim.standing == Standing::Named => {
-                *claim = Claim { row, node, saved_row: None, standing };
+            Some(claim) if claim.kind == CopyKind::Named => {
+                *claim = Claim { row, node, saved_row: None, kind };
             }
             Some(claim) => {
                 let problem = format!(
@@ -114,7 +114,7 @@ impl Ledger {
                 return Err(("a task has the confirmed rows", problem));
             }
             None if is_wanted(state, task) && !self.doubtful.contains(&volume) => {
-                self.claims.insert(volume, Claim { row, node, saved_row: None, standing });
+                self.claims.insert(volume, Claim { row, node, saved_row: None, kind });
             }
             None => {}
         }
@@ -195,10 +195,10 @@ impl Ledger {
             if names_copy(RiskKind::SplitVolume) {
                 self.mark_doubtful(&volume);
             } else if names_copy(RiskKind::LeftData)
-                && claim.standing == Standing::Additional
+                && claim.kind == CopyKind::Additional
                 && self.replicated.contains(&volume)
             {
-                self.claims.insert(volume, Claim { standing: Standing::Named, ..claim });
+                self.claims.insert(volume, Claim { kind: CopyKind::Named, ..claim });
             }
         }
         self.risks.extend(risks);
@@ -262,9 +262,9 @@ impl Ledger {
         } else {
             // The database can have got another name, and thus another repository, during the restore.
             let saved_row = state.service_by_name(&restore.service_name).map(|_| row);
-            let standing =
-                if restore.subject.slot == 1 { Standing::Original } else { Standing::Additional };
-            self.claims.insert(volume.to_owned(), Claim { row, node, saved_row, standing });
+            let kind =
+                if restore.subject.slot == 1 { CopyKind::Original } else { CopyKind::Additional };
+            self.claims.insert(volume.to_owned(), Claim { row, node, saved_row, kind });
         }
     }
 }

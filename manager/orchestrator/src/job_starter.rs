@@ -9,7 +9,7 @@ use std::sync::Arc;
 use store::{Action, Change, Object, ObjectId, Plan, PlanContext, Planner, State};
 use types::one_off::KEPT_FOR;
 use types::service::JobStatus;
-use types::{Service, ServiceId, Timestamp};
+use types::{Service, ServiceId, TaskSpec, Timestamp};
 
 use crate::calendar::Calendar;
 use crate::job;
@@ -89,7 +89,7 @@ impl JobStarter {
 enum Decision {
     /// A time of the schedule is due: store this status, which starts or skips its run.
     Store(JobStatus),
-    /// A one-off job has ended, but still has mounts, secrets or configs.
+    /// A one-off job has ended, but still has networks, mounts, secrets or configs.
     Release,
     /// A one-off job has been idle for long enough.
     Remove,
@@ -97,10 +97,11 @@ enum Decision {
     Wait(Option<Timestamp>),
 }
 
-/// A one-off job that only stays for its logs. It keeps no volume, secret or config in use.
+/// A one-off job that only stays for its logs. It keeps no other object in use.
 fn released(service: &Service) -> Service {
     let mut job = Service { previous_spec: None, ..service.clone() };
-    let container = &mut Arc::make_mut(&mut job.spec.task).container;
+    let TaskSpec { container, networks, .. } = Arc::make_mut(&mut job.spec.task);
+    networks.clear();
     container.mounts.clear();
     container.secrets.clear();
     container.configs.clear();

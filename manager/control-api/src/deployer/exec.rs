@@ -61,7 +61,11 @@ impl ControlApi {
             return Err(Error::Precondition(problem.to_owned()));
         }
         self.check_exec_grant()?;
-        check_spec(deployer, &self.store.state(), service.spec.clone())
+        let state = self.store.state();
+        // A finished job has released its networks, but its task still has the whole spec.
+        let first = state.tasks_of_service(service.id).next();
+        let task = first.map_or(&service.spec.task, |task| &task.spec).clone();
+        check_spec(deployer, &state, ServiceSpec { task, ..service.spec.clone() })
     }
 
     /// A deployer only updates a single service to restart its tasks.

@@ -117,6 +117,9 @@ volumes: {data: {}}
         (Some(7), "seven\n".into())
     );
     assert_eq!(run("-i", "test ! -e /data/row && /bin/busybox cat"), (Some(0), FILE.into()));
+    node.run("service rm pr_db");
+    let is_removed = || Ok(node.try_run("network rm pr_default").is_ok());
+    harness::eventually("the finished jobs to release their network", is_removed).unwrap();
     let text = stack(lab, FILE, "", "rm --volumes pr").unwrap();
     assert!(text.contains("Removing volume pr_data"), "{text}");
     assert!(!node.run("service ls").contains("pr_db"));

@@ -24,7 +24,7 @@ pub(crate) fn waiting_warning(service: &Service) -> String {
     let name = &service.spec.name;
     format!(
         "{name} is still running, and its next run waits for its end: if it hangs, replace it with \
-         `swarmctl job run {name}`"
+         `swarmctl job run {name}` once this deployment is stored"
     )
 }
 

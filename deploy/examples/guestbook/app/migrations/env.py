@@ -23,6 +23,8 @@ url = sqlalchemy.engine.URL.create("postgresql+psycopg2", "postgres", secret("ad
 with sqlalchemy.create_engine(url, hide_parameters=True).begin() as connection:
     # While a migration waits for the lock of a table, all requests for that table wait behind it.
     connection.exec_driver_sql("SET lock_timeout = '5s'")
+    # By default, the statement of a stopped job continues in the server, and keeps its locks.
+    connection.exec_driver_sql("SET client_connection_check_interval = 1000")
     create_login(connection, *secret("app_login").split(":", 1))
     context.configure(connection=connection)
     context.run_migrations()

@@ -255,10 +255,28 @@ pub(super) fn of_update(before: &Survey<'_>, old: &Service, new: &Service) -> Ve
             left_mount(before, old, new, mount)
         });
     }
+    found.extend(mounts(old).iter().filter_map(|mount| of_read_only(before, old, new, mount)));
     if before.replaces_tasks(old, new) || task_count(new) < task_count(old) {
         found.extend(deleted_files(before, old));
     }
     found
+}
+
+/// A read-only mount counts as no data of its service, so a step through one could hide a loss. This
+/// names a database that loses its write access, and a read-only mount that a writable one replaces.
+fn of_read_only(before: &Survey<'_>, old: &Service, new: &Service, mount: &Mount) -> Option<Risk> {
+    let next = mounts(new).iter().find(|other| target_of(other) == target_of(mount))?;
+    let is_same = identity(old, mount, 1) == identity(new, next, 1);
+    if mount.read_only && !is_same && holds_data(next) {
+        let can_have_data = holds_data(&Mount { read_only: false, ..mount.clone() });
+        return left_mount(before, old, new, mount).filter(|_| can_have_data);
+    }
+    if !is_same || !next.read_only || !before.has_database(old, mount) {
+        return None;
+    }
+    let data = describe_data(before, old, mount)?;
+    let problem = format!("service {} can no longer write its database in {data}", old.spec.name);
+    Some(risk(LeftData, old, &mount.source, problem, "keep the mount writable"))
 }
 
 /// The risks of a service that a deployment or a rollback removes from its stack.

@@ -292,9 +292,10 @@ impl ControlApi {
             }
         }
         let state = self.state();
-        let warnings = migration::interruptions(&state, |service| {
+        let mut warnings = migration::interruptions(&state, |service| {
             updated.contains(&service.id) && !service.is_migration()
         });
+        warnings.extend(migration::omitted_runs(&state, &updated));
         let services = updated.into_iter().filter_map(|id| state.service(id).map(redacted));
         Ok(ContentChanged {
             services: services.collect(),

@@ -53,6 +53,22 @@ fn has_never_completed(state: &State, service: &Service) -> bool {
     attempts.map(|entry| entry.outcome).min().is_some_and(|best| best != Outcome::Succeeded)
 }
 
+/// The warnings for the awaited jobs among the services that have received a new secret or config.
+/// They do not run again, although the new content may only become valid through them.
+pub(crate) fn omitted_runs(state: &State, updated: &BTreeSet<ServiceId>) -> Vec<String> {
+    let needed = awaited(state, updated.iter().filter_map(|id| state.service(*id)));
+    let services = needed.intersection(updated).filter_map(|id| state.service(*id));
+    let jobs = services.filter(|service| service.spec.mode.is_job() && !service.stage().is_held());
+    jobs.map(|job| {
+        let name = &job.spec.name;
+        format!(
+            "job {name} does not run again, and its dependents get the new content at once: if the \
+             job must apply it, as with a login, run `swarmctl job run {name}` now"
+        )
+    })
+    .collect()
+}
+
 /// Whether the change of a service replaces or removes tasks.
 pub(crate) fn stops_tasks(old: &Service, new: &Service) -> bool {
     old.spec.needs_other_tasks(&new.spec) || new.spec.mode.replicas() < old.spec.mode.replicas()

@@ -102,11 +102,18 @@ fn needs_another_run(member: &Member<'_>) -> bool {
             old.spec.needs_other_tasks(&new.spec) || (old.is_paused() && !new.is_paused())
         })
     };
-    // The run has had its turn, and would now lose its database.
-    member.is_awaited
-        && planned.stage() == Stage::Free
-        && !state.has_completed(planned)
-        && planned.spec.depends_on.iter().any(is_replaced)
+    let loses_database =
+        || !state.has_completed(planned) && planned.spec.depends_on.iter().any(is_replaced);
+    // `secret update` changes the spec of a job without a run.
+    let lacks_secret = || {
+        let last = state.tasks_of_service(planned.id).max_by_key(|task| task.meta.created_at);
+        last.is_some_and(|task| {
+            planned.job_iteration().is_some_and(|run| task.job_iteration == Some(run))
+                && task.spec.force_update == planned.spec.task.force_update
+                && task.spec.is_behind(&planned.spec.task)
+        })
+    };
+    member.is_awaited && planned.stage() == Stage::Free && (loses_database() || lacks_secret())
 }
 
 /// Whether a service that no other one awaits has done its work, both in its present version and in

@@ -205,6 +205,21 @@ async fn new_secret_waits_for_the_migration_that_uses_it() {
     assert_eq!(web.fallback().unwrap().task.container.secrets[0].version, 1);
     assert_eq!(settle(&fixture).await, ["migrate1"]);
     assert_eq!(end_migration(&fixture, TaskState::Complete).await, ["web1"]);
+
+    // `secret update` starts no run, so it warns, and the next deployment makes up for that.
+    let secret = fixture.api.get_secret("shop_key").unwrap();
+    let update = crate::UpdateContent {
+        id: secret.id,
+        version: secret.meta.version,
+        spec: secret.spec.clone(),
+        data: with_secret("by hand").secrets[0].data.as_ref().map(|data| data.bytes().to_vec()),
+        services: None,
+    };
+    let warnings = fixture.api.update_secret(update).await.unwrap().warnings;
+    assert!(warnings.iter().any(|text| text.contains("job run shop_migrate")), "{warnings:?}");
+    assert_eq!(settle(&fixture).await, ["web1"]);
+    deploy(&fixture, with_secret("by hand")).await;
+    assert_eq!(settle(&fixture).await, ["migrate1"]);
 }
 
 #[tokio::test]

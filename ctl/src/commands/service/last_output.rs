@@ -37,7 +37,7 @@ pub(super) async fn rolled_back(connection: &Connection, service: &Service) -> E
         None => status.message,
     };
     let version = match service.present_deployment().restores {
-        Some(number) => format!("deployment {number}"),
+        Some(number) => format!("the service's deployment {number}"),
         None => "the previous version".to_owned(),
     };
     let image = report::without_digest(&service.spec.task.container.image);

@@ -29,6 +29,7 @@ use types::service::{ServiceMode, Spelling};
 use types::stack::STACK_LABEL;
 use types::{Labels, Node, NodeRole, ServiceSpec, StackSpec};
 
+pub(crate) use self::additions::restart_warning;
 use self::allow_list::AllowList;
 pub(crate) use self::allow_list::Stage;
 pub(crate) use self::firewall::is_firewalled;
@@ -79,7 +80,7 @@ impl ControlApi {
         for service in &mut spec.services {
             if let Some(old) = stored(&service.name) {
                 takeover.risks.extend(additions::memory_risk(old, &service.task));
-                takeover.warnings.extend(additions::restart_warning(old));
+                takeover.warnings.extend(restart_warning(old));
             }
             // Docker's clients would show this text instead of the settings, and write it back.
             service.spelling = Spelling::default();
@@ -131,7 +132,7 @@ impl ControlApi {
             let problem = additions::placement_problem(deployer, &state, service, task);
             warnings.extend(problem.map(|problem| format!("service {name}: {problem}")));
             warnings.extend(additions::memory_risk(service, task).map(|risk| risk.to_string()));
-            warnings.extend(additions::restart_warning(service));
+            warnings.extend(restart_warning(service));
         }
         let totals = check_totals(deployer, &state, Unlimited::GetsDefault);
         warnings.extend(totals.err().map(|error| error.to_string()));

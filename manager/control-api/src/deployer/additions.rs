@@ -143,7 +143,7 @@ pub(super) fn memory_risk(stored: &Service, task: &TaskSpec) -> Option<Risk> {
 }
 
 /// A service with a volume stops before its successor starts, so users notice its restart.
-pub(super) fn restart_warning(stored: &Service) -> Option<String> {
+pub(crate) fn restart_warning(stored: &Service) -> Option<String> {
     let spec = &stored.spec;
     let is_unmarked =
         named_volumes(&spec.task).any(|mount| !mount.volume.labels.contains_key(CONFINED_LABEL));

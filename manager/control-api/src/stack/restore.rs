@@ -15,7 +15,7 @@ use super::sequence;
 use super::target::{RollbackGoal, Scope, lacks_data, select};
 use crate::Error;
 use crate::content::ContentKind;
-use crate::deployer::Stage;
+use crate::deployer::{Stage, restart_warning};
 use crate::history::{check_references, rolled_back};
 use crate::image::store_login;
 use crate::service::check_change;
@@ -135,6 +135,9 @@ fn restore_service(
         return Ok(());
     }
     draft.changes.warnings.extend(warnings);
+    if draft.api.confinement().is_some() {
+        draft.changes.warnings.extend(restart_warning(&stored));
+    }
     restore_login(&draft.state, &mut restored, spec, credentials)?;
     draft.update(restored.into())
 }

@@ -52,6 +52,17 @@ async fn new_deployer_learns_the_memory_that_its_added_limits_need() {
 }
 
 #[tokio::test]
+async fn takeover_by_a_rollback_names_the_restart() {
+    let fixture = swarm().await;
+    let mut spec = database();
+    deploy(&fixture.api, spec.clone()).await.unwrap();
+    task(&mut spec).resources.limits.pids = 100;
+    deploy(&fixture.api, spec).await.unwrap();
+    let plan = deployer(&fixture, "").roll_back_stack("shop", Some(1), NO_DRY_RUN).await.unwrap();
+    assert!(plan.warnings.concat().contains("restarts service shop_web"), "{:?}", plan.warnings);
+}
+
+#[tokio::test]
 async fn deployer_undoes_its_limit_and_constraint_but_stays_confined() {
     let fixture = swarm().await;
     deploy(&fixture.api, database()).await.unwrap();

@@ -140,6 +140,7 @@ fn introduced(
                 risks.extend(hazards_of_update(&before, &after, old, new));
                 risks.extend(hazards::of_working_spec(&after, old, new));
                 risks.extend(hazards::of_second_replica(&after, old, new));
+                risks.extend(hazards::of_new_twins(&before, &after, old, new));
                 risks.extend(losses::of_selection(&after, old, new));
                 let losses = losses::of_update(&before, old, new);
                 // If constraints exclude the node of a volume, the loss already explains the wait.

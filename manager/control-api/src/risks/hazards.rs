@@ -126,6 +126,24 @@ pub(super) fn of_twin<'s>(
     Some(second_writer(Cause::OtherService, new, mount, &writers, "give each its own volume").risk)
 }
 
+/// A service also becomes such a copy on a mount that it keeps: by another command, image or layout,
+/// or when it is scaled up from 0.
+pub(super) fn of_new_twins<'s>(
+    before: &Survey<'s>,
+    after: &Survey<'s>,
+    old: &'s Service,
+    new: &'s Service,
+) -> Vec<Risk> {
+    let was_twin = |mount: &Mount| {
+        let mut same = mounts(old).iter().filter(|earlier| earlier.source == mount.source);
+        task_count(old) > 0 && same.any(|earlier| of_twin(before, before, old, earlier).is_some())
+    };
+    let written = mounts(new).iter().filter(|mount| task_count(new) > 0 && holds_data(mount));
+    written
+        .filter_map(|mount| of_twin(before, after, new, mount).filter(|_| !was_twin(mount)))
+        .collect()
+}
+
 /// Whether two mounts of one source are alike, or settings such as `PGDATA` lead to one directory in it.
 fn use_same_directory(survey: &Survey<'_>, users: [(&Service, &Mount); 2]) -> bool {
     let layouts = users.map(|(service, mount)| {

@@ -6,7 +6,7 @@ use std::path::Path;
 use scheduler::Unfit;
 use types::Service;
 use types::constraint::Constraint;
-use types::container_spec::{Mount, MountKind};
+use types::container_spec::{ContainerSpec, Mount, MountKind};
 use types::risk::Risk;
 use types::risk::RiskKind::{SecondWriter, SplitVolume, UnkeptData};
 use types::schedule::Overlap;
@@ -173,7 +173,26 @@ fn runs_same_program(left: &Service, right: &Service) -> bool {
     let [ours, theirs] = both.map(|spec| without_options(&spec.args));
     // The command of an image is unknown here. To add options to it, users repeat its one word.
     let adds_options = ours.len() + theirs.len() == 1 && one.args.len() + other.args.len() > 1;
-    has_same_image && one.command == other.command && (ours == theirs || adds_options)
+    let is_alike = one.command == other.command && (ours == theirs || adds_options);
+    has_same_image && (is_alike || both.into_iter().all(starts_server))
+}
+
+/// Whether a container runs the program of its image, or starts PostgreSQL, also from a script. In
+/// `pg_dump -U postgres`, that word is no program.
+fn starts_server(spec: &ContainerSpec) -> bool {
+    if spec.command.is_empty() && without_options(&spec.args).is_empty() {
+        return true;
+    }
+    let script = [spec.command.join(" "), spec.args.join(" ")].join(" ");
+    let is_wrapper = |word: &str| {
+        matches!(word, "sh" | "bash" | "exec")
+            || word.starts_with('-')
+            || word.contains("entrypoint")
+    };
+    script.split([';', '&', '\n']).any(|command| {
+        let mut names = command.split_whitespace().filter_map(|word| word.rsplit('/').next());
+        names.find(|name| !is_wrapper(name)) == Some("postgres")
+    })
 }
 
 /// The words before the first option. A shell keeps all, because its option has the real command.

@@ -21,6 +21,7 @@ use crate::{DeployStack, ImageOptions, UpdateService};
 fn spec(name: &str, words: &str) -> ServiceSpec {
     let mut spec = service_named(name);
     let task = Arc::make_mut(&mut spec.task);
+    let shell = |script: &str| vec!["sh".to_owned(), "-c".to_owned(), script.to_owned()];
     for word in words.split_whitespace() {
         let mount = task.container.mounts.last_mut();
         match word {
@@ -33,6 +34,8 @@ fn spec(name: &str, words: &str) -> ServiceSpec {
             "pg17" | "pg18" | "parent" | "opt" => task.container.image = format!("{word}:1").into(),
             "-D" => task.container.args = vec!["postgres".into(), "-D".into(), "/d/new".into()],
             "tuned" => task.container.args = vec!["postgres".into(), "-N9".into()],
+            "script" => task.container.args = shell("sleep 1; exec entrypoint.sh postgres"),
+            "dump" => task.container.args = shell("pg_dump -U postgres"),
             "worker" => task.container.args = vec!["worker".into()],
             "global" => spec.mode = Global {},
             "0" | "2" | "3" => spec.mode = Replicated { replicas: word.parse().unwrap() },
@@ -394,6 +397,8 @@ async fn service_can_become_the_copy_of_a_database_without_a_new_mount() {
     for (old, new, expected) in [
         ("old:/d 0", "old:/d", "SecondWriter old"),
         ("old:/d worker", "old:/d", "SecondWriter old"),
+        ("", "old:/d script", "SecondWriter old"),
+        ("", "old:/d dump", ""),
         ("old:/d worker 0", "old:/d worker", ""),
         ("old:/d", "old:/d tuned", ""),
     ] {

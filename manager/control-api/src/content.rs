@@ -5,6 +5,7 @@
 
 mod kind;
 mod reference;
+mod rotation;
 mod vault;
 
 use std::collections::BTreeSet;
@@ -13,15 +14,13 @@ use std::sync::Arc;
 use prost::Message as _;
 use seal::{Plain, StoreKey};
 use store::{Action, Kind, Object, State, TRANSACTION_ACTIONS_MAX, TRANSACTION_BYTES_MAX};
-use types::deployment::Stage;
 use types::feature_level::RELEASE_LEVEL;
 use types::filter::{self, Filter, Filters};
 use types::risk::Risk;
 use types::secret::{Content, ContentId, ContentSpec};
-use types::{
-    Cluster, ContainerSpec, Meta, SecretBytes, Service, ServiceId, ServiceSpec, Timestamp, Version,
-};
+use types::{Cluster, ContainerSpec, Meta, SecretBytes, Service, ServiceId, Timestamp, Version};
 
+use self::rotation::{Rotation, fallback_using_secret};
 use crate::api::STALE_RETRIES_MAX;
 use crate::service::{redacted, settings};
 use crate::{ControlApi, Error, Invalid, key, migration, validate};
@@ -245,22 +244,19 @@ impl ControlApi {
         unwritten: Option<Content<Id>>,
         services: Option<BTreeSet<ServiceId>>,
     ) -> Result<ContentChanged<Id>, Error> {
-        let content_id = stored.id.into();
-        let newest = unwritten.as_ref().unwrap_or(stored).newest();
+        let rotation = Rotation {
+            id: stored.id.into(),
+            version: unwritten.as_ref().unwrap_or(stored).newest(),
+            selected: services.as_ref(),
+        };
+        let mut warnings = rotation.warnings(&self.state());
         let mut unwritten = unwritten.map(Arc::new);
         let mut updated = BTreeSet::new();
         let mut risks = vec![];
         let mut retries = 0;
         loop {
             let state = self.state();
-            let batch = Batch::plan(
-                &state,
-                content_id,
-                newest,
-                unwritten.as_ref(),
-                services.as_ref(),
-                self.system.now(),
-            );
+            let batch = Batch::plan(&state, rotation, unwritten.as_ref(), self.system.now());
             if batch.actions.is_empty() {
                 break;
             }
@@ -292,10 +288,11 @@ impl ControlApi {
             }
         }
         let state = self.state();
-        let mut warnings = migration::interruptions(&state, |service| {
-            updated.contains(&service.id) && !service.is_migration()
-        });
-        warnings.extend(migration::omitted_runs(&state, &updated));
+        let changed = updated.iter().filter_map(|id| state.service(*id));
+        warnings.extend(migration::interruptions(
+            &state,
+            changed.filter(|service| !service.is_migration()),
+        ));
         let services = updated.into_iter().filter_map(|id| state.service(id).map(redacted));
         Ok(ContentChanged {
             services: services.collect(),
@@ -379,10 +376,8 @@ impl Batch {
     /// fit in the transaction.
     fn plan<Id: ContentKind>(
         state: &State,
-        id: ContentId,
-        newest_version: u64,
+        rotation: Rotation<'_>,
         unwritten: Option<&Arc<Content<Id>>>,
-        selected: Option<&BTreeSet<ServiceId>>,
         now: Timestamp,
     ) -> Self {
         let mut actions = vec![];
@@ -392,18 +387,7 @@ impl Batch {
             actions.push(Action::Update(Id::object(content.clone())));
         }
         let mut services = vec![];
-        let candidates = state
-            .services()
-            .filter(|service| selected.is_none_or(|selected| selected.contains(&service.id)));
-        for service in candidates {
-            let Some(mut changed) = with_version(service, id, newest_version) else { continue };
-            // A migration that is no job runs again, but only after its dependencies and its last run.
-            if changed.is_migration()
-                && changed.job_status.is_none()
-                && changed.stage() == Stage::Free
-            {
-                changed = changed.queued(Stage::Waiting, now);
-            }
+        for changed in rotation.changed_services(state, now) {
             let size = proto::objects::Service::from(&changed).encoded_len();
             let is_full = actions.len() >= TRANSACTION_ACTIONS_MAX || size > free_bytes;
             // An oversized service is proposed alone, because an empty batch would end the update.
@@ -411,51 +395,10 @@ impl Batch {
                 break;
             }
             free_bytes = free_bytes.saturating_sub(size);
-            services.push(service.id);
+            services.push(changed.id);
             actions.push(Action::Update(Object::from(changed)));
         }
         Self { actions, services }
-    }
-}
-
-/// The service with this version of a secret or config, unless it needs no change.
-fn with_version(service: &Service, id: ContentId, version: u64) -> Option<Service> {
-    let with_new_version = |spec: &ServiceSpec| {
-        if !spec.task.container.contents().any(|used| used.id == id && used.version != version) {
-            return None;
-        }
-        let mut spec = spec.clone();
-        set_version(&mut Arc::make_mut(&mut spec.task).container, id, version);
-        Some(spec)
-    };
-    if uses(&service.spec.task.container, id) {
-        return Some(service.with_spec(with_new_version(&service.spec)?));
-    }
-    // The spec being deployed no longer uses the secret, but a rollback would use it again.
-    let previous = with_new_version(fallback_using_secret(service, id)?)?;
-    Some(Service { previous_spec: Some(previous), ..service.clone() })
-}
-
-/// The spec to which a running deployment would roll back, if it uses this secret and must get its
-/// new version. `None` for a config: a rollback also restores the version of a config.
-fn fallback_using_secret(service: &Service, id: ContentId) -> Option<&ServiceSpec> {
-    match id {
-        ContentId::Secret(_) => service.fallback().filter(|spec| uses(&spec.task.container, id)),
-        ContentId::Config(_) => None,
-    }
-}
-
-/// Updates the version in all references to a secret or config.
-fn set_version(container: &mut ContainerSpec, id: ContentId, version: u64) {
-    for reference in &mut container.secrets {
-        if id == ContentId::Secret(reference.secret_id) {
-            reference.version = version;
-        }
-    }
-    for reference in &mut container.configs {
-        if id == ContentId::Config(reference.config_id) {
-            reference.version = version;
-        }
     }
 }
 

@@ -1,12 +1,14 @@
 //! Finds migrations, and describes what a change does to their runs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use store::{ObjectId, State};
 use types::dependency::DependencyCondition;
 use types::deployment::Outcome;
-use types::{Service, ServiceId};
+use types::secret::SecretReference;
+use types::stack::STACK_LABEL;
+use types::{Service, ServiceId, TaskState};
 
 /// The services for whose completion one of the `dependents` waits.
 pub(crate) fn awaited<'s>(
@@ -20,11 +22,29 @@ pub(crate) fn awaited<'s>(
         .collect()
 }
 
+/// Whether the service is a migration for whose completion another one waits.
+pub(crate) fn is_awaited(state: &State, service: &Service) -> bool {
+    service.is_migration()
+        && awaited(state, state.dependents(&service.spec.name)).contains(&service.id)
+}
+
+/// The direct and indirect dependents of a service, by their names.
+pub(crate) fn followers<'s>(state: &'s State, first: &Service) -> BTreeMap<&'s str, &'s Service> {
+    let mut found = BTreeMap::new();
+    let mut pending = Vec::from_iter(state.dependents(&first.spec.name));
+    while let Some(service) = pending.pop() {
+        if found.insert(service.spec.name.as_str(), &**service).is_none() {
+            pending.extend(state.dependents(&service.spec.name));
+        }
+    }
+    found
+}
+
 pub(crate) fn waiting_warning(service: &Service) -> String {
     let name = &service.spec.name;
     format!(
         "{name} is still running, and its next run waits for its end: if it hangs, replace it with \
-         `swarmctl job run {name}` once this deployment is stored"
+         `swarmctl job run {name}` once this change is stored"
     )
 }
 
@@ -53,20 +73,41 @@ fn has_never_completed(state: &State, service: &Service) -> bool {
     attempts.map(|entry| entry.outcome).min().is_some_and(|best| best != Outcome::Succeeded)
 }
 
-/// The warnings for the awaited jobs among the services that have received a new secret or config.
-/// They do not run again, although the new content may only become valid through them.
-pub(crate) fn omitted_runs(state: &State, updated: &BTreeSet<ServiceId>) -> Vec<String> {
-    let needed = awaited(state, updated.iter().filter_map(|id| state.service(*id)));
-    let services = needed.intersection(updated).filter_map(|id| state.service(*id));
-    let jobs = services.filter(|service| service.spec.mode.is_job() && !service.stage().is_held());
-    jobs.map(|job| {
-        let name = &job.spec.name;
-        format!(
-            "job {name} does not run again, and its dependents get the new content at once: if the \
-             job must apply it, as with a login, run `swarmctl job run {name}` now"
-        )
-    })
-    .collect()
+/// The warnings for the secrets of which the last run of a migration had another version than its
+/// dependents have in `state`. That run may have made their password invalid. Another run is no
+/// remedy, because the restored migration can refuse the present schema.
+pub(crate) fn lockouts(state: &State, migration: &Service) -> Vec<String> {
+    let tasks = state.tasks_of_service(migration.id);
+    let runs =
+        tasks.filter(|task| matches!(task.status.state, TaskState::Running | TaskState::Complete));
+    let Some(last) = runs.max_by_key(|task| task.spec_version) else { return vec![] };
+    let dependents = followers(state, migration);
+    let warning = |applied: &SecretReference| {
+        let differs = |own: &SecretReference| {
+            own.secret_id == applied.secret_id && own.version != applied.version
+        };
+        let affected = dependents.values().filter(|service| {
+            !service.is_migration()
+                && service.spec.labels.get(STACK_LABEL) == migration.spec.labels.get(STACK_LABEL)
+                && service.spec.task.container.secrets.iter().any(differs)
+        });
+        let flags =
+            Vec::from_iter(affected.map(|service| format!("--service {}", service.spec.name)));
+        let secret = state.secret(applied.secret_id).filter(|_| !flags.is_empty())?;
+        let name = &secret.spec.name;
+        let command = format!("swarmctl secret update {} {name}", flags.join(" "));
+        let remedy = if secret.newest() == applied.version {
+            format!("`{command}`")
+        } else {
+            format!("`{command} FILE` with the content of that version")
+        };
+        Some(format!(
+            "{} has run with version {} of secret {name}: if it has replaced a password, the \
+             application is locked out until you run {remedy}",
+            migration.spec.name, applied.version
+        ))
+    };
+    last.spec.container.secrets.iter().filter_map(warning).collect()
 }
 
 /// Whether the change of a service replaces or removes tasks.
@@ -75,22 +116,24 @@ pub(crate) fn stops_tasks(old: &Service, new: &Service) -> bool {
 }
 
 /// The warnings for the running migrations that lose their own tasks, or those of a dependency.
-/// `loses_tasks` says whether the change stops tasks of a service.
-pub(crate) fn interruptions(state: &State, loses_tasks: impl Fn(&Service) -> bool) -> Vec<String> {
-    let warning = |service: &Arc<Service>| {
-        let stopped = if loses_tasks(service) {
-            "it"
-        } else {
-            let mut dependencies = service
-                .spec
-                .depends_on
-                .iter()
-                .filter(|dependency| dependency.condition != DependencyCondition::Completed)
-                .filter_map(|dependency| state.service_by_name(&dependency.service));
-            dependencies.find(|needed| loses_tasks(needed))?.spec.name.as_str()
-        };
-        Some(format!("{} is still running, and this change stops {stopped}", service.spec.name))
-    };
-    let running = state.services().filter(|service| !state.migrating_tasks(service).is_empty());
-    running.filter_map(warning).collect()
+/// `stopped` are the services of which the change stops tasks.
+pub(crate) fn interruptions<'s>(
+    state: &'s State,
+    stopped: impl IntoIterator<Item = &'s Arc<Service>>,
+) -> Vec<String> {
+    let is_running = |service: &Service| !state.migrating_tasks(service).is_empty();
+    let mut losses = BTreeMap::new();
+    for service in stopped {
+        let name = service.spec.name.as_str();
+        if is_running(service) {
+            losses.insert(name, "it");
+        }
+        for dependent in state.dependents(name).filter(|dependent| is_running(dependent)) {
+            if !awaited(state, std::iter::once(dependent)).contains(&service.id) {
+                losses.entry(dependent.spec.name.as_str()).or_insert(name);
+            }
+        }
+    }
+    let warning = |(name, lost)| format!("{name} is still running, and this change stops {lost}");
+    losses.into_iter().map(warning).collect()
 }

@@ -191,6 +191,12 @@ impl ControlApi {
         Ok(ServiceView::with_job_runs(&state, service, self.system.now()))
     }
 
+    /// The warnings for the running migrations that the removal of a service interrupts.
+    pub fn service_removal_interruptions(&self, key: &str) -> Result<Vec<String>, Error> {
+        let state = self.state();
+        Ok(crate::migration::interruptions(&state, [key::service(&state, key)?]))
+    }
+
     /// Removes a service. Its tasks stop afterward.
     pub async fn remove_service(&self, key: &str) -> Result<ServiceId, Error> {
         let service = key::service(&self.state(), key)?.clone();

@@ -91,13 +91,14 @@ impl ControlApi {
         let Some(moving) = state.volume_moves().iter().find(|moving| moving.id == id) else {
             return vec![];
         };
-        crate::migration::interruptions(&state, |service| {
+        let stopped = state.services().filter(|service| {
             let on_source = state
                 .tasks_of_service(service.id)
                 .filter(|task| task.is_runnable() && task.node_id == Some(moving.from));
             let mut mounts = on_source.flat_map(|task| volumes::named_volumes(&task.spec));
             mounts.any(|mount| moving.volumes.iter().any(|name| can_name(&mount.source, name)))
-        })
+        });
+        crate::migration::interruptions(&state, stopped)
     }
 
     /// Cancels the move of a volume unless it has switched to the target, and returns its ID.

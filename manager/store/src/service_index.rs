@@ -1,4 +1,4 @@
-//! An index of the services by their stack and by what they mount.
+//! An index of the services by their stack, their dependencies and what they mount.
 
 use imbl::OrdSet;
 use types::container_spec::{Mount, MountKind, clean_path};
@@ -9,6 +9,8 @@ use types::{Service, ServiceId, TaskSpec};
 pub(crate) enum Key {
     Stack(String),
     SocketInStack(String),
+    /// The name of a service in `depends_on`, in lowercase.
+    Dependency(String),
     Volume(String),
     /// The start of all names to which a source with placeholders can expand.
     VolumePrefix(String),
@@ -48,6 +50,9 @@ fn keys(service: &Service) -> Vec<Key> {
         if let Some(path) = path_on_node(mount).filter(|_| !mount.read_only) {
             keys.push(volume_key(service, &path));
         }
+    }
+    for dependency in &service.spec.depends_on {
+        keys.push(Key::Dependency(dependency.service.to_lowercase()));
     }
     if let Some(stack) = service.spec.labels.get(STACK_LABEL) {
         keys.push(Key::Stack(stack.clone()));

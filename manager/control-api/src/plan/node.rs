@@ -47,10 +47,11 @@ impl ControlApi {
             for service in services.values() {
                 plan.warnings.extend(outages(&state, &after, service, id));
             }
-            plan.warnings.extend(migration::interruptions(&state, |service| {
+            let stopped = services.values().copied().filter(|service| {
                 let remaining = active_tasks(&after, service.id);
                 active_tasks(&state, service.id).keys().any(|task| !remaining.contains_key(task))
-            }));
+            });
+            plan.warnings.extend(migration::interruptions(&state, stopped));
             plan.warnings.extend(proxy_warning);
             plan.warnings.sort_unstable();
             Ok(plan.with_risks(risks))

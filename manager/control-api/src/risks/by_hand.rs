@@ -6,12 +6,11 @@
 
 use std::collections::BTreeSet;
 
-use store::{Object, ObjectId, State};
+use store::{Earlier, Object, ObjectId, State};
 use types::change_plan::{FieldChange, ObjectEffect};
 use types::deployment::Deployment;
 use types::risk::{Risk, RiskKind};
-use types::service::ServiceMode;
-use types::stack::STACK_LABEL;
+use types::stack::{STACK_LABEL, StackObjects};
 use types::{Service, ServiceSpec, Stack};
 
 use super::{abbreviated, risk};
@@ -25,18 +24,12 @@ pub(super) fn undone(before: &State, old: &Service, new: &Service) -> Option<Ris
     let mut names = BTreeSet::new();
     if let Some(deployed) = deployed_spec(before, old, stack.deployment.as_ref()?) {
         let changed = |from: &ServiceSpec, to: &ServiceSpec| -> BTreeSet<String> {
-            let [from, to] =
-                [from, to].map(|spec| Object::from(Service::new(old.id, spec.clone())));
-            field_changes(Some(&from), &to, before).iter().filter_map(setting_name).collect()
+            differences(before, old, Some(from), to).iter().filter_map(setting_name).collect()
         };
         names = &changed(&old.spec, &new.spec) - &changed(&deployed, &new.spec);
     }
-    if let Some(replicas) = new.spec.mode.replicas()
-        && new.spec.mode != old.spec.mode
-        && old.spec.autoscale().is_none()
-        && deployed_replicas(before, stack, &old.spec.name) == Some(replicas)
-    {
-        names.insert("the number of replicas".to_owned());
+    if new.spec.mode != old.spec.mode || new.spec.labels != old.spec.labels {
+        names.extend(undone_without_entry(before, stack, old, &new.spec).into_iter().flatten());
     }
     if names.is_empty() {
         return None;
@@ -58,21 +51,68 @@ fn deployed_spec(state: &State, service: &Service, of_stack: &Deployment) -> Opt
     earlier.spec()
 }
 
-/// The number of replicas that the files have last set. Scaling is not in a service's history.
-fn deployed_replicas(state: &State, stack: &Stack, service: &str) -> Option<u64> {
-    let earlier = state.history(ObjectId::Stack(stack.id)).iter().map(|entry| &entry.deployment);
-    let newest_first = earlier.chain(&stack.deployment).rev();
-    let objects = newest_first.flat_map(|deployment| store::decode_changes(deployment).objects);
-    for object in objects.filter(|object| object.kind == "service" && object.name == service) {
-        if let Some(change) = object.fields.iter().find(|change| change.field == REPLICAS_FIELD) {
-            return change.new.as_ref()?.parse().ok();
+/// The undone labels and scale. A service's history lacks scaling, and labels that were set during an
+/// update. So their deployed values come from the stack's history: from the changes of the deployment
+/// whose files apply, or else from the spec before it. `None` if the history lacks those.
+fn undone_without_entry(
+    state: &State,
+    stack: &Stack,
+    old: &Service,
+    new: &ServiceSpec,
+) -> Option<Vec<String>> {
+    let present = stack.deployment.as_ref()?;
+    let history = state.history(ObjectId::Stack(stack.id));
+    let entry = |number: u64| history.iter().find(|entry| entry.deployment.number == number);
+    let own_spec = |objects: &StackObjects| {
+        objects.services.iter().find(|spec| spec.name == new.name).cloned()
+    };
+    let (deployment, base) = match present.restores {
+        None => (present, stack.previous.as_ref().and_then(own_spec)),
+        Some(origin) => {
+            let objects = entry(origin.saturating_sub(1)).and_then(Earlier::objects);
+            (&entry(origin)?.deployment, objects.as_ref().and_then(own_spec))
         }
-        // A creation omits defaults, and a large deployment can omit all fields.
-        if object.effect == ObjectEffect::Create {
-            return ServiceMode::default().replicas().filter(|_| !object.fields.is_empty());
-        }
+    };
+    let changes = store::decode_changes(deployment);
+    let own =
+        changes.objects.iter().find(|object| object.kind == "service" && object.name == new.name);
+    let recorded = own.map(|object| object.fields.as_slice()).unwrap_or_default();
+    let is_created = own.is_some_and(|object| object.effect == ObjectEffect::Create);
+    // A list with a warning is incomplete.
+    if recorded.is_empty() && !changes.warnings.is_empty() {
+        return None;
     }
-    None
+    let since_base =
+        (base.is_some() || is_created).then(|| differences(state, old, base.as_ref(), new));
+    let has_returned = present.restores.is_none() && old.present_deployment().restores.is_some();
+    let is_undone = |change: &FieldChange| {
+        let is_same_field = |other: &FieldChange| other.field == change.field;
+        match recorded.iter().find(|other| is_same_field(other)) {
+            Some(deployed) if has_returned && deployed.old == change.old => false,
+            Some(deployed) => deployed.new == change.new,
+            None => since_base.as_ref().is_some_and(|all| !all.iter().any(is_same_field)),
+        }
+    };
+    let name = |change: FieldChange| {
+        if change.field == REPLICAS_FIELD {
+            return old.spec.autoscale().is_none().then(|| "the number of replicas".to_owned());
+        }
+        // A rollback of the service can also undo the labels of several deployments.
+        setting_name(&change).filter(|_| change.field.starts_with("Labels.") && !has_returned)
+    };
+    let planned = differences(state, old, Some(&old.spec), new);
+    Some(planned.into_iter().filter(is_undone).filter_map(name).collect())
+}
+
+/// The fields in which two specs of a service differ. Without `from`, the defaults take its place.
+fn differences(
+    state: &State,
+    service: &Service,
+    from: Option<&ServiceSpec>,
+    to: &ServiceSpec,
+) -> Vec<FieldChange> {
+    let object = |spec: &ServiceSpec| Object::from(Service::new(service.id, spec.clone()));
+    field_changes(from.map(object).as_ref(), &object(to), state)
 }
 
 /// The name of a changed setting; `None` for the mode, and for fields that follow from the image.

@@ -90,7 +90,7 @@ pub(crate) fn restarted_dependents(state: &State, updated: &str) -> impl Iterato
             let mut dependencies = dependent.spec.depends_on.iter();
             dependencies.any(|dependency| dependency.restart && dependency.service == name)
         };
-        for service in state.services().filter(restarts_with_it) {
+        for service in state.dependents(name).filter(restarts_with_it) {
             if !found.iter().any(|known| known.id == service.id) {
                 found.push(service);
                 pending.push(&service.spec.name);

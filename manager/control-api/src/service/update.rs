@@ -141,7 +141,7 @@ impl ControlApi {
         warnings.extend(trial_warning(stored, &changed));
         warnings.extend(files_warning(&state, &stored.spec, &changed.spec));
         if stored.job_status != changed.job_status || migration::stops_tasks(stored, &changed) {
-            warnings.extend(migration::interruptions(&state, |other| other.id == stored.id));
+            warnings.extend(migration::interruptions(&state, [stored]));
         }
         // The user has changed the number of replicas, but that of the autoscaler was kept.
         if requested_mode != stored.spec.mode && requested_mode != changed.spec.mode {
@@ -166,7 +166,7 @@ impl ControlApi {
         if changed.is_migration() {
             warnings.push(migration::skipping_warning(state, &changed));
         } else if migration::stops_tasks(stored, &changed) {
-            warnings.extend(migration::interruptions(state, |other| other.id == stored.id));
+            warnings.extend(migration::interruptions(state, state.service(stored.id)));
         }
         warnings.extend(validate::warnings(&changed.spec));
         let conflict = crate::backup::check_shared_volumes(state, &changed).err();

@@ -55,6 +55,11 @@ pub(super) fn skip(draft: &mut Draft<'_>) {
         warnings.push(migration::skipping_warning(member.state, &service));
         Some(service)
     });
+    for service in
+        stack_services(&draft.state, &draft.stack).filter(|service| service.is_migration())
+    {
+        draft.changes.warnings.extend(migration::lockouts(&draft.state, service));
+    }
 }
 
 /// Warns of the running migrations that the draft removes, or whose dependencies it restarts.
@@ -63,7 +68,9 @@ pub(super) fn warn_of_interruptions(draft: &mut Draft<'_>) {
         let new = draft.state.service(old.id);
         new.is_none_or(|new| !old.is_migration() && migration::stops_tasks(old, new))
     };
-    let warnings = migration::interruptions(&draft.api.state(), loses_tasks);
+    let visible = draft.api.state();
+    let stopped = visible.services_of_stack(&draft.stack).filter(|old| loses_tasks(old));
+    let warnings = migration::interruptions(&visible, stopped);
     draft.changes.warnings.extend(warnings);
 }
 
@@ -104,16 +111,7 @@ fn needs_another_run(member: &Member<'_>) -> bool {
     };
     let loses_database =
         || !state.has_completed(planned) && planned.spec.depends_on.iter().any(is_replaced);
-    // `secret update` changes the spec of a job without a run.
-    let lacks_secret = || {
-        let last = state.tasks_of_service(planned.id).max_by_key(|task| task.meta.created_at);
-        last.is_some_and(|task| {
-            planned.job_iteration().is_some_and(|run| task.job_iteration == Some(run))
-                && task.spec.force_update == planned.spec.task.force_update
-                && task.spec.is_behind(&planned.spec.task)
-        })
-    };
-    member.is_awaited && planned.stage() == Stage::Free && (loses_database() || lacks_secret())
+    member.is_awaited && planned.stage() == Stage::Free && loses_database()
 }
 
 /// Whether a service that no other one awaits has done its work, both in its present version and in

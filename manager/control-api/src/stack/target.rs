@@ -116,6 +116,19 @@ pub(super) fn select(
                 .ok_or_else(|| none_has_worked("other"))?
         }
     };
+    let mut target = target_in_history(state, stack, earlier)?;
+    let number = earlier.deployment.number;
+    if !matches!(goal, RollbackGoal::Number(_)) && number + 1 < present.number {
+        target
+            .warnings
+            .push(format!("returning to deployment {number}, and skipping the later ones"));
+    }
+    Ok(Some(target))
+}
+
+fn target_in_history(state: &State, stack: &Stack, earlier: &Earlier) -> Result<Target, Error> {
+    let name = &stack.name;
+    let entries = state.history(ObjectId::Stack(stack.id));
     let number = earlier.deployment.number;
     let mut objects = earlier.objects().ok_or_else(|| history::too_large_error(earlier))?;
     let later_entries = entries.iter().filter(|other| other.deployment.number > number);
@@ -125,8 +138,11 @@ pub(super) fn select(
     }
     use_present_networks(state, &mut objects);
     let mut warnings = keep_recreated_services(state, stack, earlier, &mut objects);
-    if !matches!(goal, RollbackGoal::Number(_)) && number + 1 < present.number {
-        warnings.push(format!("returning to deployment {number}, and skipping the later ones"));
+    if earlier.outcome == Outcome::Failed {
+        warnings.push(format!(
+            "deployment {number} has not succeeded, and returns as it ended, without the changes \
+             that its services had rolled back: to try all of it again, deploy its files"
+        ));
     }
     let origin = earlier.deployment.origin();
     let description = if origin == number {
@@ -134,13 +150,7 @@ pub(super) fn select(
     } else {
         format!("Stack {name} returns to deployment {number}, which has restored {origin}.")
     };
-    Ok(Some(Target {
-        objects,
-        scope: Scope::AllObjects,
-        description,
-        origin: Some(origin),
-        warnings,
-    }))
+    Ok(Target { objects, scope: Scope::AllObjects, description, origin: Some(origin), warnings })
 }
 
 /// The history has the objects at the end of a deployment, so it lacks a service that a user has
@@ -245,11 +255,12 @@ fn without_changes_by_hand(state: &State, name: &str, present: &Deployment) -> O
     })
 }
 
-/// Whether `new` differs in more than its scale, restarts and newer secrets. An operator tries these
-/// on a bad release, and then still expects a rollback to remove that release.
+/// Whether `new` differs in more than its scale and restarts. An operator tries these on a bad
+/// release, and then still expects a rollback to remove that release.
 fn has_other_settings(old: &ServiceSpec, new: &ServiceSpec) -> bool {
-    let task = if old.task.is_only_behind(&new.task) { &new.task } else { &old.task };
-    !ServiceSpec { task: task.clone(), ..old.clone() }.is_same_deployment(new)
+    let mut restarted = old.clone();
+    Arc::make_mut(&mut restarted.task).force_update = new.task.force_update;
+    !restarted.is_same_deployment(new)
 }
 
 /// The `present` deployment as a target, if it is a rollback that the request repeats.

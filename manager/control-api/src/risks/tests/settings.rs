@@ -114,3 +114,19 @@ async fn variable_that_is_set_by_hand_warns_of_the_files() {
     let warnings = api.plan_update(update).await.unwrap().warnings;
     assert_eq!(warnings, ["the next deployment of stack s takes the variables from its files"]);
 }
+
+#[tokio::test]
+async fn scale_by_hand_is_known_after_a_rollback_and_after_many_deployments() {
+    for count in [1, 12] {
+        let api = swarm().await.api;
+        for number in 1..=count {
+            deploy(&api, &format!("2 A={number}")).await;
+        }
+        update(&api, &format!("3 A={count}")).await;
+        let dry_run = false;
+        for _ in 0..2 {
+            assert_eq!(summary(&deploy(&api, "2 B=1").await), "Undone the number of replicas");
+            api.roll_back_stack("s", Some(count), dry_run).await.unwrap();
+        }
+    }
+}

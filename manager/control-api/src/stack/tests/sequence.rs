@@ -175,17 +175,50 @@ async fn rollback_runs_no_migration_and_waits_for_nothing() {
     assert_eq!(deploy(&fixture, release(1, 1)).await, ["=shop_db", "=shop_migrate", "=shop_web"]);
 }
 
+/// A release whose migration and web server use the secret `shop_key`.
+fn with_login(fixture: &Fixture, version: u32, content: &str) -> StackSpec {
+    let source = shop(fixture, content, "unused");
+    let mut spec = StackSpec { secrets: source.secrets, ..release(1, version) };
+    for service in &mut spec.services[1..] {
+        container(service).secrets.clone_from(&source.services[DB].task.container.secrets);
+    }
+    spec
+}
+
+/// Deploys one release for each login.
+async fn with_logins(logins: &[&str]) -> Fixture {
+    let fixture = Fixture::single_manager().await;
+    for (login, version) in logins.iter().zip(1..) {
+        deploy(&fixture, with_login(&fixture, version, login)).await;
+        settle(&fixture).await;
+        end_migration(&fixture, TaskState::Complete).await;
+    }
+    fixture
+}
+
+/// Runs `secret update`, and returns the tasks that start.
+async fn update_login(fixture: &Fixture, content: Option<&str>, only: Option<&str>) -> Vec<String> {
+    let secret = fixture.api.get_secret("shop_key").unwrap();
+    let sealed = content.and_then(|text| with_login(fixture, 1, text).secrets.remove(0).data);
+    let update = crate::UpdateContent {
+        id: secret.id,
+        version: secret.meta.version,
+        spec: secret.spec.clone(),
+        data: sealed.map(|data| data.bytes().to_vec()),
+        services: only.map(|name| vec![name.to_owned()]),
+    };
+    fixture.api.update_secret(update).await.unwrap();
+    settle(fixture).await
+}
+
+fn login_of_web(fixture: &Fixture) -> u64 {
+    stored_service(fixture, "shop_web").spec.task.container.secrets[0].version
+}
+
 #[tokio::test]
 async fn new_secret_waits_for_the_migration_that_uses_it() {
     let fixture = Fixture::single_manager().await;
-    let with_secret = |content: &str| {
-        let source = shop(&fixture, content, "unused");
-        let mut spec = StackSpec { secrets: source.secrets, ..release(1, 1) };
-        for service in &mut spec.services[1..] {
-            container(service).secrets.clone_from(&source.services[DB].task.container.secrets);
-        }
-        spec
-    };
+    let with_secret = |content: &str| with_login(&fixture, 1, content);
     deploy(&fixture, with_secret("old")).await;
     settle(&fixture).await;
     end_migration(&fixture, TaskState::Complete).await;
@@ -205,21 +238,72 @@ async fn new_secret_waits_for_the_migration_that_uses_it() {
     assert_eq!(web.fallback().unwrap().task.container.secrets[0].version, 1);
     assert_eq!(settle(&fixture).await, ["migrate1"]);
     assert_eq!(end_migration(&fixture, TaskState::Complete).await, ["web1"]);
+}
 
-    // `secret update` starts no run, so it warns, and the next deployment makes up for that.
-    let secret = fixture.api.get_secret("shop_key").unwrap();
-    let update = crate::UpdateContent {
-        id: secret.id,
-        version: secret.meta.version,
-        spec: secret.spec.clone(),
-        data: with_secret("by hand").secrets[0].data.as_ref().map(|data| data.bytes().to_vec()),
-        services: None,
-    };
-    let warnings = fixture.api.update_secret(update).await.unwrap().warnings;
-    assert!(warnings.iter().any(|text| text.contains("job run shop_migrate")), "{warnings:?}");
-    assert_eq!(settle(&fixture).await, ["web1"]);
-    deploy(&fixture, with_secret("by hand")).await;
-    assert_eq!(settle(&fixture).await, ["migrate1"]);
+#[tokio::test]
+async fn secret_update_follows_the_sequence() {
+    let fixture = with_logins(&["old"]).await;
+    for (result, expected) in [(TaskState::Failed, &[][..]), (TaskState::Complete, &["web1"])] {
+        assert_eq!(update_login(&fixture, Some("new"), None).await, ["migrate1"]);
+        assert_eq!(end_migration(&fixture, result).await, expected);
+    }
+    assert!(update_login(&fixture, Some("new"), None).await.is_empty());
+    update_login(&fixture, Some("newer"), None).await;
+    end_migration(&fixture, TaskState::Failed).await;
+    assert_eq!(update_login(&fixture, None, Some("shop_web")).await, ["web1"]);
+}
+
+#[tokio::test]
+async fn rollback_after_a_secret_update_keeps_the_release() {
+    let fixture = with_logins(&["old", "old"]).await;
+    update_login(&fixture, Some("new"), None).await;
+    end_migration(&fixture, TaskState::Complete).await;
+    for expected in ["web2", "web1"] {
+        fixture.api.roll_back_stack("shop", RollbackGoal::Earlier, NO_DRY_RUN).await.unwrap();
+        assert_eq!(settle(&fixture).await, [expected]);
+        assert_eq!(login_of_web(&fixture), 1);
+    }
+}
+
+#[tokio::test]
+async fn rollback_of_an_applied_login_has_a_remedy_without_a_migration() {
+    let remedy = "`swarmctl secret update --service shop_web shop_key`";
+    for (second, expected) in [("old", 1), ("new", 2)] {
+        let fixture = with_logins(&["old", second]).await;
+        let warnings = roll_back(&fixture, None).await.unwrap().warnings.concat();
+        assert_eq!(warnings.contains(remedy), second == "new", "{warnings}");
+        settle(&fixture).await;
+        let started = update_login(&fixture, None, Some("shop_web")).await;
+        assert!(started.iter().all(|task| task == "web1"), "{started:?}");
+        assert_eq!(login_of_web(&fixture), expected);
+    }
+}
+
+#[tokio::test]
+async fn removal_warns_of_a_running_migration() {
+    let fixture = with_second_migration_running().await;
+    for (name, expected) in [("shop_db", 1), ("shop_migrate", 1), ("shop_web", 0)] {
+        assert_eq!(
+            fixture.api.service_removal_interruptions(name).unwrap().len(),
+            expected,
+            "{name}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn files_undo_a_label_that_was_set_during_an_update() {
+    let fixture = with_second_migration_running().await;
+    let mut web = stored_service(&fixture, "shop_web");
+    web.spec.labels.insert("team".into(), "a".into());
+    fixture
+        .api
+        .update_service(UpdateService::to(web.id, web.meta.version, web.spec))
+        .await
+        .unwrap();
+    end_migration(&fixture, TaskState::Complete).await;
+    let plan = try_deploy(&fixture, release(1, 3), Unlisted::Keep).await.unwrap();
+    assert!(plan.risks.iter().any(|risk| risk.subject == "label team"), "{plan:?}");
 }
 
 #[tokio::test]
@@ -232,6 +316,7 @@ async fn only_an_explicit_rollback_reaches_a_release_without_its_migration() {
     assert!(error.to_string().contains("--to"), "{error}");
     let plan = fixture.api.roll_back_stack("shop", Some(2), dry_run).await.unwrap();
     assert!(plan.warnings.iter().any(|text| text.contains("never completed")), "{plan:?}");
+    assert!(plan.warnings.iter().any(|text| text.contains("as it ended")), "{plan:?}");
 }
 
 #[tokio::test]

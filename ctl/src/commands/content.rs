@@ -4,6 +4,7 @@
 pub(crate) mod commands;
 pub(crate) mod reference;
 
+use std::collections::BTreeSet;
 use std::io::{IsTerminal as _, Read as _};
 use std::path::Path;
 
@@ -19,6 +20,8 @@ use ctl_client::output::format::{
 use ctl_client::output::{human, natural};
 use proto::control::{ListServicesRequest, ServiceSelection};
 use serde_json::{Value, json};
+use types::dependency::DependencyCondition;
+use types::deployment::Stage;
 use types::secret::{Content, ContentId, ContentSpec};
 use types::update::UpdateState;
 use types::{Labels, Service, Timestamp};
@@ -71,11 +74,7 @@ impl RestartFlags {
         if self.no_restart {
             return Ok(true);
         }
-        let names = if self.has_services() {
-            self.services.clone()
-        } else {
-            used_by(connection, id).await?
-        };
+        let names = restarted_by(connection, id, &self.services).await?;
         if names.is_empty() {
             return Ok(true);
         }
@@ -88,14 +87,28 @@ impl RestartFlags {
     }
 }
 
-/// Names of the services that use a secret or config.
-pub(crate) async fn used_by(connection: &Connection, id: ContentId) -> Result<Vec<String>, Error> {
+/// Names of the services that a new version of a secret or config restarts, among the `selected`
+/// ones if there are any. A job only runs again if another service waits for its completion.
+pub(crate) async fn restarted_by(
+    connection: &Connection,
+    id: ContentId,
+    selected: &[String],
+) -> Result<Vec<String>, Error> {
     let list = connection.control().list_services(ListServicesRequest::default()).await?;
-    let mut names = vec![];
-    for view in list.into_views()? {
-        let spec = view.service.spec;
-        if spec.task.container.contents().any(|used| used.id == id) {
-            names.push(spec.name);
+    let views = list.into_views()?;
+    let awaited: BTreeSet<&String> = views
+        .iter()
+        .flat_map(|view| &view.service.spec.depends_on)
+        .filter(|dependency| dependency.condition == DependencyCondition::Completed)
+        .map(|dependency| &dependency.service)
+        .collect();
+    let mut names = selected.to_vec();
+    for view in &views {
+        let spec = &view.service.spec;
+        if spec.mode.is_job() && !(view.service.is_migration() && awaited.contains(&spec.name)) {
+            names.retain(|name| *name != spec.name);
+        } else if selected.is_empty() && spec.task.container.contents().any(|used| used.id == id) {
+            names.push(spec.name.clone());
         }
     }
     names.sort_by(|left, right| natural::order(left, right));
@@ -245,8 +258,9 @@ fn change_labels(
 async fn wait_for_services(
     connection: &Connection,
     wait: WaitFlags,
-    services: Vec<Service>,
+    mut services: Vec<Service>,
 ) -> Result<(), Error> {
+    services.sort_by_key(|service| (service.stage().is_held(), !service.is_migration()));
     let mut errors = vec![];
     for service in services {
         let operation = match service.update_state() {
@@ -259,7 +273,17 @@ async fn wait_for_services(
                 "warning: the update of service {name} stays paused; its tasks receive the new version one after the other"
             ));
         } else if let Err(error) = wait.wait(connection, &service, operation).await {
+            let has_failed = matches!(error, Error::Failed(_));
             errors.push(error);
+            if service.is_migration() && service.stage() == Stage::Waiting {
+                errors.extend(has_failed.then(|| Error::Advice(format!(
+                    "The services that wait for {} keep their version until it succeeds. Repair the \
+                     cause and repeat this command. If the content needs no migration, select only \
+                     these services with --service.",
+                    service.spec.name
+                ))));
+                break;
+            }
         }
     }
     Error::join(errors)

@@ -212,7 +212,7 @@ async fn plan_next_version<Id: ContentKind>(
     let old = Some(newest_number.to_string());
     let new = (newest_number + 1).to_string();
     let mut plan = single_field_plan(Id::COMMAND, &current.spec.name, "Version", old, new);
-    let service_names = content::used_by(connection, current.id.into()).await?;
+    let service_names = content::restarted_by(connection, current.id.into(), &[]).await?;
     plan.warnings.push(match &service_names[..] {
         [] => "No task restarts.".to_owned(),
         names => format!("This will restart the tasks of: {}.", names.join(", ")),

@@ -27,6 +27,15 @@ pub(super) async fn check(connection: &Connection) -> Result<(usize, Vec<NamedFi
     Ok((nodes.len(), found.concat()))
 }
 
+/// The clients that a new root CA has locked out.
+pub(crate) async fn locked_out_clients(
+    connection: &Connection,
+) -> Result<Vec<NamedFinding>, Error> {
+    let mut listed = clients(connection).await?;
+    listed.retain(|client| client.is_locked_out);
+    Ok(findings::deployers::findings(&listed, [], Timestamp::now()))
+}
+
 async fn clients(connection: &Connection) -> Result<Vec<Client>, Error> {
     let response = connection.control().list_clients(ListClientsRequest {}).await?;
     let clients = response.clients.into_iter().filter_map(|view| view.client);

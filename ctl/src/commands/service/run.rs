@@ -9,9 +9,13 @@ use ctl_client::error::Error;
 use ctl_client::flags::parse::env;
 use ctl_client::output;
 use proto::control::{ListTasksRequest, RemoveServiceRequest, RunCommandRequest};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::time::timeout;
 use types::{TaskId, TaskState};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Time in which a program can end by itself after Ctrl-C.
+const INTERRUPT_GRACE: Duration = Duration::from_secs(2);
 
 /// Run a command once, in a new container with the settings of a service
 #[derive(Args, Debug)]
@@ -67,28 +71,44 @@ impl Run {
         let not_executed = |error| Error::NotExecuted(Box::new(error));
         let connection = host.connect().await.map_err(not_executed)?;
         let job = self.create_job(&connection).await.map_err(not_executed)?;
+        let mut interrupts = signal(SignalKind::interrupt())?;
         let prepared = tokio::select! {
             task = prepared_task(&connection, &job) => task.map_err(not_executed),
             () = tokio::time::sleep(self.start_timeout) => {
                 let problem = "the command was not started within the time of --start-timeout";
                 Err(not_executed(Error::Failed(problem.to_owned())))
             }
-            _ = tokio::signal::ctrl_c() => {
+            _ = interrupts.recv() => {
                 Err(Error::Interrupted("\nThe command was not started.".to_owned()))
             }
         };
         if prepared.is_err() {
             // If this fails too, the managers remove the job later. It never starts by itself.
-            let request = RemoveServiceRequest { key: job.clone() };
-            drop(connection.control().remove_service(request).await);
+            drop(remove(host, &connection, &job).await);
         }
         let client = connection.container(prepared?.as_str())?;
-        let end = async { Session::attach(&client, options).await?.run().await }.await;
-        if !matches!(end, Ok(SessionEnd::Exited(_))) {
-            output::note(format!(
+        let session = Box::pin(async { Session::attach(&client, options).await?.run().await });
+        let end = match unless_interrupted(session, &mut interrupts).await {
+            Some(end) => end,
+            None => match remove(host, &connection, &job).await {
+                Ok(()) => {
+                    let text =
+                        "\nThe command is being stopped, and is killed after its grace period.";
+                    return Err(Error::Interrupted(text.to_owned()));
+                }
+                Err(error) => Err(error),
+            },
+        };
+        match &end {
+            // Only a failure needs its logs. The managers remove each job that remains.
+            Ok(SessionEnd::Exited(result)) if result.exit_code == 0 => {
+                drop(remove(host, &connection, &job).await);
+            }
+            Ok(SessionEnd::Exited(_)) => {}
+            Ok(SessionEnd::Detached) | Err(_) => output::note(format!(
                 "The command may still run: `swarmctl service logs {job}` shows its output, and \
                  `swarmctl service rm {job}` stops it."
-            ));
+            )),
         }
         end?.into_exit()
     }
@@ -111,6 +131,31 @@ impl Run {
         }
         Ok(response.job)
     }
+}
+
+/// The end of the session; `None` if the program has outlasted Ctrl-C. The session forwards that
+/// signal, but the first process of a container ignores it unless it has a handler.
+async fn unless_interrupted(
+    mut session: impl Future<Output = Result<SessionEnd, Error>> + Unpin,
+    interrupts: &mut Signal,
+) -> Option<Result<SessionEnd, Error>> {
+    tokio::select! {
+        end = &mut session => {
+            // Ctrl-C also ends `ssh`, and the session can notice that first.
+            let is_interrupted = end.is_err() && timeout(POLL_INTERVAL, interrupts.recv()).await.is_ok();
+            (!is_interrupted).then_some(end)
+        }
+        _ = interrupts.recv() => timeout(INTERRUPT_GRACE, session).await.ok().filter(Result::is_ok),
+    }
+}
+
+/// Removes the job, with a new connection if Ctrl-C has ended the first.
+async fn remove(host: &Host, connection: &Connection, job: &str) -> Result<(), Error> {
+    let request = || RemoveServiceRequest { key: job.to_owned() };
+    if connection.control().remove_service(request()).await.is_err() {
+        Box::pin(host.connect()).await?.control().remove_service(request()).await?;
+    }
+    Ok(())
 }
 
 /// Waits until the job has a container, whose program starts when a client attaches.

@@ -276,7 +276,7 @@ fn warn_of_silent_nodes(progress: &Progress) {
 }
 
 fn connection_lost(name: &str, reason: &dyn std::fmt::Display) -> Error {
-    Error::Failed(format!(
+    Error::Connect(format!(
         "lost connection while waiting for service {name}: {reason}; the update continues; use \
          `swarmctl service ps {name}` to check progress"
     ))

@@ -32,6 +32,7 @@ pub(super) enum RollbackCommand {
 
 /// The first service that has failed.
 pub(super) struct Failure {
+    pub(super) service: String,
     pub(super) error: Error,
     /// Whether that service has returned to its previous version.
     pub(super) is_rolled_back: bool,
@@ -46,6 +47,10 @@ impl Failure {
         operation: Operation,
         command: RollbackCommand,
     ) -> Error {
+        if let Some(error) = without_result(&self.error, stack, operation) {
+            return error;
+        }
+        let mut lockouts = vec![];
         let text = if operation == Operation::Rollback {
             format!(
                 "the rollback is incomplete: repair the cause and run `swarmctl rollback {stack}`, \
@@ -60,6 +65,7 @@ impl Failure {
                 .filter(|object| is_service(object) && object.effect != ObjectEffect::Keep);
             let names = changed.map(|object| object.name.as_str()).collect();
             let remedy = remedy(connection, stack, command).await;
+            lockouts = lockouts_of(&Vec::from_iter(views.iter().map(|view| &view.service)));
             after_rollback(&remedy, names, views.iter().map(|view| &view.service))
         } else if plan.objects.iter().all(|object| object.effect == ObjectEffect::Create) {
             format!(
@@ -69,8 +75,52 @@ impl Failure {
         } else {
             format!("the deployment is incomplete: {}", remedy(connection, stack, command).await)
         };
-        Error::Several(vec![self.error, Error::Failed(text)])
+        let cause = format!("service {}: {}", self.service, self.error);
+        let errors = [cause, text].map(Error::Failed).into_iter();
+        Error::Several(errors.chain(lockouts.into_iter().map(Error::Advice)).collect())
     }
+}
+
+/// The error for a wait that has only lost its manager. The swarm needs no client to continue.
+fn without_result(error: &Error, stack: &str, operation: Operation) -> Option<Error> {
+    let is_lost = matches!(error, Error::Connect(_))
+        || error.is_lost_connection()
+        || error.has_code(Code::Unavailable);
+    let change = if operation == Operation::Rollback { "rollback" } else { "deployment" };
+    is_lost.then(|| {
+        Error::Connect(format!(
+            "lost the connection to the manager, but the {change} is stored and continues: \
+             `swarmctl stack history {stack}` shows its result"
+        ))
+    })
+}
+
+/// The warnings for the services that have returned to a secret which their migration has replaced.
+fn lockouts_of(services: &[&Service]) -> Vec<String> {
+    let mut warnings = vec![];
+    for migration in services.iter().filter(|service| has_migrated(service)) {
+        let name = &migration.spec.name;
+        for applied in &migration.spec.task.container.secrets {
+            let users =
+                services.iter().filter(|service| !service.is_migration()).filter_map(|service| {
+                    let mut secrets = service.spec.task.container.secrets.iter();
+                    let own = secrets.find(|own| own.secret_id == applied.secret_id)?;
+                    Some((format!("--service {}", service.spec.name), own.version))
+                });
+            // The command names all users, because others may still roll back.
+            let (flags, versions): (Vec<_>, Vec<_>) = users.unzip();
+            if versions.iter().any(|version| *version != applied.version) {
+                let secret = &applied.secret_name;
+                warnings.push(format!(
+                    "warning: {name} has run with the new secret {secret}: if it has replaced a \
+                     password, the application is locked out until you run `swarmctl secret update \
+                     {} {secret} FILE` with the deployed file",
+                    flags.join(" ")
+                ));
+            }
+        }
+    }
+    warnings
 }
 
 /// Adds which services run to the error of a wait, behind its cause. `unfinished` are those that the
@@ -175,11 +225,46 @@ pub(super) fn list(names: &BTreeSet<&str>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use types::Timestamp;
+    use std::sync::Arc;
+
+    use types::deployment::Rollout;
+    use types::secret::{FileTarget, ReferenceTarget, SecretReference};
     use types::service::ServiceMode;
     use types::update::UpdateStatus;
+    use types::{SecretId, Timestamp};
 
     use super::*;
+
+    #[test]
+    fn secret_that_only_the_migration_keeps_has_a_remedy() {
+        let with_login = |name: &str, version| {
+            let mut service = types::testing::service(1);
+            service.spec.name = name.to_owned();
+            let login = SecretReference {
+                secret_name: "login".into(),
+                version,
+                secret_id: SecretId::MIN,
+                target: ReferenceTarget::File(FileTarget::default()),
+            };
+            Arc::make_mut(&mut service.spec.task).container.secrets = vec![login];
+            service
+        };
+        let mut migration = with_login("migrate", 2);
+        migration.rollout = Some(Rollout { is_migration: true, ..Rollout::default() }.succeeded());
+        assert!(lockouts_of(&[&migration, &with_login("web", 2)]).is_empty());
+        let text = lockouts_of(&[&migration, &with_login("web", 1)]).concat();
+        assert!(text.contains("secret update --service web login FILE"), "{text}");
+    }
+
+    #[test]
+    fn lost_connection_is_no_failure_of_the_deployment() {
+        let result = |error: Error| without_result(&error, "shop", Operation::Update);
+        for error in [Error::Connect(String::new()), tonic::Status::unavailable("no leader").into()]
+        {
+            assert!(result(error).unwrap().to_string().contains("stored and continues"));
+        }
+        assert!(result(Error::Failed("it was removed".into())).is_none());
+    }
 
     #[test]
     fn rollback_of_the_stack_is_only_advised_if_a_change_remains() {

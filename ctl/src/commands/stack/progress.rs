@@ -130,7 +130,8 @@ impl WaitFlags {
             async move {
                 let result = follow(connection, service, *operation, &mut line, unfinished).await;
                 result.map_err(|error| Failure {
-                    error: Error::Failed(format!("service {}: {error}", service.spec.name)),
+                    error,
+                    service: service.spec.name.clone(),
                     is_rolled_back: line.is_rolled_back
                         && operation.for_service(service) == Operation::Update,
                 })
@@ -203,5 +204,5 @@ async fn next_failure(
         }
         line.note_activity(&progress);
     }
-    Err(Error::Failed("lost the connection to the daemon: the deployment continues".to_owned()))
+    Err(Error::Connect("lost the connection to the daemon".to_owned()))
 }

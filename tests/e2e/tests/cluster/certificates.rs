@@ -52,6 +52,7 @@ fn root_rotation_interrupts_no_write() {
     lab.form_swarm(MANAGERS, 1).unwrap();
     lab.wait_nodes_ready(MANAGERS + 1);
     lab.node(0).run("service create -d --name web --replicas 0 --no-resolve-image web:1");
+    lab.node(0).run("client create ci --role operator --output -");
     for _ in 0..short_or_long(1, 5) {
         let before: Vec<String> = lab.nodes().iter().map(certificate).collect();
         std::thread::scope(|scope| {
@@ -65,6 +66,8 @@ fn root_rotation_interrupts_no_write() {
             assert!(!before.contains(&certificate(node)), "{} has not renewed", node.name());
         }
     }
+    let overview = lab.node(0).run("overview");
+    assert!(overview.contains("client ci is locked out"), "{overview}");
 }
 
 fn certificate(node: &Node) -> String {

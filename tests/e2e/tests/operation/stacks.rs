@@ -1,6 +1,10 @@
 //! Deployments of stacks that fail: their messages, their changes, and their rollback.
 
+use std::io::Read as _;
+use std::process::Stdio;
+
 use harness::{HostOptions, Lab};
+use rustix::process::{Pid, Signal, kill_process};
 
 /// Has two errors: another service publishes port 8080, and the external secret does not exist.
 const INVALID_FILE: &str = "\
@@ -101,7 +105,12 @@ fn check_rollback(lab: &Lab) {
 fn check_preview(lab: &Lab) {
     const FILE: &str = "\
 services:
-  db: {image: 'busybox:1', environment: [STEP], volumes: ['data:/data'], deploy: {replicas: 0}}
+  db:
+    image: busybox:1
+    environment: [STEP]
+    volumes: ['data:/data']
+    stop_signal: KILL
+    deploy: {replicas: 0}
 volumes: {data: {}}
 ";
     stack(lab, FILE, "seven", "deploy pr").unwrap();
@@ -117,6 +126,14 @@ volumes: {data: {}}
         (Some(7), "seven\n".into())
     );
     assert_eq!(run("-i", "test ! -e /data/row && /bin/busybox cat"), (Some(0), FILE.into()));
+    assert_eq!(node.run("service ls").matches("-run-").count(), 1, "only the failed job stays");
+    // As the first process of its container, `sleep` ignores the signal.
+    let script = "echo; exec /bin/busybox sleep 3600";
+    let args = ["service", "run", "pr_db", "--", "/bin/busybox", "sh", "-c", script];
+    let mut client = node.ctl_command(&args).stdout(Stdio::piped()).spawn().unwrap();
+    client.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    kill_process(Pid::from_child(&client), Signal::INT).unwrap();
+    assert_eq!(client.wait().unwrap().code(), Some(130));
     node.run("service rm pr_db");
     let is_removed = || Ok(node.try_run("network rm pr_default").is_ok());
     harness::eventually("the finished jobs to release their network", is_removed).unwrap();

@@ -50,7 +50,9 @@ pub use probe::Probe;
 pub use programs::Programs;
 pub use random::Random;
 pub use rustix::process::Signal;
-pub use setup::{finish, lab, lab_on, lab_with, lab_with_busybox, swarm, with_environment};
+pub use setup::{
+    RAFT_TIMING, finish, lab, lab_on, lab_with, lab_with_busybox, swarm, with_environment,
+};
 pub use test_machine::{
     Namespace, TIMEOUT, busybox, capture, eventually, has_containers, has_namespaces, has_package,
     has_program, leftovers, missing, number_from_env, run, short_or_long, skip, uninterrupted,

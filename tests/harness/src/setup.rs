@@ -14,7 +14,7 @@ const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Twice the default timing of Raft. Tests share their cores, and a leader that stalls for half a
 /// second would be replaced, which fails a write. The chaos test, the playground and the simulations
 /// keep the default.
-const RAFT_TIMING: [&str; 3] =
+pub const RAFT_TIMING: [&str; 3] =
     ["--raft-heartbeat=200", "--raft-election-min=500", "--raft-election-max=800"];
 
 /// Creates a lab with default options. Panics if the machine supports labs, but that fails.

@@ -1,19 +1,27 @@
 //! `at-time SECONDS PROGRAM [ARGUMENT...]` runs a program, and all that it starts, at another date.
 //!
 //! Their wall clock begins at `SECONDS` since 1970, and advances as usual. The machine's clock does
-//! not change, so the kernel still gives files their real times.
+//! not change, so the kernel still gives files their real times. With a sign, as in `+3600`, the
+//! number is an offset from the machine's clock.
+//!
+//! With `--control SOCKET` before the time, the clock can be set while the programs run. A client
+//! sends a line with a new time, and receives `ok` once all processes have it.
 //!
 //! Time namespaces only shift the monotonic clocks, and static programs cannot preload a library.
 //! But programs read the clock through functions that the kernel maps into each of them, see
 //! vdso(7). So this program follows its descendants like a debugger, and after each `execve`
 //! replaces these functions in the private memory of that process. It only works on x86-64.
 
+use std::collections::HashSet;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::os::unix::fs::FileExt as _;
+use std::os::unix::net::{UnixListener, UnixStream};
 use std::process::Command;
+use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use parking_lot::Mutex;
 use rustix::process::{Pid, WaitOptions};
 use rustix::time::{ClockId, clock_gettime};
 
@@ -26,8 +34,8 @@ const FUNCTIONS: [(&str, &[u8]); 3] = [
     // mov eax, 201; syscall; add rax, rdx; test rdi, rdi; jz end; mov [rdi], rax; end: ret
     ("__vdso_time", b"\xb8\xc9\0\0\0\x0f\x05\x48\x01\xd0\x48\x85\xff\x74\x03\x48\x89\x07\xc3"),
 ];
-/// The instruction that loads the next eight bytes into `rdx`.
-const LOAD_RDX: &[u8] = b"\x48\xba";
+/// The instruction that loads `rdx` from the distance in the next four bytes.
+const LOAD_RDX: &[u8] = b"\x48\x8b\x15";
 /// The instruction that jumps by the distance in the next four bytes.
 const JUMP: &[u8] = b"\xe9";
 
@@ -38,15 +46,54 @@ const TRACE_OPTIONS: i32 = libc::PTRACE_O_TRACECLONE
     | libc::PTRACE_O_TRACEEXEC
     | libc::PTRACE_O_EXITKILL;
 
+/// The clock of the traced processes.
+struct Clock {
+    /// The result of [`shifted_vdso`].
+    vdso: Vec<u8>,
+    offset_seconds: i64,
+    traced: HashSet<Pid>,
+}
+
+impl Clock {
+    /// Gives the present offset to a process that has the replaced functions. An error means that
+    /// it has ended, or has called `execve` and gets the offset from [`start_program`].
+    fn update(&self, pid: Pid) -> Result<()> {
+        let memory = File::options().read(true).write(true).open(format!("/proc/{pid}/mem"))?;
+        let start = vdso_addresses(pid)?.start;
+        let mut present = vec![0; self.vdso.len()];
+        memory.read_exact_at(&mut present, start)?;
+        ensure!(present == self.vdso, "the process has the functions of the kernel");
+        Ok(memory.write_all_at(&self.offset_seconds.to_le_bytes(), start + present.len() as u64)?)
+    }
+}
+
 fn main() -> Result<()> {
     ensure!(cfg!(target_arch = "x86_64"), "at-time only works on x86-64");
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let [time, _program, ..] = &args[..] else {
-        bail!("usage: at-time SECONDS PROGRAM [ARGUMENT...]");
+    let (control, args) = match &args[..] {
+        [flag, socket, rest @ ..] if flag == "--control" => {
+            (Some(UnixListener::bind(socket).with_context(|| socket.clone())?), rest)
+        }
+        all => (None, all),
     };
-    let seconds: u32 =
-        time.parse().with_context(|| format!("invalid time {time:?}: use seconds since 1970"))?;
-    let vdso = shifted_vdso(i64::from(seconds) - clock_gettime(ClockId::Realtime).tv_sec)?;
+    let [time, _program, ..] = args else {
+        bail!("usage: at-time [--control SOCKET] SECONDS PROGRAM [ARGUMENT...]");
+    };
+    let clock = Arc::new(Mutex::new(Clock {
+        vdso: shifted_vdso()?,
+        offset_seconds: parse_offset(time)?,
+        traced: HashSet::new(),
+    }));
+    if let Some(listener) = control {
+        let clock = Arc::clone(&clock);
+        std::thread::spawn(move || {
+            for mut client in listener.incoming().flatten() {
+                let response = set_clock(&client, &clock)
+                    .map_or_else(|error| format!("{error:#}"), |()| "ok".to_owned());
+                drop(client.write_all(response.as_bytes())); // The client may have left.
+            }
+        });
+    }
     // The shell stops itself, so that the program does not start before it is traced.
     let script = "kill -STOP $$; exec \"$@\"";
     let shell = Command::new("sh").args(["-c", script, "at-time"]).args(&args[1..]).spawn()?;
@@ -57,22 +104,48 @@ fn main() -> Result<()> {
         bail!("cannot trace the program, which also happens under a debugger: {error}");
     }
     rustix::process::kill_process(child, rustix::process::Signal::CONT)?;
-    std::process::exit(follow(child, &vdso)?);
+    std::process::exit(follow(child, &clock)?);
+}
+
+fn parse_offset(time: &str) -> Result<i64> {
+    let invalid = || format!("invalid time {time:?}: use seconds since 1970, or with a sign");
+    if time.starts_with(['+', '-']) {
+        return time.parse::<i32>().map(i64::from).with_context(invalid);
+    }
+    let seconds: u32 = time.parse().with_context(invalid)?;
+    Ok(i64::from(seconds) - clock_gettime(ClockId::Realtime).tv_sec)
+}
+
+fn set_clock(client: &UnixStream, clock: &Mutex<Clock>) -> Result<()> {
+    let mut time = String::new();
+    BufReader::new(client).read_line(&mut time)?;
+    let mut clock = clock.lock();
+    clock.offset_seconds = parse_offset(time.trim())?;
+    for pid in &clock.traced {
+        drop(clock.update(*pid));
+    }
+    Ok(())
 }
 
 /// Handles the stops of all descendants until `child` ends, and returns its exit code.
-fn follow(child: Pid, vdso: &[u8]) -> Result<i32> {
+fn follow(child: Pid, clock: &Mutex<Clock>) -> Result<i32> {
     loop {
         let Some((pid, status)) = rustix::process::wait(WaitOptions::empty())? else { continue };
+        let mut clock = clock.lock();
         let Some(signal) = status.stopping_signal() else {
+            clock.traced.remove(&pid);
             if pid == child {
                 return Ok(status.exit_status().unwrap_or(1));
             }
             continue;
         };
+        if clock.traced.insert(pid) {
+            // The clock may have been set since this process has copied the memory of its parent.
+            drop(clock.update(pid));
+        }
         let resumed = match status.as_raw() >> 16 {
             0 => ptrace(libc::PTRACE_CONT, pid, signal),
-            libc::PTRACE_EVENT_EXEC => start_program(pid, vdso),
+            libc::PTRACE_EVENT_EXEC => start_program(pid, &mut clock),
             // A process that a signal has stopped must stay so until it receives SIGCONT.
             libc::PTRACE_EVENT_STOP if signal != libc::SIGTRAP => {
                 ptrace(libc::PTRACE_LISTEN, pid, 0)
@@ -87,13 +160,15 @@ fn follow(child: Pid, vdso: &[u8]) -> Result<i32> {
 }
 
 /// Resumes a process that has just called `execve`, with the shifted clock.
-fn start_program(pid: Pid, vdso: &[u8]) -> Result<()> {
+fn start_program(pid: Pid, clock: &mut Clock) -> Result<()> {
     // A process can only have one tracer, so a nested `at-time` is left alone.
     if fs::read_link(format!("/proc/{pid}/exe"))? == std::env::current_exe()? {
+        clock.traced.remove(&pid);
         return ptrace(libc::PTRACE_DETACH, pid, 0);
     }
     let memory = File::options().write(true).open(format!("/proc/{pid}/mem"))?;
-    memory.write_all_at(vdso, vdso_addresses(pid)?.start)?;
+    let vdso = [&clock.vdso[..], &clock.offset_seconds.to_le_bytes()].concat();
+    memory.write_all_at(&vdso, vdso_addresses(pid)?.start)?;
     ptrace(libc::PTRACE_CONT, pid, 0)
 }
 
@@ -106,15 +181,17 @@ fn vdso_addresses(pid: Pid) -> Result<std::ops::Range<u64>> {
 }
 
 /// A copy of the vDSO, whose functions jump to [`FUNCTIONS`]. These are at its end, in place of
-/// padding or section headers, which no program reads.
-fn shifted_vdso(offset_seconds: i64) -> Result<Vec<u8>> {
+/// padding or section headers, which no program reads. The copy lacks the last eight bytes, from
+/// which the functions read the offset.
+fn shifted_vdso() -> Result<Vec<u8>> {
     let addresses = vdso_addresses(rustix::process::getpid())?;
     let mut original = vec![0; usize::try_from(addresses.end - addresses.start)?];
     File::open("/proc/self/mem")?.read_exact_at(&mut original, addresses.start)?;
-    let mut shifted = original.clone();
+    let mut shifted = original[..original.len() - size_of::<i64>()].to_vec();
     let mut start = shifted.len();
     for (name, body) in FUNCTIONS {
-        let code = [LOAD_RDX, &offset_seconds.to_le_bytes(), body].concat();
+        let to_offset = u32::try_from(shifted.len() - start + body.len())?;
+        let code = [LOAD_RDX, &to_offset.to_le_bytes(), body].concat();
         start -= code.len();
         shifted[start..][..code.len()].copy_from_slice(&code);
         let entry = find_symbol(&original, name).with_context(|| format!("no symbol {name}"))?;

@@ -60,6 +60,9 @@ Usage: cargo xtask COMMAND
                     --steps LIST   Only these steps of the schedule, such as 0-4,7
                     --shrink       After a failure, drop steps while it still fails
                     --check DIR    Only check the history of an earlier run again
+                    --days N       Instead, let N days pass on three small machines, with one
+                                   deployment a day. Also takes --seed and --faults
+                    --managers N   With --days: 1 or 3 [default: 3]
   vm              Run the tests of real kernels and hosts on three virtual machines, for Debian 12,
                   11 and 13, and the README's cluster on six kinds of hosts
                     NAME...        Only run the tests whose names contain NAME

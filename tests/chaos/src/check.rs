@@ -14,6 +14,7 @@ mod requests;
 pub(crate) mod testing;
 mod wiki;
 mod work;
+mod year;
 
 use crate::history::{History, Resource, Time, node_name};
 
@@ -62,11 +63,23 @@ const CHECKERS: &[(&str, Checker)] = &[
 /// The others concern the application and its clients, which a run with failovers lacks.
 const FAILOVER_CHECKERS: [&str; 5] = ["never empty", "volume", "convergence", "secrets", "crashes"];
 
+/// The checkers of a run with `--days`.
+const YEAR_CHECKERS: &[(&str, Checker)] = &[
+    ("recovery", year::check_recovery),
+    ("stops", year::check_stops),
+    ("disk", year::check_disk),
+    ("growth", year::check_growth),
+    ("volume", containers::check_volume),
+    ("secrets", secrets),
+    ("crashes", crashes),
+];
+
 /// Runs all checkers, and returns their first violations in the order of time.
 pub fn check(history: &History) -> Vec<Violation> {
     let mut violations = Vec::new();
     let applies = |name| !history.schedule.tests_failover() || FAILOVER_CHECKERS.contains(&name);
-    for &(checker, find) in CHECKERS.iter().filter(|(name, _)| applies(*name)) {
+    let checkers = if history.year.is_some() { YEAR_CHECKERS } else { CHECKERS };
+    for &(checker, find) in checkers.iter().filter(|(name, _)| applies(*name)) {
         let mut problems = find(history);
         problems.sort();
         let omitted = problems.len().saturating_sub(VIOLATIONS_MAX);

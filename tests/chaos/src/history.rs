@@ -19,6 +19,9 @@ pub fn node_name(index: usize) -> String {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct History {
     pub schedule: Schedule,
+    /// Only in a run with `--days`, whose schedule has no steps.
+    #[serde(default)]
+    pub year: Option<crate::year::Year>,
     /// The Unix time at which [`Time`] is zero.
     pub epoch: Duration,
     /// The time at which the last fault and the last [`Work`] had ended.

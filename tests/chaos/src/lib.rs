@@ -1,7 +1,7 @@
 //! Chaos tests: an application, an operator and overlapping faults on real daemons.
 //!
 //! A seed determines a [`Schedule`]. [`run`] executes it and records a [`History`], and [`check`]
-//! finds the violations in it.
+//! finds the violations in it. [`run_year`] does the same for a [`year::Plan`].
 
 pub mod check;
 mod describe;
@@ -11,8 +11,9 @@ pub mod report;
 mod run;
 pub mod schedule;
 pub mod verdict;
+pub mod year;
 
 pub use check::{Violation, check};
 pub use history::History;
-pub use run::run;
+pub use run::{run, run_year};
 pub use schedule::Schedule;

@@ -5,13 +5,20 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::UNIX_EPOCH;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
+use swarm_chaos::year::Plan;
 use swarm_chaos::{History, Schedule, Violation, repeat, verdict};
+
+/// The options that a run with `--days` accepts.
+const YEAR_OPTIONS: [&str; 4] = ["--days", "--managers", "--seed", "--faults"];
 
 struct Options {
     seed: u64,
     minutes: u64,
     nodes: u64,
+    /// Selects a run of simulated days instead of one with overlapping faults.
+    days: Option<u64>,
+    managers: Option<usize>,
     /// A comma-separated list of the kinds of faults. `None` selects all.
     faults: Option<String>,
     /// The IDs of the scheduled faults and commands to run, such as `0-4,7`. `None` selects all.
@@ -24,14 +31,15 @@ struct Options {
 
 fn main() -> Result<ExitCode> {
     let options = parse_options(std::env::args().skip(1))?;
-    let violations = match &options.recheck_dir {
-        Some(dir) => {
+    let violations = match (&options.recheck_dir, options.days) {
+        (Some(dir), _) => {
             let file = dir.join("history.json");
             let bytes = std::fs::read(&file).with_context(|| file.display().to_string())?;
             let history: History = serde_json::from_slice(&bytes)?;
             verdict::conclude(&history, dir)?
         }
-        None => run_and_shrink(&options)?,
+        (None, Some(days)) => run_year(&options, usize::try_from(days)?)?,
+        (None, None) => run_and_shrink(&options)?,
     };
     Ok(if violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -41,11 +49,14 @@ fn parse_options(mut words: impl Iterator<Item = String>) -> Result<Options> {
         seed: u64::from(UNIX_EPOCH.elapsed()?.subsec_micros()), // Random, and short.
         minutes: 10,
         nodes: 5,
+        days: None,
+        managers: None,
         faults: None,
         steps: None,
         should_shrink: false,
         recheck_dir: None,
     };
+    let mut unfit_for_days = None;
     while let Some(word) = words.next() {
         let (name, inline_value) = match word.split_once('=') {
             Some((name, value)) => (name, Some(value)),
@@ -55,11 +66,22 @@ fn parse_options(mut words: impl Iterator<Item = String>) -> Result<Options> {
             let given = inline_value.map(str::to_owned).or_else(|| words.next());
             given.with_context(|| format!("{name} needs a value"))
         };
+        if !YEAR_OPTIONS.contains(&name) {
+            unfit_for_days = Some(name.to_owned());
+        }
         match name {
             "--seed" => options.seed = parse_number(name, &take_value()?, 0..=u64::MAX)?,
             "--minutes" => options.minutes = parse_number(name, &take_value()?, 1..=1440)?,
             // The first three nodes are the managers.
             "--nodes" => options.nodes = parse_number(name, &take_value()?, 3..=20)?,
+            "--days" => options.days = Some(parse_number(name, &take_value()?, 1..=3650)?),
+            "--managers" => {
+                options.managers = match take_value()?.as_str() {
+                    "1" => Some(1),
+                    "3" => Some(3),
+                    value => bail!("invalid {name} {value:?}: use 1 or 3"),
+                }
+            }
             "--faults" => options.faults = Some(take_value()?),
             "--steps" => options.steps = Some(take_value()?),
             "--check" => options.recheck_dir = Some(PathBuf::from(take_value()?)),
@@ -67,6 +89,10 @@ fn parse_options(mut words: impl Iterator<Item = String>) -> Result<Options> {
             _ => bail!("unknown option {word:?}: `cargo xtask help` lists the valid ones"),
         }
     }
+    if let (Some(_), Some(name)) = (options.days, unfit_for_days) {
+        bail!("{name} cannot be combined with --days");
+    }
+    ensure!(options.days.is_some() || options.managers.is_none(), "--managers needs --days");
     Ok(options)
 }
 
@@ -77,6 +103,14 @@ fn parse_number(name: &str, value: &str, range: RangeInclusive<u64>) -> Result<u
     valid.with_context(|| format!("invalid {name} {value:?}: use a number from {min} to {max}"))
 }
 
+fn run_year(options: &Options, days: usize) -> Result<Vec<Violation>> {
+    let managers = options.managers.unwrap_or(3);
+    let plan = Plan::generate(options.seed, days, managers, options.faults.as_deref())?;
+    let dir = verdict::run_directory(plan.seed)?;
+    println!("{}", plan.command());
+    verdict::conclude(&swarm_chaos::run_year(&plan, &dir)?, &dir)
+}
+
 fn run_and_shrink(options: &Options) -> Result<Vec<Violation>> {
     let nodes = usize::try_from(options.nodes)?;
     let faults = options.faults.as_deref();
@@ -84,7 +118,7 @@ fn run_and_shrink(options: &Options) -> Result<Vec<Violation>> {
     if let Some(steps) = &options.steps {
         repeat::select(&mut schedule, steps)?;
     }
-    let dir = verdict::run_directory(&schedule)?;
+    let dir = verdict::run_directory(schedule.seed)?;
     let violations = run_and_check(&schedule, &dir)?;
     if options.should_shrink
         && let Some(&Violation { checker, .. }) = violations.first()

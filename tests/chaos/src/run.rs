@@ -20,6 +20,7 @@ mod operator;
 mod resources;
 mod wiki;
 mod witness;
+mod year;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -35,6 +36,8 @@ use self::wiki::Author;
 use crate::history::History;
 use crate::schedule::Schedule;
 
+pub use self::year::run_year;
+
 /// Executes a schedule in a new lab, and removes the lab. `dir` receives `history.json`, the logs
 /// of the nodes and their disks.
 ///
@@ -47,7 +50,12 @@ pub fn run(schedule: &Schedule, dir: &Path) -> Result<History> {
     let cluster = Cluster::start(schedule)?;
     let execute = if schedule.tests_failover() { failover::execute } else { execute };
     let executed = cluster.hub.inside(|| execute(&cluster, schedule));
-    let examined = end::examine_disks(&cluster, dir); // Also keeps the logs of a failed run.
+    finish(&cluster, executed, dir)
+}
+
+/// Switches the nodes off, and stores their files and the history in `dir`.
+fn finish(cluster: &Cluster, executed: Result<()>, dir: &Path) -> Result<History> {
+    let examined = end::examine_disks(cluster, dir); // Also keeps the logs of a failed run.
 
     let mut history = cluster.history().clone();
     // Events are recorded at their end, but the checkers need them in the order of their start.

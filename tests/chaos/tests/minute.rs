@@ -17,7 +17,7 @@ fn swarm_keeps_its_guarantees_in_a_minute_of_chaos() {
     let nodes = 5;
     let minutes = 1;
     let schedule = Schedule::generate(SEED, nodes, minutes, None).unwrap();
-    let dir = verdict::run_directory(&schedule).unwrap();
+    let dir = verdict::run_directory(SEED).unwrap();
     let history = swarm_chaos::run(&schedule, &dir).unwrap();
     assert_eq!(verdict::conclude(&history, &dir).unwrap(), Vec::new());
     assert!(!history.faults.is_empty() && !history.work.is_empty());

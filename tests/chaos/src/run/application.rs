@@ -95,7 +95,7 @@ pub(super) fn has_data(cluster: &Cluster, node: usize) -> Result<bool> {
 }
 
 /// The directory of the witness, to which containers report their start and end.
-fn witness_dir(cluster: &Cluster) -> String {
+pub(super) fn witness_dir(cluster: &Cluster) -> String {
     format!("{}/witness", cluster.dir.display())
 }
 
@@ -129,7 +129,7 @@ pub(super) fn prepare(cluster: &Cluster) -> Result<()> {
         cluster.ctl_within(TIMEOUT, node, &run)?;
     }
     let enable_routes =
-        format!("{} --route-constraint node.platform.os==linux", cluster.authority.consent);
+        format!("{} --route-constraint node.platform.os==linux", cluster.authority()?.consent);
     cluster.retry(TIMEOUT, || cluster.ctl(FIRST_MANAGER, &enable_routes))?;
     let create_network = "network create -d overlay --opt encrypted first";
     cluster.ctl_within(TIMEOUT, FIRST_MANAGER, create_network)?;

@@ -36,7 +36,7 @@ pub(super) struct Cluster {
     /// Records when containers start and end. Dropped before the lab, which contains its socket.
     pub(super) witness: Witness,
     /// The ACME server that issues the certificate of `site`.
-    pub(super) authority: Authority,
+    authority: Option<Authority>,
     /// The route of the web service.
     pub(super) site: Site,
     /// Switching a node on or off needs the write lock, so drop read guards before calling daemons.
@@ -97,13 +97,19 @@ pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
+/// From now on, SIGINT and SIGTERM only set this flag. It ends the run, so that the lab is removed.
+pub(super) fn abort_on_signals() -> Result<Arc<AtomicBool>> {
+    let is_aborted = Arc::new(AtomicBool::new(false));
+    for signal in [SIGINT, SIGTERM] {
+        signal_hook::flag::register(signal, Arc::clone(&is_aborted))?;
+    }
+    Ok(is_aborted)
+}
+
 impl Cluster {
-    /// Forms a swarm. From now on, SIGINT and SIGTERM end the run, so that the lab is removed.
+    /// Forms a swarm.
     pub(super) fn start(schedule: &Schedule) -> Result<Self> {
-        let is_aborted = Arc::new(AtomicBool::new(false));
-        for signal in [SIGINT, SIGTERM] {
-            signal_hook::flag::register(signal, Arc::clone(&is_aborted))?;
-        }
+        let is_aborted = abort_on_signals()?;
         let mut options = LabOptions::new(Programs::find()?);
         options.host.state_disk_mib = Some(STATE_DISK_MIB);
         let why_no_own_disks = options.host.unavailable();
@@ -118,22 +124,38 @@ impl Cluster {
             super::machine::start_firewall(&lab, node)?;
         }
         let authority = Authority::start(&lab, &[ROUTE_HOST], lab.node(0).address())?;
-        let clock = Clock::default();
         Ok(Self {
             site: Site::https(ROUTE_HOST, &authority.root)?,
-            authority,
-            witness: Witness::start(&lab.dir().join("witness"), clock.clone())?,
-            hub,
+            authority: Some(authority),
             home,
+            why_no_own_disks,
+            history: Mutex::new(History { schedule: schedule.clone(), ..History::default() }),
+            ..Self::new(lab, MANAGERS, is_aborted)?
+        })
+    }
+
+    /// Takes a lab whose nodes have their own disks, and whose site has no TLS.
+    pub(super) fn new(lab: Lab, managers: usize, is_aborted: Arc<AtomicBool>) -> Result<Self> {
+        let clock = Clock::default();
+        Ok(Self {
+            site: Site::http(ROUTE_HOST),
+            authority: None,
+            witness: Witness::start(&lab.dir().join("witness"), clock.clone())?,
+            hub: Namespace::open(lab.hub().path())?,
+            home: None,
             dir: lab.dir().to_owned(),
             addresses: lab.nodes().iter().map(harness::Node::address).collect(),
             lab: RwLock::new(lab),
-            why_no_own_disks,
+            why_no_own_disks: None,
             clock,
-            history: Mutex::new(History { schedule: schedule.clone(), ..History::default() }),
-            roles: Mutex::new(Roles { managers: (0..MANAGERS).collect(), ..Roles::default() }),
+            history: Mutex::default(),
+            roles: Mutex::new(Roles { managers: (0..managers).collect(), ..Roles::default() }),
             is_aborted,
         })
+    }
+
+    pub(super) fn authority(&self) -> Result<&Authority> {
+        self.authority.as_ref().context("this run has no ACME server")
     }
 
     pub(super) fn lab(&self) -> RwLockReadGuard<'_, Lab> {

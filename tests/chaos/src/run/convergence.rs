@@ -55,7 +55,7 @@ pub(super) fn check(cluster: &Cluster) -> Result<()> {
         page.with_context(|| format!("the route through {}", node_name(node)))?;
     }
     // No fault may make the swarm order a second certificate for its route from the ACME server.
-    let issued = cluster.authority.issued();
+    let issued = cluster.authority()?.issued();
     ensure!(issued == 1, "the authority has issued {issued} certificates");
     Ok(())
 }

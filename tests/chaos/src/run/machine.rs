@@ -13,6 +13,8 @@ use rustix::ioctl::{Opcode, Setter, ioctl, opcode};
 use super::cluster::{Cluster, STATE_DISK_MIB};
 
 const EXT4_IOC_SHUTDOWN: Opcode = opcode::read::<u32>(b'X', 125);
+const FIFREEZE: Opcode = opcode::read_write::<u32>(b'X', 119);
+const FITHAW: Opcode = opcode::read_write::<u32>(b'X', 120);
 /// Makes the shutdown write neither data nor the journal.
 const NO_LOG_FLUSH: u32 = 2;
 const FILLER_FILE: &str = "filler";
@@ -86,7 +88,7 @@ pub(super) fn cut_power(cluster: &Cluster, nodes: &[usize]) -> Result<()> {
 }
 
 /// The mount point of a node's own disk. Fails without one, so that no fault hits the host's disk.
-fn own_disk(cluster: &Cluster, node: &Node) -> Result<PathBuf> {
+pub(super) fn own_disk(cluster: &Cluster, node: &Node) -> Result<PathBuf> {
     if let Some(reason) = &cluster.why_no_own_disks {
         bail!("{reason}");
     }
@@ -97,11 +99,22 @@ fn own_disk(cluster: &Cluster, node: &Node) -> Result<PathBuf> {
 }
 
 /// Stops a file system without writing anything. The next mount replays its journal.
-#[expect(unsafe_code, reason = "rustix has no function for this request")]
 fn shut_down_file_system(dir: &Path) -> Result<()> {
-    let dir = File::open(dir)?;
-    // SAFETY: the request only reads one u32, which the setter owns.
-    unsafe { ioctl(&dir, Setter::<EXT4_IOC_SHUTDOWN, u32>::new(NO_LOG_FLUSH)) }?;
+    request::<EXT4_IOC_SHUTDOWN>(&File::open(dir)?, NO_LOG_FLUSH)
+}
+
+/// Blocks all writes to the disk of a node while `work` runs.
+pub(super) fn stall_disk(cluster: &Cluster, node: usize, work: impl FnOnce()) -> Result<()> {
+    let dir = File::open(own_disk(cluster, cluster.lab().node(node))?)?;
+    request::<FIFREEZE>(&dir, 0)?;
+    work();
+    request::<FITHAW>(&dir, 0)
+}
+
+#[expect(unsafe_code, reason = "rustix has no functions for these requests")]
+fn request<const OPCODE: Opcode>(dir: &File, argument: u32) -> Result<()> {
+    // SAFETY: the requests of this module read at most one u32, which the setter owns.
+    unsafe { ioctl(dir, Setter::<OPCODE, u32>::new(argument)) }?;
     Ok(())
 }
 

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use harness::{Group, Node, TIMEOUT, UNJOINED_ID};
-use swarm_raft::{Error, MemberState};
+use swarm_raft::{Error, MemberState, Options};
 use tokio::task::JoinSet;
 
 /// A timeout that outlasts every test. A test that passes with it has not waited for that timeout.
@@ -309,7 +309,12 @@ fn successor_connects_before_it_requests_votes() {
 fn stopping_leader_loses_no_proposal() {
     const WRITERS: usize = 8;
     run(async {
-        let mut group = Group::new(3).await;
+        // On a busy machine, an election can outlast these limits. A lost proposal never returns.
+        let without_limits = |options: &mut Options| {
+            options.leader_wait_ms = NEVER_MS;
+            options.proposal_timeout_ms = NEVER_MS;
+        };
+        let mut group = Group::with_options(3, without_limits).await;
         let mut written = Vec::new();
         for round in 0..4 {
             let leader = group.take_leader().await;

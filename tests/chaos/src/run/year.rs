@@ -25,7 +25,9 @@ pub fn run_year(plan: &Plan, dir: &Path) -> Result<History> {
     cluster.history().schedule.seed = plan.seed;
     cluster.history().schedule.nodes = NODES;
     record(&cluster, |year| year.plan = plan.clone());
-    let executed = cluster.hub.inside(|| execute(&cluster, plan));
+    // This may download restic, which is impossible in the namespace of the hub.
+    let storage = Storage::in_directory(&cluster.lab())?.context("restic is missing")?;
+    let executed = cluster.hub.inside(|| execute(&cluster, plan, storage));
     super::finish(&cluster, executed, dir)
 }
 
@@ -33,8 +35,7 @@ fn record(cluster: &Cluster, change: impl FnOnce(&mut Year)) {
     change(cluster.history().year.get_or_insert_default());
 }
 
-fn execute(cluster: &Cluster, plan: &Plan) -> Result<()> {
-    let storage = Storage::in_directory(&cluster.lab())?.context("restic is missing")?;
+fn execute(cluster: &Cluster, plan: &Plan, storage: Storage) -> Result<()> {
     let mut machines = Machines::form_swarm(cluster, plan.managers)?;
     let mut shop = Shop::install(cluster, storage, plan.seed)?;
     cluster.clock.start();

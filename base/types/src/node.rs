@@ -395,9 +395,19 @@ pub struct NodeStatus {
     /// replacements of its tasks start. Its state is `Unknown` until it returns or is down.
     #[serde(skip)]
     pub is_unreachable: bool,
+    /// Whether its machine may still be booting after a power failure. Its state is `Unknown`. Its
+    /// tasks get no traffic, but are not replaced yet.
+    #[serde(skip)]
+    pub is_awaited: bool,
 }
 
 impl NodeStatus {
+    /// Whether the tasks of the node count as gone, whatever their last reported states are.
+    #[must_use]
+    pub fn is_absent(&self) -> bool {
+        self.state == NodeState::Down || self.is_awaited
+    }
+
     /// Whether the node is connected to the leader, but receives no packets from it in return, as
     /// behind NAT or a firewall. That is the only reason for a ready node to have a message.
     #[must_use]

@@ -3,7 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// The observed or the desired state of a task. It can only increase. The numbers are Swarm's.
+/// The observed or the desired state of a task. For its node, it can only increase. The numbers are
+/// Swarm's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u16)]
 pub enum TaskState {

@@ -285,7 +285,7 @@ fn is_running(state: &State, task: &Task) -> bool {
     match node.status.state {
         NodeState::Down => false,
         // Until the node reports, a task that was meant to stop may already have stopped.
-        NodeState::Unknown => task.is_runnable(),
+        NodeState::Unknown => task.is_runnable() && !node.status.is_awaited,
         NodeState::Ready | NodeState::Disconnected => true,
     }
 }

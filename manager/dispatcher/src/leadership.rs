@@ -16,6 +16,7 @@ use types::cluster::ClusterSpec;
 use types::node::{NodeState, NodeStatus};
 use types::volume_move::VolumeMove;
 use types::{Node, NodeId, System, Task};
+use volumes::Volumes;
 
 use crate::absences::Absences;
 use crate::audiences::Audiences;
@@ -23,7 +24,7 @@ use crate::copy_plan::CopyPlan;
 use crate::endpoints::{self, DirtyRecord, Recipients, SharedRecords};
 use crate::failure_detector::{FailureDetector, NodeLookup};
 use crate::image_sources::ImageSources;
-use crate::liveness::{Limits, Liveness, Loss};
+use crate::liveness::{Doubt, Limits, Liveness, Loss};
 use crate::loads::Loads;
 use crate::mailbox::Mailbox;
 use crate::writer::Writer;
@@ -35,6 +36,12 @@ const DAEMON_LOST: &str =
 
 /// Status of a node whose machine does not answer, until its grace period ends.
 const CONTACT_LOST: &str = "the machine does not answer: replacements of its tasks start";
+
+/// Statuses of nodes whose grace period is extended.
+const MOST_NODES_LOST: &str =
+    "most nodes do not answer, so the leader may be cut off: their tasks are kept for now";
+const MAY_BE_BOOTING: &str =
+    "no answer since the leader's machine started: its tasks wait in case it is still booting";
 
 /// Everything that ends when this manager loses leadership.
 pub(crate) struct Leadership {
@@ -236,12 +243,23 @@ impl Leadership {
     /// as unreachable, as down, or as disconnected if only their daemon has failed.
     pub(crate) fn expire(&self, state: &State, now: Instant) -> Vec<Action> {
         let limits = self.limits();
-        let expired_nodes = self.liveness().expire(now, limits, &*self.answers_gossip);
+        // Gossip does not probe its own machine, which works as long as this code runs.
+        let answers =
+            |node| if node == self.own_node { Some(true) } else { (self.answers_gossip)(node) };
+        let may_be_booting = |id| {
+            // After a recovery, the user expects the missing machines to be gone.
+            state.node(id).is_some_and(|node| self.gossips_with(state, node))
+                && Volumes::new(state).silent_since_recovery().all(|node| node.id != id)
+        };
+        self.liveness().extend_in_doubt(now, limits, answers, may_be_booting);
+        let expired_nodes = self.liveness().expire(now, limits, answers);
         let mut actions = vec![];
         for expired in expired_nodes {
             let (new_state, message) = match expired.loss {
                 Loss::Contact => (NodeState::Unknown, CONTACT_LOST),
                 Loss::Daemon => (NodeState::Disconnected, DAEMON_LOST),
+                Loss::Doubted(Doubt::OwnLink) => (NodeState::Unknown, MOST_NODES_LOST),
+                Loss::Doubted(Doubt::ColdStart) => (NodeState::Unknown, MAY_BE_BOOTING),
                 Loss::Machine => (NodeState::Down, expired.reason.message()),
             };
             if let Some(session) = expired.session {
@@ -253,6 +271,21 @@ impl Leadership {
                     let unknown = status_of(node, new_state, message);
                     let status = NodeStatus { is_unreachable: true, ..unknown };
                     actions.push(Action::NodeStatus { node: node.id, status, description: None });
+                }
+                Some(node) if matches!(expired.loss, Loss::Doubted(_)) => {
+                    let status = NodeStatus {
+                        is_unreachable: node.status.is_unreachable,
+                        is_awaited: expired.loss == Loss::Doubted(Doubt::ColdStart),
+                        ..status_of(node, new_state, message)
+                    };
+                    if status != node.status {
+                        tracing::warn!(node = %node.id, reason = message, "grace period extended");
+                        actions.push(Action::NodeStatus {
+                            node: node.id,
+                            status,
+                            description: None,
+                        });
+                    }
                 }
                 Some(node) if node.status.state != new_state => {
                     if !expired.is_repeated {
@@ -287,19 +320,24 @@ impl Leadership {
         detection.again_at
     }
 
-    /// Whether a connected node answers the gossip of this manager. `None` for the manager itself,
-    /// and for a node without a session. It is also `None` if either runs no datapath process,
-    /// which shows in its lack of WireGuard keys.
+    /// Whether a connected node answers the gossip of this manager. `None` if they do not gossip,
+    /// and for a node without a session.
     pub(crate) fn reaches(&self, state: &State, node: &Node) -> Option<bool> {
+        let can_judge =
+            self.gossips_with(state, node) && self.liveness().session(node.id).is_some();
+        can_judge.then(|| (self.answers_gossip)(node.id) == Some(true))
+    }
+
+    /// Whether this manager and another node both run a datapath process, as their WireGuard keys
+    /// show.
+    fn gossips_with(&self, state: &State, node: &Node) -> bool {
         let has_gossip = |node: &Node| {
             let description = node.description.as_ref();
             description.is_some_and(|description| !description.network.wireguard_keys.is_empty())
         };
-        let can_judge = node.id != self.own_node
+        node.id != self.own_node
             && has_gossip(node)
             && state.node(self.own_node).is_some_and(|own| has_gossip(own))
-            && self.liveness().session(node.id).is_some();
-        can_judge.then(|| (self.answers_gossip)(node.id) == Some(true))
     }
 
     fn mark_endpoints(&self, record: &DirtyRecord) {
@@ -413,5 +451,10 @@ fn state_action(node: &Node, state: NodeState, message: &str) -> Action {
 
 /// The status of a node in a new state; its address stays.
 fn status_of(node: &Node, state: NodeState, message: &str) -> NodeStatus {
-    NodeStatus { state, message: message.to_owned(), addr: node.status.addr, is_unreachable: false }
+    NodeStatus {
+        state,
+        message: message.to_owned(),
+        addr: node.status.addr,
+        ..NodeStatus::default()
+    }
 }

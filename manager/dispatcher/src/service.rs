@@ -1,5 +1,6 @@
 //! gRPC service: registers agents and permits requests to containers, or redirects to the leader.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use proto::dispatcher::dispatcher_server::{Dispatcher as Rpc, DispatcherServer};
 use proto::dispatcher::{self as wire, agent_message};
 use proto::rpc::{Encode, Responses, Streaming, streamed};
 use seal::SealKey;
-use store::Action;
+use store::{Action, ProposeError};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::StreamExt as _;
@@ -18,7 +19,7 @@ use tonic::{Request, Response, Status};
 use types::feature_level::MESH_LEVEL;
 use types::id::ParseIdError;
 use types::node::{NodeDescription, NodeState, NodeStatus};
-use types::{ContainerRequest, Node, NodeId};
+use types::{ContainerRequest, Node, NodeId, TaskId};
 
 use crate::Dispatcher;
 use crate::description::checked_description;
@@ -35,6 +36,8 @@ const MESSAGE_BYTES_MAX: usize = 16 << 20;
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of messages that wait for the connection.
 const OUTGOING_MAX: usize = 16;
+/// Attempts to reinstate tasks, each of which fails if a replacement changes at the same moment.
+const REINSTATE_ATTEMPTS_MAX: usize = 3;
 
 impl Dispatcher {
     fn not_leader(&self) -> Status {
@@ -67,14 +70,12 @@ impl Rpc for Dispatcher {
             .map(|socket| socket.ip().to_canonical());
         let Some(leadership) = self.leadership() else { return Err(self.not_leader()) };
         let mut incoming = request.into_inner();
-        let Registration { description, seal_key, own_addresses } =
-            read_registration(&mut incoming).await?;
+        let mut registration = read_registration(&mut incoming).await?;
+        let seal_key = registration.seal_key.take();
         let mailbox = Arc::new(Mailbox::new(&leadership.ended));
         let registered = register(&leadership, node, &mailbox)?;
         let number = registered.number;
-        if let Err(status) =
-            mark_ready(&leadership, node, addr, &own_addresses, description, &registered).await
-        {
+        if let Err(status) = mark_ready(&leadership, node, addr, registration, &registered).await {
             // The node is registered but gets no session, so its grace period must start.
             let limits = leadership.limits();
             leadership.liveness().connection_lost(node, number, Instant::now(), limits);
@@ -116,6 +117,8 @@ struct Registration {
     seal_key: Option<SealKey>,
     /// The addresses from which the machine can connect.
     own_addresses: Vec<IpAddr>,
+    /// The tasks that the node runs, and has no order to stop.
+    running: BTreeSet<TaskId>,
 }
 
 /// Reads the first message of a session.
@@ -130,12 +133,14 @@ async fn read_registration(
             description,
             seal_key,
             own_addresses,
+            running_task_ids,
         })) => {
-            // Both the addresses and the key are optional, so invalid ones count as absent.
+            // The addresses, the tasks and the key are optional, so invalid ones count as absent.
             let own = own_addresses.iter().filter_map(|address| address.parse().ok());
             let description = checked_description(description.unwrap_or_default())?;
             let seal_key = SealKey::try_from(&seal_key[..]).ok();
-            Ok(Registration { description, seal_key, own_addresses: own.collect() })
+            let running = running_task_ids.iter().filter_map(|id| id.parse().ok()).collect();
+            Ok(Registration { description, seal_key, own_addresses: own.collect(), running })
         }
         Some(_) | None => Err(Status::invalid_argument("the first message must be a registration")),
     }
@@ -168,16 +173,15 @@ fn register(
     Ok(registered)
 }
 
-/// Marks the node as ready. `source_addr` is the source address of the connection, and
-/// `own_addresses` are the addresses that the node reports.
+/// Marks the node as ready. `source_addr` is the source address of the connection.
 async fn mark_ready(
     leadership: &Leadership,
     node: NodeId,
     source_addr: Option<IpAddr>,
-    own_addresses: &[IpAddr],
-    mut description: NodeDescription,
+    registration: Registration,
     registered: &Registered<Arc<Mailbox>>,
 ) -> Result<(), Status> {
+    let Registration { mut description, own_addresses, running, .. } = registration;
     let state = leadership.store.state();
     let stored = state.node(node).ok_or_else(|| not_registered(node))?;
     if state.is_mesh() && description.feature_level < MESH_LEVEL {
@@ -199,7 +203,7 @@ async fn mark_ready(
     }
     let addr = observed_address(stored, source_addr).map(|observed| {
         let manager_ips = state.managers().filter_map(|manager| manager.advertised_ip());
-        let prefers_reported = is_translated(observed, own_addresses, stored, manager_ips);
+        let prefers_reported = is_translated(observed, &own_addresses, stored, manager_ips);
         match description.network.data_path.first() {
             Some(reported) if prefers_reported => *reported,
             Some(_) | None => observed,
@@ -213,9 +217,36 @@ async fn mark_ready(
         let status = NodeStatus { state: NodeState::Ready, addr, ..NodeStatus::default() };
         actions.push(Action::NodeStatus { node, status, description: Some(description) });
     }
+    reinstate_tasks(leadership, node, &running, &actions).await.map_err(write_failure_status)?;
     // Even without actions, this lets a quorum confirm that the state is current. A leader that was
     // replaced without noticing would otherwise send old assignments.
     leadership.writer.commit(actions).await.map_err(write_failure_status)
+}
+
+/// Lets a node that was down keep the tasks whose replacements have not taken over. The store can
+/// refuse that, so it bypasses the writer. The caller must still commit `registration`.
+async fn reinstate_tasks(
+    leadership: &Leadership,
+    node: NodeId,
+    running: &BTreeSet<TaskId>,
+    registration: &[Action],
+) -> Result<(), ProposeError> {
+    for _ in 0..REINSTATE_ATTEMPTS_MAX {
+        let state = leadership.store.state();
+        let Some(stored) = state.node(node) else { break };
+        // There are no transactions once an attempt has made the node ready.
+        for transaction in orchestrator::reinstate(&state, stored, running, registration) {
+            match leadership.proposer.propose(transaction).await {
+                Ok(_) => tracing::info!(%node, "node was down, but keeps tasks that still run"),
+                Err(error @ (ProposeError::Refused(_) | ProposeError::TooLarge { .. })) => {
+                    tracing::warn!(%node, %error, "failed to keep the tasks of a returning node");
+                    break;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Whether the source address belongs to a load balancer or NAT in front of a manager, so that the

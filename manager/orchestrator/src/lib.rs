@@ -26,6 +26,7 @@
 //! * Tasks of nodes that are down, drained or removed are replaced without delay and regardless of
 //!   the restart condition, and do not count as restart attempts. The restart policy applies to the
 //!   end of a task, not to the failure of its node.
+//! * A node that was down keeps the tasks whose replacements have not taken over ([`reinstate()`]).
 //! * A service with the update order start-first keeps its tasks on a drained node until their
 //!   replacements run.
 //! * A replacement waits for its predecessor to stop: up to a minute after the restart delay, or
@@ -53,6 +54,7 @@ mod job_starter;
 mod moving;
 mod orchestrator;
 mod reaper;
+mod reinstate;
 mod replicated;
 mod restart;
 mod results;
@@ -81,6 +83,7 @@ pub use job::{active_runs, has_failed, next_run};
 pub use job_starter::JobStarter;
 pub use orchestrator::Orchestrator;
 pub use reaper::Reaper;
+pub use reinstate::reinstate;
 pub use results::Results;
 pub use revision::is_up_to_date;
 pub use stacks::StackReaper;

@@ -34,7 +34,7 @@ messages! {
         feature_level, has_unreadable_logs, volume_moves, removed_volumes, missing_volumes, volume_drivers,
         unlisted_volumes,
     }
-    default NodeStatus = objects::NodeStatus { state, message, addr, is_unreachable }
+    default NodeStatus = objects::NodeStatus { state, message, addr, is_unreachable, is_awaited }
     default NodeCertificate = objects::NodeCertificate { keys, renew_now }
     default NodeNetwork = objects::NodeNetwork {
         data_path, wireguard_keys, machine_subnets, proxy_problem, public_addresses, addresses,

@@ -163,6 +163,9 @@ pub struct Register {
     /// The addresses of the machine, as text. Not stored.
     #[prost(string, repeated, tag = "220")]
     pub own_addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The tasks that run, and have no order to stop. A node that was down may keep them. Not stored.
+    #[prost(string, repeated, tag = "221")]
+    pub running_task_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Heartbeat {}

@@ -1023,6 +1023,9 @@ pub struct NodeStatus {
     /// Its machine does not answer, and replacements of its tasks start. The state is UNKNOWN.
     #[prost(bool, tag = "4")]
     pub is_unreachable: bool,
+    /// Its machine may still be booting. Its tasks get no traffic, but stay. The state is UNKNOWN.
+    #[prost(bool, tag = "5")]
+    pub is_awaited: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ManagerStatus {

@@ -86,6 +86,7 @@ fn node_roundtrips() {
             state: NodeState::Ready,
             message: "m".into(),
             is_unreachable: true,
+            is_awaited: true,
             addr: Some("2001:db8::1".parse().unwrap()),
         },
         manager_status: Some(ManagerStatus { raft_id: u64::MAX, addr: "10.0.0.1:2377".into() }),

@@ -89,7 +89,8 @@ pub(super) fn check_change(change: &Change, state: &State) {
     match (&change.old, &change.new) {
         (Some(Object::Task(old)), Some(Object::Task(new))) => {
             assert!(new.status.state >= old.status.state, "backwards: {old:?} → {new:?}");
-            assert!(new.desired_state >= old.desired_state, "backwards: {old:?} → {new:?}");
+            let is_forward = new.desired_state >= old.desired_state;
+            assert!(is_forward || is_reinstated(old, new, state), "backwards: {old:?} → {new:?}");
             assert!(old.node_id.is_none() || new.node_id == old.node_id, "moved: {new:?}");
         }
         (_, Some(Object::Cluster(new))) => {
@@ -104,6 +105,16 @@ pub(super) fn check_change(change: &Change, state: &State) {
         }
         _ => {}
     }
+}
+
+/// Whether the stop of a running task is taken back in the commit that makes its node ready.
+fn is_reinstated(old: &Task, new: &Task, state: &State) -> bool {
+    let node = new.node_id.and_then(|id| state.node(id));
+    (old.desired_state, new.desired_state) == (TaskState::Shutdown, TaskState::Running)
+        && new.status.state == TaskState::Running
+        && node.is_some_and(|node| {
+            node.status.state == NodeState::Ready && node.meta.version == new.meta.version
+        })
 }
 
 /// Nodes with reservations above their resources.

@@ -297,7 +297,25 @@ impl World {
         let Some(node) = self.state.node(id) else { return };
         let status = NodeStatus { state, ..node.status.clone() };
         self.workers.set_reachable(id, state == NodeState::Ready);
-        self.must_commit(vec![Action::NodeStatus { node: id, status, description: None }]);
+        let actions = vec![Action::NodeStatus { node: id, status, description: None }];
+        if state == NodeState::Ready {
+            self.reinstate_tasks(id, &actions);
+        }
+        self.must_commit(actions);
+    }
+
+    /// Lets a node that was down keep its tasks, as the dispatcher does when the node registers.
+    pub fn reinstate_tasks(&mut self, id: NodeId, registration: &[Action]) {
+        let Some(node) = self.state.node(id) else { return };
+        let running = self
+            .workers
+            .live_tasks(id)
+            .filter(|(task, state)| *state == TaskState::Running && task.is_runnable())
+            .map(|(task, _)| task.id)
+            .collect();
+        for transaction in orchestrator::reinstate(&self.state, node, &running, registration) {
+            self.must_commit(transaction);
+        }
     }
 
     /// Restarts a machine so quickly that its node stays ready.

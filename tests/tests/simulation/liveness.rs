@@ -46,6 +46,22 @@ async fn settle(cluster: &Simulation) {
     cluster.until("all tasks run", is_settled).await;
 }
 
+/// Adds a task with a volume to each worker. Replacing such a task would only interrupt it.
+async fn add_database(cluster: &Simulation) {
+    let volume = Mount {
+        kind: MountKind::Volume,
+        source: "data".to_owned(),
+        target: "/data".into(),
+        ..Mount::default()
+    };
+    cluster.create_service_with_mounts("db", WORKERS as u64, vec![volume]).await;
+    cluster.until("the database runs", has_database).await;
+}
+
+fn has_database(cluster: &Simulation) -> bool {
+    cluster.running("db").len() == WORKERS && containers_match_tasks(cluster)
+}
+
 /// States of the workers according to the leader.
 fn worker_states(cluster: &Simulation) -> Vec<NodeState> {
     let Some(leader) = cluster.leading_manager() else { return vec![] };
@@ -66,18 +82,7 @@ async fn assert_stable(cluster: &Simulation, time: Duration, running: &Container
 #[tokio::test(start_paused = true)]
 async fn containers_survive_their_daemon() {
     let (mut cluster, _) = start(1).await;
-    // Tasks with a volume cannot run elsewhere: replacing them would only stop the service.
-    let volume = Mount {
-        kind: MountKind::Volume,
-        source: "data".to_owned(),
-        target: "/data".into(),
-        ..Mount::default()
-    };
-    cluster.create_service_with_mounts("db", WORKERS as u64, vec![volume]).await;
-    let has_database = |cluster: &Simulation| {
-        cluster.running("db").len() == WORKERS && containers_match_tasks(cluster)
-    };
-    cluster.until("the database runs", has_database).await;
+    add_database(&cluster).await;
     let running = containers(&cluster);
     // How long the daemon is off, and the state of its node then. Only long outages disconnect it.
     for (seconds, state) in [
@@ -159,4 +164,35 @@ async fn failed_machines_lose_their_tasks_after_their_daemon() {
     assert_stable(&cluster, Duration::from_secs(60), &running, "the daemon is off").await;
     cluster.workers[0].crash_machine();
     wait_for_replacements(&cluster, cluster.workers[0].node_id, REPLICAS).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn database_keeps_running_when_its_node_was_down() {
+    let cluster = Simulation::start(1, WORKERS).await;
+    add_database(&cluster).await;
+    let running = containers(&cluster);
+    cluster.network.isolate(cluster.workers[0].node_id);
+    assert_stable(&cluster, OBSERVATION_TIME, &running, "the node is cut off").await;
+    assert_eq!(worker_states(&cluster)[0], NodeState::Down);
+    cluster.network.heal();
+    assert_stable(&cluster, OBSERVATION_TIME, &running, "the node is back").await;
+    assert!(has_database(&cluster));
+}
+
+#[tokio::test(start_paused = true)]
+async fn workers_keep_their_tasks_when_the_only_manager_loses_its_link() {
+    let (cluster, running) = start(1).await;
+    let workers: Vec<NodeId> = cluster.workers.iter().map(|machine| machine.node_id).collect();
+    for (seconds, state) in [(45, NodeState::Unknown), (70, NodeState::Down)] {
+        let what = format!("no link for {seconds} s");
+        cluster.network.partition(&[&workers]);
+        assert_stable(&cluster, Duration::from_secs(seconds), &running, &what).await;
+        assert_eq!(worker_states(&cluster), [state; WORKERS], "{what}");
+        cluster.network.heal();
+        settle(&cluster).await;
+        // Once the nodes are down, the first one to return may run the replacements for the others.
+        if state != NodeState::Down {
+            assert_stable(&cluster, OBSERVATION_TIME, &running, &what).await;
+        }
+    }
 }

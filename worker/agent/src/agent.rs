@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use files::{FileError, failed_to};
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use types::Timestamp;
 
@@ -93,12 +94,13 @@ impl Agent {
             leaving: self.leaving,
             activity,
             description,
+            describing: JoinSet::new(),
             tls,
             system,
         };
         keep_session(&mut context, &dialer, &connected, &shutdown).await;
         context.tasks.stop().await;
-        context.endpoints.compact();
+        context.endpoints.close().await;
         tracing::info!(node = %node_id, "agent stopped, containers keep running");
         Ok(())
     }
@@ -121,11 +123,13 @@ async fn keep_session(
             announcement.recovered_at
         };
         context.description.tls = Some((&*context.tls.borrow_and_update()).into());
-        let register = proto::dispatcher::Register {
+        // A search can take hours, so each attempt lists the tasks that run at its time.
+        let register = || proto::dispatcher::Register {
             description: Some(context.description.clone()),
             // Managers encrypt the secrets of this node's tasks for this public key.
             seal_key: context.tasks.shared.contents.seal_key().to_bytes(),
             own_addresses: dialer.own_addresses().iter().map(ToString::to_string).collect(),
+            running_task_ids: context.tasks.running().iter().map(ToString::to_string).collect(),
         };
         let addrs = context.managers.addrs();
         let search =

@@ -3,16 +3,20 @@
 //!
 //! After a kill, the next daemon applies the saved table. If that table were older than the rules
 //! in the kernel, connections would go to tasks that have stopped. So each change is appended to
-//! the file before it is applied, and the file is compacted later.
+//! the file before it is applied, and the file is compacted later. Only a disk that stalls is not
+//! awaited: heartbeats and visitors matter more, and the file is rewritten when the disk responds.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use background::joined;
 use executor::NodeNetworks;
 use prost::Message as _;
 use proto::ConvertError;
 use proto::dispatcher::{self as wire, assignment_change::Change};
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 use types::endpoint_table::EndpointTable;
 use types::id::ParseIdError;
@@ -28,6 +32,8 @@ const FILE: &str = "networks";
 const SAVE_DELAY: Duration = Duration::from_secs(1);
 /// Delay of the compaction after an appended change. It costs as much as the whole table.
 const COMPACTION_DELAY: Duration = Duration::from_secs(60);
+/// Time after which a write is left to finish in the background.
+const WRITE_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// The current table, with its file and its subscribers.
 pub(crate) struct EndpointStore {
@@ -40,6 +46,8 @@ pub(crate) struct EndpointStore {
     /// Whether this process has written the file and appended every change since, so that the file
     /// is a valid base for the next change.
     can_append: bool,
+    /// The write in progress. There is at most one, so that none overtakes another.
+    writing: JoinSet<io::Result<()>>,
 }
 
 impl EndpointStore {
@@ -54,6 +62,7 @@ impl EndpointStore {
             published: watch::Sender::default(),
             save_at: None,
             can_append: false,
+            writing: JoinSet::new(),
         };
         if has_saved {
             this.publish();
@@ -73,7 +82,7 @@ impl EndpointStore {
 
     /// Applies the changes from one message of the leader, saves them, and forwards the table to
     /// the networks. With `Replace`, they are a complete set, which describes the whole table.
-    pub(crate) fn apply(&mut self, changes: Vec<Change>, mode: ApplyMode) {
+    pub(crate) async fn apply(&mut self, changes: Vec<Change>, mode: ApplyMode) {
         let is_complete = mode == ApplyMode::Replace;
         if changes.is_empty() && !is_complete {
             return;
@@ -82,8 +91,7 @@ impl EndpointStore {
         if is_complete {
             self.table = EndpointTable::default();
         } else if self.can_append {
-            // A failure is not logged, because the whole file is written again after `SAVE_DELAY`.
-            self.can_append = self.files.append(FILE, &encode(changes.iter().cloned())).is_ok();
+            self.save(Files::append, encode(changes.iter().cloned())).await;
         }
         for change in changes {
             if let Err(error) = apply_change(&mut self.table, change) {
@@ -91,10 +99,9 @@ impl EndpointStore {
             }
         }
         if !is_complete {
-            let due = Instant::now() + if self.can_append { COMPACTION_DELAY } else { SAVE_DELAY };
-            self.save_at = Some(self.save_at.map_or(due, |earlier| earlier.min(due)));
+            self.rewrite_within(if self.can_append { COMPACTION_DELAY } else { SAVE_DELAY });
         } else if self.table != previous || !self.can_append {
-            self.write();
+            self.rewrite().await;
         }
         // An unchanged complete set is published too, because the networks wait for a first table.
         if is_complete || self.table != previous {
@@ -115,19 +122,56 @@ impl EndpointStore {
     }
 
     /// Rewrites the file as one complete table, if it has appended changes.
-    pub(crate) fn compact(&mut self) {
+    pub(crate) async fn compact(&mut self) {
         if self.save_at.take().is_some() {
-            self.write();
+            self.rewrite().await;
         }
     }
 
-    fn write(&mut self) {
-        let written = self.files.write(FILE, &encode(as_changes(&self.table)));
-        self.can_append = written.is_ok();
-        if let Err(error) = written {
-            tracing::error!(%error, "failed to write network records");
+    /// Saves the table, however long the disk takes. A late write could overwrite the next agent's.
+    pub(crate) async fn close(&mut self) {
+        self.finish_write().await;
+        self.compact().await;
+        self.finish_write().await;
+    }
+
+    fn rewrite_within(&mut self, delay: Duration) {
+        let due = Instant::now() + delay;
+        self.save_at = Some(self.save_at.map_or(due, |earlier| earlier.min(due)));
+    }
+
+    async fn rewrite(&mut self) {
+        self.save(Files::write, encode(as_changes(&self.table))).await;
+    }
+
+    /// Writes to the file, unless an earlier write still waits for the disk.
+    async fn save(&mut self, write: fn(&Files, &str, &[u8]) -> io::Result<()>, bytes: Vec<u8>) {
+        self.can_append = false;
+        if let Some(late) = self.writing.try_join_next().and_then(joined) {
+            has_succeeded(late);
+        }
+        if !self.writing.is_empty() {
+            self.rewrite_within(SAVE_DELAY);
+        } else if self.files.is_on_disk() {
+            let files = self.files.clone();
+            self.writing.spawn_blocking(move || write(&files, FILE, &bytes));
+            let finished = tokio::time::timeout(WRITE_WAIT_MAX, self.finish_write()).await;
+            self.can_append = finished == Ok(true);
+        } else {
+            // A thread would make the order of events in a simulation depend on real time.
+            self.can_append = has_succeeded(write(&self.files, FILE, &bytes));
         }
     }
+
+    /// Waits for the write in progress, and returns whether there was one that succeeded.
+    async fn finish_write(&mut self) -> bool {
+        self.writing.join_next().await.and_then(joined).is_some_and(has_succeeded)
+    }
+}
+
+/// Logs a failure. The next change of the table causes another attempt.
+fn has_succeeded(written: io::Result<()>) -> bool {
+    written.inspect_err(|error| tracing::error!(%error, "failed to write network records")).is_ok()
 }
 
 fn invalid_id(field: &'static str) -> impl Fn(ParseIdError) -> ConvertError {

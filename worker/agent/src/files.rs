@@ -41,6 +41,11 @@ impl Files {
         }
     }
 
+    /// Whether an access can block.
+    pub(crate) fn is_on_disk(&self) -> bool {
+        matches!(self.0, Storage::Directory(_))
+    }
+
     pub(crate) fn create_dir(&self) -> io::Result<()> {
         match &self.0 {
             Storage::Directory(path) => files::create_private_dir(path),

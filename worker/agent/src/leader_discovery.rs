@@ -75,7 +75,7 @@ enum Failure {
 pub(crate) async fn search(
     dialer: &Arc<dyn ManagerDialer>,
     addrs: &[String],
-    register: &wire::Register,
+    register: &(impl Fn() -> wire::Register + Sync),
     recovered_at: Timestamp,
     system: &System,
 ) -> Established {
@@ -84,7 +84,7 @@ pub(crate) async fn search(
     let mut addrs_in_progress = BTreeSet::new();
     let mut turn = 0;
     let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
-    let attempt_at = |addr: String| attempt(dialer.clone(), addr, register.clone(), recovered_at);
+    let attempt_at = |addr: String| attempt(dialer.clone(), addr, register(), recovered_at);
     loop {
         // At first, one manager is contacted in each turn. From the turn of the last one, and once
         // `QUICK_PHASE` has passed, all are contacted at once. An empty list has no turns to take.

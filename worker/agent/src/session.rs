@@ -27,7 +27,7 @@ use proto::dispatcher::{self as wire, agent_message, manager_message};
 use proto::rpc::Streaming;
 use tokio::sync::{OwnedMutexGuard, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use types::certificate::RouteKeys;
 use types::host_check::HostCheckOrder;
@@ -60,6 +60,8 @@ const CHECKS_MAX: usize = 4;
 /// Time limit for the response to a disconnect message.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
+type Described = Result<NodeDescription, executor::Error>;
+
 /// State that outlives the session.
 pub(crate) struct Context {
     pub(crate) node_id: NodeId,
@@ -78,6 +80,8 @@ pub(crate) struct Context {
     /// Marks the session as busy during an [`Activity::begin`], so that a hang is noticed.
     pub(crate) activity: Activity,
     pub(crate) description: proto::objects::NodeDescription,
+    /// At most one job that collects the next description, which can wait for a stalled disk.
+    pub(crate) describing: JoinSet<Described>,
     /// Trusted root CA and certificate issuer.
     pub(crate) tls: watch::Receiver<TlsInfo>,
     pub(crate) images: ImageRequests,
@@ -207,8 +211,7 @@ impl Session<'_> {
                 }
                 () = tokio::time::sleep_until(silent_at) => self.check_silence(silent_at),
                 () = self.context.endpoints.wait_until_compaction_is_due() => {
-                    let _busy = self.context.activity.begin();
-                    self.context.endpoints.compact();
+                    self.context.endpoints.compact().await;
                     Ok(())
                 }
                 Some(checked) = self.network_checks.join_next() => match joined(checked) {
@@ -221,9 +224,9 @@ impl Session<'_> {
                     self.send(agent_message::Message::EndpointsApplied(wire::EndpointsApplied {}))
                 }
                 load = self.load.next(&executor) => self.send(agent_message::Message::Load(load)),
-                _ = describe_timer.tick() => self.update_description().await,
-                () = executor.description_changed() => self.update_description().await,
-                () = networks.description_changed() => self.update_description().await,
+                described = next_description(
+                    &mut self.context.describing, &mut describe_timer, &executor, &networks,
+                ) => self.update_description(described),
                 Ok(()) = self.context.tls.changed() => self.send_tls_info(),
                 Ok(()) = self.context.dead_peers.changed() => self.send_dead_peers(),
                 Ok(()) = containers.changed(), if self.address_requests.is_ready() => {
@@ -267,7 +270,7 @@ impl Session<'_> {
             Some(manager_message::Message::Heartbeat(ack)) => {
                 self.heartbeat_period = clamped_period(ack.heartbeat_period);
             }
-            Some(manager_message::Message::Assignments(set)) => self.apply_assignments(set)?,
+            Some(manager_message::Message::Assignments(set)) => self.apply_assignments(set).await?,
             Some(manager_message::Message::Ack(ack)) => {
                 self.context.tasks.shared.outbox.acknowledge(ack.sequence);
             }
@@ -312,7 +315,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    fn apply_assignments(&mut self, set: wire::Assignments) -> Result<(), Ended> {
+    async fn apply_assignments(&mut self, set: wire::Assignments) -> Result<(), Ended> {
         let mut changes = self.cursor.accept(set)?;
         let tasks = &self.context.tasks;
         if changes.is_complete && tasks.are_newer_than(changes.version, self.recovered_at) {
@@ -323,7 +326,7 @@ impl Session<'_> {
             changes.mode = ApplyMode::Merge;
         }
         let endpoint_changes = std::mem::take(&mut changes.endpoint_changes);
-        self.context.endpoints.apply(endpoint_changes, changes.mode);
+        self.context.endpoints.apply(endpoint_changes, changes.mode).await;
         self.context.tasks.apply(changes);
         Ok(())
     }
@@ -406,9 +409,8 @@ impl Session<'_> {
         self.context.notices.send_replace(Some(notice));
     }
 
-    async fn update_description(&mut self) -> Result<(), Ended> {
-        let _busy = self.context.activity.begin();
-        match describe(&*self.context.executor, &*self.context.networks).await {
+    fn update_description(&mut self, described: Described) -> Result<(), Ended> {
+        match described {
             Ok(description) => {
                 let mut description = proto::objects::NodeDescription::from(&description);
                 description.tls.clone_from(&self.context.description.tls);
@@ -446,6 +448,29 @@ impl Session<'_> {
             drop(tokio::time::timeout(DISCONNECT_TIMEOUT, drain).await);
         }
         Ended::Stopped
+    }
+}
+
+/// Describes the node after its next change, or the next tick of `timer`. Cancel safe.
+async fn next_description(
+    job: &mut JoinSet<Described>,
+    timer: &mut Interval,
+    executor: &Arc<dyn Executor>,
+    networks: &Arc<dyn NodeNetworks>,
+) -> Described {
+    loop {
+        if let Some(described) = job.join_next().await.and_then(joined) {
+            return described;
+        }
+        tokio::select! {
+            biased;
+            _ = timer.tick() => {}
+            () = executor.description_changed() => {}
+            () = networks.description_changed() => {}
+        }
+        let executor = Arc::clone(executor);
+        let networks = Arc::clone(networks);
+        job.spawn(async move { describe(&*executor, &*networks).await });
     }
 }
 

@@ -102,6 +102,17 @@ impl Tasks {
         leader_version > 0 && assigned.any(is_newer)
     }
 
+    /// The tasks that run, and have no order to stop.
+    pub(crate) fn running(&self) -> Vec<TaskId> {
+        let keeps_running = |entry: &Entry| {
+            let state = entry.observed.borrow().state;
+            let desired = entry.desired.borrow();
+            state == TaskState::Running && desired.task.is_runnable() && !desired.is_unassigned
+        };
+        let entries = self.shared.entries.lock();
+        entries.iter().filter(|(_, entry)| keeps_running(entry)).map(|(id, _)| *id).collect()
+    }
+
     /// Applies the changes from one message of the leader: starts, updates and unassigns tasks. A
     /// complete set only has the mode `Replace`, which removes the rest, if it is not outdated.
     pub(crate) fn apply(&self, changes: Changes) {

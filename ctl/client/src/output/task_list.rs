@@ -234,7 +234,7 @@ impl Nodes {
         let Some((_, status)) = task.node_id.and_then(|id| self.0.get(&id)) else { return "" };
         match status.state {
             NodeState::Down => " (node down)",
-            _ if status.is_unreachable => " (node unreachable)",
+            _ if status.is_unreachable || status.is_awaited => " (node unreachable)",
             NodeState::Disconnected => " (node disconnected)",
             NodeState::Unknown | NodeState::Ready => "",
         }

@@ -12,7 +12,7 @@ use types::endpoint_table::{
     EarlyClients, NetworkSettings, Peer, ProtectedNode, Routing, ServiceEndpoint, TaskEndpoint,
 };
 use types::network::{DATA_PATH_PORT_DEFAULT, NetworkAttachment, PublishMode};
-use types::node::{NodeDescription, NodeState};
+use types::node::NodeDescription;
 use types::stack::Rules;
 use types::trial::{Side, TrialState};
 use types::{Meta, Network, NetworkId, Node, NodeId, Service, ServiceId, Task, TaskId, TaskState};
@@ -56,13 +56,13 @@ pub(super) fn is_attached(task: &Task) -> bool {
 }
 
 /// Whether a task receives new connections: it is running, should continue, and its node is not
-/// down. A node in an unknown state, as after a change of leader, keeps serving.
+/// absent. A node in an unknown state, as after a change of leader, keeps serving.
 pub(super) fn is_serving(task: &Task, node: Option<&Node>) -> bool {
     task.status.state == TaskState::Running && task.is_runnable() && is_up(node)
 }
 
 fn is_up(node: Option<&Node>) -> bool {
-    node.is_some_and(|node| node.status.state != NodeState::Down)
+    node.is_some_and(|node| !node.status.is_absent())
 }
 
 /// The clients that may reach a task before it is healthy, regardless of its node and of a trial.
@@ -283,7 +283,7 @@ pub(super) fn peer(state: &State, id: NodeId) -> Option<Peer> {
         index: node.network_index,
         data_path: reported.data_path,
         wireguard_keys: reported.wireguard_keys,
-        alive: node.status.state != NodeState::Down,
+        alive: !node.status.is_absent(),
         seen_address: mesh_address(state, node),
         is_relay: state.is_mesh() && node.manager_status.is_some(),
     })

@@ -25,6 +25,8 @@ use crate::{Dispatcher, Options};
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(120);
 /// Address of the leader to which an inactive dispatcher redirects.
 pub(super) const LEADER_ADDR: &str = "10.0.0.9:2377";
+/// Number of the dispatcher's own node.
+pub(super) const OWN_NODE: u128 = 1 << 32;
 
 pub(super) struct Fixture {
     pub(super) store: Store,
@@ -49,7 +51,7 @@ impl Fixture {
         let gossip_answers: Arc<Mutex<BTreeMap<NodeId, bool>>> = Arc::default();
         let shared_answers = gossip_answers.clone();
         let dispatcher = Dispatcher::new(Options {
-            own_node: NodeId::from_number(u128::from(u32::MAX)),
+            own_node: NodeId::from_number(OWN_NODE),
             answers: Arc::new(move |node| shared_answers.lock().get(&node).copied()),
             store: store.clone(),
             proposer: proposer.clone(),
@@ -146,7 +148,7 @@ impl Agent {
         let register = wire::Register {
             description: Some(description),
             seal_key: key.seal_key().to_bytes(),
-            own_addresses: vec![],
+            ..Default::default()
         };
         send(&outgoing, agent_message::Message::Register(register)).await;
         let incoming = DispatcherClient::new(channel).session(ReceiverStream::new(queue)).await?;

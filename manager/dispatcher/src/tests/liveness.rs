@@ -9,10 +9,10 @@ use store::Action;
 use tonic::Code;
 use types::cluster::ClusterSpec;
 use types::network::NetworkAttachment;
-use types::node::NodeState;
+use types::node::{NodeDescription, NodeState};
 use types::{Cluster, Meta, Network, NetworkId, NetworkSpec, NodeId, TaskState};
 
-use super::fixture::{Agent, Fixture, task};
+use super::fixture::{Agent, Fixture, OWN_NODE, task};
 use crate::failure_detector::PEERS_MAX;
 use crate::isolation::IsolationCheck;
 
@@ -280,4 +280,24 @@ async fn node_is_isolated_after_four_silent_checks_until_it_answers() {
         statuses.push(fixture.node_status(1).is_isolated());
     }
     assert_eq!(statuses, [false, false, false, false, false, true, false]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn booting_node_is_awaited_and_the_leader_is_never_down() {
+    let fixture = Fixture::leading(&[(1, NodeState::Ready), (OWN_NODE, NodeState::Ready)]).await;
+    // A key shows that a node takes part in gossip.
+    for (number, key) in [(1, [1; 32]), (OWN_NODE, [2; 32])] {
+        let mut description = NodeDescription::default();
+        description.network.wireguard_keys.push(key);
+        let node = NodeId::from_number(number);
+        let status = fixture.node_status(number);
+        let described = Action::NodeStatus { node, status, description: Some(description) };
+        fixture.propose(vec![described]).await;
+    }
+    tokio::time::sleep(GRACE * 5).await;
+    let status = fixture.node_status(1);
+    assert_eq!(status.state, NodeState::Unknown);
+    assert!(status.is_absent() && !status.is_unreachable, "no traffic, and no replacements");
+    time_until_down(&fixture, 1).await;
+    assert_eq!(fixture.node_state(OWN_NODE), NodeState::Disconnected);
 }

@@ -92,6 +92,7 @@ impl Machine {
         };
         let status = NodeStatus { state: NodeState::Ready, ..described.status };
         actions.push(Action::NodeStatus { node, status, description: described.description });
+        world.reinstate_tasks(node, &actions);
         world.commit(actions).expect("reports are never refused");
     }
 

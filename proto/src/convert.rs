@@ -69,5 +69,5 @@ impl ConvertError {
 // Generates `From` and `TryFrom` between the domain type on the left and the message on the right.
 // With `default`, an unset field of this type decodes as `Meta::default()`.
 messages! {
-    default Meta = objects::Meta { version, created_at, updated_at }
+    default Meta = objects::Meta { version, created_at, updated_at, created_version }
 }

@@ -16,7 +16,8 @@
 //!   trial, and its `logins` for other registries than that of its image.
 //! * Stack: `deployment`, its history, `is_firewalled`, and `credentials` and `removed` of its
 //!   previous objects.
-//! * Task: `routes` and `listen_timeout`.
+//! * Task: `routes`, `listen_timeout`, `quick_failures` and `is_stand_in`.
+//! * The `created_version` of all objects, and `scheduled_since` and `other_series` of a job.
 //! * The `slots` of the volumes of a node, and its `unlisted_volumes`.
 //! * The `cause` in the status of a task or an update. `proto::legacy` restores it from the text.
 //! * The table of the tags of images.

@@ -37,6 +37,7 @@ pub mod local;
 pub mod log_driver;
 pub mod login;
 pub mod logs;
+pub mod memory;
 pub mod missing;
 pub mod network;
 pub mod network_check;
@@ -131,6 +132,18 @@ pub struct Meta {
     pub created_at: Timestamp,
     /// Time of the last change, by the clock of the manager that proposed it.
     pub updated_at: Timestamp,
+    /// The first version; zero if an earlier release has stored the object. Not in Docker's JSON.
+    #[serde(skip)]
+    pub created_version: Version,
+}
+
+impl Meta {
+    /// The key that sorts objects from the oldest to the newest, even if a clock was wrong. The time
+    /// only orders the objects of earlier releases, which are older than all others.
+    #[must_use]
+    pub fn creation(&self) -> (Version, Timestamp) {
+        (self.created_version, self.created_at)
+    }
 }
 
 /// User-defined labels, sorted by key, which keeps listings stable.

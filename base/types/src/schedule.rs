@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Labels;
+use crate::{Labels, Timestamp};
 
 /// The label with which a Compose file sets [`Schedule::expression`].
 pub const LABEL: &str = "swarm.schedule";
@@ -43,6 +43,20 @@ impl Default for Schedule {
             overlap: Overlap::default(),
             window: WINDOW_DEFAULT,
         }
+    }
+}
+
+/// Consecutive times of a schedule, for each of which a run was started or skipped.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Series {
+    pub first: Timestamp,
+    pub last: Timestamp,
+}
+
+impl Series {
+    #[must_use]
+    pub fn contains(self, time: Timestamp) -> bool {
+        (self.first..=self.last).contains(&time)
     }
 }
 

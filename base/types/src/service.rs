@@ -19,6 +19,7 @@ use crate::deployment::{Deployment, Rollout};
 use crate::login::ServiceLogins;
 use crate::network::{Endpoint, EndpointSpec};
 use crate::rebalance::Rebalancing;
+use crate::schedule::Series;
 use crate::trial::{Side, Trial, TrialState};
 use crate::update::{UpdateConfig, UpdateState, UpdateStatus};
 use crate::{Labels, Meta, Schedule, ServiceId, Task, TaskSpec, Timestamp, TraceContext, Version};
@@ -218,6 +219,8 @@ impl Service {
         if spec.schedule != self.spec.schedule {
             // The new schedule starts no run for times before the change.
             updated.scheduled_at = now;
+            updated.scheduled_since = now;
+            updated.other_series = Series::default();
         }
         Some(updated)
     }
@@ -354,6 +357,12 @@ pub struct JobStatus {
     /// The latest scheduled time for which a run was started or skipped; zero if there is none.
     #[serde(skip_serializing_if = "crate::is_default")]
     pub scheduled_at: Timestamp,
+    /// The start of the series that ends with `scheduled_at`; zero if that is its only known time.
+    #[serde(skip)]
+    pub scheduled_since: Timestamp,
+    /// The series that a pause or a step of the clock has ended.
+    #[serde(skip)]
+    pub other_series: Series,
     /// Number of runs before this one that may still be active.
     #[serde(skip)]
     pub earlier_runs: u64,

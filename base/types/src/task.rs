@@ -78,6 +78,13 @@ pub struct Task {
     /// replica.
     #[serde(skip)]
     pub has_service_names: bool,
+    /// Number of its predecessors in a row that have ended soon after their start.
+    #[serde(skip)]
+    pub quick_failures: u32,
+    /// Whether another task of its slot was still meant to run on an unreachable node when this
+    /// task was created. The store sets it.
+    #[serde(skip)]
+    pub is_stand_in: bool,
 }
 
 impl Task {
@@ -108,6 +115,8 @@ impl Task {
             listen_timeout: None,
             start_period_min: Duration::ZERO,
             has_service_names: false,
+            quick_failures: 0,
+            is_stand_in: false,
         }
     }
 

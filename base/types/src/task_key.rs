@@ -39,7 +39,7 @@ pub fn select<'a>(tasks: &[&'a Task], key: &str) -> Result<Option<Selected<'a>>,
         return Ok(Some(Selected { task, is_exact: true }));
     }
     let named_tasks = matching(tasks, is_named);
-    if let Some(&newest) = named_tasks.iter().max_by_key(|task| task.meta.created_at) {
+    if let Some(&newest) = named_tasks.iter().max_by_key(|task| task.meta.creation()) {
         let task = only_running(&named_tasks, key, |task| task.id.to_string())?.unwrap_or(newest);
         let runs_in_its_slot = task.is_runnable() && has_container(task);
         return Ok(Some(Selected { task, is_exact: task.is_local() || runs_in_its_slot }));

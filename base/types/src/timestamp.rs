@@ -5,6 +5,9 @@ use std::time::Duration;
 
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
+/// Clocks that differ by no more than this both count as right.
+pub const CLOCK_TOLERANCE: Duration = Duration::from_mins(1);
+
 /// Nanoseconds since the Unix epoch, UTC. Zero means that the time is not set.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(pub u64);
@@ -34,6 +37,20 @@ impl Timestamp {
     #[must_use]
     pub fn plus(self, by: Duration) -> Self {
         Self(self.0.saturating_add(saturating_nanos(by)))
+    }
+
+    /// Whether this time of a past event lies in the future, beyond [`CLOCK_TOLERANCE`]. Either the
+    /// clock that has recorded it was ahead, or the present one is behind.
+    #[must_use]
+    pub fn is_ahead_of(self, now: Self) -> bool {
+        self.since(now) > CLOCK_TOLERANCE
+    }
+
+    /// This time as the start of a wait: zero if it [is ahead](Self::is_ahead_of), so that the wait
+    /// is over. Not for waits that end with a deletion, because the event may be recent.
+    #[must_use]
+    pub fn unless_ahead(self, now: Self) -> Self {
+        if self.is_ahead_of(now) { Self::default() } else { self }
     }
 
     /// False for the zero timestamp.

@@ -4,7 +4,7 @@ use types::autoscale::Scaling;
 use types::dependency::{Dependency, DependencyCondition};
 use types::login::ServiceLogins;
 use types::rebalance::{Rebalancing, TaskMove};
-use types::schedule::Overlap;
+use types::schedule::{Overlap, Series};
 use types::service::{JobIteration, JobStatus, ServiceMode, Spelling};
 use types::trial::{Trial, TrialState};
 use types::update::{FailureAction, UpdateConfig, UpdateOrder, UpdateState};
@@ -104,8 +104,9 @@ messages! {
     omitted Rebalancing = objects::Rebalancing { is_requested, moves, error, rests_until }
     required TaskMove = objects::TaskMove { slot, started_at; task = task_id, to = node_id }
     default JobStatus = objects::JobStatus {
-        job_iteration, last_execution, scheduled_at, earlier_runs,
+        job_iteration, last_execution, scheduled_at, earlier_runs, scheduled_since, other_series,
     }
+    omitted Series = objects::ScheduleSeries { first, last }
     default JobIteration = objects::JobIteration { index }
     required ServiceSpec = objects::ServiceSpec {
         name, labels, task, mode, update_config, rollback_config, endpoint, depends_on, schedule,

@@ -86,11 +86,28 @@ pub struct MeasureTasks {
     #[prost(string, repeated, tag = "1")]
     pub task_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-/// The processor use since the previous report, in billionths of a CPU, by task ID.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LoadReport {
+    /// The processor use since the previous report, in billionths of a CPU, by task ID.
     #[prost(btree_map = "string, uint64", tag = "1")]
     pub nano_cpus: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
+    /// Sent without a request, when it has changed.
+    #[prost(message, optional, tag = "2")]
+    pub memory: ::core::option::Option<MemoryReport>,
+}
+/// The memory for the containers of a node. Cached files count as free.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MemoryReport {
+    #[prost(uint64, tag = "1")]
+    pub total_bytes: u64,
+    #[prost(uint64, tag = "2")]
+    pub free_bytes: u64,
+    /// By task ID.
+    #[prost(btree_map = "string, uint64", tag = "3")]
+    pub task_bytes: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
         u64,
     >,

@@ -8,6 +8,9 @@ pub struct Meta {
     pub created_at: u64,
     #[prost(uint64, tag = "3")]
     pub updated_at: u64,
+    /// The first version, which orders objects by age. 0 for the objects of earlier releases.
+    #[prost(uint64, tag = "4")]
+    pub created_version: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Service {
@@ -172,6 +175,20 @@ pub struct JobStatus {
     /// Number of runs before this one that may still be active.
     #[prost(uint64, tag = "4")]
     pub earlier_runs: u64,
+    /// The start of the series that ends with scheduled_at; 0 if that is its only known time.
+    #[prost(uint64, tag = "5")]
+    pub scheduled_since: u64,
+    /// The series that a pause or a step of the clock has ended.
+    #[prost(message, optional, tag = "6")]
+    pub other_series: ::core::option::Option<ScheduleSeries>,
+}
+/// Consecutive times of a schedule, for each of which a run was started or skipped.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScheduleSeries {
+    #[prost(uint64, tag = "1")]
+    pub first: u64,
+    #[prost(uint64, tag = "2")]
+    pub last: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct JobIteration {
@@ -366,6 +383,12 @@ pub struct Task {
     /// Whether its /etc/hosts has the names of its service.
     #[prost(bool, tag = "293")]
     pub has_service_names: bool,
+    /// Number of its predecessors in a row that have ended soon after their start.
+    #[prost(uint32, tag = "300")]
+    pub quick_failures: u32,
+    /// Whether it was created beside a task of its slot on an unreachable node.
+    #[prost(bool, tag = "301")]
+    pub is_stand_in: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TaskStatus {

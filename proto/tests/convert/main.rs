@@ -34,7 +34,12 @@ use types::{
 use swarm_proto::objects;
 
 fn meta() -> Meta {
-    Meta { version: Version { index: 7 }, created_at: Timestamp(1), updated_at: Timestamp(2) }
+    Meta {
+        version: Version { index: 7 },
+        created_at: Timestamp(1),
+        updated_at: Timestamp(2),
+        created_version: Version { index: 5 },
+    }
 }
 
 fn labels() -> types::Labels {
@@ -232,6 +237,8 @@ fn service_roundtrips() {
                 last_execution: Timestamp::from_secs(9),
                 scheduled_at: Timestamp::from_secs(8),
                 earlier_runs: 2,
+                scheduled_since: Timestamp::from_secs(7),
+                other_series: types::schedule::Series { first: Timestamp(3), last: Timestamp(4) },
             }),
             endpoint: Endpoint::default(),
             trace: Some(types::TraceContext { trace_id: [1; 16], span_id: [2; 8] }),
@@ -276,6 +283,8 @@ fn task_roundtrips() {
             listen_timeout: Some(Duration::from_secs(7)),
             start_period_min: Duration::from_secs(8),
             has_service_names: true,
+            quick_failures: 11,
+            is_stand_in: true,
             node_id,
             spec: Arc::new(task_spec()),
             spec_version: Version { index: 6 },

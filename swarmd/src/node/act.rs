@@ -48,6 +48,7 @@ impl NodeActor {
             Action::DeleteRaftLog => self.delete_raft_log().await,
             Action::RenewCertificate => self.renew().await,
             Action::IssueOwnCertificate => self.issue_own_certificate().await,
+            Action::RedateCertificate => self.redate_certificate().await,
             Action::LeaveRaftGroup => self.leave_raft_group().await,
             Action::ChangeAddress => self.change_address().await,
             // `NodeActor::step` handles these itself.
@@ -179,6 +180,39 @@ impl NodeActor {
         }
     }
 
+    async fn redate_certificate(&mut self) {
+        if let Err(error) = self.try_to_redate().await {
+            tracing::info!(error = chain(&error), "failed to adapt the certificate to the clock");
+        }
+        self.facts.redatings.record(Timestamp::now());
+    }
+
+    async fn try_to_redate(&mut self) -> Result<(), Error> {
+        let current = self.identity()?;
+        let is_valid = |identity: &Identity| certificate_facts(identity).is_valid(Timestamp::now());
+        let kept = self.environment.files.kept(&current)?.filter(is_valid);
+        let identity = match (kept, &self.manager) {
+            (Some(kept), _) => kept,
+            (None, Some(manager)) => {
+                certificate::reissue_self(&current, manager.signer()).await?.identity
+            }
+            (None, None) => return Ok(()),
+        };
+        // An external CA uses its own clock, so its next certificate may be no better.
+        if is_valid(&identity) {
+            let redated = certificate_facts(&identity);
+            self.adopt(identity).await?;
+            tracing::warn!(
+                from = %current.not_before(),
+                until = %current.not_after(),
+                "replaced a certificate that is not valid now: the clock is wrong, or was wrong"
+            );
+            self.rejected.send_replace(None);
+            self.facts.record_redating(redated);
+        }
+        Ok(())
+    }
+
     /// Saves and uses a newly issued certificate, and records the renewal or its failure.
     pub(super) async fn adopt_issued(&mut self, issued: Issued) {
         let was_expired =
@@ -217,7 +251,16 @@ impl NodeActor {
     async fn adopt(&mut self, identity: Identity) -> Result<(), Error> {
         let files = self.environment.files.clone();
         let to_save = identity.clone();
-        blocking(move || Ok(files.save(&to_save)?)).await?;
+        let premature = self.tls.identity().filter(|old| Timestamp::now() < old.not_before());
+        let saving = blocking(move || {
+            if let Some(old) = premature {
+                files.keep(&old)?;
+            }
+            let kept = files.kept(&to_save)?;
+            files.save(&to_save)?;
+            Ok(kept)
+        });
+        self.facts.kept_certificate = saving.await?.as_ref().map(certificate_facts);
         let tls_info = identity.tls_info();
         self.tls.swap(identity)?;
         self.tls_info.send_replace(tls_info);

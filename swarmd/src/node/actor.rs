@@ -110,6 +110,8 @@ impl NodeActor {
         // The key file has this mark if its private key was once stored in plaintext.
         self.facts.is_key_exposed = key_file.is_some_and(|file| file.wants_renewal());
         self.facts.certificate = Some(certificate_facts(&identity));
+        let kept = self.environment.files.kept(&identity)?;
+        self.facts.kept_certificate = kept.as_ref().map(certificate_facts);
         self.tls_info.send_replace(identity.tls_info());
         Ok(self.tls.swap(identity)?)
     }

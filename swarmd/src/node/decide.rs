@@ -29,6 +29,8 @@ pub(super) enum Action {
     RenewCertificate,
     /// Issue a certificate with the manager in this process.
     IssueOwnCertificate,
+    /// Return to the kept certificate if that is valid, or else issue one for the present date.
+    RedateCertificate,
     /// Let the leader remove this manager from the Raft group.
     LeaveRaftGroup,
     /// Stop, remove all containers and delete the state of the swarm. The node's life ends.
@@ -62,6 +64,12 @@ pub(super) fn decide(facts: &Facts, now: Timestamp) -> Vec<Action> {
     }
     if facts.has_new_address {
         return vec![Action::ChangeAddress];
+    }
+    if facts.can_redate(now) {
+        next.attempt(Action::RedateCertificate, &facts.redatings);
+        if !next.actions.is_empty() {
+            return next.finish();
+        }
     }
     if facts.must_issue_own(now) {
         return vec![Action::IssueOwnCertificate];

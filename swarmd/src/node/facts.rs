@@ -17,6 +17,8 @@ pub(super) struct Facts {
     pub(super) request: Option<Request>,
     /// `None` while the key file is encrypted by autolock, until the user unlocks it.
     pub(super) certificate: Option<Certificate>,
+    /// The certificate that was replaced before it became valid.
+    pub(super) kept_certificate: Option<Certificate>,
     /// The managers require another role or root CA than those of the certificate.
     pub(super) is_renewal_requested: bool,
     /// The private key was readable on disk and must be replaced.
@@ -44,6 +46,8 @@ pub(super) struct Facts {
     pub(super) manager_error: Option<String>,
     /// Attempts to renew the certificate.
     pub(super) renewals: Attempts,
+    /// Attempts to replace a certificate that does not suit the clock, without other managers.
+    pub(super) redatings: Attempts,
     /// Attempts to start the manager, and to delete or move its files.
     pub(super) role_changes: Attempts,
     pub(super) agent_failures: Attempts,
@@ -69,6 +73,10 @@ pub(super) struct Certificate {
 impl Certificate {
     pub(super) fn is_expired(&self, now: Timestamp) -> bool {
         now >= self.not_after
+    }
+
+    pub(super) fn is_valid(&self, now: Timestamp) -> bool {
+        (self.not_before..self.not_after).contains(&now)
     }
 }
 
@@ -186,6 +194,13 @@ impl Facts {
         }
     }
 
+    /// Unlike a renewal, this changes neither key nor role, so requests for those remain.
+    pub(super) fn record_redating(&mut self, certificate: Certificate) {
+        self.certificate = Some(certificate);
+        self.rejection = None;
+        self.renewal_error = None;
+    }
+
     pub(super) fn record_failed_renewal(&mut self, error: RenewalError, now: Timestamp) {
         self.renewals.record(now);
         self.renewal_error = Some(error);
@@ -231,15 +246,26 @@ impl Facts {
             || self.certificate.is_some_and(|certificate| now >= certificate.renew_at)
     }
 
+    /// Whether the node can adapt its certificate to a step of the clock by itself: it has kept one
+    /// that is valid now, or it has the signing key and its certificate lies in the future. Workers
+    /// and followers renew such a certificate when the leader rejects it.
+    pub(super) fn can_redate(&self, now: Timestamp) -> bool {
+        let Some(invalid) = self.certificate.filter(|own| !own.is_valid(now)) else { return false };
+        self.kept_certificate.is_some_and(|kept| kept.is_valid(now))
+            || (now < invalid.not_before && self.has_no_other_leader())
+    }
+
+    fn has_no_other_leader(&self) -> bool {
+        matches!(self.manager, ManagerState::Running { is_follower: false, .. })
+    }
+
     /// Whether this manager must issue its own certificate. If all managers were off until their
     /// certificates expired, no quorum can form to renew them.
     pub(super) fn must_issue_own(&self, now: Timestamp) -> bool {
         let is_expired = self.certificate.is_some_and(|certificate| certificate.is_expired(now));
-        let has_no_other_leader =
-            matches!(self.manager, ManagerState::Running { is_follower: false, .. });
         // The node first tries the other managers, and does so again after its own attempt fails.
         let have_managers_failed =
             self.renewal_error.as_ref().is_some_and(|error| error.cause != RenewalCause::ThisNode);
-        is_expired && has_no_other_leader && have_managers_failed
+        is_expired && self.has_no_other_leader() && have_managers_failed
     }
 }

@@ -31,6 +31,8 @@ use step::Step;
 const ROOT_CERT: &str = "swarm-root-ca.crt";
 const NODE_CERT: &str = "swarm-node.crt";
 const NODE_KEY: &str = "swarm-node.key";
+/// A certificate for the same key that was replaced before it became valid.
+const NODE_CERT_KEPT: &str = "swarm-node.crt.kept";
 const ROOT_CERT_STAGED: &str = "swarm-root-ca.crt.new";
 const NODE_CERT_STAGED: &str = "swarm-node.crt.new";
 
@@ -173,6 +175,24 @@ impl NodeFiles {
         Ok(())
     }
 
+    /// Keeps a copy of a certificate that is about to be replaced because it is not valid yet. It
+    /// is needed again if it was the clock that was wrong.
+    pub fn keep(&self, identity: &Identity) -> Result<(), FilesError> {
+        let _guard = self.write_mutex.lock();
+        let chain = identity.chain_pem().as_bytes();
+        self.run(&step::write_and_rename(NODE_CERT, NODE_CERT_KEPT, CERT_MODE, chain))?;
+        self.run(&[Step::SyncDir])
+    }
+
+    /// The identity with the certificate of [`Self::keep`]. `None` if there is none, or if key,
+    /// role or root CA of the node have changed since.
+    pub fn kept(&self, current: &Identity) -> Result<Option<Identity>, FilesError> {
+        let Some(chain) = self.read(NODE_CERT_KEPT)? else { return Ok(None) };
+        let kept =
+            current.with_certificate(&String::from_utf8_lossy(&chain), current.roots().clone());
+        Ok(kept.ok().filter(|kept| kept.subject() == current.subject()))
+    }
+
     /// Reads the key file with its headers, and decrypts it if necessary. `None` if this node has
     /// none.
     ///
@@ -222,7 +242,7 @@ impl NodeFiles {
     pub fn remove(&self) -> Result<(), FilesError> {
         let _guard = self.write_mutex.lock();
         *self.unlock_key.lock() = None;
-        for name in [NODE_KEY, NODE_CERT, ROOT_CERT] {
+        for name in [NODE_KEY, NODE_CERT, NODE_CERT_KEPT, ROOT_CERT] {
             self.run(&[Step::Remove { name: name.to_owned() }, Step::SyncDir])?;
         }
         Ok(())

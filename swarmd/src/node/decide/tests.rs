@@ -259,6 +259,23 @@ fn manager_without_leader_issues_its_own_certificate() {
 }
 
 #[test]
+fn certificate_follows_a_step_of_the_clock() {
+    let earlier = Timestamp(NOW.0 / 2);
+    let redates = |facts: &Facts, now| decide(facts, now) == [RedateCertificate];
+    let mut leader = changed(manager(), |facts| facts.manager = LEADERLESS);
+    assert!(redates(&leader, earlier));
+    assert!(!redates(&manager(), earlier) && !redates(&worker(), earlier));
+    // A failed attempt keeps nothing else from happening.
+    leader.redatings.record(earlier);
+    leader.has_agent = false;
+    assert_eq!(decide(&leader, earlier), [StartAgent]);
+    // After the correction of a clock that was behind, the old certificate needs no manager.
+    let with_kept = changed(worker(), |facts| facts.kept_certificate = facts.certificate);
+    assert!(!redates(&with_kept, NOW));
+    assert!(redates(&changed(with_kept, expire), NOW));
+}
+
+#[test]
 fn manager_with_failed_storage_restarts_with_its_log() {
     let failed = changed(manager(), |facts| {
         facts.manager = ManagerState::Ended;

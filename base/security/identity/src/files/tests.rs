@@ -325,3 +325,24 @@ fn locked_keys_and_join_tokens_of_earlier_versions_are_accepted() {
         token.trim().parse::<crate::JoinToken>().expect(&release);
     }
 }
+
+#[test]
+fn kept_certificate_lasts_as_long_as_key_and_role() {
+    let dir = tempfile::tempdir().unwrap();
+    let files = NodeFiles::open(dir.path()).unwrap();
+    let ca = TestCa::new();
+    let old = ca.issue(PrivateKey::generate().unwrap(), NodeRole::Manager);
+    let same_key = || PrivateKey::from_pem(&old.key().to_pem()).unwrap();
+    files.keep(&old).unwrap();
+    for (key, role, expected) in [
+        (same_key(), NodeRole::Manager, Some(&old)),
+        (same_key(), NodeRole::Worker, None),
+        (PrivateKey::generate().unwrap(), NodeRole::Manager, None),
+    ] {
+        let new = ca.issue(key, role);
+        files.save(&new).unwrap();
+        assert!(is_same_identity(files.kept(&new).unwrap().as_ref(), expected), "{role}");
+    }
+    files.remove().unwrap();
+    assert!(files.kept(&old).unwrap().is_none());
+}

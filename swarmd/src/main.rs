@@ -10,6 +10,7 @@ use anyhow::{Context as _, anyhow};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 use sd_notify::NotifyState;
 use swarmd::config_file::{self, ConfigFile, Ignored};
+use swarmd::state_dir::StateDir;
 use swarmd::{
     Daemon, EngineChoice, LocalNodeState, LogLevels, LogOutput, NodeResources, Options,
     RUN_DIR_DEFAULT, RaftTiming, RecentLog, SOCKET_DEFAULT, STATE_DIR_DEFAULT, harden, memory,
@@ -21,7 +22,7 @@ use tracing_subscriber::Layer as _;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use types::LogDriver;
-use worker::{IdRange, Wireguard};
+use worker::{IdRange, ProgramSource, Wireguard};
 
 /// Threads of the runtime. Managers wait for the disk and the network, not for the CPU.
 const WORKER_THREADS: usize = 2;
@@ -179,6 +180,10 @@ struct Arguments {
     )]
     wireguard_key_period: u64,
 
+    /// Stop all containers with their stop signals and grace periods, and exit; for the shutdown of a machine whose daemon has stopped
+    #[arg(long)]
+    stop_containers: bool,
+
     /// Check a JSON list of Docker's objects on standard input and exit, for `swarmctl docker-check`
     #[arg(long, hide = true)]
     check_docker_objects: bool,
@@ -333,6 +338,9 @@ fn run(hardening_errors: &[String]) -> anyhow::Result<()> {
         .enable_all()
         .build()
         .context("failed to start the runtime")?;
+    if arguments.stop_containers {
+        return runtime.block_on(stop_containers(arguments));
+    }
     let options = match arguments.into_options(log_levels, recent_log) {
         Err(error) if !file.options.is_empty() => {
             return Err(error.context(format!("with the settings of {}", config_path.display())));
@@ -340,6 +348,18 @@ fn run(hardening_errors: &[String]) -> anyhow::Result<()> {
         result => result?,
     };
     runtime.block_on(serve(Options { warnings: file.warnings(&config_path), ..options }))
+}
+
+async fn stop_containers(arguments: Arguments) -> anyhow::Result<()> {
+    // This fails while a daemon runs, which would start the containers again.
+    let state_dir = StateDir::open(&arguments.state_dir, &arguments.run_dir)?;
+    let options = worker::ShutdownOptions {
+        state_dir: state_dir.worker(),
+        run_dir: state_dir.run_dir().to_owned(),
+        shim: arguments.shim.map_or(ProgramSource::BesideExecutable, ProgramSource::Path),
+        cgroup_parent: arguments.cgroup_parent,
+    };
+    Ok(worker::stop_for_shutdown(options).await?)
 }
 
 impl Arguments {

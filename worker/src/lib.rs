@@ -30,7 +30,7 @@ pub use agent::{
     NodeEvents, NodeNotice,
 };
 pub use backup;
-pub use containers::NodeResources;
+pub use containers::{NodeResources, ShutdownOptions, stop_for_shutdown};
 pub use engine::{Engine, EngineOptions};
 pub use error::Error;
 pub use events;

@@ -19,6 +19,7 @@ use types::container_spec::ContainerSpec;
 use types::host_check::{Check, Finding};
 use types::image_copies::ImageCopy;
 use types::logs::LogOptions;
+use types::memory::NodeMemory;
 use types::node::{NODE_IMAGES_MAX, NodeDescription, NodeImage};
 use types::{Event, NodeId, Task, TaskId, Timestamp};
 use volume::{HasRun, VolumeStore};
@@ -36,6 +37,11 @@ use crate::shared::Shared;
 use crate::turns::Turns;
 use crate::volume_tasks::VolumeTasks;
 use crate::{Error, Options, machine};
+
+/// The directory of the runtime, in the state directory.
+pub(crate) const CONTAINERS_DIR: &str = "containers";
+/// The directory of the records, in the run directory.
+pub(crate) const RECORDS_DIR: &str = "records";
 
 /// Number of unknown containers removed in parallel; each one mostly waits for the kernel.
 const REMOVALS_MAX: usize = 16;
@@ -72,13 +78,13 @@ impl ContainerExecutor {
         let local_keys = LocalKeys::open(&state_dir, puller.as_ref())?;
         let runtime = Runtime::new(RuntimeOptions {
             shim,
-            state_dir: state_dir.join("containers"),
+            state_dir: state_dir.join(CONTAINERS_DIR),
             cgroup_parent,
             userns_remap,
             selinux_enabled,
         })
         .and_then(|runtime| runtime.remove_unfinished().map(|()| runtime));
-        let records = Records::open(&run_dir.join("records"))?;
+        let records = Records::open(&run_dir.join(RECORDS_DIR))?;
         // The volume store must know the existing containers, whose programs may have run.
         for task in records.tasks() {
             if let Some(record) = records.get(task) {
@@ -335,6 +341,15 @@ impl Executor for ContainerExecutor {
 
     async fn statistics(&self) -> Vec<ContainerStatistics> {
         self.shared.statistics().await
+    }
+
+    async fn node_memory(&self) -> Option<NodeMemory> {
+        let shared = Arc::clone(&self.shared);
+        blocking(move || shared.node_memory()).await
+    }
+
+    async fn task_memory(&self) -> BTreeMap<TaskId, u64> {
+        self.shared.task_memory().await
     }
 
     async fn cpu_times(&self) -> BTreeMap<TaskId, Duration> {

@@ -14,6 +14,7 @@
 //! ```
 
 mod creation;
+mod outcome;
 
 use std::convert::{Infallible, identity};
 use std::sync::Arc;
@@ -24,17 +25,17 @@ use executor::{Controller, Error, Exit, LogStream};
 use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use runtime::control::Phase;
-use runtime::{Container, ExitStatus, RuntimeError};
+use runtime::{Container, ExitStatus};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use trace::Span;
 use types::logs::LogOptions;
 use types::network::PublishedPort;
-use types::stack::Rules;
-use types::task::{ContainerStatus, RestartCondition, TaskCause};
+use types::task::{ContainerStatus, TaskCause};
 use types::{Event, Task, TaskId, Timestamp};
 
+use self::outcome::{may_be_server, start_error};
 use crate::health::{CheckTarget, Probe};
 use crate::health_log::HealthLog;
 use crate::local_options::LocalOptions;
@@ -44,9 +45,6 @@ use crate::readiness::{Ports, Sockets};
 use crate::records::Record;
 use crate::resources::{Resource, pull_images};
 use crate::shared::Shared;
-
-/// Exit code of a container that the OOM killer ended: 128 + SIGKILL.
-const OOM_EXIT_CODE: i32 = 137;
 
 /// Delay between attempts to attach a running container to another network.
 const ATTACH_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -177,7 +175,7 @@ impl Controller for ContainerController {
             turn.run(self.inner.start(&container)).await?;
         }
         if let Some(exit) = self.inner.note_exit_if_any(&container).await? {
-            return task_result(&exit).map(drop);
+            return self.inner.outcome(&container, &exit).map(drop);
         }
         if self.inner.local.is_some() || self.inner.task().spec.is_one_off() {
             return Ok(());
@@ -207,7 +205,7 @@ impl Controller for ContainerController {
             exit = container.wait() => {
                 let exit = exit.map_err(temporary)?;
                 self.inner.note_exit(&exit).await;
-                return task_result(&exit).map(drop);
+                return self.inner.outcome(&container, &exit).map(drop);
             }
         };
         match outcome {
@@ -243,7 +241,7 @@ impl Controller for ContainerController {
             why = unhealthy => return Err(self.end_unhealthy(&why).await),
         };
         self.inner.note_exit(&exit).await;
-        let result = task_result(&exit)?;
+        let result = self.inner.outcome(&container, &exit)?;
         let has_missed_exit = self.inner.observed.lock().has_missed_exit;
         if result.code == 0 && has_missed_exit && may_be_server(&self.inner.task()) {
             let detail = "it has exited while the daemon was stopped, as in a reboot".to_owned();
@@ -404,6 +402,7 @@ impl Inner {
     async fn start(self: &Arc<Self>, container: &Container) -> Result<(), Error> {
         let inner = Arc::clone(self);
         blocking(move || inner.record_start()).await?;
+        self.shared.apply_oom_score(&self.task()).await;
         match container.start().await {
             // The container may already have ended. Its exit is then the result of the task.
             Ok(()) | Err(runtime::Error::Ended(_)) => {
@@ -424,7 +423,14 @@ impl Inner {
     /// Records that the program is about to start. Blocks.
     fn record_start(&self) -> Result<(), Error> {
         let Some(record) = self.shared.records.get(self.id) else { return Ok(()) };
-        let started = Record { is_started: true, started_at: Timestamp::now(), ..record };
+        let task = self.task();
+        let started = Record {
+            is_started: true,
+            started_at: Timestamp::now(),
+            stop_grace: Some(task.spec.container.stop_grace()),
+            oom_score: self.shared.oom_score(&task),
+            ..record
+        };
         let written = self.shared.records.put(self.id, &started);
         written.map_err(|error| Error::Fatal(format!("failed to record the start: {error}")))
     }
@@ -536,40 +542,6 @@ impl Inner {
     fn missing_error(&self) -> Error {
         Error::Ended { cause: TaskCause::Missing, detail: self.id.to_string() }
     }
-}
-
-/// Converts the exit of a container to the result for its task.
-fn task_result(exit: &ExitStatus) -> Result<Exit, Error> {
-    match &exit.error {
-        Some(fault) if exit.is_of_dead_shim() => {
-            tracing::warn!(%fault, "a container has ended together with its shim");
-            let detail = "its machine has rebooted, or its shim process was killed".to_owned();
-            Err(Error::Ended { cause: TaskCause::Lost, detail })
-        }
-        Some(fault) => Err(start_error(fault)),
-        None => Ok(Exit {
-            code: exit.code,
-            reason: if exit.oom_killed && exit.code == OOM_EXIT_CODE {
-                "out of memory".to_owned()
-            } else {
-                String::new()
-            },
-        }),
-    }
-}
-
-/// Whether the exit code 0 would end the task for good, although it may be a server. Under Compose's
-/// rules, servers and migrations have the same restart policy. A machine that shuts down stops the
-/// daemon and then signals the containers, to which servers respond with this code. A migration
-/// that ends at such a time runs again, as it does with each `docker compose up`.
-fn may_be_server(task: &Task) -> bool {
-    task.spec.rules() == Rules::Compose
-        && task.spec.restart_policy.condition == RestartCondition::OnFailure
-        && task.job_iteration.is_none()
-}
-
-fn start_error(fault: &RuntimeError) -> Error {
-    Error::Fatal(format!("starting container failed: {fault}"))
 }
 
 /// Converts an error of the runtime to a temporary one. The container may still run, and failing

@@ -1,6 +1,6 @@
-//! Errors of opening the executor.
+//! Errors of opening the executor, and of a shutdown.
 
-/// Errors of opening a [`crate::ContainerExecutor`].
+/// Errors of opening a [`crate::ContainerExecutor`], and of [`crate::stop_for_shutdown`].
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A directory is unusable.
@@ -9,4 +9,6 @@ pub enum Error {
     /// The container runtime is unavailable.
     #[error("failed to open the container runtime")]
     Runtime(#[source] Box<runtime::Error>),
+    #[error("failed to stop a container")]
+    Stop(#[source] Box<runtime::Error>),
 }

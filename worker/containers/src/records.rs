@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use files::failed_to;
 use image::ImageId;
@@ -32,6 +33,12 @@ pub(crate) struct Record {
     pub(crate) volumes: Vec<String>,
     /// The stop signal is stored, because the image that defines it may be removed.
     pub(crate) stop_signal: i32,
+    /// For a shutdown without the daemon. `None` if an older daemon has created the container.
+    #[serde(default)]
+    pub(crate) stop_grace: Option<Duration>,
+    /// The adjustment of the OOM score that the container should have: see [`crate::oom`].
+    #[serde(default)]
+    pub(crate) oom_score: i32,
     pub(crate) labels: Labels,
     /// Whether the program may have started. If not, a container that vanishes is created again.
     pub(crate) is_started: bool,
@@ -91,6 +98,7 @@ pub(crate) struct Records {
 struct Claim {
     images: Vec<ImageId>,
     slot: ServiceSlot,
+    oom_score: i32,
 }
 
 /// The position of a replica in a service; 0 in a global service. The default means no service.
@@ -142,7 +150,7 @@ impl Records {
     /// remove them: see [`crate::ContainerExecutor::image_in_use`].
     pub(crate) fn claim_images(&self, task: TaskId, images: Vec<ImageId>) {
         let slot = ServiceSlot::default();
-        self.claims.lock().insert(task, Claim { images, slot });
+        self.claims.lock().insert(task, Claim { images, slot, oom_score: 0 });
     }
 
     /// Tasks with a record, or with claimed images.
@@ -167,10 +175,15 @@ impl Records {
         claims.iter().map(|(task, claim)| (*task, claim.slot.clone())).collect()
     }
 
+    /// The OOM scores that the containers should have.
+    pub(crate) fn oom_scores(&self) -> Vec<(TaskId, i32)> {
+        self.claims.lock().iter().map(|(task, claim)| (*task, claim.oom_score)).collect()
+    }
+
     fn claim_recorded(&self, task: TaskId, record: &Record) {
         let images = record.images();
         let slot = ServiceSlot::of(&record.labels);
-        self.claims.lock().insert(task, Claim { images, slot });
+        self.claims.lock().insert(task, Claim { images, slot, oom_score: record.oom_score });
     }
 
     /// Reserves generic resources for a container that is about to be created.

@@ -11,6 +11,7 @@ use background::blocking;
 use executor::ContainerStatistics;
 use runtime::Usage;
 use types::TaskId;
+use types::memory::NodeMemory;
 
 use crate::records::ServiceSlot;
 use crate::shared::Shared;
@@ -23,6 +24,21 @@ impl Shared {
     pub(crate) async fn cpu_times(self: &Arc<Self>) -> BTreeMap<TaskId, Duration> {
         let usages = self.usages().await;
         usages.into_iter().filter_map(|(id, usage)| Some((id.parse().ok()?, usage.cpu))).collect()
+    }
+
+    pub(crate) async fn task_memory(self: &Arc<Self>) -> BTreeMap<TaskId, u64> {
+        let needed = |usage: Usage| usage.memory_bytes.saturating_sub(usage.active_file_bytes);
+        let usages = self.usages().await;
+        usages
+            .into_iter()
+            .filter_map(|(id, usage)| Some((id.parse().ok()?, needed(usage))))
+            .collect()
+    }
+
+    /// `None` if it cannot be measured. Blocks.
+    pub(crate) fn node_memory(&self) -> Option<NodeMemory> {
+        let memory = self.runtime.memory();
+        memory.inspect_err(|error| tracing::debug!(%error, "failed to measure the memory")).ok()
     }
 
     /// Resource usage by the name of the container. Callers skip names that are not task IDs.

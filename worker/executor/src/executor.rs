@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use types::host_check::Finding;
 use types::image_copies::ImageCopy;
+use types::memory::NodeMemory;
 use types::node::NodeDescription;
 use types::trust::TrustedKey;
 use types::{NodeId, Task, TaskId};
@@ -51,6 +52,12 @@ pub trait Executor: Send + Sync + 'static {
 
     /// The processor time that the container of each task has used.
     async fn cpu_times(&self) -> BTreeMap<TaskId, Duration>;
+
+    /// The memory for all containers; `None` if it is unknown. It takes little time to measure.
+    async fn node_memory(&self) -> Option<NodeMemory>;
+
+    /// The bytes that the container of each task uses, without cached files.
+    async fn task_memory(&self) -> BTreeMap<TaskId, u64>;
 
     /// Pauses or unpauses all containers. The daemon pauses them while it starts on a full disk.
     fn set_paused(&self, is_paused: bool);

@@ -13,6 +13,7 @@ use types::host_check::{Finding, HostCheck, HostCheckOrder};
 use types::image_copies::ImageCopy;
 use types::local::ContainerAttachments;
 use types::logs::LogOptions;
+use types::memory::NodeMemory;
 use types::network_check::NetworkCheck;
 use types::node::{NodeDescription, NodeNetwork};
 use types::task::ContainerStatus;
@@ -124,6 +125,14 @@ impl<T: SimulatedExecutor> Executor for T {
     }
 
     /// Each container uses half of a CPU.
+    async fn node_memory(&self) -> Option<NodeMemory> {
+        None
+    }
+
+    async fn task_memory(&self) -> BTreeMap<TaskId, u64> {
+        BTreeMap::new()
+    }
+
     async fn cpu_times(&self) -> BTreeMap<TaskId, Duration> {
         let containers = self.containers().0.lock();
         containers

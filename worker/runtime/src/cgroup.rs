@@ -6,6 +6,7 @@
 mod change;
 mod device;
 mod hierarchy;
+mod memory;
 mod processes;
 mod reserve;
 mod usage;

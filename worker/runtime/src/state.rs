@@ -31,6 +31,8 @@ pub const STATE_FILE: &str = "state.json";
 pub const EXIT_FILE: &str = "exit.json";
 /// Exists while the daemon has paused the container for its own work, such as reading a volume.
 pub(crate) const HELD_FILE: &str = "held";
+/// Exists if the container was stopped because its machine shut down.
+pub(crate) const SHUTDOWN_FILE: &str = "shutdown";
 pub const STORED_FILES_FILE: &str = "files.json";
 pub const CGROUP_FILE: &str = "cgroup";
 pub const SOCKET_FILE: &str = "shim.sock";

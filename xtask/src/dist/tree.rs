@@ -94,10 +94,12 @@ fn write_other_files(
     let defaults_file = help::daemon_options(release, &programs.join("swarmd"))?;
     create(&root.join("etc/default/swarmd"), defaults_file.as_bytes(), FILE_MODE)?;
 
-    let service = std::fs::read_to_string(build::root().join("deploy/systemd/swarmd.service"))?
-        .replace("/usr/local/", &format!("/{prefix}/"));
     let units = root.join(system_dir).join("systemd/system");
-    create(&units.join("swarmd.service"), service.as_bytes(), FILE_MODE)?;
+    for name in ["swarmd.service", "swarmd-containers.service"] {
+        let unit = std::fs::read_to_string(build::root().join("deploy/systemd").join(name))?
+            .replace("/usr/local/", &format!("/{prefix}/"));
+        create(&units.join(name), unit.as_bytes(), FILE_MODE)?;
+    }
     copy_deployment_files(root, layout)
 }
 
@@ -108,8 +110,6 @@ fn copy_deployment_files(root: &Path, layout: &Layout) -> Result<()> {
     let file = |from: &str, to: &str| deploy(from, to, FILE_MODE);
     deploy("cleanup.sh", &format!("{prefix}/lib/swarmd/cleanup"), PROGRAM_MODE)?;
     deploy("upgrade.sh", &format!("{prefix}/lib/swarmd/upgrade"), PROGRAM_MODE)?;
-    let unit = "swarmd-containers.service";
-    file(&format!("systemd/{unit}"), &format!("{system_dir}/systemd/system/{unit}"))?;
     file("apparmor/swarmd-container", "etc/apparmor.d/swarmd-container")?;
     file("needrestart/swarmd.conf", "etc/needrestart/conf.d/swarmd.conf")?;
     file("sysctl.d/swarmd.conf", &format!("{system_dir}/sysctl.d/60-swarmd.conf"))?;

@@ -38,6 +38,8 @@ pub struct Usage {
     pub memory_bytes: u64,
     /// The size of these cached files.
     pub cached_bytes: u64,
+    /// The part of `memory_bytes` for recently used files, which the kernel drops only if it must.
+    pub active_file_bytes: u64,
     /// Number of processes and threads.
     pub processes: u64,
     pub disks: Vec<Disk>,
@@ -127,6 +129,7 @@ static V1_USAGE: [ControlFile<Usage>; 8] = [
     }),
     control_file("memory", "memory.stat", |text, usage| {
         usage.exclude_cache(counter(text, "total_inactive_file"));
+        usage.active_file_bytes = counter(text, "total_active_file");
     }),
     control_file("pids", "pids.current", |text, usage| {
         usage.processes = number_or_zero(text);
@@ -155,6 +158,7 @@ static V2_USAGE: [ControlFile<Usage>; 5] = [
     }),
     control_file("memory", "memory.stat", |text, usage| {
         usage.exclude_cache(counter(text, "inactive_file"));
+        usage.active_file_bytes = counter(text, "active_file");
     }),
     control_file("pids", "pids.current", |text, usage| {
         usage.processes = number_or_zero(text);
@@ -355,6 +359,7 @@ mod tests {
             processes: 3,
             processor_nanos: vec![1_000_000, 500_000],
             cached_bytes: 4_000,
+            active_file_bytes: 5,
             disks: vec![
                 Disk { major: 8, minor: 0, read_bytes: 10, written_bytes: 4 },
                 Disk { major: 8, minor: 16, read_bytes: 20, written_bytes: 0 },
@@ -366,7 +371,7 @@ mod tests {
             ("cpuacct.stat", "user 2\nsystem 1\n"),
             ("cpu.stat", "nr_periods 9\nnr_throttled 2\nthrottled_time 7000\n"),
             ("memory.usage_in_bytes", "10000\n"),
-            ("memory.stat", "inactive_file 1\ntotal_inactive_file 4000\n"),
+            ("memory.stat", "inactive_file 1\ntotal_inactive_file 4000\ntotal_active_file 5\n"),
             ("pids.current", "3\n"),
             (
                 "blkio.throttle.io_service_bytes",
@@ -381,7 +386,7 @@ mod tests {
                  nr_periods 9\nnr_throttled 2\nthrottled_usec 7\n",
             ),
             ("memory.current", "10000\n"),
-            ("memory.stat", "anon 1\ninactive_file 4000\n"),
+            ("memory.stat", "anon 1\ninactive_file 4000\nactive_file 5\n"),
             ("pids.current", "3\n"),
             ("io.stat", "8:0 rbytes=10 wbytes=4 rios=1\n8:16 rbytes=20 wbytes=0\n"),
         ];

@@ -19,7 +19,8 @@ use crate::error::RuntimeError;
 use crate::files::FileMounts;
 use crate::spec::{ExecSpec, Resources};
 use crate::state::{
-    self, ContainerProcesses, ETC_DIR, EXIT_FILE, ExitStatus, LOG_DIR, STATE_FILE, UPPER_DIR,
+    self, ContainerProcesses, ETC_DIR, EXIT_FILE, ExitStatus, LOG_DIR, SHUTDOWN_FILE, STATE_FILE,
+    UPPER_DIR,
 };
 
 /// How long a new shim may take to create its socket, after its daemon has crashed.
@@ -207,6 +208,19 @@ impl Container {
             Err(error) if is_gone(&error) => self.stop_without_socket(signal, grace).await,
             Err(error) => Err(self.io_error(error)),
         }
+    }
+
+    /// Records that the machine shuts down, so that the next daemon does not take the exit for the
+    /// program's own. The file is empty, and so needs no free blocks.
+    pub fn note_shutdown(&self) -> Result<(), Error> {
+        let path = self.dir().join(SHUTDOWN_FILE);
+        Ok(std::fs::write(&path, "").map_err(failed_to("write", &path))?)
+    }
+
+    /// Whether [`Self::note_shutdown`] was called in any run of the container.
+    pub fn has_seen_shutdown(&self) -> Result<bool, Error> {
+        let path = self.dir().join(SHUTDOWN_FILE);
+        Ok(path.try_exists().map_err(failed_to("find", &path))?)
     }
 
     /// A shim without a socket has usually exited. If another program has removed the socket, the

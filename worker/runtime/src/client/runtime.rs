@@ -13,6 +13,7 @@ use std::sync::Arc;
 use fd_socket::ProgramSource;
 use files::failed_to;
 use parking_lot::Mutex;
+use types::memory::NodeMemory;
 
 use super::connection::Connection;
 use super::container::Container;
@@ -333,6 +334,11 @@ impl Runtime {
     pub fn usage(&self) -> Result<BTreeMap<String, Usage>, Error> {
         let hierarchies = &self.shared.hierarchies;
         self.shared.read_cgroup_parents(|parent| hierarchies.usage(parent)).map_err(node_error)
+    }
+
+    /// The memory for all containers together. Blocks.
+    pub fn memory(&self) -> Result<NodeMemory, Error> {
+        self.shared.hierarchies.node_memory(&self.shared.default_cgroup_parent).map_err(node_error)
     }
 
     /// Resource usage, limits and traffic of the running containers, by ID. Blocks.

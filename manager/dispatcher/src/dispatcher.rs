@@ -1,5 +1,6 @@
 //! Handle of the dispatcher, and its background loops on the leader.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use types::NodeId;
 use types::autoscale::TaskLoad;
+use types::memory::MemoryReports;
 use types::route::RequestReport;
 
 use crate::Options;
@@ -40,13 +42,18 @@ const IDLE_PERIOD: Duration = Duration::from_secs(3600);
 pub struct Dispatcher {
     pub(crate) options: Arc<Options>,
     leadership: Arc<Mutex<Option<Arc<Leadership>>>>,
+    memory: MemoryReports,
 }
 
 impl Dispatcher {
     /// Creates an inactive dispatcher.
     #[must_use]
     pub fn new(options: Options) -> Self {
-        Self { options: Arc::new(options), leadership: Arc::default() }
+        Self {
+            options: Arc::new(options),
+            leadership: Arc::default(),
+            memory: MemoryReports::default(),
+        }
     }
 
     /// Serves sessions until `shutdown`. Runs while this manager is the leader.
@@ -54,7 +61,11 @@ impl Dispatcher {
     pub async fn run(&self, shutdown: CancellationToken, monitor: LoopMonitor) {
         let (writer, queue) = Writer::new();
         let (event_writer, event_writer_loop) = EventWriter::new(self.options.proposer.clone());
-        let leadership = Arc::new(Leadership::new(&self.options, writer, event_writer));
+        let mut term = Leadership::new(&self.options, writer, event_writer);
+        term.loads.memory = self.memory.clone();
+        // The reports of an earlier term can be months old.
+        self.memory.change(BTreeMap::clear);
+        let leadership = Arc::new(term);
         let guard = LeadershipGuard { dispatcher: self, leadership: leadership.clone() };
         let mut loops = JoinSet::new();
         loops.spawn(event_writer_loop);
@@ -105,6 +116,11 @@ impl Dispatcher {
     /// The processor use of tasks that nodes have reported since the last call.
     pub fn take_loads(&self) -> Vec<TaskLoad> {
         self.leadership().map_or(vec![], |leadership| leadership.loads.take_task_loads())
+    }
+
+    /// The memory that nodes report while this manager is the leader.
+    pub fn memory(&self) -> MemoryReports {
+        self.memory.clone()
     }
 
     /// The counts of requests that proxies have reported since the last call.

@@ -1,12 +1,14 @@
-//! Reports of nodes for autoscaling and trials: the processor use of the tasks that a node
-//! measures, and the requests that its proxy counts.
+//! Reports of nodes for autoscaling, trials and placement: the processor use of the tasks that a
+//! node measures, the requests that its proxy counts, and its memory.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use proto::dispatcher as wire;
 use store::State;
 use types::autoscale::TaskLoad;
+use types::memory::{MemoryReport, MemoryReports, NodeMemory};
 use types::route::RequestReport;
 use types::{NodeId, ServiceId, Task, TaskId, Timestamp};
 
@@ -15,6 +17,7 @@ use types::{NodeId, ServiceId, Task, TaskId, Timestamp};
 pub(crate) struct Loads {
     tasks: Mutex<HashMap<TaskId, TaskLoad>>,
     requests: Mutex<HashMap<(NodeId, ServiceId), RequestReport>>,
+    pub(crate) memory: MemoryReports,
 }
 
 impl Loads {
@@ -32,6 +35,26 @@ impl Loads {
                 loads.insert(task, TaskLoad { task, nano_cpus, received_at });
             }
         }
+    }
+
+    /// Replaces the last report of a node. That outlasts its session, because it shows how much the
+    /// replacements of its tasks need. Ignores the tasks of other nodes.
+    pub(crate) fn record_memory(&self, state: &State, node: NodeId, message: &wire::MemoryReport) {
+        let memory =
+            NodeMemory { total_bytes: message.total_bytes, free_bytes: message.free_bytes };
+        let mut report = MemoryReport { node: memory, ..MemoryReport::default() };
+        for task in state.tasks_on_node(node) {
+            if let Some(&bytes) = message.task_bytes.get(task.id.as_str()) {
+                report.tasks.insert(task.id, bytes);
+                let largest = report.services.entry(task.service_id).or_default();
+                *largest = bytes.max(*largest);
+            }
+        }
+        self.memory.change(|reports| {
+            if reports.insert(node, Arc::new(report)).is_none() {
+                reports.retain(|id, _| state.node(*id).is_some());
+            }
+        });
     }
 
     pub(crate) fn take_task_loads(&self) -> Vec<TaskLoad> {
@@ -142,7 +165,11 @@ mod tests {
         assert_eq!(request.unwrap().task_ids, [tasks[0].to_string()]);
 
         let nano_cpus = tasks.map(|task| (task.to_string(), 7)).into();
-        loads.record_task_loads(&wire::LoadReport { nano_cpus }, &measured, Timestamp(1));
+        loads.record_task_loads(
+            &wire::LoadReport { nano_cpus, memory: None },
+            &measured,
+            Timestamp(1),
+        );
         let recorded: Vec<_> = loads.take_task_loads().iter().map(|load| load.task).collect();
         assert_eq!(recorded, [tasks[0]]);
         let request = measured.update(&state(""), node, Some(&dirty));

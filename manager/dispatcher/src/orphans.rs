@@ -26,8 +26,9 @@ impl OrphanPlanner {
         for node in state.nodes().filter(|node| is_down(&node.id)) {
             // The time is remembered, because any later change of the node moves `updated_at`. A
             // new leader may therefore count from a later time, which only delays the orphaning.
-            let since = *self.down_since.entry(node.id).or_insert(node.meta.updated_at);
-            if now.since(since) < ORPHANED_AFTER {
+            let since = self.down_since.entry(node.id).or_insert(node.meta.updated_at);
+            *since = now.min(*since);
+            if now.since(*since) < ORPHANED_AFTER {
                 continue;
             }
             let unfinished = state.tasks_on_node(node.id).filter(|task| task.holds_resources());

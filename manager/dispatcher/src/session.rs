@@ -441,6 +441,10 @@ impl Session {
             Some(FromAgent::Load(report)) => {
                 let now = self.leadership.system.now();
                 self.leadership.loads.record_task_loads(&report, &self.measured_tasks, now);
+                if let Some(memory) = &report.memory {
+                    let state = self.leadership.store.state();
+                    self.leadership.loads.record_memory(&state, self.node, memory);
+                }
                 Ok(())
             }
             Some(FromAgent::Requests(reports)) => {

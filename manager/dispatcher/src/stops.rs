@@ -55,7 +55,9 @@ pub(crate) fn must_wait(sent: &Task, current: &Task) -> bool {
 /// absent node. An earlier session may have been holding it. A node that has already received the
 /// stop keeps it, because desired states only advance.
 pub(crate) fn before_recent_stop(task: &Task, absences: &Absences, now: Timestamp) -> Option<Task> {
-    if task.is_runnable() || now.since(task.meta.updated_at) >= CONFIRMATION_TIMEOUT {
+    if task.is_runnable()
+        || now.since(task.meta.updated_at.unless_ahead(now)) >= CONFIRMATION_TIMEOUT
+    {
         return None;
     }
     let before = Task { desired_state: TaskState::Running, ..task.clone() };

@@ -39,11 +39,16 @@ impl Failures {
 
     pub(crate) fn forget_expired(&mut self, now: Timestamp) {
         self.times.retain(|_, times| {
-            while times.front().is_some_and(|time| now.since(*time) >= FAILURE_WINDOW) {
-                times.pop_front();
-            }
+            times.retain(|time| now.since(*time) < FAILURE_WINDOW && !time.is_ahead_of(now));
             !times.is_empty()
         });
+    }
+
+    /// Whether any node has a penalty for this version of a service.
+    pub(crate) fn avoids_nodes(&self, service: ServiceId, version: Version) -> bool {
+        self.times.keys().any(|(node, failed, _)| {
+            *failed == service && self.penalty(*node, service, version) > 0
+        })
     }
 
     /// The number of recent failures on a node, or 0 if there are too few to avoid it.

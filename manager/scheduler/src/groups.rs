@@ -316,7 +316,7 @@ impl Survey<'_, '_> {
     fn last_node(&self, service: ServiceId) -> Option<NodeId> {
         self.planned.get(&service).copied().or_else(|| {
             let placed = self.state.tasks_of_service(service).filter(|task| task.node_id.is_some());
-            placed.max_by_key(|task| (task.meta.created_at, task.id))?.node_id
+            placed.max_by_key(|task| (task.meta.creation(), task.id))?.node_id
         })
     }
 }

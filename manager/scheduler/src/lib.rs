@@ -15,6 +15,7 @@ mod failures;
 mod filter;
 mod groups;
 mod load;
+mod memory;
 mod moves;
 mod order;
 mod pass;

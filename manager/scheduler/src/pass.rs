@@ -2,6 +2,7 @@
 //! handles them in batches of equal tasks, until its budget is used up.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 
 use store::{Action, State, TASKS_PER_PLAN};
 use types::stack::Rules;
@@ -12,6 +13,7 @@ use crate::failures::Failures;
 use crate::filter::{RejectionCounts, Requirements, trusted_keys};
 use crate::groups::{Demand, Groups};
 use crate::load::{Loads, PlannedNode};
+use crate::memory::Memory;
 use crate::order::Orders;
 use crate::queue::{Batch, BatchKey};
 use crate::spread::{SelectionInputs, Spread};
@@ -19,6 +21,16 @@ use crate::waiting;
 
 /// Number of nodes whose evaluation takes as long as the assignment of a task.
 const NODES_PER_TASK: usize = 4;
+
+const STAND_IN_WAITS: &str = "no suitable node has enough free memory; waiting until the unreachable \
+                              node returns or is down";
+
+/// Whether a task may go to a node on which its measured memory does not fit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Overcommit {
+    Forbidden,
+    Allowed,
+}
 
 /// When a batch needs the next pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +48,7 @@ pub(crate) struct Pass<'a> {
     /// The nodes sorted by their load, for each placement.
     orders: &'a mut Orders,
     failures: &'a Failures,
+    memory: Memory<'a>,
     volumes: Volumes<'a>,
     groups: Groups<'a>,
     /// The assignments, which count in the loads until the pass ends.
@@ -52,6 +65,7 @@ impl<'a> Pass<'a> {
         loads: &'a mut Loads,
         orders: &'a mut Orders,
         failures: &'a Failures,
+        memory: Memory<'a>,
     ) -> Self {
         Self {
             state,
@@ -59,6 +73,7 @@ impl<'a> Pass<'a> {
             loads,
             orders,
             failures,
+            memory,
             volumes: Volumes::new(state),
             groups: Groups::new(state),
             assignments: vec![],
@@ -152,6 +167,7 @@ impl<'a> Pass<'a> {
             return Some(RejectionCounts::of(requirements, planned).explain());
         }
         self.loads.add_on(node, task);
+        self.memory.assign(task.service_id, node);
         let message = "scheduler confirmed task can run on preassigned node";
         self.assign(task, node, message);
         None
@@ -172,7 +188,22 @@ impl<'a> Pass<'a> {
             Err(awaited) => return Some(self.explain(oldest, Some(&awaited), &requirements)),
         };
         let narrowed = requirements.within(preferred.as_ref().or(nodes));
-        let has_unplaced_task = self.spread(batch, oldest, &narrowed);
+        let count_before = self.assignments.len();
+        let is_early = oldest.is_stand_in && self.state.has_unreachable_peer(oldest);
+        // A node on which the service keeps failing is worse than one with little memory.
+        let ranks_by_memory =
+            is_early || !self.failures.avoids_nodes(oldest.service_id, oldest.spec_version);
+        if ranks_by_memory && !self.spread(batch.tasks(), oldest, &narrowed, Overcommit::Forbidden)
+        {
+            return None;
+        }
+        let rest = batch.tasks().skip(self.assignments.len() - count_before);
+        if is_early && self.state.nodes().any(|node| self.is_suitable(node.id, &own)) {
+            // A stand-in has no data, so it can also run outside the preferred nodes.
+            let waits = self.spread(rest, oldest, &own, Overcommit::Forbidden);
+            return waits.then(|| STAND_IN_WAITS.to_owned());
+        }
+        let has_unplaced_task = self.spread(rest, oldest, &narrowed, Overcommit::Allowed);
         has_unplaced_task.then(|| self.explain(oldest, placement.as_ref(), &own))
     }
 
@@ -230,17 +261,38 @@ impl<'a> Pass<'a> {
 
     /// Assigns as many tasks of a batch as fit and as the budget allows. If one does not fit,
     /// neither does the rest of the batch, and this returns true.
-    fn spread(&mut self, batch: &'a Batch, oldest: &Task, requirements: &Requirements<'_>) -> bool {
+    fn spread(
+        &mut self,
+        tasks: impl Iterator<Item = &'a Arc<Task>>,
+        oldest: &Task,
+        requirements: &Requirements<'_>,
+        overcommit: Overcommit,
+    ) -> bool {
         let failures = self.failures;
         let penalty = &|node| failures.penalty(node, oldest.service_id, oldest.spec_version);
+        let memory = &self.memory;
+        let has_memory =
+            &|node| overcommit == Overcommit::Allowed || memory.fits(oldest.service_id, node);
         let order = self.orders.get(&oldest.spec.placement, self.state, self.loads);
-        let inputs =
-            SelectionInputs { state: self.state, loads: self.loads, requirements, penalty };
+        let inputs = SelectionInputs {
+            state: self.state,
+            loads: self.loads,
+            requirements,
+            penalty,
+            has_memory,
+        };
         let mut spread = Spread::new(order, inputs);
-        let tasks = || batch.tasks().take(self.budget);
-        // `place` also adds each task to the loads.
-        let placed: Vec<_> = tasks().map_while(|task| Some((task, spread.place(task)?))).collect();
-        let has_unplaced_task = tasks().nth(placed.len()).is_some();
+        let mut placed = vec![];
+        let mut has_unplaced_task = false;
+        for task in tasks.take(self.budget) {
+            // `place` also adds the task to the loads.
+            let Some(node) = spread.place(task) else {
+                has_unplaced_task = true;
+                break;
+            };
+            memory.assign(task.service_id, node);
+            placed.push((task, node));
+        }
         if let Some(&(task, node)) = placed.first() {
             self.groups.assign(&self.volumes, task, node);
         }

@@ -15,7 +15,8 @@ pub(crate) struct BatchKey {
     /// Set if the task is preassigned: it was created for this node, and can run on no other.
     pub(crate) node: Option<NodeId>,
     /// Set if the task forms a batch of its own, because it belongs to a node or to the data of its
-    /// volumes. The slot comes first, so that lower slots have the first choice among copies.
+    /// volumes, or is a stand-in. The slot comes first, so that lower slots have the first choice
+    /// among copies.
     single_task: Option<(u64, TaskId)>,
 }
 
@@ -26,15 +27,18 @@ impl BatchKey {
             service: task.service_id,
             spec_version: task.spec_version,
             node: task.node_id,
-            single_task: (task.node_id.is_some() || has_data).then_some((task.slot, task.id)),
+            single_task: (task.node_id.is_some() || has_data || task.is_stand_in)
+                .then_some((task.slot, task.id)),
         }
     }
 }
 
+type Rank = ((Version, Timestamp), u64, TaskId);
+
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Batch {
-    /// The tasks by creation time, slot and ID.
-    tasks: BTreeMap<(Timestamp, u64, TaskId), Arc<Task>>,
+    /// The tasks by age, slot and ID.
+    tasks: BTreeMap<Rank, Arc<Task>>,
     /// Number of tasks with each reason for waiting, which is the error in their status.
     reasons: HashMap<String, usize>,
 }
@@ -62,7 +66,7 @@ impl Queue {
     /// Follows a change of a task. `old` and `new` are `None` if the task does not exist or does
     /// not need a node, before and after the change respectively.
     pub(crate) fn replace(&mut self, old: Option<&Arc<Task>>, new: Option<&Arc<Task>>) {
-        let rank = |task: &Task| (task.meta.created_at, task.slot, task.id);
+        let rank = |task: &Task| (task.meta.creation(), task.slot, task.id);
         let old_key = old.map(|task| BatchKey::of(task));
         let new_key = new.map(|task| BatchKey::of(task));
         // A change of the status alone must neither make a batch due, nor forget that it is due.
@@ -101,7 +105,7 @@ impl Queue {
             self.due.iter().filter_map(|key| Some((*key, self.batches.get(key)?))).collect();
         due.sort_by_cached_key(|(key, batch)| {
             let is_preassigned = key.node.is_some();
-            (Reverse(is_preassigned), batch.tasks().next().map(|oldest| oldest.meta.created_at))
+            (Reverse(is_preassigned), batch.tasks().next().map(|oldest| oldest.meta.creation()))
         });
         due
     }

@@ -99,7 +99,8 @@ impl Planner for Rebalancer {
         let state = context.state;
         let now = context.now;
         for node in std::mem::take(&mut self.newly_ready) {
-            self.ready_since.entry(node).or_insert(now);
+            let since = self.ready_since.entry(node).or_insert(now);
+            *since = now.min(*since);
         }
         let mut plan = Plan::default();
         // An older daemon accepts the label for automatic rebalancing, so a service can have it
@@ -170,10 +171,12 @@ impl Rebalancer {
         let given_up =
             |error, rests_until| Rebalancing { error, rests_until, ..Rebalancing::default() };
         let no_pause = Timestamp::default();
+        let is_resting = now < stored.rests_until
+            && !stored.rests_until.is_ahead_of(now.plus(PAUSE_AFTER_FAILURE));
         match rebalancing_obstacle(service) {
             Some(obstacle) if stored.is_active() => return given_up(obstacle, no_pause),
             Some(_) => return stored.clone(),
-            None if now < stored.rests_until => return stored.clone(),
+            None if is_resting => return stored.clone(),
             None => {}
         }
         let mut moves = vec![];

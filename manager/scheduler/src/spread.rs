@@ -56,6 +56,8 @@ pub(crate) struct SelectionInputs<'a> {
     pub(crate) requirements: &'a Requirements<'a>,
     /// Returns the penalty of a node for recent failures of the service.
     pub(crate) penalty: &'a dyn Fn(NodeId) -> usize,
+    /// Whether a node has enough measured memory for the next task.
+    pub(crate) has_memory: &'a dyn Fn(NodeId) -> bool,
 }
 
 /// Distributes equal tasks over the nodes, one at a time.
@@ -112,7 +114,7 @@ impl SelectionInputs<'_> {
 
     fn is_suitable(&self, id: NodeId) -> bool {
         let node = self.state.node(id).map(|node| PlannedNode::new(node, self.loads));
-        node.is_some_and(|node| self.requirements.check(node).is_ok())
+        node.is_some_and(|node| self.requirements.check(node).is_ok()) && (self.has_memory)(id)
     }
 }
 

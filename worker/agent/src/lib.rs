@@ -29,6 +29,7 @@ mod leader_discovery;
 mod load;
 mod logs;
 mod managers;
+mod memory;
 mod notice;
 mod options;
 mod outbox;

@@ -71,7 +71,7 @@ fn compare(tasks: &[TaskId], before: &Reading, after: &Reading) -> wire::LoadRep
         let nano_cpus = (used.as_nanos() * NANO_CPUS_PER_CPU).checked_div(elapsed)?;
         Some((task.to_string(), u64::try_from(nano_cpus).ok()?))
     };
-    wire::LoadReport { nano_cpus: tasks.iter().filter_map(load).collect() }
+    wire::LoadReport { nano_cpus: tasks.iter().filter_map(load).collect(), memory: None }
 }
 
 #[cfg(test)]

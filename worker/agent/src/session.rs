@@ -43,6 +43,7 @@ use crate::images::{self, ImageRequests};
 use crate::leader_discovery::Established;
 use crate::load::LoadMeter;
 use crate::managers::Managers;
+use crate::memory::MemoryMeter;
 use crate::outbox::Batch;
 use crate::tasks::Tasks;
 use crate::{Announcement, ContainerPermissions, NodeNotice, logs, routes};
@@ -128,6 +129,7 @@ pub(crate) async fn run(
         confirmation: JoinSet::new(),
         address_requests: Attaching::default(),
         load: LoadMeter::default(),
+        memory: MemoryMeter::default(),
         route_keys: RouteKeys::default(),
     };
     // An initial `EndpointsApplied` shows the leader that this agent supports `ConfirmEndpoints`.
@@ -163,6 +165,7 @@ struct Session<'a> {
     /// Requests for the addresses of local containers on networks of the swarm.
     address_requests: Attaching,
     load: LoadMeter,
+    memory: MemoryMeter,
     route_keys: RouteKeys,
 }
 
@@ -227,6 +230,7 @@ impl Session<'_> {
                 described = next_description(
                     &mut self.context.describing, &mut describe_timer, &executor, &networks,
                 ) => self.update_description(described),
+                load = self.memory.next(&executor) => self.send(agent_message::Message::Load(load)),
                 Ok(()) = self.context.tls.changed() => self.send_tls_info(),
                 Ok(()) = self.context.dead_peers.changed() => self.send_dead_peers(),
                 Ok(()) = containers.changed(), if self.address_requests.is_ready() => {

@@ -87,7 +87,7 @@ impl Planner for VolumeMover {
                 }
                 plan.wake_at_latest(expires_at);
             }
-            let images_due_at = moving.changed_at.plus(IMAGE_WAIT_MAX);
+            let images_due_at = moving.changed_at.unless_ahead(now).plus(IMAGE_WAIT_MAX);
             if moving.phase == MovePhase::Copying && now < images_due_at {
                 plan.wake_at_latest(images_due_at);
             }
@@ -232,7 +232,7 @@ fn begin_stop(state: &State, moving: &mut VolumeMove, now: Timestamp) -> Result<
     bundle.check_target(state, target)?;
     let mut images = state.images_of_move(moving).into_iter();
     if let Some(image) = images.find(|name| !Holders::of(name, [target]).contains(target)) {
-        if now < moving.changed_at.plus(IMAGE_WAIT_MAX) {
+        if now < moving.changed_at.unless_ahead(now).plus(IMAGE_WAIT_MAX) {
             return Ok(());
         }
         let name = target.hostname();

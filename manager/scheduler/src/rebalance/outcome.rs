@@ -47,8 +47,9 @@ pub(super) fn outcome(
         return Outcome::Done;
     }
     // The replacements that were created for this move, including those that have ended.
-    let mut attempts = other_tasks()
-        .filter(|task| task.is_runnable() || task.meta.created_at >= task_move.started_at);
+    let mut attempts = other_tasks().filter(|task| {
+        task.is_runnable() || task.meta.created_at.unless_ahead(now) >= task_move.started_at
+    });
     // The scheduler only sets an error in an unassigned task if no node suits it.
     let finds_no_node =
         |task: &Task| task.status.state < TaskState::Assigned && !task.status.err.is_empty();
@@ -63,11 +64,12 @@ pub(super) fn outcome(
         Some(status) if status.state.is_terminal() => failed("its replacement has ended"),
         Some(status) if status.state == TaskState::Running && is_old_task_retired => {
             // From its start, the task is first awaited for the update delay, and then monitored.
-            let is_busy = now.since(status.applied_at) < config.delay;
-            let until = status.applied_at.plus(if is_busy { config.delay } else { config.monitor });
+            let running_since = status.applied_at.unless_ahead(now);
+            let is_busy = now.since(running_since) < config.delay;
+            let until = running_since.plus(if is_busy { config.delay } else { config.monitor });
             if now < until { Outcome::InProgress { is_busy, until } } else { Outcome::Done }
         }
-        _ if now.since(task_move.started_at) >= START_TIMEOUT => {
+        _ if now.since(task_move.started_at.unless_ahead(now)) >= START_TIMEOUT => {
             failed("its replacement did not run within ten minutes")
         }
         _ => Outcome::InProgress { is_busy: true, until: task_move.started_at.plus(START_TIMEOUT) },

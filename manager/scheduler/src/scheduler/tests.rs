@@ -12,6 +12,7 @@ use super::*;
 use crate::fixture::{node, placed, task};
 
 mod groups;
+mod memory;
 mod order;
 mod volumes;
 

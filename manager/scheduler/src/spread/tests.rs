@@ -72,6 +72,7 @@ impl Case {
         let mut loads = self.loads.clone();
         let order = orders.get(&self.spec.placement, &state, &loads);
         let inputs = SelectionInputs {
+            has_memory: &|_| true,
             state: &state,
             loads: &mut loads,
             requirements: &requirements,

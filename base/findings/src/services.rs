@@ -159,7 +159,7 @@ fn slots_without_running_task(tasks: &[Task]) -> Vec<Vec<&Task>> {
         !slot.iter().any(|task| task.is_runnable() && task.status.state == TaskState::Running)
     });
     for slot in &mut slots {
-        slot.sort_by_key(|task| task.meta.created_at);
+        slot.sort_by_key(|task| task.meta.creation());
     }
     slots
 }

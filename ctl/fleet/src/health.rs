@@ -136,9 +136,9 @@ fn has_failed(task: &Task) -> bool {
 
 /// The running tasks, except those of jobs and of services that have failed recently.
 fn stable_tasks(tasks: &[Task], now: Timestamp) -> BTreeSet<TaskId> {
-    let failures = tasks
-        .iter()
-        .filter(|task| has_failed(task) && now.since(task.status.timestamp) < RECENT_FAILURE);
+    let failures = tasks.iter().filter(|task| {
+        has_failed(task) && now.since(task.status.timestamp.unless_ahead(now)) < RECENT_FAILURE
+    });
     let unstable: BTreeSet<_> = failures.map(|task| task.service_id).collect();
     let is_stable = |task: &&Task| {
         task.status.state == TaskState::Running

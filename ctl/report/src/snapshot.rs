@@ -116,7 +116,7 @@ impl Snapshot {
         self.secrets.sort_by(|left, right| natural::order(&left.spec.name, &right.spec.name));
         self.configs.sort_by(|left, right| natural::order(&left.spec.name, &right.spec.name));
         self.tasks.sort_by_cached_key(|task| {
-            let newest_first = std::cmp::Reverse(task.meta.created_at);
+            let newest_first = std::cmp::Reverse(task.meta.creation());
             (task.status.state.is_terminal(), task.service_name.clone(), task.slot, newest_first)
         });
     }

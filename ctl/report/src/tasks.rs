@@ -30,7 +30,7 @@ pub fn restarting(tasks: &[Task]) -> HashSet<TaskId> {
         slots.entry((task.service_id, task.slot, node)).or_default().push(task);
     }
     let waiting = slots.into_values().filter_map(|mut slot| {
-        slot.sort_by_key(|task| task.meta.created_at);
+        slot.sort_by_key(|task| task.meta.creation());
         let [.., previous, newest] = slot[..] else { return None };
         let waits = newest.is_runnable() && newest.status.state < TaskState::Running;
         (waits
@@ -46,7 +46,7 @@ pub fn last_failed<'a>(tasks: impl IntoIterator<Item = &'a Task>) -> Option<&'a 
     let failed = tasks
         .into_iter()
         .filter(|task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected));
-    failed.filter(|task| !task.was_lost()).max_by_key(|task| task.meta.created_at)
+    failed.filter(|task| !task.was_lost()).max_by_key(|task| task.meta.creation())
 }
 
 #[cfg(test)]

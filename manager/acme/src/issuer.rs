@@ -51,7 +51,7 @@ impl Issuer {
         loop {
             let state = self.store.state();
             let now = self.system.now();
-            let mut due = due_times(&state);
+            let mut due = due_times(&state, now);
             last_jobs.retain(|host, last| {
                 due.contains_key(host)
                     && last.ended_at <= now
@@ -148,7 +148,7 @@ fn kept_until(certificate: &Certificate) -> Timestamp {
 
 /// The time from which each host needs a job. A host without a certificate gets the time zero, and
 /// so is due at once. While ACME is off, only removals are due.
-fn due_times(state: &State) -> BTreeMap<String, Timestamp> {
+fn due_times(state: &State, now: Timestamp) -> BTreeMap<String, Timestamp> {
     let unused = state.certificates().filter(|certificate| !is_needed(state, &certificate.host));
     let mut times: BTreeMap<_, _> =
         unused.map(|certificate| (certificate.host.clone(), kept_until(certificate))).collect();
@@ -156,6 +156,7 @@ fn due_times(state: &State) -> BTreeMap<String, Timestamp> {
         for (route, _) in state.routes().filter(|(route, _)| route.tls == Tls::Auto) {
             let due = state
                 .certificate(&route.host)
+                .filter(|certificate| schedule::redated(certificate, now).is_none())
                 .map(|certificate| schedule::due_at(certificate, &settings.acme_directory));
             times.insert(route.host.clone(), due.unwrap_or_default());
         }

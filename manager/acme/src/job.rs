@@ -79,7 +79,8 @@ impl<'a> Attempt<'a> {
         let store_key = StoreKey::try_from(cluster.content_key.bytes())?;
         let certificate = match state.certificate(host) {
             Some(stored) if stored.directory == settings.acme_directory => {
-                Certificate::clone(stored)
+                schedule::redated(stored, issuer.system.now())
+                    .unwrap_or_else(|| Certificate::clone(stored))
             }
             // A new host, or one whose authority has changed, starts without an order and failures.
             // A certificate of the previous authority serves until it is replaced.

@@ -41,6 +41,27 @@ pub(crate) fn due_at(certificate: &Certificate, directory: &str) -> Timestamp {
     issued.map(|issued| issued.renew_at.min(issued.ask_at)).unwrap_or_default()
 }
 
+/// The certificate without the delays that a clock has set which was ahead of `now`. `None` if it
+/// has no such delay.
+pub(crate) fn redated(stored: &Certificate, now: Timestamp) -> Option<Certificate> {
+    let is_asked_late = |issued: &Issued| issued.ask_at.is_ahead_of(now.plus(WINDOW_INTERVAL_MAX));
+    let has_later_failure = stored.failures.recent.iter().any(|time| time.is_ahead_of(now));
+    if !has_later_failure && !stored.issued.as_ref().is_some_and(is_asked_late) {
+        return None;
+    }
+    let mut certificate = stored.clone();
+    if has_later_failure {
+        certificate.failures = Failures::default();
+    }
+    if let Some(issued) = certificate.issued.as_mut().filter(|issued| is_asked_late(issued)) {
+        // The validity comes from the clock of the authority.
+        let renew_at = default_renewal(issued.not_before..issued.not_after, now);
+        issued.renew_at = issued.renew_at.min(renew_at);
+        issued.ask_at = now;
+    }
+    Some(certificate)
+}
+
 /// Counts a failed order, and sets the time of the next attempt.
 pub(crate) fn record_failure(
     certificate: &mut Certificate,
@@ -127,10 +148,8 @@ pub(crate) fn record_window(
 mod tests {
     use super::*;
 
-    #[test]
-    fn short_certificates_get_many_attempts_before_they_expire() {
-        let start = Timestamp::default().plus(DAY);
-        let mut certificate = Certificate {
+    fn valid_for_a_day(start: Timestamp) -> Certificate {
+        Certificate {
             id: types::CertificateId::from_number(1),
             meta: types::Meta::default(),
             host: "a.test".into(),
@@ -146,7 +165,28 @@ mod tests {
             }),
             order: None,
             failures: Failures::default(),
-        };
+        }
+    }
+
+    #[test]
+    fn delays_of_a_clock_that_was_ahead_do_not_outlast_the_certificate() {
+        let now = Timestamp::default().plus(DAY);
+        let wrong = now.plus(400 * DAY);
+        let mut certificate = valid_for_a_day(now);
+        let issued = certificate.issued.as_mut().unwrap();
+        issued.renew_at = default_renewal(issued.not_before..issued.not_after, wrong);
+        record_window(issued, None, None, 0, wrong);
+        record_failure(&mut certificate, String::new(), None, wrong);
+        assert!(redated(&certificate, wrong).is_none());
+        let repaired = redated(&certificate, now).unwrap();
+        assert_eq!(order_at(&repaired, ""), now.plus(16 * HOUR));
+        assert!(redated(&repaired, now).is_none());
+    }
+
+    #[test]
+    fn short_certificates_get_many_attempts_before_they_expire() {
+        let start = Timestamp::default().plus(DAY);
+        let mut certificate = valid_for_a_day(start);
         let mut now = start;
         // The delays are 1, 5 and 15 minutes, and then 30, which is 1/48 of the day.
         for _ in 0..10 {

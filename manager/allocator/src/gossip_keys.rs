@@ -24,7 +24,7 @@ impl Planner for GossipKeys {
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let mut plan = Plan::default();
         let Some(cluster) = context.state.cluster() else { return plan };
-        let rotated_at = cluster.gossip_keys_at;
+        let rotated_at = cluster.gossip_keys_at.unless_ahead(context.now);
         let due = rotated_at.plus(PERIOD);
         if cluster.gossip_keys.len() == KEY_COUNT && context.now < due {
             plan.wake_at_latest(due);
@@ -93,5 +93,7 @@ mod tests {
             assert_eq!(early_plan.wake_at, due_plan.wake_at);
             now = now.plus(PERIOD);
         }
+        let set_back = Timestamp::from_secs(1000).plus(PERIOD);
+        assert_eq!(plan(&state, set_back).transactions.len(), 1, "a later date delays nothing");
     }
 }

@@ -277,7 +277,7 @@ fn check_totals(deployer: &Confinement, state: &State, unlimited: Unlimited) -> 
     for service in state.services().filter(|service| deployer.owns(&service.spec.labels)) {
         let spec = &service.spec;
         let latest_task =
-            || state.tasks_of_service(service.id).max_by_key(|task| task.meta.created_at);
+            || state.tasks_of_service(service.id).max_by_key(|task| task.meta.creation());
         let is_finished_command = spec.task.is_one_off()
             && latest_task().is_some_and(|task| task.status.state.is_terminal());
         let count = match spec.mode {

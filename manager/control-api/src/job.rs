@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use orchestrator::{Calendar, active_runs, has_failed, next_run};
+use orchestrator::{Calendar, Timetable, active_runs, has_failed, next_run};
 use store::{Action, Object, State};
 use types::{Service, Timestamp};
 
@@ -68,7 +68,7 @@ impl JobView {
         Some(Self {
             active_runs: active_runs(state, service, now),
             has_failed: has_failed(state, service),
-            next_run: calendar.and_then(|calendar| calendar.after(now.max(status.scheduled_at))),
+            next_run: calendar.and_then(|calendar| Timetable::new(&calendar, &status).next(now)),
         })
     }
 }

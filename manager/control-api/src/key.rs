@@ -109,7 +109,7 @@ pub(crate) fn task_in_trial<'a>(state: &'a State, key: &str) -> Option<&'a Arc<T
     state
         .tasks_of_service(service.id)
         .filter(|task| service.side(task) == side && task.name().eq_ignore_ascii_case(name))
-        .max_by_key(|task| (task.is_runnable(), task.meta.created_at))
+        .max_by_key(|task| (task.is_runnable(), task.meta.creation()))
 }
 
 /// Finds a task by the full or short ID of its container. Shorter prefixes are not accepted,

@@ -98,6 +98,9 @@ impl ControlApi {
                 let cluster = state.cluster().ok_or(Error::NotReady)?;
                 actions.push(Action::Update(Object::from(cluster.clone())));
             }
+            if node.spec.role == NodeRole::Worker && spec.role == NodeRole::Manager {
+                actions.extend(redate_demotion(&state, id, self.system.now()));
+            }
             let changed = Node { spec: spec.clone(), ..Node::clone(node) };
             actions.push(Action::Update(Object::from(changed)));
             Ok((actions, ()))
@@ -306,6 +309,15 @@ fn revoke(mut cluster: Cluster, node: NodeId, now: Timestamp) -> Action {
     cluster.access.demoted.remove(&node);
     cluster.revoked.insert(node, now.plus(validity + REVOCATION_MARGIN));
     Action::Update(Object::from(cluster))
+}
+
+/// The certificate of a promoted node must be newer than its last demotion. If a wrong clock has
+/// dated that in the future, the certificate would not be valid yet.
+fn redate_demotion(state: &State, node: NodeId, now: Timestamp) -> Option<Action> {
+    let mut cluster = Cluster::clone(state.cluster()?);
+    let demoted_at = cluster.access.demoted.get_mut(&node).filter(|time| time.is_ahead_of(now))?;
+    *demoted_at = now;
+    Some(Action::Update(cluster.into()))
 }
 
 #[cfg(test)]

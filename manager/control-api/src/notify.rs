@@ -60,6 +60,10 @@ impl Notifier {
             *self = Self::new(&self.api, self.api.proposer.clone());
             return Ok(());
         };
+        if self.next_check_at.is_ahead_of(now.plus(MACHINE_CHECK_PERIOD)) {
+            // The clock was set back, so all remembered times would delay messages.
+            *self = Self::new(&self.api, self.api.proposer.clone());
+        }
         let nodes = self.api.node_views()?;
         if self.next_check_at <= now {
             self.next_check_at = now.plus(MACHINE_CHECK_PERIOD);

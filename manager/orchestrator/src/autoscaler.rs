@@ -201,13 +201,13 @@ fn cpu_load(
         let Some(MeasuredTask { running_since, last_load }) = recent else {
             // Without a recent report, the task can be anywhere between idle and its target.
             load.add(Load { least: 0, most: settings.nano_cpus });
-            let is_overdue = now.since(task.status.applied_at) > WINDOW;
+            let is_overdue = now.since(task.status.applied_at.unless_ahead(now)) > WINDOW;
             if is_overdue && let Some(node) = task.node_id.and_then(|id| state.node(id)) {
                 problem.get_or_insert_with(|| format!("node {} reports no load", node.hostname()));
             }
             continue;
         };
-        let used = if last_load.received_at.since(*running_since) <= WARM_UP {
+        let used = if last_load.received_at.since(running_since.unless_ahead(now)) <= WARM_UP {
             last_load.nano_cpus.min(settings.nano_cpus)
         } else {
             last_load.nano_cpus

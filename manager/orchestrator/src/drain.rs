@@ -47,7 +47,8 @@ pub(crate) fn stop_if_replaced(
         .successors(old)
         .find(|task| task.spec.is_same_work(&replacement.spec))
         .unwrap_or(replacement);
-    let deadline = first_replacement.meta.created_at.plus(REPLACEMENT_WAIT_MAX);
+    let deadline =
+        first_replacement.meta.created_at.unless_ahead(context.now).plus(REPLACEMENT_WAIT_MAX);
     if context.runs(replacement) || is_unschedulable(replacement) || context.now >= deadline {
         return Some(set_desired(old, TaskState::Shutdown));
     }

@@ -65,7 +65,7 @@ fn relevant_properties(node: &Node) -> impl PartialEq + use<'_> {
 fn ineligible_tasks<'s>(state: &State, node: &Node, mut tasks: Vec<&'s Task>) -> Vec<&'s Task> {
     let is_ordered_to_stop = |task: &Task| task.desired_state > TaskState::Complete;
     tasks.retain(|task| task.holds_resources() && !is_ordered_to_stop(task));
-    tasks.sort_by_key(|task| (task.meta.created_at, task.id));
+    tasks.sort_by_key(|task| (task.meta.creation(), task.id));
     // A node that has not reported its resources has no limit.
     let mut free = node.description.as_ref().map(|description| description.resources.clone());
     let mut rejected = Vec::new();

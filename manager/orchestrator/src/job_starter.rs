@@ -13,6 +13,7 @@ use types::{Service, ServiceId, TaskSpec, Timestamp};
 
 use crate::calendar::Calendar;
 use crate::job;
+use crate::timetable::Timetable;
 
 /// Starts the runs of scheduled jobs when they are due.
 #[derive(Debug, Default)]
@@ -121,8 +122,6 @@ fn decide_one_off(state: &State, service: &Service, now: Timestamp) -> Decision 
     if due_at <= now { Decision::Remove } else { Decision::Wait(Some(due_at)) }
 }
 
-/// Decides on the latest time of the schedule that is due. Earlier due times are missed, and so are
-/// those beyond the `window`, which says how late a run may start.
 fn decide(state: &State, service: &Service, now: Timestamp) -> Decision {
     if service.spec.task.is_one_off() && service.spec.mode.is_job() {
         return decide_one_off(state, service, now);
@@ -132,18 +131,12 @@ fn decide(state: &State, service: &Service, now: Timestamp) -> Decision {
     };
     // The control API accepts only valid schedules.
     let Ok(calendar) = Calendar::new(schedule) else { return Decision::Wait(None) };
-    let window_nanos = u64::try_from(schedule.window.as_nanos()).unwrap_or(u64::MAX);
-    let earliest = Timestamp(now.0.saturating_sub(window_nanos));
-    let from = status.scheduled_at.max(earliest);
-    match calendar.last_between(from, now) {
-        Some(time) => Decision::Store(JobStatus {
-            scheduled_at: time,
-            // If an earlier run is still active and forbids another, the time is skipped.
-            ..job::next_run(state, service, now).unwrap_or(status)
-        }),
-        // The clock of a new leader can be behind the last scheduled time.
-        None => Decision::Wait(calendar.after(now.max(status.scheduled_at))),
-    }
+    let timetable = Timetable::new(&calendar, &status);
+    let Some(time) = timetable.due(schedule.window, now) else {
+        return Decision::Wait(timetable.next(now));
+    };
+    // If an earlier run is still active and forbids another, the time is skipped.
+    Decision::Store(timetable.record(time, job::next_run(state, service, now).unwrap_or(status)))
 }
 
 #[cfg(test)]

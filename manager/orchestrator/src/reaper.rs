@@ -22,6 +22,9 @@ const GATHER_DELAY: Duration = Duration::from_millis(250);
 /// Number of marked tasks and slots from which they are processed immediately, as in Swarm.
 const GATHERED_MAX: usize = 1000;
 
+/// Number of reboots over which the restart attempts of a slot are remembered.
+const LOST_KEPT_MAX: usize = 10;
+
 /// Deletes tasks that are no longer needed.
 #[derive(Debug, Default)]
 pub struct Reaper {
@@ -178,7 +181,7 @@ fn beyond_limit(state: &State, service: &Service, key: SlotKey) -> Vec<TaskId> {
             .collect(),
     };
     tasks.retain(|task| task.desired_state < TaskState::Remove);
-    tasks.sort_by_key(|task| (task.meta.created_at, task.id));
+    tasks.sort_by_key(|task| (task.meta.creation(), task.id));
     // Active runs of a job have separate histories, by their age. All other tasks have the age 0.
     let mut runs: BTreeMap<u64, Vec<&Task>> = BTreeMap::new();
     for task in tasks {
@@ -241,7 +244,12 @@ fn history_limit(state: &State, service: &Service, tasks: &[&Task]) -> Option<us
             store::MIGRATION_FAILURES_MAX + tasks.iter().filter(|task| !is_history(task)).count()
         }
         0 => 0,
-        attempts => attempts.saturating_add(1),
+        // Lost tasks are no attempts. Those after the first failure must not displace it.
+        attempts => {
+            let since_failure = tasks.iter().skip_while(|task| !has_ended_badly(task));
+            let lost = since_failure.filter(|task| task.was_lost()).count();
+            attempts.saturating_add(1 + lost.min(LOST_KEPT_MAX))
+        }
     };
     // Until the newest task is running, its restart delay and the state of its predecessor depend
     // on the previous task. During an update, that task also shows that the slot was updated.

@@ -151,7 +151,7 @@ fn judge(state: &State, service: &Service, now: Timestamp) -> (Rollout, Option<T
     // the monitoring period. That of a migration must complete.
     let proven_at = |task: &Task| match task.status.state {
         TaskState::Running if task.is_runnable() && !service.is_migration() => {
-            Some(task.status.applied_at.plus(service.spec.update_config.monitor))
+            Some(task.status.applied_at.unless_ahead(now).plus(service.spec.update_config.monitor))
         }
         // A task that has done its work needs no monitoring.
         TaskState::Complete if has_ended_on_its_own(task) && !has_ended_badly(task) => Some(now),
@@ -166,7 +166,10 @@ fn judge(state: &State, service: &Service, now: Timestamp) -> (Rollout, Option<T
             // The tasks of a global service may not have been created yet.
             let is_global = service.spec.mode.is_global();
             let wait = if is_global { MONITOR_DEFAULT } else { Duration::ZERO };
-            (with_outcome(Outcome::Succeeded), Some(service.meta.updated_at.plus(wait)))
+            (
+                with_outcome(Outcome::Succeeded),
+                Some(service.meta.updated_at.unless_ahead(now).plus(wait)),
+            )
         }
         Some(_) | None => (rollout, None),
     };

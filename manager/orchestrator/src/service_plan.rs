@@ -15,6 +15,8 @@ use types::{
     Labels, NodeId, Service, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
 };
 
+use crate::restart;
+
 /// Time to become healthy under Compose's rules. Compose never stops an unhealthy container, so the
 /// health checks of published files often leave no time to create a database.
 const COMPOSE_START_PERIOD: Duration = Duration::from_secs(15 * 60);
@@ -52,6 +54,7 @@ pub(crate) struct TaskTemplate {
     start_period_min: Duration,
     /// The node of a task in a numbered slot; `None` lets the scheduler select it.
     node: Option<NodeId>,
+    quick_failures: u32,
 }
 
 impl TaskTemplate {
@@ -85,6 +88,7 @@ impl TaskTemplate {
             spec: spec.task.clone(),
             spec_version: service.spec_version,
             node: None,
+            quick_failures: 0,
             service_labels: if needs_labels { spec.labels.clone() } else { Labels::new() },
         }
     }
@@ -99,6 +103,16 @@ impl TaskTemplate {
             listen_timeout: None,
             start_period_min: start_period_min(&task.spec),
             node: None,
+            quick_failures: 0,
+        }
+    }
+
+    /// The same template for the restart of `ended`, whose quick failures it continues to count.
+    pub(crate) fn after(self, ended: &Task) -> Self {
+        if self.spec.is_same_work(&ended.spec) {
+            Self { quick_failures: restart::quick_failures(ended), ..self }
+        } else {
+            self
         }
     }
 
@@ -178,6 +192,7 @@ impl<'a> ServicePlan<'a> {
             spec_version: template.spec_version,
             service_labels: template.service_labels,
             routes: template.routes,
+            quick_failures: template.quick_failures,
             listen_timeout: template.listen_timeout,
             status: TaskStatus {
                 state: TaskState::New,

@@ -22,7 +22,7 @@ pub(crate) fn group_by_slot<'s>(tasks: &[&'s Task]) -> Slots<'s> {
         slots.entry(SlotKey::of(task)).or_default().tasks.push(task);
     }
     for slot in slots.values_mut() {
-        slot.tasks.sort_by_key(|task| (task.meta.created_at, task.id));
+        slot.tasks.sort_by_key(|task| (task.meta.creation(), task.id));
     }
     slots
 }

@@ -130,7 +130,7 @@ fn serves_until_successor_runs(context: &ServiceContext<'_>, old: &Task, success
 /// The desired state of a superfluous task. A later one that is as current as `kept` only stood in
 /// for it, and is removed from the history, because restarts are counted from consecutive tasks.
 fn final_state(context: &ServiceContext<'_>, other: &Task, kept: &Task) -> TaskState {
-    let is_later = (other.meta.created_at, other.id) > (kept.meta.created_at, kept.id);
+    let is_later = (other.meta.creation(), other.id) > (kept.meta.creation(), kept.id);
     if is_later && context.is_outdated(other) == context.is_outdated(kept) {
         TaskState::Remove
     } else {
@@ -149,7 +149,7 @@ fn is_superfluous(context: &ServiceContext<'_>, other: &Task, kept: &Task) -> bo
         // Both tasks are outdated and wait for the update. Only a later running task of the same
         // version is superfluous: it replaced `kept` while the node of `kept` was unreachable.
         return other.spec_version == kept.spec_version
-            && other.meta.created_at > kept.meta.created_at
+            && other.meta.creation() > kept.meta.creation()
             && other.status.state == TaskState::Running;
     }
     context.runs(kept) || !context.awaits_successor(other)
@@ -169,7 +169,7 @@ fn replace(
     if ended_on_its_own && task.desired_state == TaskState::Ready {
         // The task failed before the end of its restart delay. Its replacement must also wait,
         // because otherwise a task that fails immediately would be restarted without delay.
-        let due = restart::delay_end(slot, task);
+        let due = restart::delay_end(slot, task, context.now);
         if context.now < due {
             plan.wake_slot(key, due);
             return vec![];
@@ -192,7 +192,7 @@ fn replace(
     } else {
         TaskState::Running
     };
-    let template = context.replacement_template(task);
+    let template = context.replacement_template(task).after(task);
     actions.push(plan.new_task(context.service, key, template, desired, context.now));
     actions
 }
@@ -207,7 +207,7 @@ fn start_when_due(
     task: &Task,
     plan: &mut ServicePlan<'_>,
 ) -> Option<Action> {
-    let due = restart::delay_end(slot, task);
+    let due = restart::delay_end(slot, task, context.now);
     if context.now < due {
         plan.wake_slot(key, due);
         return None;

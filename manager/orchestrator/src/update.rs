@@ -94,6 +94,12 @@ fn advance(
         }
         return Some(BTreeSet::new());
     };
+    if status.started_at.is_ahead_of(context.now) {
+        // New tasks would seem older than the update, and their failures would not count.
+        let update_status = Some(UpdateStatus { started_at: context.now, ..status.clone() });
+        plan.service = Some(Service { update_status, ..context.service.clone() });
+        return Some(BTreeSet::new());
+    }
     let progress = UpdateProgress::new(context, filled, running_since);
     if let Some(failed) = progress.failure_beyond_ratio(context.update_config()) {
         fail_because(context, status, UpdateCause::TaskFailed(failed.id), plan);

@@ -36,7 +36,7 @@ struct Counter {
 
 impl Counter {
     fn count_at(&self, now: Timestamp) -> u32 {
-        if now.since(self.since) < WINDOW { self.count } else { 0 }
+        if now.since(self.since) < WINDOW && !self.since.is_ahead_of(now) { self.count } else { 0 }
     }
 
     fn record(&mut self, now: Timestamp) {

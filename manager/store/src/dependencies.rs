@@ -155,8 +155,8 @@ impl State {
             |task: &Task| task.job_iteration == run && task.desired_state < TaskState::Remove;
         for task in self.tasks_of_service(service.id).filter(|task| is_of_run(task)) {
             let last = slots.entry(position(task)).or_insert(task);
-            if (task.meta.created_at, task.is_runnable())
-                >= (last.meta.created_at, last.is_runnable())
+            if (task.meta.creation(), task.is_runnable())
+                >= (last.meta.creation(), last.is_runnable())
             {
                 *last = task;
             }

@@ -127,6 +127,10 @@ impl State {
                 TagOrigin::Pulled if is_same_image => false,
                 TagOrigin::Local | TagOrigin::Pulled if is_live => true,
                 TagOrigin::Local | TagOrigin::Pulled => match known {
+                    // The table can have a date in the future from a clock that was corrected since.
+                    Some(known) if !tag.tagged_at.is_ahead_of(now) => {
+                        known.tagged_at.unless_ahead(now) < tag.tagged_at
+                    }
                     Some(known) => known.tagged_at < tag.tagged_at,
                     // Services can be older than the table.
                     None => deployed.get(name).is_none_or(|service| {

@@ -36,7 +36,9 @@ impl<'s> Volumes<'s> {
     ) -> Result<VolumeCopy<'s>, Obstacle> {
         let task = claim.task;
         let tasks = self.state.tasks_in_slot(task.service_id, task.slot);
-        let created = tasks.map(|task| task.meta.created_at);
+        let later = tasks.filter(|task| task.meta.creation() > earlier.meta.creation());
+        // A task that was created by a clock that was behind must not make old imports count.
+        let created = later.map(|task| task.meta.created_at);
         let waits_since = created.filter(|time| *time > earlier.meta.created_at).min();
         let import = self.latest_import(claim, free, waits_since.unwrap_or(task.meta.created_at));
         if self.has_left_since_backup(claim, earlier, copy) {

@@ -89,6 +89,7 @@ pub fn fixed_name(mount: &Mount, task: &Task) -> Option<String> {
 pub(crate) fn future_task(service: &Service, slot: u64) -> Task {
     let mut task = Task::new(TaskId::MIN, service, slot);
     task.meta.created_at = Timestamp(u64::MAX);
+    task.meta.created_version.index = u64::MAX;
     task.service_labels.clone_from(&service.spec.labels);
     task
 }

@@ -129,7 +129,7 @@ fn last_layouts(
         let own = tasks.iter().filter(|task| task.service_name == *service);
         // The tasks of a removed slot vanish in any order, so an old one can be the last that is left.
         let latest = own
-            .max_by_key(|task| (task.holds_resources(), task.meta.created_at, task.id))
+            .max_by_key(|task| (task.holds_resources(), task.meta.creation(), task.id))
             .filter(|task| task.holds_resources() || !has_layout(report, service));
         let Some(task) = latest else {
             let earlier = report.into_iter().flat_map(|report| &report.layouts);

@@ -16,7 +16,7 @@ use types::container_spec::Mount;
 use types::node::SlotName;
 use types::volume::{DriverConfig, can_name};
 use types::volume_view::VolumeState;
-use types::{ClusterSpec, NodeId, Service, ServiceId, Task, TaskState, Timestamp};
+use types::{ClusterSpec, NodeId, Service, ServiceId, Task, TaskState};
 
 use crate::copies::{may_be_truncated, reports};
 use crate::mounts::{
@@ -120,7 +120,7 @@ impl<'s> Volumes<'s> {
         is_suitable: impl Fn(&Task) -> bool,
     ) -> Option<&'s Task> {
         let tasks = self.state.tasks_in_slot(service, slot).map(AsRef::as_ref);
-        tasks.filter(|task| is_suitable(task)).max_by_key(|task| (task.meta.created_at, task.id))
+        tasks.filter(|task| is_suitable(task)).max_by_key(|task| (task.meta.creation(), task.id))
     }
 
     /// Whether another slot of the service uses a copy, or is about to return to it.
@@ -318,7 +318,7 @@ impl<'s> Volumes<'s> {
     pub(crate) fn next_task(&self, service: &Service, slot: u64) -> Task {
         let mut task = future_task(service, slot);
         if let Some(waiting) = self.latest_task(service.id, slot, is_waiting) {
-            task.meta.created_at = waiting.meta.created_at;
+            task.meta = waiting.meta;
         }
         task
     }
@@ -365,14 +365,14 @@ impl<'s> Volumes<'s> {
         let default_limit = ClusterSpec::default().task_history_limit;
         let limit =
             self.state.cluster().map_or(default_limit, |cluster| cluster.spec.task_history_limit);
-        let mut histories: BTreeMap<u64, Vec<Timestamp>> = BTreeMap::new();
+        let mut histories: BTreeMap<u64, Vec<_>> = BTreeMap::new();
         for task in self.state.tasks_of_service(service.id) {
             if task.desired_state < TaskState::Remove {
-                histories.entry(task.slot).or_default().push(task.meta.created_at);
+                histories.entry(task.slot).or_default().push(task.meta.creation());
             }
         }
         let mut ages = vec![];
-        let mut earliest = Timestamp(u64::MAX);
+        let mut earliest = future_task(service, 0).meta.creation();
         for (slot, times) in histories.into_iter().rev() {
             let Some(&first) = times.iter().min() else { continue };
             // A negative limit keeps all tasks.

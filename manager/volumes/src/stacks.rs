@@ -171,7 +171,7 @@ impl<'s> Volumes<'s> {
                 may_have_written(earlier)
                     && earlier.spec.container.mounts.iter().any(|used| used.source == mount.source)
             });
-            let last = writers.max_by_key(|earlier| (earlier.meta.created_at, earlier.id));
+            let last = writers.max_by_key(|earlier| (earlier.meta.creation(), earlier.id));
             let node = last.and_then(|earlier| earlier.node_id);
             Some((mount, node.or_else(|| self.recorded_node(task, mount))?))
         })?;

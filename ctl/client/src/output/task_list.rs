@@ -83,7 +83,7 @@ impl TaskListOptions {
             natural::order(left_name, right_name)
                 // After a rollback, the task that should run can be older than the failed tasks.
                 .then(right.is_runnable().cmp(&left.is_runnable()))
-                .then(right.meta.created_at.cmp(&left.meta.created_at))
+                .then(right.meta.creation().cmp(&left.meta.creation()))
                 .then(right.meta.version.cmp(&left.meta.version))
         });
         let mut previous_name = None;

@@ -165,7 +165,7 @@ async fn prepared_task(connection: &Connection, job: &str) -> Result<TaskId, Err
         let request =
             ListTasksRequest { services: vec![job.to_owned()], ..ListTasksRequest::default() };
         let tasks = connection.control().list_tasks(request).await?.into_tasks()?;
-        if let Some(task) = tasks.into_iter().max_by_key(|task| task.meta.created_at) {
+        if let Some(task) = tasks.into_iter().max_by_key(|task| task.meta.creation()) {
             let state = task.status.state;
             let problem = &task.status.err;
             if state.is_terminal() || !task.is_runnable() {

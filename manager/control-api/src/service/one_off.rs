@@ -147,7 +147,7 @@ fn is_data(spec: &TaskSpec, mount: &Mount) -> bool {
 fn follow_first_task(state: &State, service: &Service, spec: &mut TaskSpec) {
     let tasks = state.tasks_of_service(service.id).filter(|task| task.node_id.is_some());
     let first = tasks.min_by_key(|task| {
-        (!task.is_runnable(), task.slot, std::cmp::Reverse(task.meta.created_at))
+        (!task.is_runnable(), task.slot, std::cmp::Reverse(task.meta.creation()))
     });
     let mut model = Task::new(TaskId::MIN, service, first.map_or(1, |task| task.slot));
     model.service_labels.clone_from(&service.spec.labels);

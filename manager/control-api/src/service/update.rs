@@ -289,7 +289,8 @@ fn with_proven_spec_marked(
     };
     let has_run_for = |duration: Duration| {
         state.tasks_of_service(stored.id).any(|task| {
-            let has_run_long_enough = task.status.applied_at.plus(duration) <= now;
+            let has_run_long_enough =
+                task.status.applied_at.unless_ahead(now).plus(duration) <= now;
             task.status.state == TaskState::Running && runs_spec(task) && has_run_long_enough
         })
     };

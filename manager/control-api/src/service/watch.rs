@@ -175,7 +175,7 @@ fn shown_tasks<'a>(state: &'a State, service: &Service) -> Vec<&'a Arc<Task>> {
             live.push(task);
         } else if !is_being_removed {
             let newest = ended.entry(slot_key(task)).or_insert(task);
-            if task.meta.created_at >= newest.meta.created_at {
+            if task.meta.creation() >= newest.meta.creation() {
                 *newest = task;
             }
         }
@@ -193,7 +193,7 @@ fn shown_tasks<'a>(state: &'a State, service: &Service) -> Vec<&'a Arc<Task>> {
             shown.push(task);
         }
     }
-    shown.sort_by_key(|task| (slot_key(task), task.meta.created_at));
+    shown.sort_by_key(|task| (slot_key(task), task.meta.creation()));
     shown
 }
 

@@ -116,7 +116,7 @@ fn replaced_data(
     let is_new = |name: &String| volumes.copies(name).is_empty();
     let (data, volume, task) = match old.spec.task.container.mount_at(&mount.target) {
         Some(bind) if bind.kind == MountKind::Bind => {
-            let last = tasks().filter(has_run).max_by_key(|task| task.meta.created_at);
+            let last = tasks().filter(has_run).max_by_key(|task| task.meta.creation());
             // If no task has got a container, the nodes probably lack the path.
             if last.is_none() && tasks().next().is_some() {
                 return None;

@@ -120,7 +120,7 @@ fn has_run_once(member: &Member<'_>) -> bool {
     let Member { stored: Some(stored), planned, before, .. } = member else { return false };
     let tasks = before.tasks_of_service(stored.id);
     let of_target = tasks.filter(|task| task.spec.is_same_work(&planned.spec.task));
-    let last = of_target.max_by_key(|task| task.meta.created_at);
+    let last = of_target.max_by_key(|task| task.meta.creation());
     before.finished_slots(stored) > 0
         && (stored.stage() == Stage::Skipped || before.has_completed(stored))
         && planned.spec.task.restart_policy.condition != RestartCondition::Any

@@ -2,6 +2,7 @@
 //! `reached` is the time of a task's last state. Each service has one replica and one node.
 
 use types::task::RestartCondition::{self, Any, OnFailure};
+use types::task::TaskCause;
 
 use super::*;
 use crate::fixture::{Fixture, SERVICE, at, slot};
@@ -103,7 +104,7 @@ fn only_restarts_are_delayed() {
     ];
     for (case, fixture, expected) in table {
         let history = only_slot(&fixture);
-        assert_eq!(delay_end(&history, history.newest().unwrap()), at(expected), "{case}");
+        assert_eq!(delay_end(&history, history.newest().unwrap(), at(10)), at(expected), "{case}");
     }
 }
 
@@ -117,4 +118,52 @@ fn rejected_tasks_wait_at_least_a_second() {
         let task = fixture.state.task(Fixture::task_id(1)).unwrap();
         assert_eq!(delay(task), Duration::from_millis(expected_ms), "{delay_secs} {state}");
     }
+}
+
+#[test]
+fn reboots_are_no_attempts() {
+    for condition in [OnFailure, RestartCondition::None] {
+        let service = Fixture::replicated(1, 1).restart_condition(condition).max_restarts(1);
+        let fixture = with_failures(service, &[(0, 10), (10, 20), (20, 30)]);
+        let mut tasks: Vec<Task> = only_slot(&fixture).tasks.into_iter().cloned().collect();
+        let is_restarted =
+            |all: &[Task]| is_allowed(&Slot { tasks: all.iter().collect() }, &all[2]);
+        tasks[0].status.cause = Some(TaskCause::Lost);
+        assert!(!is_restarted(&tasks), "the second failure");
+        tasks[1].status.cause = Some(TaskCause::Missing);
+        assert_eq!(is_restarted(&tasks), condition == OnFailure, "the first failure");
+        tasks[2].status.cause = Some(TaskCause::Lost);
+        assert!(is_restarted(&tasks), "{condition:?}");
+    }
+}
+
+#[test]
+fn default_delay_grows_after_ten_quick_failures() {
+    // The delay of the policy, earlier quick failures, the end and its time, and the next delay.
+    for (policy_secs, earlier, state, ended_secs, expected_secs) in [
+        (5, 9, Failed, 6, 5),
+        (5, 10, Failed, 6, 10),
+        (5, 12, Rejected, 0, 40),
+        (5, u32::MAX, Failed, 119, 60),
+        (5, 20, Failed, 120, 5),
+        (5, 20, Complete, 69, 60),
+        (5, 20, Complete, 70, 5),
+        (4, 20, Failed, 5, 4),
+    ] {
+        let service = Fixture::replicated(1, 1).restart_delay_secs(policy_secs);
+        let fixture = service.task(slot(1).is(state).created(0).reached(ended_secs));
+        let task = Task { quick_failures: earlier, ..only_slot(&fixture).tasks[0].clone() };
+        assert_eq!(delay(&task).as_secs(), expected_secs, "{earlier} {state} {ended_secs}");
+    }
+}
+
+#[test]
+fn tasks_from_a_clock_that_was_ahead_are_neither_newer_nor_delayed() {
+    let ahead = 1_000_000;
+    let failed =
+        || with_failures(Fixture::replicated(1, 1).restart_delay_secs(5), &[(ahead, ahead)]);
+    let waiting = failed().task(slot(1).is(Ready).desired(Ready).created(ahead));
+    assert_eq!(waiting.now(10).actions(), ["2 running"]);
+    let corrected = failed().task(slot(1).created(10));
+    assert_eq!(only_slot(&corrected).newest().unwrap().id, Fixture::task_id(2));
 }

@@ -60,7 +60,13 @@ pub(super) fn advance(trial: Trial, steps: &[Step], candidates: &Summary, now: T
         share: step.share,
         // The counts and the duration of a step begin when its candidates run.
         requests: if is_starting { RequestCounts::default() } else { trial.requests },
-        reached_at: if is_starting { now } else { trial.reached_at },
+        // After the clock was set back, the duration begins again.
+        reached_at: if is_starting || trial.reached_at.is_ahead_of(now) {
+            now
+        } else {
+            trial.reached_at
+        },
+        resumed_at: if trial.resumed_at.is_ahead_of(now) { now } else { trial.resumed_at },
         ..trial
     }
 }

@@ -79,7 +79,8 @@ impl<'s> NewTasks<'s> {
         let failures = || tasks().filter(|task| has_failed(context, task, running_since));
         let failed = failures().find(|task| {
             is_from_update(context, task)
-                || update_started_at(context).is_some_and(|at| task.status.applied_at > at)
+                || update_started_at(context)
+                    .is_some_and(|at| task.status.applied_at.unless_ahead(context.now) > at)
         });
         let live = tasks().rfind(|task| task.is_runnable());
         // If the update has created no task that counts, a failed or running one gives the time.
@@ -92,7 +93,7 @@ impl<'s> NewTasks<'s> {
             is_in_update: created().next().is_some(),
             failed,
             has_failed_earlier: failed.is_none() && failures().next().is_some(),
-            arrival: arrived.find_map(|task| arrived_at(task, running_since)),
+            arrival: arrived.find_map(|task| arrived_at(task, running_since, context.now)),
         }
     }
 
@@ -256,7 +257,8 @@ fn update_started_at(context: &ServiceContext<'_>) -> Option<Timestamp> {
 
 /// Whether the task was created since the start of the update.
 fn is_from_update(context: &ServiceContext<'_>, task: &Task) -> bool {
-    update_started_at(context).is_some_and(|at| task.meta.created_at >= at)
+    update_started_at(context)
+        .is_some_and(|at| task.meta.created_at.unless_ahead(context.now) >= at)
 }
 
 /// The end of the monitoring period of the slot's current task, if that runs.
@@ -266,15 +268,16 @@ pub(crate) fn monitoring_ends_at(
     running_since: &RunningSince,
 ) -> Option<Timestamp> {
     let task = slot.live().find(|task| context.runs(task) && !context.is_outdated(task))?;
-    Some(arrived_at(task, running_since)?.plus(monitor_time(context.update_config())))
+    Some(arrived_at(task, running_since, context.now)?.plus(monitor_time(context.update_config())))
 }
 
 /// Time at which a new task was first running, or ended without running.
-fn arrived_at(task: &Task, running_since: &RunningSince) -> Option<Timestamp> {
-    running_since.get(&task.id).copied().or_else(|| {
+fn arrived_at(task: &Task, running_since: &RunningSince, now: Timestamp) -> Option<Timestamp> {
+    let time = running_since.get(&task.id).copied().or_else(|| {
         let arrived = task.status.state == TaskState::Running || has_ended_on_its_own(task);
         arrived.then_some(task.status.applied_at)
-    })
+    })?;
+    Some(time.unless_ahead(now))
 }
 
 /// True if a task of the update ended before it was running, or during its monitoring period.
@@ -287,7 +290,8 @@ pub(crate) fn has_failed(
     running_since: &RunningSince,
 ) -> bool {
     let is_early = |since: &Timestamp| {
-        task.status.applied_at.since(*since) <= monitor_time(context.update_config())
+        task.status.applied_at.since(since.unless_ahead(task.status.applied_at))
+            <= monitor_time(context.update_config())
     };
     has_ended_badly(task) && running_since.get(&task.id).is_none_or(is_early)
 }

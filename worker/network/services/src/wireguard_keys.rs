@@ -94,6 +94,9 @@ impl WireguardKeys {
         timing: KeyTiming,
         generate: impl FnOnce() -> PrivateKey,
     ) -> bool {
+        // After the clock was set back, the waits begin again.
+        self.current.since = self.current.since.min(now);
+        self.known_since = self.known_since.map(|since| since.min(now));
         let Some(next) = &self.next else {
             if now.since(self.current.since) < timing.period {
                 return false;

@@ -19,7 +19,12 @@ fn task(number: u128, slot: u64, created: u64, state: TaskState, desired: TaskSt
     let at = Timestamp::from_secs(created);
     let container = ContainerSpec { image: "web:1@sha256:00".into(), ..ContainerSpec::default() };
     Task {
-        meta: Meta { version: Version { index: created }, created_at: at, updated_at: at },
+        meta: Meta {
+            version: Version { index: created },
+            created_at: at,
+            updated_at: at,
+            ..Meta::default()
+        },
         slot,
         node_id: (state >= TaskState::Assigned).then(|| NodeId::from_number(1 + number % 2)),
         spec: Arc::new(TaskSpec { container, ..TaskSpec::default() }),

@@ -86,11 +86,12 @@ impl Environment {
         let raft = self.monitor.load().as_ref().map(|monitor| monitor.raft_status());
         let status = self.status.borrow().clone();
         let is_connected = *self.connected.borrow();
+        let defect = self.engine.disk().and_then(|disk| disk.defect());
         health::problems(health::Facts {
             status: &status,
             is_connected,
             has_leader: raft.is_some_and(|raft| raft.leader.is_some()),
-            disk: worker::host_check::disk::check(self.state_dir.path()),
+            disk: defect.or_else(|| worker::host_check::disk::check(self.state_dir.path())),
             now: Timestamp::now(),
         })
     }

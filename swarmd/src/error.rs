@@ -34,6 +34,9 @@ pub enum Error {
          `swarmctl leave --force` here, and join the swarm again"
     )]
     Copied(types::NodeId),
+    /// No container can start on the file system of the state directory.
+    #[error("{0}")]
+    FileSystem(String),
     #[error("swarm is not locked")]
     NotLocked,
     #[error("{LOCKED}")]
@@ -226,6 +229,7 @@ impl Error {
         match self {
             Self::AlreadyMember
             | Self::Copied(_)
+            | Self::FileSystem(_)
             | Self::NotMember
             | Self::NotLocked
             | Self::LeaveLocked

@@ -13,7 +13,7 @@ pub(crate) struct Facts<'a> {
     pub(crate) is_connected: bool,
     /// Whether the Raft group has a leader, as far as this manager knows.
     pub(crate) has_leader: bool,
-    /// A lack of disk space, because of which the node accepts no new tasks.
+    /// A full or defective disk, because of which the node accepts no new tasks.
     pub(crate) disk: Option<Finding>,
     pub(crate) now: Timestamp,
 }

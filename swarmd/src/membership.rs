@@ -204,6 +204,7 @@ impl Membership {
 
     pub(crate) async fn init(&self, request: Init) -> Result<Initialized, Error> {
         let mut current = self.lock_without_swarm().await?;
+        self.check_file_system()?;
         let cert_expiry_min = self.environment.cert_expiry_min;
         manager::control_api::validate::cluster_spec(&request.spec, cert_expiry_min)?;
         address_pools::check(&request.spec.network.pools)?;
@@ -239,6 +240,11 @@ impl Membership {
         Ok(Initialized { node_id, advertise_addr: advertise, worker_token, unlock_key, warning })
     }
 
+    fn check_file_system(&self) -> Result<(), Error> {
+        let disk = self.environment.engine.disk();
+        disk.map_or(Ok(()), |disk| disk.check().map_err(Error::FileSystem))
+    }
+
     fn check_supports_mesh(&self) -> Result<(), Error> {
         if self.environment.wireguard != Some(worker::Wireguard::Kernel) {
             return Ok(());
@@ -254,6 +260,7 @@ impl Membership {
         canceled: &CancellationToken,
     ) -> Result<Joined, Error> {
         let mut current = self.lock_without_swarm().await?;
+        self.check_file_system()?;
         let token: JoinToken = request.token.parse()?;
         let manager_addr = resolve(&request.remote_addr).await?;
         let machine = interfaces::interface_addresses().unwrap_or_default();

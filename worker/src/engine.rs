@@ -9,7 +9,7 @@ use agent::Files;
 use background::TaskGroup;
 use backup::restic::{self, Restic};
 use builder::{Builder, ProgramOptions};
-use containers::{ContainerExecutor, NodeResources};
+use containers::{ContainerExecutor, Disk, NodeResources};
 use events::Journal;
 use executor::{Executor, NodeNetworks};
 use local::LocalContainers;
@@ -24,6 +24,7 @@ use types::{Labels, LogDriver, NodeId};
 use volume::VolumeStore;
 use worker_api::{ContainerParts, MachineApi};
 
+use crate::collector::Collector;
 use crate::{Error, Images};
 
 /// The file with the random ID that identifies this installation of the operating system.
@@ -138,12 +139,18 @@ impl Engine {
         })?;
         let local = LocalContainers::open(&local_dir, executor.clone(), tasks)?;
         local.resume();
+        Collector::start(images, &builder, &executor, tasks);
         Ok(Self {
             executor: Arc::new(executor.clone()),
             networks: networks.clone(),
             containers: Some(ContainerParts { executor, local, builder, plugins, networks }),
             restic,
         })
+    }
+
+    /// The disk of the containers; `None` without real ones.
+    pub fn disk(&self) -> Option<&Disk> {
+        self.containers.as_ref().map(|parts| parts.executor.disk())
     }
 
     /// Creates the API for users of this machine. `records` are the agent's files about its tasks.
@@ -172,6 +179,7 @@ impl Engine {
         self.executor.set_local_keys(vec![]);
         if let Some(parts) = &self.containers {
             parts.executor.volumes().set_moves(&BTreeSet::new());
+            parts.executor.set_standalone();
         }
         let node = node_id_of_machine().unwrap_or_else(|| NodeId::generate(&mut OsRandom));
         let data_path = Vec::new();

@@ -1,6 +1,6 @@
 //! The images of this machine.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use background::TaskGroup;
@@ -16,6 +16,7 @@ use crate::Error;
 
 /// Image store, and the sources and permissions for transfers.
 pub struct Images {
+    pub(crate) dir: PathBuf,
     pub(crate) store: ImageStore,
     pub(crate) puller: ImagePuller,
     /// The images that the managers have permitted other nodes to read.
@@ -44,7 +45,13 @@ impl Images {
         let store_dir = dir.to_owned();
         let copying = puller.clone().keep_copies(move |need| disk_shortage(&store_dir, need));
         tasks.spawn_endless("copying images", copying);
-        Ok(Self { puller, permissions: ImagePermissions::default(), store, registry })
+        Ok(Self {
+            dir: dir.to_owned(),
+            puller,
+            permissions: ImagePermissions::default(),
+            store,
+            registry,
+        })
     }
 
     pub fn registry(&self) -> &Client {

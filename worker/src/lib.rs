@@ -12,11 +12,13 @@
 //! | recording the owners of volumes | `worker` | [`Worker::stop`] |
 //! | tasks of front ends, such as [`VolumeMoves::run`] | [`Worker::tasks`] | [`Worker::stop`] |
 //! | networks: kernel state, DNS, gossip, encryption | `engine` | with the daemon |
+//! | freeing disk space | `collector` | with the daemon |
 //! | writing images to disk | `images` | with the daemon |
 //!
 //! If the agent or a front end's task fails, [`Worker::failed`] returns, and the caller restarts
 //! the worker. If another task fails, the daemon restarts. Containers keep running in both cases.
 
+mod collector;
 mod engine;
 mod error;
 mod images;

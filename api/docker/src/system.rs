@@ -89,6 +89,11 @@ fn runtimes<'a>(mut devices: impl Iterator<Item = &'a String>) -> serde_json::Va
     }
 }
 
+fn driver_status(request: &Request) -> Vec<[String; 2]> {
+    let file_system = request.api.machine.file_system();
+    Vec::from_iter(file_system.map(|name| ["Backing Filesystem".to_owned(), name]))
+}
+
 /// `GET /info`, which answers in every state of the swarm.
 pub(crate) async fn info(request: Request) -> Answer {
     let memory = sysinfo();
@@ -101,6 +106,7 @@ pub(crate) async fn info(request: Request) -> Answer {
     let info = Info {
         id: engine_id(&text(system_names.nodename()), &request.api.state_dir),
         driver: "overlayfs",
+        driver_status: driver_status(&request),
         plugins: Plugins {
             volume: vec!["local"],
             network: vec!["bridge", "host", "ipvlan", "macvlan", "null", "overlay"],

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::convert::NodeView;
+use types::fitness::DiskState;
 use types::host_check::{BlockedPath, Check, Finding, HostCheck};
 use types::network_check::NodeCheck;
 use types::node::NodeState;
@@ -43,6 +44,11 @@ pub(crate) fn of_states(nodes: &[NodeView]) -> Vec<NamedFinding> {
 #[must_use]
 pub fn of_machines(mut checks: Vec<NodeCheck>, nodes: &[NodeView]) -> Vec<NamedFinding> {
     checks.retain(|check| check.problem.is_empty());
+    for view in nodes.iter().filter(|view| disk_problem(&view.node).is_some()) {
+        for check in checks.iter_mut().filter(|check| check.node == view.node.id) {
+            check.host.findings.retain(|finding| !is_of_disk(finding));
+        }
+    }
     beyond_store(&checks, nodes)
 }
 
@@ -105,6 +111,14 @@ pub fn findings(checks: &[NodeCheck], nodes: &[NodeView]) -> Vec<NamedFinding> {
             let problem = "the other managers do not reach this manager";
             add(&hostname, Finding::error(Check::Managers, problem, remedy));
         }
+        // The check of a node is newer than its description, and has more details.
+        let mut own = checks
+            .iter()
+            .filter(|check| check.node == node.id)
+            .flat_map(|check| &check.host.findings);
+        if let Some(finding) = disk_problem(node).filter(|_| !own.any(is_of_disk)) {
+            add(&hostname, finding);
+        }
         if PendingReboot::is_marked(&node.spec) {
             let remedy =
                 format!("if that command has ended, repeat `swarmctl node reboot {hostname}`");
@@ -119,6 +133,33 @@ pub fn findings(checks: &[NodeCheck], nodes: &[NodeView]) -> Vec<NamedFinding> {
         add(&hostname, Finding::warning(Check::Hostname, problem, remedy));
     }
     findings
+}
+
+fn is_of_disk(finding: &Finding) -> bool {
+    matches!(finding.check, Check::Disk | Check::FileSystem)
+}
+
+/// The problem of a ready node's disk, as its description shows it.
+fn disk_problem(node: &Node) -> Option<Finding> {
+    let finding = match node.disk() {
+        DiskState::Usable => return None,
+        DiskState::Full => Finding::error(
+            Check::Disk,
+            "its disk is nearly full: the node accepts no new tasks",
+            "run `swarmctl system prune --all` there, remove unused services or enlarge the disk",
+        ),
+        DiskState::ReadOnly => Finding::error(
+            Check::FileSystem,
+            "its disk is read-only: containers cannot start",
+            "find the error with `dmesg`, repair or replace the disk, and reboot",
+        ),
+        DiskState::Unfit => Finding::error(
+            Check::FileSystem,
+            "containers cannot start, because overlayfs does not work on its file system",
+            "start swarmd with a --state-dir on ext4, Btrfs, or XFS with ftype=1",
+        ),
+    };
+    (node.status.state == NodeState::Ready).then_some(finding)
 }
 
 /// A warning for each node whose version differs from that of the leader.
@@ -242,6 +283,24 @@ mod tests {
 
     fn view(node: Node) -> NodeView {
         NodeView { node, is_leader: false, is_reachable: true }
+    }
+
+    #[test]
+    fn a_bad_disk_is_reported_once() {
+        let description = NodeDescription {
+            hostname: "n1".to_owned(),
+            disk: DiskState::ReadOnly,
+            ..NodeDescription::default()
+        };
+        let mut node = Node { description: Some(description), ..Node::new(NodeId::from_number(1)) };
+        node.status.state = NodeState::Ready;
+        let nodes = [view(node)];
+        assert!(findings(&[], &nodes)[0].1.problem.contains("read-only"));
+        let detailed = Finding::error(Check::FileSystem, "/var/lib is read-only", "");
+        let checks =
+            vec![check(1, HostCheck { findings: vec![detailed.clone()], ..HostCheck::default() })];
+        assert_eq!(findings(&checks, &nodes), [(Subject::Node("n1".to_owned()), detailed)]);
+        assert!(of_machines(checks, &nodes).is_empty());
     }
 
     /// Packets of this size, or all for 0, are lost between the nodes with these numbers.

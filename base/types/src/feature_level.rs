@@ -18,6 +18,7 @@
 //!   previous objects.
 //! * Task: `routes`, `listen_timeout`, `quick_failures` and `is_stand_in`.
 //! * The `created_version` of all objects, and `scheduled_since` and `other_series` of a job.
+//! * The `disk` and the `missing_controllers` of a node.
 //! * The `slots` of the volumes of a node, and its `unlisted_volumes`.
 //! * The `cause` in the status of a task or an update. `proto::legacy` restores it from the text.
 //! * The table of the tags of images.

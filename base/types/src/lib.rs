@@ -27,6 +27,7 @@ pub mod escape;
 pub mod event;
 pub mod feature_level;
 pub mod filter;
+pub mod fitness;
 mod format_version;
 pub mod host_check;
 pub mod id;

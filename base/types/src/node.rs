@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use crate::fitness::{CgroupController, DiskState};
 use crate::image_tag::{NodeTag, Visibility};
 use crate::resources::Resources;
 use crate::volume_layout::{Layout, UsedPath};
@@ -40,6 +41,12 @@ impl Node {
     #[must_use]
     pub fn images(&self) -> &[NodeImage] {
         self.description.as_ref().map_or(&[], |description| &description.images)
+    }
+
+    /// Whether the node may have more images than it can report.
+    #[must_use]
+    pub fn may_have_unlisted_images(&self) -> bool {
+        self.images().len() >= NODE_IMAGES_MAX
     }
 
     /// A worker that has not registered yet.
@@ -230,6 +237,11 @@ pub struct NodeDescription {
     pub feature_level: u32,
     /// Whether its default log driver keeps no local logs, so that `service logs` shows nothing.
     pub has_unreadable_logs: bool,
+    #[serde(skip)]
+    pub disk: DiskState,
+    /// The controllers that its kernel lacks or has disabled. Older daemons report none.
+    #[serde(skip)]
+    pub missing_controllers: Vec<CgroupController>,
     /// The bind mounts in which services have stored data, the latest first. Set by managers.
     #[serde(skip)]
     pub used_paths: Vec<UsedPath>,

@@ -162,6 +162,7 @@ async fn check(connection: &Connection) -> Result<(Scope, Vec<NamedFinding>), Er
     if status.role() == NodeRole::Manager && status.state() == State::Active {
         match cluster::check(connection).await {
             Ok((node_count, found)) => {
+                findings.retain(|own| !found.contains(own));
                 findings.extend(found);
                 return Ok((Scope::Nodes(node_count), findings));
             }

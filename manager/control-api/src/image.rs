@@ -129,6 +129,10 @@ impl ControlApi {
                 "the latest version of image {name} is only on nodes that are down: its tasks \
                  cannot start until one of them returns"
             )),
+            Verdict::Unlisted => Some(format!(
+                "a node has too many images to report them all: if image {name} was removed there, \
+                 its tasks cannot start"
+            )),
             Verdict::Refuse => return Err(refusal()),
             Verdict::Lost => {
                 return Err(Error::Precondition(format!(
@@ -266,12 +270,21 @@ impl ControlApi {
     async fn await_own_report(&self, name: &Reference) {
         let Some(own_images) = &self.own_images else { return };
         let canonical = name.canonical();
+        // The lookup also makes a node with too many images include this one in its report.
+        let own_id = own_images(name);
         let current_report = self.wait_until_found(|state| {
             let this_node = state.node(self.membership.self_id());
             let images = this_node.map_or(&[][..], |node| node.images());
             let reported = images.iter().find(|image| image.names.contains(&canonical));
-            let is_outdated =
-                reported.is_some_and(|reported| own_images(name).as_ref() != Some(&reported.id));
+            let is_outdated = match reported {
+                Some(reported) => own_images(name).as_ref() != Some(&reported.id),
+                None => {
+                    this_node.is_some_and(|node| node.may_have_unlisted_images())
+                        && own_id
+                            .as_ref()
+                            .is_some_and(|id| images.iter().all(|image| image.id != *id))
+                }
+            };
             (!is_outdated).then_some(())
         });
         // A node without a session reports nothing. After the timeout, the previous image is used,

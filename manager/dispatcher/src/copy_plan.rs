@@ -59,7 +59,14 @@ impl CopyPlan {
             // The digest comes from a parsed name, so it is valid.
             let Ok(pinned) = name.clone().with_digest(digest) else { continue };
             let is_overdue = |node: &Node| overdue.contains(&(node.id, digest.to_owned()));
-            let keepers = candidates.keepers(digest, &holders, is_overdue);
+            let mut keepers = candidates.keepers(digest, &holders, is_overdue);
+            if holders.0.is_empty() {
+                // A node with too many images to report lists those that it must keep first.
+                let crowded = state.nodes().filter(|node| {
+                    node.may_have_unlisted_images() && !candidates.full.contains(&node.id)
+                });
+                keepers.extend(crowded.map(|node| (node.id, &**node)));
+            }
             for node in keepers.into_values() {
                 let copy = ImageCopy {
                     name: pinned.clone(),

@@ -1,5 +1,5 @@
 //! Answers requests for the images of tasks: from where the node downloads them, with which
-//! credentials, which nodes have their signatures, and which other images it can remove for them.
+//! credentials, which nodes have their signatures, and which other images it can remove.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -38,13 +38,15 @@ impl Leadership {
         let task = state.task(id).map(AsRef::as_ref).filter(|task| task.node_id == Some(node));
         let mut response =
             wire::ImageSource { task_id: request.task_id.clone(), ..wire::ImageSource::default() };
-        if task.is_some() && !request.unused_images.is_empty() {
+        if !request.unused_images.is_empty() {
             let unused = request.unused_images.iter().take(NODE_IMAGES_MAX);
             let images: Vec<NodeImage> =
                 unused.cloned().map(TryInto::try_into).collect::<Result<_, _>>().ok()?;
             let plan = self.copy_plan();
             let copies_to_keep = plan.copies_of(node);
             response.removable_images = image_use::removable(&state, node, &images, copies_to_keep);
+            response.superseded_images =
+                image_use::superseded(&state, &images, &response.removable_images);
             return Some(response);
         }
         let other_image = request.other_image.parse::<Reference>().ok();
@@ -116,7 +118,12 @@ impl Leadership {
         node: NodeId,
         mut failed: BTreeSet<NodeId>,
     ) -> Option<wire::ImageHolder> {
-        let holder_ids: BTreeSet<NodeId> = holders(state, digest).map(|(id, _)| id).collect();
+        let mut holder_ids: BTreeSet<NodeId> = holders(state, digest).map(|(id, _)| id).collect();
+        let is_built = || state.images_without_registry().any(|name| name.digest() == Some(digest));
+        if holder_ids.is_empty() && is_built() {
+            let crowded = state.nodes().filter(|other| other.may_have_unlisted_images());
+            holder_ids.extend(crowded.map(|other| other.id).filter(|id| *id != node));
+        }
         loop {
             let now = Instant::now();
             let selected = self.image_sources().select(digest, node, &failed, &holder_ids, now);

@@ -21,6 +21,7 @@ mod order;
 mod pass;
 mod queue;
 mod rebalance;
+mod returns;
 mod rollback;
 mod scheduler;
 mod sources;

@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use store::{Action, State, TASKS_PER_PLAN};
+use types::fitness::DiskState;
 use types::stack::Rules;
 use types::{NodeId, Task, TaskState, TaskStatus, Timestamp};
 use volumes::{Bond, Placement, Volumes, has_volumes};
@@ -16,6 +17,7 @@ use crate::load::{Loads, PlannedNode};
 use crate::memory::Memory;
 use crate::order::Orders;
 use crate::queue::{Batch, BatchKey};
+use crate::returns::returns_to_full_node;
 use crate::spread::{SelectionInputs, Spread};
 use crate::waiting;
 
@@ -162,6 +164,11 @@ impl<'a> Pass<'a> {
         {
             return Some(obstacle.to_string());
         }
+        let is_return = planned.is_some_and(|planned| {
+            returns_to_full_node(self.state, &self.volumes, task, planned.node)
+        });
+        let requirements =
+            &if is_return { requirements.accepting_full_disk() } else { *requirements };
         if planned.is_none_or(|planned| requirements.check(planned).is_err()) {
             self.budget = self.budget.saturating_sub(1);
             return Some(RejectionCounts::of(requirements, planned).explain());
@@ -204,7 +211,43 @@ impl<'a> Pass<'a> {
             return waits.then(|| STAND_IN_WAITS.to_owned());
         }
         let has_unplaced_task = self.spread(rest, oldest, &narrowed, Overcommit::Allowed);
+        let placed_count = self.assignments.len() - count_before;
+        if has_unplaced_task && self.return_to_full_nodes(batch, placed_count, own) {
+            return None;
+        }
         has_unplaced_task.then(|| self.explain(oldest, placement.as_ref(), &own))
+    }
+
+    /// Assigns the tasks that found no other node to the full nodes on which they have run. Returns
+    /// whether there were any.
+    fn return_to_full_nodes(
+        &mut self,
+        batch: &'a Batch,
+        placed_count: usize,
+        requirements: Requirements<'_>,
+    ) -> bool {
+        let state = self.state;
+        let full: Vec<_> = state.nodes().filter(|node| node.disk() == DiskState::Full).collect();
+        if full.is_empty() {
+            return false;
+        }
+        let relaxed = requirements.accepting_full_disk();
+        let count_before = self.assignments.len();
+        for task in batch.tasks().skip(placed_count) {
+            let mut own =
+                full.iter().filter(|node| returns_to_full_node(state, &self.volumes, task, node));
+            let Some(node) = own.find(|node| self.is_suitable(node.id, &relaxed)) else { continue };
+            self.loads.add_on(node.id, task);
+            self.groups.assign(&self.volumes, task, node.id);
+            if has_volumes(&task.spec) {
+                self.volumes.assign(task, node.id);
+            }
+            self.assign(task, node.id, "scheduler assigned task to node");
+            if self.is_exhausted() {
+                break;
+            }
+        }
+        self.assignments.len() > count_before
     }
 
     /// The suitable ones of [`Volumes::vacant_nodes`]; `None` if there are none.

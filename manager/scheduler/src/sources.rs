@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use store::State;
+use types::fitness::DiskState;
 use types::stack::Rules;
 use types::{NodeId, Service, ServiceId, Task, TaskId};
 use volumes::{Bond, Group, Placement, Volumes, runs_on_one_node, written_binds};
@@ -99,6 +100,7 @@ impl<'s> Selection<'s> {
         }
         nodes.retain(|id| is_common(*id));
         let ready = self.state.nodes().filter(|node| is_ready(node));
+        let usable = self.state.nodes().filter(|node| node.disk() == DiskState::Usable);
         let mut preferences = vec![];
         let mut members = vec![];
         if let Some(node) = self.selected.get(&users[0].id) {
@@ -109,6 +111,7 @@ impl<'s> Selection<'s> {
             preferences = self.preferences(members.clone(), Bond::Volumes);
         }
         preferences.push(ready.map(|node| node.id).collect());
+        preferences.push(usable.map(|node| node.id).collect());
         preferences.push(wish.into_iter().collect());
         preferences.extend(self.of_stack.iter().cloned());
         preferences.push(self.selected.values().copied().collect());

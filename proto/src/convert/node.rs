@@ -1,5 +1,6 @@
 //! Conversions of nodes.
 
+use types::fitness::{CgroupController, DiskState};
 use types::image_tag::{ImageTag, NodeTag, TagOrigin, Visibility};
 use types::node::{
     Availability, ManagerStatus, NodeCertificate, NodeDescription, NodeImage, NodeNetwork,
@@ -13,6 +14,8 @@ use super::message::{enums, messages, plain_messages};
 use crate::objects;
 
 enums! {
+    DiskState = objects::DiskState { Usable, Full, ReadOnly, Unfit }
+    CgroupController = objects::CgroupController { Cpu, Memory, Pids }
     TagOrigin = objects::TagOrigin { Unknown, Local, Pulled, Resolved }
     Visibility = objects::Visibility { Unknown, Public, Private }
     NodeRole = objects::NodeRole { Worker, Manager }
@@ -32,7 +35,7 @@ messages! {
         hostname, platform, resources, engine_version, engine_labels, network, tls, images, volumes,
         used_paths,
         feature_level, has_unreadable_logs, volume_moves, removed_volumes, missing_volumes, volume_drivers,
-        unlisted_volumes,
+        unlisted_volumes, disk, missing_controllers,
     }
     default NodeStatus = objects::NodeStatus { state, message, addr, is_unreachable, is_awaited }
     default NodeCertificate = objects::NodeCertificate { keys, renew_now }

@@ -151,8 +151,8 @@ pub struct ImageRequest {
     /// The download has failed, and the node does not need a source.
     #[prost(bool, tag = "3")]
     pub is_abandoned: bool,
-    /// Images that the node could remove to make room for the task. If there are any, the response says
-    /// which of them are not needed, and has no source.
+    /// Images that the node could remove to make room. If there are any, the response says which of them
+    /// are not needed, and has no source. `task_id` then only identifies the response.
     #[prost(message, repeated, tag = "4")]
     pub unused_images: ::prost::alloc::vec::Vec<super::super::objects::v1::NodeImage>,
     /// The node has the image, but no trusted signature. The response has credentials and `holders`.
@@ -291,6 +291,9 @@ pub struct ImageSource {
     /// Positions in `unused_images` of the images that no task and no service needs.
     #[prost(uint32, repeated, tag = "5")]
     pub removable_images: ::prost::alloc::vec::Vec<u32>,
+    /// Those of `removable_images` of which a service runs another version.
+    #[prost(uint32, repeated, tag = "11")]
+    pub superseded_images: ::prost::alloc::vec::Vec<u32>,
     /// Nodes that have the image, starting with those that have most signatures.
     #[prost(message, repeated, tag = "6")]
     pub holders: ::prost::alloc::vec::Vec<ImageHolder>,

@@ -889,6 +889,10 @@ pub struct NodeDescription {
     /// Only managers set it.
     #[prost(message, repeated, tag = "205")]
     pub used_paths: ::prost::alloc::vec::Vec<UsedPath>,
+    #[prost(enumeration = "DiskState", tag = "210")]
+    pub disk: i32,
+    #[prost(enumeration = "CgroupController", repeated, tag = "211")]
+    pub missing_controllers: ::prost::alloc::vec::Vec<i32>,
 }
 /// A path of a node to which a service has written through a bind mount.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2627,6 +2631,67 @@ impl Availability {
             "AVAILABILITY_ACTIVE" => Some(Self::Active),
             "AVAILABILITY_PAUSE" => Some(Self::Pause),
             "AVAILABILITY_DRAIN" => Some(Self::Drain),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum DiskState {
+    Usable = 0,
+    Full = 1,
+    ReadOnly = 2,
+    Unfit = 3,
+}
+impl DiskState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Usable => "DISK_STATE_USABLE",
+            Self::Full => "DISK_STATE_FULL",
+            Self::ReadOnly => "DISK_STATE_READ_ONLY",
+            Self::Unfit => "DISK_STATE_UNFIT",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "DISK_STATE_USABLE" => Some(Self::Usable),
+            "DISK_STATE_FULL" => Some(Self::Full),
+            "DISK_STATE_READ_ONLY" => Some(Self::ReadOnly),
+            "DISK_STATE_UNFIT" => Some(Self::Unfit),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum CgroupController {
+    Cpu = 0,
+    Memory = 1,
+    Pids = 2,
+}
+impl CgroupController {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Cpu => "CGROUP_CONTROLLER_CPU",
+            Self::Memory => "CGROUP_CONTROLLER_MEMORY",
+            Self::Pids => "CGROUP_CONTROLLER_PIDS",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CGROUP_CONTROLLER_CPU" => Some(Self::Cpu),
+            "CGROUP_CONTROLLER_MEMORY" => Some(Self::Memory),
+            "CGROUP_CONTROLLER_PIDS" => Some(Self::Pids),
             _ => None,
         }
     }

@@ -323,7 +323,7 @@ impl NodeActor {
                 // and must not keep the image store locked.
                 let environment = Arc::downgrade(&self.environment);
                 Arc::new(move |name| {
-                    let image = environment.upgrade()?.machine.images.find(name)?;
+                    let image = environment.upgrade()?.machine.images.find_for_service(name)?;
                     Some(image.to_string())
                 })
             },

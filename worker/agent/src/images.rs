@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use executor::{Contents, ImageSource, ImageSources, SignatureSources, WantedImage};
+use executor::{
+    Contents, ImageSource, ImageSources, RemovableImage, SignatureSources, WantedImage,
+};
 use proto::dispatcher as wire;
 use tokio::sync::{mpsc, oneshot, watch};
 use types::image_copies::{CopyNeed, ImageCopy};
@@ -103,14 +105,18 @@ impl ImageSources for SessionSources {
         }
     }
 
-    async fn removable(&self, task: TaskId, images: &[NodeImage]) -> Vec<usize> {
+    async fn removable(&self, id: TaskId, images: &[NodeImage]) -> Vec<RemovableImage> {
         let request = wire::ImageRequest {
             unused_images: images.iter().map(Into::into).collect(),
             ..wire::ImageRequest::default()
         };
         // Without a response, the list is empty and no image is removed.
-        let response = self.request(task, request).await.unwrap_or_default();
-        response.removable_images.into_iter().map(|position| position as usize).collect()
+        let response = self.request(id, request).await.unwrap_or_default();
+        let removable = response.removable_images.iter().map(|position| RemovableImage {
+            position: *position as usize,
+            is_superseded: response.superseded_images.contains(position),
+        });
+        removable.collect()
     }
 
     fn abandon(&self, image: &WantedImage<'_>) {

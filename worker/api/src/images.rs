@@ -18,6 +18,7 @@ pub use image_transfer::{ChunkReader, chunk_channel};
 use registry::Client;
 use selection::image::{Candidate, Patterns};
 use types::filter::Filters;
+use types::node::NODE_IMAGES_MAX;
 use types::{Event, EventKind, Labels, Timestamp};
 
 use crate::{Error, ErrorKind, Parts};
@@ -120,6 +121,16 @@ impl Images {
 
     pub fn find(&self, name: &Reference) -> Option<ImageId> {
         self.store.find(name)
+    }
+
+    /// Like [`Self::find`]. If the node has more images than it can report, it also makes sure that
+    /// the managers learn of this one.
+    pub fn find_for_service(&self, name: &Reference) -> Option<ImageId> {
+        let id = self.store.find(name)?;
+        if self.store.count() > NODE_IMAGES_MAX {
+            self.store.touch_and_notify(&id);
+        }
+        Some(id)
     }
 
     /// All names of a repository on this machine, sorted.

@@ -79,6 +79,11 @@ impl MachineApi {
             builds: builds::Builds { parts: parts.containers },
         }
     }
+
+    /// The type of the file system that has the containers, such as `ext4`.
+    pub fn file_system(&self) -> Option<String> {
+        self.builds.parts.as_ref()?.executor.disk().file_system()
+    }
 }
 
 fn require_container_parts(parts: Option<&ContainerParts>) -> Result<&ContainerParts, Error> {

@@ -42,7 +42,10 @@ pub(crate) async fn find(
     let forces_pull = job.request.pulls && name.digest().is_none();
     let read_parts = |id| {
         let images = images.clone();
-        blocking(move || images.parts(id))
+        blocking(move || {
+            images.touch(&id);
+            images.parts(id)
+        })
     };
     let mut found = None;
     let stored = match &job.request.scope {

@@ -89,6 +89,12 @@ impl Builder {
         Ok(bytes_before.saturating_sub(self.usage().bytes))
     }
 
+    /// Removes unused parts of the cache, starting with what is cheapest to get again, and then with
+    /// the oldest. `must_stay` receives the time at which the next part was last used. Blocks.
+    pub fn reclaim(&self, must_stay: &dyn Fn(Timestamp) -> bool) -> Result<(), Error> {
+        self.resources.reclaim(must_stay)
+    }
+
     /// Writes the cached step that another node requests with [`Client::find_step`]. Blocks.
     pub fn write_step(&self, key: Digest, out: &mut dyn Write) -> Result<(), Error> {
         exchange::write_step(&self.resources, key, out)

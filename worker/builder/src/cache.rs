@@ -145,11 +145,13 @@ impl StepCache {
         let mut by_last_use: Vec<_> =
             self.steps.lock().iter().map(|(key, step)| (step.last_used, *key)).collect();
         by_last_use.sort_unstable();
+        let mut has_changed = false;
         for (_, key) in by_last_use.into_iter().take_while(|(used, _)| !is_enough(*used)) {
             // The result is dropped after the lock, because removing its layer is slow.
             let _removed = self.steps.lock().remove(&key);
+            has_changed = true;
         }
-        self.save()
+        if has_changed { self.save() } else { Ok(()) }
     }
 }
 

@@ -16,7 +16,7 @@
 use std::any::Any;
 use std::fs::{File, Permissions};
 use std::io::Write as _;
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, symlink};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, symlink};
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,7 +24,9 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use background::blocking;
 use files::{RemoveOnDrop, remove_tree};
+use image::Room;
 use oci::{Digest, Hasher};
+use types::Timestamp;
 
 use crate::client::{Client, ContextFile, FileChunks, FileKind, Listing};
 use crate::error::Error;
@@ -98,6 +100,7 @@ pub(crate) fn needed_paths(plan: &Plan, name: &str) -> Option<Vec<String>> {
 /// `directory`. `paths` are the patterns that the build needs; an empty list means all files.
 pub(crate) async fn receive(
     directory: &Path,
+    room: Room,
     client: &dyn Client,
     request: &BuildRequest,
     name: &str,
@@ -124,14 +127,26 @@ pub(crate) async fn receive(
     } else {
         Some(client.read(name, to_read).await.map_err(Error::Client)?)
     };
-    blocking(move || locked.apply_changes(&listing, &changes, chunks)).await
+    blocking(move || {
+        room.make(changes.bytes(&listing));
+        locked.apply_changes(&listing, &changes, chunks)
+    })
+    .await
 }
 
-/// Removes all copies that no build uses. Blocks.
-pub(crate) fn remove_unused(directory: &Path) -> Result<(), Error> {
+/// Removes the copies that no build uses. `must_stay` receives the last use of each. Blocks.
+pub(crate) fn remove_unused(
+    directory: &Path,
+    must_stay: &dyn Fn(Timestamp) -> bool,
+) -> Result<(), Error> {
     let failed = |error| Error::file("remove the copies of contexts in", directory, error);
     for entry in std::fs::read_dir(directory).map_err(failed)? {
         let path = entry.map_err(failed)?.path();
+        let seconds = path.join(LOCK).metadata().map_or(0, |metadata| metadata.mtime());
+        let used_at = Timestamp::from_secs(seconds.try_into().unwrap_or_default());
+        if !path.join(FILES).exists() || must_stay(used_at) {
+            continue;
+        }
         if let Some(_lock) = files::lock(&path.join(LOCK)).map_err(failed)? {
             // The lock file stays, because another build may wait for it.
             drop(std::fs::remove_file(path.join(INDEX)));
@@ -162,6 +177,8 @@ fn lock_and_compare(directory: &Path, listing: &Listing) -> Result<(LockedCopy, 
         let failed = |error| Error::file("use the directory", &directory, error);
         files::create_private_dir(&directory).map_err(failed)?;
         let Some(lock) = files::lock(&directory.join(LOCK)).map_err(failed)? else { continue };
+        // The modification time records the last use. After an error, the copy is removed earlier.
+        drop(lock.set_modified(UNIX_EPOCH + Duration::from_nanos(Timestamp::now().0)));
         let json = std::fs::read(directory.join(INDEX)).unwrap_or_default();
         let mut index: Index = serde_json::from_slice(&json).unwrap_or_default();
         // Earlier files are only reused if the client names its directory and an index exists.
@@ -339,8 +356,6 @@ fn set_attributes(file: &File, listed: &ContextFile) -> std::io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::MetadataExt as _;
-
     use super::*;
     use crate::client::FileChunk;
 

@@ -11,6 +11,7 @@ use std::path::Path;
 
 use archive::{Descriptors, Entry, Ids, Kind, ModifiedAt, Node, Replaced, Tree};
 use dockerfile::{Ignore, is_pattern};
+use image::Room;
 use runtime::LayerMount;
 use rustix::fs::{FileType, OFlags, readlinkat};
 use types::Timestamp;
@@ -26,6 +27,9 @@ const DIRECTORY_MODE: u32 = 0o755;
 const DOCUMENT_MODE: u32 = 0o644;
 /// Size up to which a file is copied through a buffer, which needs fewer system calls.
 const SMALL_BYTES: usize = 32 << 10;
+/// Size from which a file is only copied after a request for room. Smaller ones fill the disk slowly
+/// enough for the periodic check of the build.
+const LARGE_BYTES: u64 = 256 << 10;
 
 /// Maximum number of symbolic links in a row, as in Linux.
 const LINKS_MAX: usize = 40;
@@ -52,6 +56,7 @@ pub(crate) struct Copier<'a> {
     inodes_by_path: BTreeMap<Vec<u8>, (u64, u64)>,
     /// Modification time of here-documents and of missing parent directories; 1970 by default.
     created_at: ModifiedAt,
+    room: Room,
 }
 
 /// Creates a directory and its parents for `WORKDIR`, owned by a user of the image. Returns whether
@@ -79,7 +84,7 @@ pub(crate) fn resolve_owner(target: &LayerMount, text: &str) -> Result<Owner, Er
 
 /// Runs a `COPY` or `ADD` instruction.
 pub(crate) fn copy(step: &CopyStep, source: &LayerMount, target: &LayerMount) -> Result<(), Error> {
-    copy_as(step, source, target, resolve_owner(target, &step.owner)?)
+    copy_as(step, source, target, resolve_owner(target, &step.owner)?, &Room::default())
 }
 
 /// Like [`copy`], for a caller that has already resolved `step.owner` to IDs.
@@ -88,8 +93,10 @@ pub(crate) fn copy_as(
     source: &LayerMount,
     target: &LayerMount,
     owner: Owner,
+    room: &Room,
 ) -> Result<(), Error> {
     let mut copier = Copier::for_step(step, target, owner)?;
+    copier.room = room.clone();
     let selected = select_all(source, step)?;
     let destination = &step.destination;
     let is_into_directory = destination.ends_with('/')
@@ -176,6 +183,7 @@ impl<'a> Copier<'a> {
             paths_by_inode: BTreeMap::new(),
             inodes_by_path: BTreeMap::new(),
             created_at: ModifiedAt::default(),
+            room: Room::default(),
         })
     }
 
@@ -199,7 +207,14 @@ impl<'a> Copier<'a> {
             let file = selected.open_file(&self.descriptors).map_err(failed)?;
             if unpack::is_archive(&file) {
                 self.create_directories(&destination)?;
-                return unpack::unpack(file, self.target, &destination, self.owner, name);
+                return unpack::unpack(
+                    file,
+                    self.target,
+                    &destination,
+                    self.owner,
+                    name,
+                    &self.room,
+                );
             }
         }
         let path = if is_into_directory { format!("{destination}/{name}") } else { destination };
@@ -363,6 +378,9 @@ impl<'a> Copier<'a> {
         };
         match &file {
             Some(source) => {
+                if let Ok(bytes @ LARGE_BYTES..) = u64::try_from(stat.st_size) {
+                    self.room.make(bytes);
+                }
                 let write = |file: &mut File| copy_bytes(source, stat.st_size, file);
                 self.create(entry, Some(&write))
             }

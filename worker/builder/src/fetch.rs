@@ -42,6 +42,7 @@ pub(crate) struct Fetched {
     /// the same layer. `None` keeps all times.
     latest_mtime: Option<i64>,
     temp_dir: RemoveOnDrop,
+    room: image::Room,
 }
 
 impl Fetched {
@@ -51,7 +52,7 @@ impl Fetched {
         std::fs::create_dir(&files)
             .and_then(|()| std::fs::set_permissions(&files, Permissions::from_mode(0o755)))
             .map_err(|error| Error::file("create", &files, error))?;
-        Ok(Self { files, latest_mtime: None, temp_dir })
+        Ok(Self { room: resources.images().room().clone(), files, latest_mtime: None, temp_dir })
     }
 
     /// Stores the files as a layer. Blocks.
@@ -69,11 +70,11 @@ impl Fetched {
     /// Unpacks `content` if it is an archive, and otherwise stores it as the Dockerfile. Blocks.
     fn store_context(&self, content: impl Read) -> Result<(), Error> {
         let path = self.temp_dir.path().join("archive");
-        let (file, _) = store(content, &path)?;
+        let (file, _) = store(self.room.for_stream(content), &path)?;
         if unpack::is_archive(&file) {
             let target = LayerMount::directory(&self.files)?;
             let root_owner = Some((0, 0));
-            unpack::unpack(file, &target, "/", root_owner, "of the context")?;
+            unpack::unpack(file, &target, "/", root_owner, "of the context", &self.room)?;
             return std::fs::remove_file(&path)
                 .map_err(|error| Error::file("remove", &path, error));
         }

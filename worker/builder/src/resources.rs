@@ -20,8 +20,9 @@ use crate::context;
 use crate::error::Error;
 use crate::program::{CacheMounts, ProgramOptions, ProgramRunner};
 
-/// Time between two checks of the free space during a build.
-const DISK_INTERVAL: Duration = Duration::from_millis(200);
+/// Time between two checks of the free space during a build. Its programs cannot ask for room, and
+/// on a small disk, they write the last 5 % in a fraction of a second.
+const DISK_INTERVAL: Duration = Duration::from_millis(20);
 /// Version of the on-disk format of steps, contexts and cache mounts.
 const FORMAT: u32 = 1;
 const CACHE_MOUNTS_DIR: &str = "caches";
@@ -71,23 +72,14 @@ impl BuildResources {
         files::create_private_dir(&directory.join(CONTEXTS_DIR)).map_err(failed)?;
         // A daemon that has crashed leaves its layers in progress behind.
         remove_entries(&work).map_err(failed)?;
-        let resources = Arc::new(Self {
+        Ok(Arc::new(Self {
             step_cache: StepCache::open(directory, images),
             programs: ProgramRunner::new(&directory.join("containers"), program_options),
             cache_mounts: CacheMounts::new(directory.join(CACHE_MOUNTS_DIR)),
             puller,
             salt: load_salt(&directory.join("salt")),
             directory: directory.to_owned(),
-        });
-        // On a full disk, the image store calls this to shrink the cache before it removes images.
-        let weak = Arc::downgrade(&resources);
-        resources.images().set_cache(move |is_enough| {
-            let Some(resources) = weak.upgrade() else { return };
-            if let Err(error) = resources.reclaim(is_enough) {
-                tracing::warn!(%error, "failed to remove the build cache from a full disk");
-            }
-        });
-        Ok(resources)
+        }))
     }
 
     pub(crate) fn images(&self) -> &ImageStore {
@@ -120,27 +112,23 @@ impl BuildResources {
         }
     }
 
-    /// Removes what no build uses until there is enough space, starting with what is cheapest to
-    /// get again. Blocks.
-    pub(crate) fn reclaim(&self, is_enough: &dyn Fn() -> bool) -> Result<(), Error> {
-        if is_enough() {
-            return Ok(());
-        }
-        context::remove_unused(&self.contexts())?;
-        // The step cache fails if it cannot save its file, but cache mounts are removed even then.
-        let steps_result = self.step_cache.reclaim(&|_| is_enough());
-        self.cache_mounts.reclaim(&|_| is_enough()).and(steps_result)
+    /// See [`crate::Builder::reclaim`].
+    pub(crate) fn reclaim(&self, must_stay: &dyn Fn(Timestamp) -> bool) -> Result<(), Error> {
+        // On a full disk, each of these can fail, and the others must free space even then.
+        let contexts_result = context::remove_unused(&self.contexts(), must_stay);
+        let steps_result = self.step_cache.reclaim(must_stay);
+        self.cache_mounts.reclaim(must_stay).and(steps_result).and(contexts_result)
     }
 
     /// Removes the parts of the cache that no build uses, oldest first, until the next one is
-    /// recent or the rest fits in `kept`. Contexts have no time of use, so all are removed. Blocks.
+    /// recent or the rest fits in `kept`. All contexts are removed. Blocks.
     pub(crate) fn prune(&self, kept: KeptCache) -> Result<(), Error> {
         let fits = |bytes: &dyn Fn() -> u64| kept.bytes.is_some_and(|max| bytes() <= max);
         let is_recent = |used| kept.used_since.is_some_and(|since| used >= since);
         if fits(&|| self.usage().bytes) {
             return Ok(());
         }
-        context::remove_unused(&self.contexts())?;
+        context::remove_unused(&self.contexts(), &|_used_at| false)?;
         let mount_bytes = disk_usage(&self.directory.join(CACHE_MOUNTS_DIR));
         let step_and_mount_bytes = || self.images().pinned_bytes() + mount_bytes;
         let steps_result =
@@ -149,15 +137,14 @@ impl BuildResources {
         self.cache_mounts.reclaim(&|used| is_recent(used) || fits(&total_bytes)).and(steps_result)
     }
 
-    /// Waits until the disk is nearly full even without the cache, and returns the error for the
+    /// Waits until the disk is nearly full in spite of the collector, and returns the error for the
     /// build. It must not use the rest, which services and the daemon need.
     pub(crate) async fn wait_for_full_disk(self: &Arc<Self>) -> Error {
         loop {
             if shortage(&self.directory).is_some() {
                 let resources = Arc::clone(self);
                 let remaining_shortage = blocking(move || {
-                    // If the cleanup fails, the remaining shortage is reported instead.
-                    drop(resources.reclaim(&|| shortage(&resources.directory).is_none()));
+                    resources.images().room().make(0);
                     shortage(&resources.directory)
                 });
                 if let Some(what) = remaining_shortage.await {

@@ -227,7 +227,8 @@ impl<'a> Solver<'a> {
             let directory = self.job.resources.contexts();
             // An empty list requests all files.
             let paths = context::needed_paths(self.plan, name).unwrap_or_default();
-            context::receive(&directory, self.job.client, &self.job.request, name, &paths)
+            let room = self.job.resources.images().room().clone();
+            context::receive(&directory, room, self.job.client, &self.job.request, name, &paths)
                 .await
                 .map(Arc::new)
         };
@@ -307,7 +308,13 @@ impl<'a> Solver<'a> {
                                 prepare_direct_target(copy_step, &source, &merged, owner, &upper)?;
                             merged = direct.unwrap_or(merged);
                         }
-                        copy::copy_as(copy_step, &source, &merged, owner)?;
+                        copy::copy_as(
+                            copy_step,
+                            &source,
+                            &merged,
+                            owner,
+                            resources.images().room(),
+                        )?;
                         if copy::matches_directory(copy_step, &source) {
                             note = Some(ONLY_CONTENT_COPIED);
                         }

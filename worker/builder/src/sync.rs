@@ -40,6 +40,18 @@ pub(crate) struct Changes {
     pub(crate) previous_digests: BTreeMap<u32, Digest>,
 }
 
+impl Changes {
+    /// The size of the new and changed files.
+    pub(crate) fn bytes(&self, listing: &Listing) -> u64 {
+        let sizes =
+            self.changed.iter().map(|position| match listing.files[*position as usize].kind {
+                FileKind::File { size } => size,
+                FileKind::Directory | FileKind::Symlink { .. } => 0,
+            });
+        sizes.fold(0, u64::saturating_add)
+    }
+}
+
 /// Compares a listing with a copy. Afterwards, `copy` only contains the unchanged files.
 pub(crate) fn compare(copy: &mut Index, listing: &Listing) -> Changes {
     let mut changes = Changes::default();

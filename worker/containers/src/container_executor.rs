@@ -1,6 +1,7 @@
 //! The executor of containers. For the agent, it describes the node, creates controllers and cleans
 //! up. For the node's API, it provides the logs, health and description of containers.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +28,7 @@ use volume::{HasRun, VolumeStore};
 use crate::HealthStatus;
 use crate::attended::Attended;
 use crate::controller::ContainerController;
+use crate::disk::Disk;
 use crate::health::Probe;
 use crate::health_log::HealthLogs;
 use crate::inspect::ContainerDocument;
@@ -85,13 +87,9 @@ impl ContainerExecutor {
         })
         .and_then(|runtime| runtime.remove_unfinished().map(|()| runtime));
         let records = Records::open(&run_dir.join(RECORDS_DIR))?;
-        // The volume store must know the existing containers, whose programs may have run.
-        for task in records.tasks() {
-            if let Some(record) = records.get(task) {
-                volumes.restore(task, record.task_name(task), record.volumes, HasRun::Possibly);
-            }
-        }
+        inform_stores(&records, &volumes, &images);
         let shared = Shared {
+            disk: Disk::examine(&state_dir),
             state_dir,
             runtime: runtime.map_err(|error| Error::Runtime(Box::new(error)))?,
             image_changes: Mutex::new(images.watch()),
@@ -130,6 +128,17 @@ impl ContainerExecutor {
 
     pub fn images(&self) -> &ImageStore {
         &self.shared.images
+    }
+
+    pub fn disk(&self) -> &Disk {
+        &self.shared.disk
+    }
+
+    /// Notes that the machine is in no swarm, so that no service can need its images.
+    pub fn set_standalone(&self) {
+        if let Some(puller) = &self.shared.puller {
+            puller.set_standalone();
+        }
     }
 
     pub fn runtime(&self) -> &Runtime {
@@ -225,6 +234,7 @@ impl Executor for ContainerExecutor {
         // `description_changed` would return at once, and the agent would retry without a pause.
         self.shared.image_changes.lock().mark_unchanged();
         self.shared.volume_changes.lock().mark_unchanged();
+        let disk = *self.shared.disk.changes.lock().borrow_and_update();
         let shared = Arc::clone(&self.shared);
         blocking(move || {
             let mut description = machine::describe(
@@ -233,6 +243,7 @@ impl Executor for ContainerExecutor {
                 shared.engine_labels.clone(),
                 shared.resources.counts(),
             )?;
+            description.disk = disk;
             description.images = node_images(&shared.images);
             description.volume_moves = shared.volumes.describe_moves();
             description.volumes = shared.volumes.describe();
@@ -247,7 +258,9 @@ impl Executor for ContainerExecutor {
     async fn description_changed(&self) {
         let mut images = self.shared.image_changes.lock().clone();
         let mut volumes = self.shared.volume_changes.lock().clone();
+        let mut disk = self.shared.disk.changes.lock().clone();
         tokio::select! {
+            Ok(()) = disk.changed() => {}
             Ok(()) = images.changed() => {}
             Ok(()) = volumes.changed() => {}
             else => std::future::pending().await,
@@ -259,6 +272,7 @@ impl Executor for ContainerExecutor {
         blocking(move || {
             let mut findings = host_check::check(&shared.state_dir, Timestamp::now());
             findings.extend_from_slice(&shared.warnings);
+            findings.extend(shared.disk.defect());
             if shared.runtime.lacks_selinux_labels() {
                 findings.push(Finding::warning(
                     Check::Selinux,
@@ -409,8 +423,21 @@ impl Executor for ContainerExecutor {
     }
 }
 
+/// Tells the stores which containers an earlier daemon has left, whose programs may have run.
+fn inform_stores(records: &Records, volumes: &VolumeStore, images: &ImageStore) {
+    let tasks = records.tasks();
+    if tasks.is_empty() {
+        images.remove_damaged_layers();
+    }
+    for task in tasks {
+        if let Some(record) = records.get(task) {
+            volumes.restore(task, record.task_name(task), record.volumes, HasRun::Possibly);
+        }
+    }
+}
+
 /// The images to report to the managers. If there are too many, the images that the managers want
-/// on this node come first, and then the newest, which the store lists first.
+/// on this node come first, and then the most recently used.
 fn node_images(store: &ImageStore) -> Vec<NodeImage> {
     /// Images can declare any number of volumes, and the managers refuse a large description.
     const VOLUME_PATH_BYTES_MAX: usize = 8 << 10;
@@ -419,12 +446,17 @@ fn node_images(store: &ImageStore) -> Vec<NodeImage> {
 
     let mut images = store.list();
     if images.len() > NODE_IMAGES_MAX {
-        // If the wanted images cannot be read, only the age of the images counts.
+        // If the wanted images cannot be read, only the use of the images counts.
         let wanted = store.kept().unwrap_or_default();
-        images.sort_by_key(|image| !wanted.contains(&image.id));
+        images.sort_by_cached_key(|image| {
+            Reverse((wanted.contains(&image.id), store.used_at(&image.id)))
+        });
+        images.truncate(NODE_IMAGES_MAX);
+        // The order must not depend on the use, because managers store each changed description.
+        images.sort_by_key(|image| Reverse((wanted.contains(&image.id), image.created, image.id)));
     }
     let mut free_bytes = VOLUME_PATH_BYTES_MAX;
-    let described = images.into_iter().take(NODE_IMAGES_MAX).map(|image| {
+    let described = images.into_iter().map(|image| {
         let mut described = node_image(&image);
         let paths = image.volumes.iter().chain(&image.data_variables);
         let bytes: usize = paths.map(|path| FRAMING_BYTES + path.len()).sum();

@@ -1,68 +1,87 @@
-//! Rejects new tasks while the disk is nearly full.
-//!
-//! Containers and the daemon share a file system, whose size is the only limit for containers. A
-//! node therefore reserves some space, and accepts new tasks only while more is free. Running
-//! tasks, heartbeats, the Raft log and removals continue.
+//! The state of the disk that has the containers. The node's collector sets it, and the description
+//! of the node carries it to the scheduler, which decides what a nearly full node still runs.
 
-use std::path::Path;
-use std::sync::Arc;
-use std::time::Duration;
+use std::path::{Path, PathBuf};
 
-use background::blocking;
-use image::{ImageId, ImageSummary};
-use types::TaskId;
+use host_check::disk::{file_system, shortage};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use types::fitness::DiskState;
+use types::host_check::{Check, Finding};
 
-use crate::shared::Shared;
+const PROBE_DIR: &str = "overlay-probe";
 
-/// Time since its last use after which an image may be removed. Users load images some time before
-/// they create services with them.
-const IMAGES_KEPT_FOR: Duration = Duration::from_secs(3600);
-
-/// Checks that the file system of `dir` is not nearly full.
-///
-/// # Errors
-/// Names the exhausted resource. If the usage cannot be determined, the check succeeds.
-pub(crate) fn check(dir: &Path) -> Result<(), String> {
-    let Some(shortage) = host_check::disk::shortage(dir) else { return Ok(()) };
-    Err(format!(
-        "the node's disk is nearly full: {shortage} in {}: remove unused services and images",
-        dir.display()
-    ))
+pub struct Disk {
+    dir: PathBuf,
+    /// Why overlayfs does not work on it, if so.
+    unfitness: Option<Finding>,
+    state: watch::Sender<DiskState>,
+    /// Shows whether the state has changed since the last description of the node.
+    pub(crate) changes: Mutex<watch::Receiver<DiskState>>,
 }
 
-impl Shared {
-    /// Checks the disk before a container or an image of `task` is created. If it is nearly full,
-    /// removes the unused images that the managers no longer need on this node.
-    pub(crate) async fn make_room(self: &Arc<Self>, task: TaskId) -> Result<(), String> {
-        let shared = Arc::clone(self);
-        if blocking(move || check(&shared.state_dir)).await.is_ok() {
-            return Ok(());
-        }
-        let shared = Arc::clone(self);
-        let unused = blocking(move || shared.unused_images());
-        // Only the puller can consult the managers. On a node without a puller, all images stay.
-        let removable = match &self.puller {
-            Some(puller) => puller.removable(task, unused.await).await,
-            None => vec![],
-        };
-        let shared = Arc::clone(self);
-        blocking(move || shared.reclaim_space(&removable)).await
+impl Disk {
+    /// Tries the file system of `dir`. Blocks for some milliseconds.
+    pub(crate) fn examine(dir: &Path) -> Self {
+        // On a full disk, overlayfs turns off its features, and then fails with other errors.
+        let failure =
+            runtime::overlay_failure(&dir.join(PROBE_DIR)).filter(|_| shortage(dir).is_none());
+        let unfitness = failure.map(|error| {
+            let problem = format!(
+                "containers cannot start, because overlayfs does not work on the file system of {} \
+                 ({}): {error}",
+                dir.display(),
+                file_system(dir).as_deref().unwrap_or("unknown type")
+            );
+            let remedy = "start swarmd with a --state-dir on ext4, Btrfs, or XFS with ftype=1";
+            tracing::error!("{problem}: {remedy}");
+            Finding::error(Check::FileSystem, problem, remedy)
+        });
+        let (state, changes) =
+            watch::channel(if unfitness.is_some() { DiskState::Unfit } else { DiskState::Usable });
+        Self { dir: dir.to_owned(), unfitness, state, changes: Mutex::new(changes) }
     }
 
-    /// The images that no container has used for [`IMAGES_KEPT_FOR`]. Blocks.
-    fn unused_images(&self) -> Vec<ImageSummary> {
-        let mut unused = self.images.unused_for(IMAGES_KEPT_FOR);
-        unused.retain(|image| !self.records.uses(&image.id));
-        unused
+    pub fn dir(&self) -> &Path {
+        &self.dir
     }
 
-    /// Removes images until the disk has room, and then checks it again. Blocks.
-    fn reclaim_space(&self, removable: &[ImageId]) -> Result<(), String> {
-        let has_room = || check(&self.state_dir).is_ok();
-        let in_use = |image: &ImageId| self.records.uses(image);
-        if let Err(error) = self.images.reclaim(removable, &in_use, &has_room) {
-            tracing::error!(%error, "failed to remove unused images from a full disk");
+    /// The type of its file system, such as `ext4`. Reads `/proc`.
+    pub fn file_system(&self) -> Option<String> {
+        file_system(&self.dir)
+    }
+
+    /// Records a measured state. An unfit file system stays unfit.
+    pub fn set_state(&self, measured: DiskState) {
+        if self.unfitness.is_none() && *self.state.borrow() != measured {
+            tracing::warn!(state = ?measured, "the state of the disk has changed");
+            self.state.send_replace(measured);
         }
-        check(&self.state_dir)
+    }
+
+    /// Why no container at all can start on this file system, if so.
+    pub fn defect(&self) -> Option<Finding> {
+        if *self.state.borrow() != DiskState::ReadOnly {
+            return self.unfitness.clone();
+        }
+        Some(Finding::error(
+            Check::FileSystem,
+            format!("the disk of {} is read-only: containers cannot start", self.dir.display()),
+            "find the error with `dmesg`, repair or replace the disk, and reboot",
+        ))
+    }
+
+    /// Fails with the [`Self::defect`], if there is one.
+    pub fn check(&self) -> Result<(), String> {
+        self.defect().map_or(Ok(()), |defect| Err(format!("{}: {}", defect.problem, defect.remedy)))
+    }
+
+    /// Fails if the disk is nearly full. The rest is for running tasks and the daemon. Blocks.
+    pub(crate) fn check_space(&self) -> Result<(), String> {
+        let Some(shortage) = shortage(&self.dir) else { return Ok(()) };
+        Err(format!(
+            "the node's disk is nearly full: {shortage} in {}: remove unused services and images",
+            self.dir.display()
+        ))
     }
 }

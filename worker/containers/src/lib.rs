@@ -53,6 +53,7 @@ mod volume_users;
 
 pub use container_event::{container_id, endpoint_id};
 pub use container_executor::ContainerExecutor;
+pub use disk::Disk;
 pub use docker_wire::health::HealthStatus;
 pub use error::Error;
 pub use local_files::ContainerFiles;

@@ -37,6 +37,7 @@ pub(crate) fn describe(
         },
         engine_version: this_process::version().to_owned(),
         engine_labels,
+        missing_controllers: host_check::missing_controllers(),
         ..NodeDescription::default()
     })
 }

@@ -21,6 +21,7 @@ use volume::VolumeStore;
 use crate::NodeResources;
 use crate::attended::Attended;
 use crate::container_event::{container_event, container_id};
+use crate::disk::Disk;
 use crate::health_log::HealthLogs;
 use crate::local_keys::LocalKeys;
 use crate::records::Records;
@@ -30,6 +31,7 @@ use crate::volume_tasks::VolumeTasks;
 pub(crate) struct Shared {
     /// Directory of the containers' writable layers.
     pub(crate) state_dir: PathBuf,
+    pub(crate) disk: Disk,
     /// The keys that must have signed the images of local containers.
     pub(crate) local_keys: LocalKeys,
     pub(crate) runtime: Runtime,

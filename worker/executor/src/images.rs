@@ -55,6 +55,15 @@ pub struct SignatureSources {
     pub logins: Vec<Login>,
 }
 
+/// An image that the cluster does not need on a node.
+#[derive(Clone, Copy, Debug)]
+pub struct RemovableImage {
+    /// Its position in the request.
+    pub position: usize,
+    /// Whether a service runs another version of it.
+    pub is_superseded: bool,
+}
+
 /// A node's requests to the managers about images: their sources, signatures and removal.
 #[boxed::future]
 pub trait ImageSources: Send + Sync + 'static {
@@ -62,9 +71,9 @@ pub trait ImageSources: Send + Sync + 'static {
     async fn select(&self, image: &WantedImage<'_>, failed_nodes: &BTreeSet<NodeId>)
     -> ImageSource;
 
-    /// Indexes of the `images` that the node can remove to make room for a task, because the
-    /// cluster does not need them on this node. Empty if the managers do not respond.
-    async fn removable(&self, task: TaskId, images: &[NodeImage]) -> Vec<usize>;
+    /// Those of the `images` that the cluster does not need on this node. Empty if the managers do
+    /// not respond. `request` is random, and only identifies the response.
+    async fn removable(&self, request: TaskId, images: &[NodeImage]) -> Vec<RemovableImage>;
 
     /// Reports that a download has failed, so that no other node waits for it.
     fn abandon(&self, image: &WantedImage<'_>);

@@ -18,7 +18,7 @@ pub use content::{Content, ContentError, Contents, Data, Opened};
 pub use controller::{Controller, Exit, LogStream};
 pub use error::Error;
 pub use executor::Executor;
-pub use images::{ImageSource, ImageSources, SignatureSources, WantedImage};
+pub use images::{ImageSource, ImageSources, RemovableImage, SignatureSources, WantedImage};
 pub use networks::{ConnectedContainers, DeadPeers, NodeNetworks};
 pub use statistics::{ContainerStatistics, NetworkStatistics, ProxyStatistics, RouteStatistics};
 pub use step::{Action, Outcome, RETRY_DELAY, action, step};

@@ -18,14 +18,10 @@ use crate::layout::NewImage;
 use crate::packing::{PackedLayer, pack};
 use crate::progress::ignore_progress;
 use crate::record::{ArchiveRecord, Compression, LayerRecord};
-use crate::staging::{ARCHIVE_FILE, FILES_DIR, StagedLayer, Staging};
+use crate::staging::{ARCHIVE_FILE, FILES_DIR, StagedLayer};
 use crate::store::checked_tag;
 use crate::store_dir::{Pins, StoreDir};
 use crate::{Error, ImageStore, Options};
-
-/// Called when the disk is nearly full. Removes the oldest parts of the build cache until its
-/// argument, a check for enough free space, returns true.
-pub(crate) type ReclaimCache = dyn Fn(&dyn Fn() -> bool) + Send + Sync;
 
 /// Everything in the configuration of an image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -73,7 +69,7 @@ impl ImageStore {
     /// If the file system returns an error. The directory may be incomplete then.
     pub fn add_layer(&self, files: &Path) -> Result<LayerPin, Error> {
         let (record, digest) = compute_record(files).map_err(Error::failed_to("read", files))?;
-        let staging = Staging::new(&self.dir.tmp())?;
+        let staging = self.dir.staging()?;
         // No image archive is received here, so the directory for its files can hold the layer.
         let path = staging.spool();
         std::fs::rename(files, path.join(FILES_DIR)).map_err(Error::failed_to("move", files))?;
@@ -85,7 +81,7 @@ impl ImageStore {
     /// # Errors
     /// If the archive is damaged or malicious, or the file system returns an error.
     pub fn add_layer_archive(&self, archive: impl io::Read) -> Result<LayerPin, Error> {
-        let staging = Staging::new(&self.dir.tmp())?;
+        let staging = self.dir.staging()?;
         let limits = &self.options.limits;
         self.add_pinned(staging.unpack_new(archive, "the layer", limits, &mut ignore_progress)?)
     }
@@ -107,12 +103,6 @@ impl ImageStore {
         let layers = state.database.layers.iter();
         let without_image = layers.filter(|(layer, _)| !of_images.contains(layer));
         without_image.map(|(_, record)| record.disk_bytes()).sum()
-    }
-
-    /// Sets the function with which [`Self::reclaim`] shrinks the build cache before it removes an
-    /// image. Only the first call has an effect.
-    pub fn set_cache(&self, reclaim: impl Fn(&dyn Fn() -> bool) + Send + Sync + 'static) {
-        drop(self.reclaim_cache.set(Box::new(reclaim)));
     }
 
     /// The same store, which accepts the images of another platform instead.
@@ -223,6 +213,7 @@ impl StoreDir {
         if path.is_file() || !record.is_on_demand {
             return Ok(path);
         }
+        self.room.make(record.bytes);
         let files = self.layer(layer).join(FILES_DIR);
         let create = || -> io::Result<Digest> {
             let file = tempfile::NamedTempFile::new_in(self.tmp())?;

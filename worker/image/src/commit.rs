@@ -9,7 +9,6 @@ use types::image::Reference;
 use crate::config::{History, ImageConfig};
 use crate::layout::NewImage;
 use crate::progress::ignore_progress;
-use crate::staging::Staging;
 use crate::store::checked_tag;
 use crate::store_dir::Pins;
 use crate::{Error, ImageStore};
@@ -56,7 +55,7 @@ impl ImageStore {
                 return Err(Error::LayerMissing { image: parent, layer });
             }
         }
-        let staging = Staging::new(&self.dir.tmp())?;
+        let staging = self.dir.staging()?;
         let description = "the archive of the changed files";
         let limits = &self.options.limits;
         let staged = staging.unpack_new(archive, description, limits, &mut ignore_progress)?;

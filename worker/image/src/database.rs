@@ -221,6 +221,7 @@ impl Database {
             image.origins.remove(&key);
         }
         let Some(image) = self.images.get_mut(&id) else { return };
+        image.was_kept &= origin != TagOrigin::Local;
         let tagged_at = Timestamp::now();
         if is_new {
             // The origins that are only inferred must keep their time.

@@ -117,7 +117,6 @@ pub enum Error {
     /// The directory is not empty and has no lock file of a store. Its files are left alone.
     #[error("the directory {} is not empty and not an image store", dir.display())]
     NotAStore { dir: PathBuf },
-    /// The database is damaged. It is not changed.
     #[error("the image database {} is damaged", path.display())]
     Database {
         path: PathBuf,

@@ -19,10 +19,23 @@ impl ImageStore {
         if self.kept_digests().is_ok_and(|kept| kept == *digests) {
             return Ok(());
         }
+        let kept_before = self.kept().unwrap_or_default();
         let lines: Vec<String> = digests.iter().map(Digest::to_string).collect();
         let path = self.dir.kept_file();
         files::replace(&path, lines.join("\n").as_bytes())
-            .map_err(Error::failed_to("replace", &path))
+            .map_err(Error::failed_to("replace", &path))?;
+        // A node with more images than it can report prefers the kept ones.
+        self.dir.changed.send_replace(());
+        let released = &kept_before - &self.kept()?;
+        if released.is_empty() {
+            return Ok(());
+        }
+        let mut state = self.dir.state();
+        let mut database = state.database.clone();
+        for (id, image) in &mut database.images {
+            image.was_kept |= released.contains(id);
+        }
+        self.dir.write_silently(&mut state, database)
     }
 
     /// The kept images that the store has.

@@ -13,6 +13,7 @@
 //!   diff/             its files
 //!   archive           its archive as received, for registries and other nodes
 //! partial/<hex>/      layers of interrupted pulls, kept for a day
+//! damaged/            layers of damaged images, which running containers may still use
 //! empty/              the layer of an image without layers
 //! tmp/                operations in progress; emptied at startup
 //! images.lock         locked while a process uses the store
@@ -42,6 +43,7 @@ mod readers;
 mod rebuild;
 mod receiving;
 mod record;
+mod room;
 mod signatures;
 mod spool;
 mod staging;
@@ -50,6 +52,7 @@ mod store_dir;
 mod sync;
 mod unpack;
 mod unsynced;
+mod usage;
 
 pub use assemble::{ImageParts, LayerPin};
 pub use commit::CommitChanges;
@@ -68,7 +71,9 @@ pub use pull::{LayerSource, MissingLayer, Pull};
 pub use push::{Obstacle, Push, PushCompression};
 pub use receiving::LayerReader;
 pub use record::Compression;
+pub use room::Room;
 pub use signatures::{SIGNATURES_MAX, Signed};
 pub use store::{ImageStore, ImportChanges, Loaded};
 pub use types::Platform;
 pub use types::image::Reference;
+pub use usage::ImageUsage;

@@ -45,8 +45,8 @@ impl ImageStore {
         progress: &mut dyn FnMut(Progress),
     ) -> Result<LoadedAs, Error> {
         let tag = checked_tag(name)?;
-        let staging = Staging::new(&self.dir.tmp())?;
-        let spool = Spool::receive(reader, &staging.spool(), &self.options.limits, progress)?;
+        let staging = self.dir.staging()?;
+        let spool = Spool::receive(reader, &staging, &self.options.limits, progress)?;
         let ArchivedImages { mut images, mut signatures } =
             exact_archive::read_images(&spool, &self.options, progress)?;
         // An archive lists an image once for each of its names.

@@ -85,7 +85,7 @@ impl ImageStore {
             image.names = vec![name.clone().without_digest().with_default_tag()];
         }
         let documents = Arc::new(documents);
-        let staging = Staging::new(&self.dir.tmp())?;
+        let staging = self.dir.staging()?;
         // Only dropping a `Pull` calls `end_image`, so nothing that can fail may follow this call.
         self.dir.receiving.start_image(&documents);
         Ok(Pull {
@@ -108,7 +108,7 @@ impl ImageStore {
         dir: &Path,
         name: &str,
     ) -> Result<bool, Error> {
-        let staging = Staging::new(dir)?;
+        let staging = Staging::new(dir, self.room().clone())?;
         let staged = staging.receive_without_diff_id(layer, reader, &self.options.limits)?;
         let target = dir.join(name);
         std::fs::rename(staged.path.join(FILES_DIR), &target)

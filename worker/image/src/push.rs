@@ -113,7 +113,7 @@ impl ImageStore {
         if layers.iter().all(|(layer, _)| compression.target(layer).is_none()) {
             return Ok(None);
         }
-        let files = Staging::new(&self.dir.tmp())?;
+        let files = self.dir.staging()?;
         let mut blobs: Vec<(Descriptor, PathBuf)> = Vec::new();
         for (position, (layer, source)) in layers.iter().enumerate() {
             let Some(format) = compression.target(layer) else {

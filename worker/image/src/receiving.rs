@@ -105,6 +105,10 @@ impl Receiving {
         self.state.lock().images.contains_key(&image)
     }
 
+    pub(crate) fn is_idle(&self) -> bool {
+        self.state.lock().images.is_empty()
+    }
+
     /// Announces a layer whose archive is written to `path`.
     pub(crate) fn start_layer(&self, layer: Digest, path: &Path) -> Arc<GrowingArchive> {
         let growing = Arc::new(GrowingArchive {

@@ -47,6 +47,9 @@ pub(crate) struct ImageRecord {
     pub(crate) origins: BTreeMap<String, TagRecord>,
     #[serde(default)]
     pub(crate) visibility: Visibility,
+    /// Whether the managers have wanted a copy of it on this node since a user has last named it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) was_kept: bool,
 }
 
 /// How and when an image has received one of its names.

@@ -18,6 +18,7 @@ use crate::compression::decompress;
 use crate::options::Limits;
 use crate::progress::{Progress, REPORT_EVERY_BYTES};
 use crate::readers::LimitedReader;
+use crate::staging::Staging;
 
 /// Name of the archive in error messages.
 pub(crate) const ARCHIVE: &str = "the archive";
@@ -49,15 +50,16 @@ pub(crate) struct Spool {
 }
 
 impl Spool {
-    /// Receives an archive and stores its files in `dir`.
+    /// Receives an archive and stores its files in the staging area.
     pub(crate) fn receive(
         reader: impl Read,
-        dir: &Path,
+        staging: &Staging,
         limits: &Limits,
         progress: &mut dyn FnMut(Progress),
     ) -> Result<Self, Error> {
         let stream = decompress(reader).map_err(|error| Error::of_read(ARCHIVE, error))?;
-        let stream = LimitedReader::new(stream, limits.archive_bytes_max);
+        let stream = staging.room.for_stream(LimitedReader::new(stream, limits.archive_bytes_max));
+        let dir = &staging.spool();
         let mut receiver = Receiver {
             tar: TarReader::new(stream, ARCHIVE),
             dir,

@@ -21,6 +21,7 @@ use crate::progress::{Progress, ignore_progress};
 use crate::readers::{HashingReader, LimitedReader};
 use crate::receiving::{GrowingArchive, Recorder};
 use crate::record::{ArchiveRecord, Compression, LayerRecord};
+use crate::room::Room;
 use crate::unpack::{Unpacked, unpack};
 
 pub(crate) const FILES_DIR: &str = "diff";
@@ -41,6 +42,7 @@ const NOT_SHARED: Announce<'static> = &|_path| None;
 /// A temporary directory on the same file system as the layers.
 pub(crate) struct Staging {
     dir: RemoveOnDrop,
+    pub(crate) room: Room,
 }
 
 /// An unpacked layer in the staging area.
@@ -59,12 +61,12 @@ struct Contents {
 }
 
 impl Staging {
-    pub(crate) fn new(tmp: &Path) -> Result<Self, Error> {
+    pub(crate) fn new(tmp: &Path, room: Room) -> Result<Self, Error> {
         let dir = tempfile::Builder::new()
             .prefix("work-")
             .tempdir_in(tmp)
             .map_err(Error::failed_to("create a directory in", tmp))?;
-        let staging = Self { dir: RemoveOnDrop::new(dir.keep()) };
+        let staging = Self { dir: RemoveOnDrop::new(dir.keep()), room };
         for part in [staging.spool(), staging.trash()] {
             create_directory(&part)?;
         }
@@ -228,7 +230,8 @@ impl Staging {
         progress: &mut dyn FnMut(u64),
     ) -> Result<Contents, Error> {
         let plain = decompress(reader).map_err(|error| Error::of_read(what, error))?;
-        let hashing = HashingReader::new(LimitedReader::new(plain, limits.layer_bytes_max));
+        let limited = LimitedReader::new(plain, limits.layer_bytes_max);
+        let hashing = HashingReader::new(self.room.for_stream(limited));
         let mut tar = TarReader::new(hashing, what);
         let trash = self.trash();
         let files = unpack(&mut tar, &path.join(FILES_DIR), &trash, what, limits, progress)?;

@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
-use std::time::{Duration, SystemTime};
+use std::sync::Arc;
 
 use events::Journal;
 use oci::{Digest, ImageId};
@@ -16,7 +15,6 @@ use types::image_tag::TagOrigin;
 use types::{Event, EventKind, Timestamp};
 
 use crate::Error;
-use crate::assemble::ReclaimCache;
 use crate::config::{ConfigDocument, History, ImageConfig, RootFs};
 use crate::database::{Database, Removed};
 use crate::details::{ImageDetails, ImageSummary, LayerDigests, Origin};
@@ -26,7 +24,7 @@ use crate::load::Sender;
 use crate::options::Options;
 use crate::progress::Progress;
 use crate::spool::Spool;
-use crate::staging::{FILES_DIR, StagedLayer, Staging};
+use crate::staging::{FILES_DIR, StagedLayer};
 use crate::store_dir::{StoreDir, StoreState};
 
 /// Name of an imported archive in error messages.
@@ -38,8 +36,6 @@ pub struct ImageStore {
     pub(crate) dir: Arc<StoreDir>,
     pub(crate) options: Arc<Options>,
     events: Journal,
-    /// Shrinks the build cache, see [`Self::set_cache`].
-    pub(crate) reclaim_cache: Arc<OnceLock<Box<ReclaimCache>>>,
 }
 
 /// An image in a loaded archive.
@@ -66,14 +62,13 @@ impl ImageStore {
     /// necessary.
     ///
     /// # Errors
-    /// If another process uses the store, `dir` contains other files, the database is damaged, or
-    /// the file system returns an error.
+    /// If another process uses the store, `dir` contains other files, a newer release has written
+    /// it, or the file system returns an error.
     pub fn open(dir: &Path, options: Options) -> Result<Self, Error> {
         Ok(Self {
             dir: Arc::new(StoreDir::open(dir)?),
             options: Arc::new(options),
             events: Journal::default(),
-            reclaim_cache: Arc::default(),
         })
     }
 
@@ -135,8 +130,8 @@ impl ImageStore {
         progress: &mut dyn FnMut(Progress),
     ) -> Result<Vec<Loaded>, Error> {
         let limits = &self.options.limits;
-        let staging = Staging::new(&self.dir.tmp())?;
-        let spool = Spool::receive(reader, &staging.spool(), limits, progress)?;
+        let staging = self.dir.staging()?;
+        let spool = Spool::receive(reader, &staging, limits, progress)?;
         let ArchivedImages { images, signatures } =
             exact_archive::read_images(&spool, &self.options, progress)?;
         let (staged, _pins) = self.stage_layers(&staging, &images, Sender::Operator, progress)?;
@@ -170,7 +165,7 @@ impl ImageStore {
         progress: &mut dyn FnMut(Progress),
     ) -> Result<ImageId, Error> {
         let name = name.map(checked_tag).transpose()?;
-        let staging = Staging::new(&self.dir.tmp())?;
+        let staging = self.dir.staging()?;
         let limits = &self.options.limits;
         let layer = staging.unpack_new(reader, IMPORTED, limits, progress)?;
         let document = imported_config(&layer, changes, &self.options);
@@ -188,6 +183,10 @@ impl ImageStore {
     /// Returns a receiver that is notified when images, their names or their signatures change.
     pub fn watch(&self) -> watch::Receiver<()> {
         self.dir.changed.subscribe()
+    }
+
+    pub fn count(&self) -> usize {
+        self.dir.state().database.images.len()
     }
 
     /// All images, starting with the newest.
@@ -338,6 +337,7 @@ impl ImageStore {
         let mut database = state.database.clone();
         let id = database.find(name_or_id)?.id();
         database.tag(id, name.clone(), origin);
+        self.touch(&id);
         self.dir.publish(&mut state, database)?;
         drop(state);
         self.report("tag", id, name);
@@ -433,62 +433,6 @@ impl ImageStore {
             }
         }
         (total, reclaimable)
-    }
-
-    /// Records that a container uses an image, for [`ImageStore::unused_for`]. The time of the last
-    /// use is stored as the modification time of the image's configuration file.
-    pub fn touch(&self, id: &ImageId) {
-        let configuration = std::fs::File::open(self.dir.blob(id.0));
-        let now = SystemTime::UNIX_EPOCH + Duration::from_nanos(Timestamp::now().0);
-        let touched = configuration.and_then(|file| file.set_modified(now));
-        if let Err(error) = touched {
-            tracing::warn!(image = %id, %error, "failed to record the use of an image");
-        }
-    }
-
-    /// Images that no container has used for some time, starting with the one that was unused for
-    /// longest. An image whose time of last use cannot be read counts as the oldest.
-    pub fn unused_for(&self, duration: Duration) -> Vec<ImageSummary> {
-        let mut images: Vec<_> = self
-            .list()
-            .into_iter()
-            .filter_map(|image| {
-                let configuration = self.dir.blob(image.id.0).metadata();
-                let last_used_at = configuration
-                    .and_then(|metadata| metadata.modified())
-                    .unwrap_or(SystemTime::UNIX_EPOCH);
-                let is_recent = last_used_at.elapsed().is_ok_and(|elapsed| elapsed < duration);
-                (!is_recent).then_some((last_used_at, image))
-            })
-            .collect();
-        images.sort_by_key(|(last_used_at, image)| (*last_used_at, image.id));
-        images.into_iter().map(|(_, image)| image).collect()
-    }
-
-    /// Shrinks the build cache, then removes `images` one by one, until `is_enough` returns true.
-    ///
-    /// `in_use` is called as in [`ImageStore::remove`].
-    pub fn reclaim(
-        &self,
-        images: &[ImageId],
-        in_use: &dyn Fn(&ImageId) -> bool,
-        is_enough: &dyn Fn() -> bool,
-    ) -> Result<(), Error> {
-        if let Some(reclaim_cache) = self.reclaim_cache.get() {
-            reclaim_cache(is_enough);
-        }
-        for id in images {
-            if is_enough() {
-                return Ok(());
-            }
-            let force = true;
-            match self.remove(&id.to_string(), force, in_use) {
-                Ok(_) => tracing::info!(image = %id, "removed an unused image to free disk space"),
-                Err(Error::InUse { .. } | Error::UnknownImage { .. }) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
     }
 }
 

@@ -1,6 +1,8 @@
 //! The directory of the store. Adds and removes layers and documents (configurations, manifests and
 //! indexes) consistently with the database. The file of a document is called a blob.
 
+mod damage;
+
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
@@ -15,6 +17,7 @@ use tokio::sync::watch;
 use types::image_tag::TagOrigin;
 use types::volume_layout::data_variables;
 
+use self::damage::read_database;
 use crate::Error;
 use crate::config::ConfigDocument;
 use crate::database::Database;
@@ -22,14 +25,16 @@ use crate::layout::NewImage;
 use crate::partial;
 use crate::receiving::Receiving;
 use crate::record::{ImageRecord, LayerRecord};
+use crate::room::Room;
 use crate::spool;
-use crate::staging::{StagedLayer, create_directory};
+use crate::staging::{StagedLayer, Staging, create_directory};
 
 /// The locked directory of a store, with its database and the transfers in progress.
 pub(crate) struct StoreDir {
     dir: PathBuf,
     state: Mutex<StoreState>,
     pub(crate) receiving: Receiving,
+    pub(crate) room: Room,
     /// Notified of changes of the database.
     pub(crate) changed: watch::Sender<()>,
     /// Keeps the directory locked.
@@ -48,6 +53,7 @@ pub(crate) struct StoreState {
 const EMPTY: &str = "empty";
 const LAYERS: &str = "layers";
 const BLOBS: &str = "blobs";
+pub(crate) const DAMAGED: &str = "damaged";
 const PARTIAL: &str = "partial";
 /// Operations in progress.
 const TMP: &str = "tmp";
@@ -58,8 +64,8 @@ impl StoreDir {
     /// Locks the directory and removes files of interrupted operations.
     pub(crate) fn open(dir: &Path) -> Result<Self, Error> {
         let lock = lock_directory(dir)?;
+        let mut database = read_database(dir)?;
         create_subdirectories(dir)?;
-        let mut database = Database::read(dir)?;
         if database.remove_lost_in_power_failure() {
             database.write(dir)?;
         }
@@ -67,21 +73,26 @@ impl StoreDir {
             dir: dir.to_owned(),
             state: Mutex::new(StoreState { database, pins: HashMap::new(), additions: 0 }),
             receiving: Receiving::default(),
+            room: Room::default(),
             changed: watch::Sender::default(),
             _lock: lock,
         };
+        store.read_configurations()?;
         store.sweep()?;
-        for (id, image) in &mut store.state().database.images {
-            match store.read_config(*id) {
-                Ok(document) => {
-                    image.data_variables = data_variables(&document.config.env);
-                    image.volumes = document.config.volumes;
-                }
-                // One damaged image must not make the others unusable.
-                Err(error) => tracing::warn!(image = %id, %error, "cannot read the image"),
-            }
-        }
         Ok(store)
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.dir
+    }
+
+    pub(crate) fn lock_file(&self) -> PathBuf {
+        self.dir.join(LOCK)
+    }
+
+    /// A new temporary directory for the layers of one operation.
+    pub(crate) fn staging(&self) -> Result<Staging, Error> {
+        Staging::new(&self.tmp(), self.room.clone())
     }
 
     pub(crate) fn empty_layer(&self) -> PathBuf {
@@ -169,6 +180,8 @@ impl StoreDir {
             let removed = self.move_to_trash(placed.into_iter());
             drop(state);
             empty_trash(removed);
+        } else {
+            images.iter().for_each(|image| self.touch(image.id));
         }
         result
     }
@@ -196,6 +209,9 @@ impl StoreDir {
             if !path.is_file() {
                 // The path is added first, because the file can exist after a failed write.
                 placed.push(path.clone());
+            }
+            // This also repairs a damaged file.
+            if !std::fs::read(&path).is_ok_and(|stored| stored == *document) {
                 files::replace(&path, document).map_err(Error::failed_to("write", &path))?;
             }
         }
@@ -401,6 +417,7 @@ fn add_image(database: &mut Database, image: &mut NewImage) {
         tagged_at: None,
         origins: BTreeMap::new(),
         visibility: image.visibility,
+        was_kept: false,
     };
     // An image is pulled by the digest of its outermost index, or else of its manifest.
     let outermost = record.digests.first().copied();

@@ -39,7 +39,7 @@ pub use client::{
 };
 pub use error::{RuntimeError, Step};
 pub use fd_socket::ProgramSource;
-pub use rootfs::{ContentFile, LayerMount};
+pub use rootfs::{ContentFile, LayerMount, overlay_failure};
 pub use selinux::SelinuxLabels;
 pub use spec::RuntimeSpec;
 pub use state::ExitStatus;

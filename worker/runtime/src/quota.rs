@@ -61,7 +61,8 @@ pub(crate) fn limit(dir: &Path, bytes: u64) -> Result<()> {
     };
     set_limit().map_err(|error| {
         let reason = match error.raw_os_error() {
-            Some(libc::ENOSYS) => "it requires Linux 5.14".to_owned(),
+            // A file system that was built without quotas has the same error.
+            Some(libc::ENOSYS) if lacks_system_call() => "it requires Linux 5.14".to_owned(),
             _ if this_process::is_in_user_namespace() => {
                 "a node in a user namespace cannot set quotas".to_owned()
             }
@@ -72,6 +73,15 @@ pub(crate) fn limit(dir: &Path, bytes: u64) -> Result<()> {
         };
         RuntimeError::refuse(Step::Overlay, "storage option size", reason)
     })
+}
+
+fn lacks_system_call() -> bool {
+    let no_file: libc::c_int = -1;
+    // SAFETY: the kernel rejects the descriptor, and accesses no memory.
+    let result = syscall_result(unsafe {
+        libc::syscall(QUOTACTL_FD, no_file, SET_PROJECT_LIMITS, 0, std::ptr::null::<Limits>())
+    });
+    result.is_err_and(|error| error.raw_os_error() == Some(libc::ENOSYS))
 }
 
 /// Adds the empty `dir` to the project of `limited_dir`, so that both share one quota.

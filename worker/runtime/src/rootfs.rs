@@ -19,6 +19,7 @@ mod layer_mount;
 mod mask;
 mod mount;
 mod overlay;
+mod probe;
 mod shared_memory;
 pub(crate) mod stopped;
 mod terminal;
@@ -49,10 +50,11 @@ pub use content::ContentFile;
 pub(crate) use content::content_mount;
 pub(crate) use etc::write as write_etc;
 pub use layer_mount::LayerMount;
+pub use probe::overlay_failure;
 pub(crate) use terminal::{Terminal, reopen_terminal};
 pub(crate) use volume::mount_file_systems;
 
-/// Directory of the empty layer that [`check_user_namespace`] mounts.
+/// Directory of the layer that [`check_user_namespace`] and [`overlay_failure`] mount.
 const LAYER_DIR: &str = "layer";
 /// The group `tty` of all distributions.
 const TTY_GROUP: u32 = 5;

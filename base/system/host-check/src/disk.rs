@@ -1,8 +1,7 @@
-//! Free disk space.
+//! The free space and the type of a file system.
 
 use std::path::Path;
 
-use rustix::fs::StatVfs;
 use types::host_check::{Check, Finding};
 
 const MIB: u64 = 1 << 20;
@@ -12,31 +11,84 @@ const THRESHOLD_DIVISOR: u64 = 20;
 const THRESHOLD_BYTES_MAX: u64 = 1024 * MIB;
 const THRESHOLD_INODES_MAX: u64 = 10_000;
 
+/// The use of a file system at one moment. As in `df`, the reserve of root does not count as free.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Space {
+    pub total_bytes: u64,
+    pub used_bytes: u64,
+    pub free_bytes: u64,
+    /// Zero for a file system without a fixed number of inodes.
+    pub total_inodes: u64,
+    pub free_inodes: u64,
+}
+
+impl Space {
+    /// Measures the file system of `dir`.
+    pub fn of(dir: &Path) -> std::io::Result<Self> {
+        let stat = rustix::fs::statvfs(dir)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
+        Ok(Self {
+            total_bytes: bytes(stat.f_blocks),
+            used_bytes: bytes(stat.f_blocks.saturating_sub(stat.f_bfree)),
+            free_bytes: bytes(stat.f_bavail),
+            total_inodes: stat.f_files,
+            free_inodes: stat.f_ffree,
+        })
+    }
+
+    /// The used percentage of its bytes or of its inodes, whichever is higher.
+    #[must_use]
+    pub fn used_percent(self) -> u64 {
+        let percent =
+            |used: u64, free: u64| used.saturating_mul(100) / used.saturating_add(free).max(1);
+        let used_inodes = self.total_inodes.saturating_sub(self.free_inodes);
+        percent(self.used_bytes, self.free_bytes).max(percent(used_inodes, self.free_inodes))
+    }
+
+    /// Whether it is not nearly full after a write of `bytes`.
+    #[must_use]
+    pub fn has_room_for(self, bytes: u64) -> bool {
+        Self { free_bytes: self.free_bytes.saturating_sub(bytes), ..self }.shortage().is_none()
+    }
+
+    fn shortage(self) -> Option<String> {
+        let Self { total_bytes, free_bytes, total_inodes, free_inodes, .. } = self;
+        if free_bytes < (total_bytes / THRESHOLD_DIVISOR).min(THRESHOLD_BYTES_MAX) {
+            return Some(format!("{} MiB of {} MiB left", free_bytes / MIB, total_bytes / MIB));
+        }
+        let lacks_inodes =
+            free_inodes < (total_inodes / THRESHOLD_DIVISOR).min(THRESHOLD_INODES_MAX);
+        lacks_inodes.then(|| format!("{free_inodes} of {total_inodes} inodes left"))
+    }
+}
+
 /// Describes the space or inodes that are left, if the file system of `dir` has too few for new
 /// tasks. `None` if it has enough, or cannot be queried.
 #[must_use]
 pub fn shortage(dir: &Path) -> Option<String> {
-    shortage_of(&rustix::fs::statvfs(dir).ok()?)
+    Space::of(dir).ok()?.shortage()
 }
 
-/// The used percentage of the file system of `dir`, as `df` counts it: without the reserve of root.
+/// [`Space::used_percent`] of the file system of `dir`.
 pub fn used_percent(dir: &Path) -> std::io::Result<u64> {
-    let stat = rustix::fs::statvfs(dir)?;
-    let used = stat.f_blocks.saturating_sub(stat.f_bfree);
-    Ok(used.saturating_mul(100) / used.saturating_add(stat.f_bavail).max(1))
+    Space::of(dir).map(Space::used_percent)
 }
 
-fn shortage_of(stat: &StatVfs) -> Option<String> {
-    let free_bytes = stat.f_bavail * stat.f_frsize;
-    let total_bytes = stat.f_blocks * stat.f_frsize;
-    if free_bytes < (total_bytes / THRESHOLD_DIVISOR).min(THRESHOLD_BYTES_MAX) {
-        return Some(format!("{} MiB of {} MiB left", free_bytes / MIB, total_bytes / MIB));
-    }
-    // A file system without a fixed number of inodes reports 0, so its threshold is 0 too.
-    if stat.f_ffree < (stat.f_files / THRESHOLD_DIVISOR).min(THRESHOLD_INODES_MAX) {
-        return Some(format!("{} of {} inodes left", stat.f_ffree, stat.f_files));
-    }
-    None
+/// The type of the file system of `dir`, such as `ext4`.
+#[must_use]
+pub fn file_system(dir: &Path) -> Option<String> {
+    let mounts = std::fs::read("/proc/self/mounts").ok()?;
+    type_of_mount(&String::from_utf8_lossy(&mounts), &dir.canonicalize().ok()?).map(str::to_owned)
+}
+
+/// `mounts` has the format of fstab(5). Of several mounts at the same path, the last is visible.
+fn type_of_mount<'a>(mounts: &'a str, dir: &Path) -> Option<&'a str> {
+    let enclosing = mounts.lines().filter_map(|line| {
+        let mut fields = line.split(' ').skip(1);
+        let point = fields.next()?.replace("\\040", " ");
+        dir.starts_with(&point).then_some((point.len(), fields.next()?))
+    });
+    enclosing.max_by_key(|(length, _)| *length).map(|(_, name)| name)
 }
 
 /// Checks the file system of the daemon's state directory.
@@ -57,19 +109,31 @@ mod tests {
     use super::*;
 
     #[test]
+    fn reserved_space_is_neither_used_nor_free() {
+        let space = Space { total_bytes: 1000, used_bytes: 20, free_bytes: 80, ..Space::default() };
+        assert_eq!(space.used_percent(), 20);
+        assert_eq!(Space { total_inodes: 10, free_inodes: 1, ..space }.used_percent(), 90);
+        assert!(space.has_room_for(30) && !space.has_room_for(31));
+    }
+
+    #[test]
+    fn the_innermost_and_latest_mount_counts() {
+        let mounts = "a / ext4 rw\nb /my\\040disk xfs rw\nc /my\\040disk nfs4 rw\nd /var tmpfs rw";
+        assert_eq!(type_of_mount(mounts, Path::new("/my disk/state")), Some("nfs4"));
+        assert_eq!(type_of_mount(mounts, Path::new("/various")), Some("ext4"));
+    }
+
+    #[test]
     fn threshold_is_relative_with_upper_limit() {
-        const BLOCK: u64 = 4096;
-        let file_system = |total_mib: u64, free_mib: u64, inodes: u64, free_inodes: u64| {
-            let mut stat = rustix::fs::statvfs("/").unwrap(); // The type has no constructor.
-            stat.f_frsize = BLOCK;
-            stat.f_blocks = total_mib * MIB / BLOCK;
-            stat.f_bavail = free_mib * MIB / BLOCK;
-            stat.f_files = inodes;
-            stat.f_ffree = free_inodes;
-            stat
+        let file_system = |total_mib: u64, free_mib: u64, total_inodes, free_inodes| Space {
+            total_bytes: total_mib * MIB,
+            used_bytes: (total_mib - free_mib) * MIB,
+            free_bytes: free_mib * MIB,
+            total_inodes,
+            free_inodes,
         };
         // The total and free MiB, then the total and free inodes.
-        for (stat, expected) in [
+        for (space, expected) in [
             (file_system(200, 10, 100, 5), None),
             (file_system(200, 9, 100, 5), Some("9 MiB of 200 MiB left")),
             (file_system(1_000_000, 1024, 0, 0), None),
@@ -78,7 +142,7 @@ mod tests {
             (file_system(200, 100, 9_000_000, 10_000), None),
             (file_system(0, 0, 0, 0), None),
         ] {
-            assert_eq!(shortage_of(&stat).as_deref(), expected);
+            assert_eq!(space.shortage().as_deref(), expected);
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use types::fitness::CgroupController;
 use types::host_check::{Check, Finding};
 
 /// The oldest supported kernel, as major and minor version.
@@ -19,9 +20,6 @@ const MODULES: [(&str, &str, &str); 5] = [
     ("tun", "tun_chr_open", "tasks on encrypted networks cannot start on this node"),
 ];
 
-/// Controllers for the limits of services.
-const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
-
 pub(crate) fn check() -> Vec<Finding> {
     let system = rustix::system::uname();
     let release = system.release().to_string_lossy();
@@ -32,8 +30,7 @@ pub(crate) fn check() -> Vec<Finding> {
             findings.push(missing_module(module, consequence));
         }
     }
-    let controllers_v2 = read_or_empty("/sys/fs/cgroup/cgroup.controllers");
-    findings.extend(check_cgroups(&read_or_empty("/proc/cgroups"), &controllers_v2));
+    findings.extend(missing_controllers().into_iter().map(disabled_controller));
     if !read_or_empty("/proc/self/status").contains("\nSeccomp:") {
         findings.push(Finding::warning(
             Check::Kernel,
@@ -126,8 +123,15 @@ impl Modules {
     }
 }
 
+/// The controllers that this kernel lacks or has disabled.
+#[must_use]
+pub fn missing_controllers() -> Vec<CgroupController> {
+    let controllers_v2 = read_or_empty("/sys/fs/cgroup/cgroup.controllers");
+    check_cgroups(&read_or_empty("/proc/cgroups"), &controllers_v2)
+}
+
 /// Finds the controllers that are enabled neither in cgroup v1 (`/proc/cgroups`) nor in v2.
-fn check_cgroups(proc_cgroups: &str, controllers_v2: &str) -> Vec<Finding> {
+fn check_cgroups(proc_cgroups: &str, controllers_v2: &str) -> Vec<CgroupController> {
     let is_enabled = |name: &str| {
         let in_v1 = proc_cgroups.lines().any(|line| {
             let words: Vec<&str> = line.split_whitespace().collect();
@@ -136,18 +140,22 @@ fn check_cgroups(proc_cgroups: &str, controllers_v2: &str) -> Vec<Finding> {
         });
         in_v1 || controllers_v2.split_whitespace().any(|listed| listed == name)
     };
-    let missing = CONTROLLERS.into_iter().filter(|name| !is_enabled(name));
-    let finding = |name| {
-        Finding::error(
-            Check::Cgroups,
-            format!(
-                "the {name} controller is disabled: services with a {name} limit do not start on \
-                 this node"
-            ),
-            format!("add `cgroup_enable={name}` to the kernel command line and reboot"),
-        )
-    };
-    missing.map(finding).collect()
+    CgroupController::ALL.into_iter().filter(|controller| !is_enabled(controller.name())).collect()
+}
+
+fn disabled_controller(controller: CgroupController) -> Finding {
+    let name = controller.name();
+    Finding::error(
+        Check::Cgroups,
+        format!(
+            "the {name} controller is disabled: services with a {name} limit do not start on this \
+             node"
+        ),
+        format!(
+            "add `cgroup_enable={name}` to the kernel command line (on a Raspberry Pi, in \
+             /boot/firmware/cmdline.txt) and reboot"
+        ),
+    )
 }
 
 /// The parameters are the contents of the kernel's files with these names.
@@ -188,8 +196,8 @@ mod tests {
         let proc_cgroups =
             "#subsys_name\thierarchy\tnum_cgroups\tenabled\ncpu\t1\t9\t1\nmemory\t0\t9\t0\n";
         let found = check_cgroups(proc_cgroups, "pids io");
-        assert_eq!(found.len(), 1, "{found:?}");
-        assert!(found[0].remedy.contains("cgroup_enable=memory"));
+        assert_eq!(found, [CgroupController::Memory]);
+        assert!(disabled_controller(found[0]).remedy.contains("cgroup_enable=memory"));
         assert!(check_cgroups("", "cpuset cpu io memory pids").is_empty());
     }
 

@@ -12,7 +12,7 @@ use std::path::Path;
 use types::Timestamp;
 use types::host_check::{Check, Finding};
 
-pub use kernel::is_kernel_older;
+pub use kernel::{is_kernel_older, missing_controllers};
 pub use ports::check_ports;
 
 /// A clock before this time was never set: 2026-01-01.

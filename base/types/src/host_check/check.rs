@@ -47,6 +47,7 @@ checks! {
     Deployers = "deployers",
     Disk = "disk",
     Dns = "dns",
+    FileSystem = "file-system",
     Firewall = "firewall",
     Hostname = "hostname",
     Images = "images",

@@ -10,10 +10,13 @@ use types::host_check::{Check, Finding};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) fn check(status: &GetStatusResponse) -> Vec<Finding> {
-    // Outside a swarm, the daemon's problems are no faults. Disk problems are left out, because
-    // `swarmctl doctor` examines the disk separately.
-    let is_shown =
-        |finding: &Finding| finding.check != Check::Disk && status.state() != State::Inactive;
+    let is_shown = |finding: &Finding| match finding.check {
+        // `swarmctl doctor` measures the free space separately.
+        Check::Disk => false,
+        Check::FileSystem => true,
+        // Outside a swarm, the daemon's other problems are no faults.
+        _ => status.state() != State::Inactive,
+    };
     let problems = status.problems.iter().cloned().map(Finding::from);
     let mut findings: Vec<Finding> = problems.filter(is_shown).collect();
     let version = this_process::version();

@@ -44,6 +44,8 @@ pub(super) enum Verdict {
     Refuse,
     /// Only nodes that are down have the image.
     Unavailable,
+    /// No node reports the image, but one has more images than it can report.
+    Unlisted,
     /// No node has the image. An older one with the same tag is no substitute.
     Lost,
 }
@@ -94,6 +96,7 @@ pub(super) fn verdict(
         // Users who pull an image on the nodes themselves have never needed a login for the swarm.
         (TagOrigin::Resolved, Failure::LoginRefused | Failure::LoginMissing)
         | (TagOrigin::Pulled, Failure::LoginRefused) => Verdict::Refuse,
+        (TagOrigin::Local, _) if may_be_unlisted(state, &known.digest) => Verdict::Unlisted,
         _ if !is_on_a_node(state, &known.digest) && !is_in_use(state, name, known) => Verdict::Lost,
         (TagOrigin::Local, _) if !is_on_a_live_node(state, &known.digest) => Verdict::Unavailable,
         (TagOrigin::Local, _) => Verdict::Use,
@@ -126,6 +129,10 @@ fn is_in_use(state: &State, name: &Reference, known: &ImageTag) -> bool {
 
 pub(super) fn is_on_a_node(state: &State, digest: &str) -> bool {
     created(state, digest).is_some()
+}
+
+fn may_be_unlisted(state: &State, digest: &str) -> bool {
+    state.nodes().any(|node| node.may_have_unlisted_images()) && !is_on_a_node(state, digest)
 }
 
 fn is_on_a_live_node(state: &State, digest: &str) -> bool {

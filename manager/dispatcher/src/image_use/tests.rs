@@ -137,3 +137,27 @@ fn copies_are_kept() {
     let state = state(&images, vec![]);
     assert_eq!(removable(&state, NodeId::from_number(1), &images, &[copy]), [1]);
 }
+
+#[test]
+fn mounted_images_are_kept() {
+    let mut mounting = service(1, "app:1", None);
+    Arc::make_mut(&mut mounting.spec.task).container.mounts.push(types::container_spec::Mount {
+        kind: MountKind::Image,
+        source: "assets:1".to_owned(),
+        ..Default::default()
+    });
+    let state = state(&[], vec![mounting.into()]);
+    assert_eq!(
+        removable(&state, NodeId::from_number(1), &["assets", "other"].map(image), &[]),
+        [1]
+    );
+}
+
+#[test]
+fn the_image_of_a_removed_service_is_not_superseded() {
+    let mut images = ["app", "removed", "app", "app"].map(image);
+    images[2].names.clear(); // A newer build has taken its tag.
+    images[3].names.push("docker.io/library/archive:1".to_owned());
+    let state = state(&[], vec![service(1, "app:2", None).into()]);
+    assert_eq!(superseded(&state, &images, &[0, 1, 2, 3]), [0, 2]);
+}

@@ -11,6 +11,7 @@ use types::{NodeId, TaskSpec, Version};
 use super::*;
 use crate::fixture::{node, placed, task};
 
+mod fitness;
 mod groups;
 mod memory;
 mod order;

@@ -32,6 +32,7 @@ impl Copier<'_> {
         self.create_directories(destination)?;
         let mut helper = Copier::new(self.target, self.owner)?;
         helper.mode.clone_from(&self.mode);
+        helper.room = self.room.clone();
         let (sender, receiver) = sync_channel(1);
         let work = move || receiver.iter().try_for_each(|batch| helper.copy_batch(batch));
         std::thread::scope(|scope| {

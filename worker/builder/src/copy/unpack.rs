@@ -6,7 +6,7 @@ use std::os::fd::AsRawFd as _;
 use std::path::Path;
 
 use archive::{Ids, Kind, Replaced, TarReader, Tree, confined};
-use image::decompress;
+use image::{Room, decompress};
 use runtime::LayerMount;
 use rustix::fs::OFlags;
 
@@ -40,6 +40,7 @@ pub(crate) fn unpack(
     destination: &str,
     owner: super::Owner,
     archive: &str,
+    room: &Room,
 ) -> Result<(), Error> {
     let failed = |error: io::Error| Error::file("unpack", archive.as_ref(), error);
     let root = target
@@ -48,7 +49,7 @@ pub(crate) fn unpack(
     let unmapped_ids = Some(Ids::default());
     let what = format!("the archive {archive}");
     let mut tree = Tree::at(root, Path::new(destination), &what, unmapped_ids, Replaced::Removed);
-    let mut tar = TarReader::new(decompress(file).map_err(failed)?, &what);
+    let mut tar = TarReader::new(room.for_stream(decompress(file).map_err(failed)?), &what);
     let mut buffer = vec![0; BUFFER_BYTES];
     let mut total_bytes = 0;
     let mut file_count = 0;

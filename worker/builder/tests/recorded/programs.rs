@@ -119,9 +119,10 @@ async fn options_reach_programs_and_layers() {
     assert!(error.contains("--allow security.insecure"), "{error}");
 
     assert!(node.builder.usage().bytes > 0, "the cache keeps the layers from before the squash");
-    let has_enough_space = || false;
-    // No image may be removed, so only the layers that the cache pins can give up space.
-    node.images.reclaim(&[], &|_image| true, &has_enough_space).unwrap();
+    let usage = node.builder.usage();
+    node.builder.reclaim(&|_used_at| true).unwrap();
+    assert_eq!(node.builder.usage(), usage);
+    node.builder.reclaim(&|_used_at| false).unwrap();
     assert_eq!(node.images.pinned_bytes(), 0, "a full disk removes the cache first");
     assert_eq!(node.files(image), expected);
 }

@@ -79,8 +79,7 @@ impl Inner {
 
     /// Acquires everything that the container needs, and creates and connects it.
     async fn acquire_and_create(&self, preparation: &mut Preparation) -> Result<(), Error> {
-        // A full disk is fatal, so that the task is replaced: another node may have enough space.
-        self.shared.make_room(self.id).await.map_err(Error::Fatal)?;
+        self.shared.disk.check().map_err(Error::Fatal)?;
         // A turn is a permit that limits how many containers the node creates at once.
         preparation.begin_turn().await?;
         for resource in self.resources {

@@ -44,16 +44,24 @@ impl Resource for Image {
     /// Removes the stored record of the container, which ends the protection of its images.
     async fn release(&self, shared: &Arc<Shared>, task: TaskId) -> Result<(), Error> {
         let shared = Arc::clone(shared);
-        let removed = blocking(move || shared.records.remove(task)).await;
-        removed.map_err(|error| Error::temporary(&error))
+        let removed = blocking(move || {
+            // An image counts as unused from the end of its container, which may have run for months.
+            if let Some(id) = shared.records.image_of(task) {
+                shared.images.touch(&id);
+            }
+            shared.records.remove(task)
+        });
+        removed.await.map_err(|error| Error::temporary(&error))
     }
 }
 
 /// Downloads the images of a task and their signatures, if the node does not have them.
 pub(crate) async fn pull_images(shared: &Arc<Shared>, task: &Task) -> Result<(), Error> {
     let Some(puller) = &shared.puller else { return Ok(()) };
-    // Images use most of the disk, so space is checked here, and not only for the container.
-    shared.make_room(task.id).await.map_err(Error::Fatal)?;
+    let checking = Arc::clone(shared);
+    let names = image_names(task);
+    // The error is fatal, so that the task is replaced: another node may have enough space.
+    blocking(move || check_space_for(&checking, &names)).await.map_err(Error::Fatal)?;
     puller.prepare(task).await.map_err(|error| Error::fatal(&error))?;
     for mount in plan::images(&task.spec.container.mounts) {
         puller.prepare_mount(task, &mount.image).await.map_err(|error| Error::fatal(&error))?;
@@ -69,6 +77,15 @@ pub(crate) async fn pull_images(shared: &Arc<Shared>, task: &Task) -> Result<(),
         puller.prepare_signature(task, &name).await.map_err(|error| Error::fatal(&error))?;
     }
     Ok(())
+}
+
+/// A nearly full node starts tasks whose images it has, but downloads no others. Blocks.
+fn check_space_for(shared: &Shared, names: &[String]) -> Result<(), String> {
+    if names.iter().all(|name| shared.images.resolve(name).is_ok()) {
+        return Ok(());
+    }
+    shared.images.room().make(0);
+    shared.disk.check_space()
 }
 
 /// The image of a task, and then those that it mounts.

@@ -119,24 +119,50 @@ fn only_the_owner_can_enter() {
 }
 
 #[test]
-fn unreadable_databases_are_not_changed() {
-    let newer_version = r#"{"version": 9, "other": 1}"#;
-    let table = [
-        ("{", "is damaged"),
-        (r#"{"version":1,"names":{"Bad Name":"x"},"images":{},"layers":{}}"#, "is damaged"),
-        (newer_version, "has version 9, this release reads up to 1"),
-    ];
-    for (text, expected) in table {
+fn the_database_of_a_newer_release_is_not_changed() {
+    let text = r#"{"version": 9, "other": 1}"#;
+    let (dir, store) = new_store();
+    load(&store, "web");
+    drop(store);
+    let database = dir.path().join(DATABASE);
+    std::fs::write(&database, text).unwrap();
+    let error = chain(&open_error(dir.path()));
+    assert!(error.contains("has version 9, this release reads up to 1"), "{error}");
+    assert_eq!(std::fs::read_to_string(&database).unwrap(), text);
+    assert_eq!(count_entries(&dir.path().join("layers")), 1, "layers are left alone as well");
+}
+
+#[test]
+fn a_damaged_database_is_set_aside() {
+    for text in ["", "{", r#"{"version":1,"names":{"Bad Name":"x"},"images":{},"layers":{}}"#] {
         let (dir, store) = new_store();
-        load(&store, "web");
+        let id = load(&store, "web");
+        // A running container has the layer open in the same way.
+        let layer = std::fs::File::open(&store.layers(&id).unwrap()[0]).unwrap();
+        let has_file = || rustix::fs::statat(&layer, "web", rustix::fs::AtFlags::empty()).is_ok();
         drop(store);
-        let database = dir.path().join(DATABASE);
-        std::fs::write(&database, text).unwrap();
-        let error = open_error(dir.path());
-        assert!(chain(&error).contains(expected), "{}", chain(&error));
-        assert_eq!(std::fs::read_to_string(&database).unwrap(), text);
-        assert_eq!(count_entries(&dir.path().join("layers")), 1, "layers are left alone as well");
+        std::fs::write(dir.path().join(DATABASE), text).unwrap();
+        let store = open(dir.path()).unwrap();
+        assert!(store.list().is_empty() && has_file());
+        assert_eq!(std::fs::read_to_string(dir.path().join("repositories.damaged")).unwrap(), text);
+        assert_eq!(load(&store, "web"), id);
+        store.remove_damaged_layers();
+        assert!(!has_file() && store.layers(&id).unwrap()[0].join("web").exists());
     }
+}
+
+#[test]
+fn an_image_with_a_damaged_configuration_can_be_fetched_again() {
+    let (dir, store) = new_store();
+    let damaged = load(&store, "web");
+    let intact = load(&store, "other");
+    drop(store);
+    std::fs::write(dir.path().join("blobs").join(damaged.0.hex()), "").unwrap();
+    drop(open(dir.path()).unwrap());
+    let store = open(dir.path()).unwrap();
+    assert!(store.resolve("web").is_err() && store.layers(&intact).is_ok());
+    assert_eq!(load(&store, "web"), damaged);
+    assert!(store.config(&damaged).is_ok() && store.layers(&damaged).is_ok());
 }
 
 #[test]

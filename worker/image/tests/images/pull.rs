@@ -158,21 +158,30 @@ fn the_longest_unused_images_are_removed_first() {
         id
     };
     let ids = [load("a", 9), load("b", 8), load("c", 7), load("d", 0)];
-    let [in_use_id, _oldest_unused, newer_unused, used_today] = ids;
-    // Removes unused images until at most `images_max` remain, and returns the remaining ones.
-    let reclaim = |images_max: usize| {
-        let is_enough = || fixture.store.list().len() <= images_max;
-        let unused: Vec<_> = fixture.store.unused_for(DAY).iter().map(|image| image.id).collect();
-        let in_use = |id: &image::ImageId| *id == in_use_id;
-        fixture.store.reclaim(&unused, &in_use, &is_enough).unwrap();
-        let mut left: Vec<_> = fixture.store.list().iter().map(|image| image.id).collect();
-        left.sort_by_key(|id| ids.iter().position(|other| other == id));
-        left
-    };
-    assert_eq!(reclaim(3), [in_use_id, newer_unused, used_today]);
-    assert_eq!(reclaim(0), [in_use_id, used_today]);
-    fixture.store.touch(&in_use_id);
-    assert!(fixture.store.unused_for(DAY).is_empty());
+    let store = &fixture.store;
+    let listed = store.by_last_use();
+    assert_eq!(listed.iter().map(|usage| usage.image.id).collect::<Vec<_>>(), ids);
+    assert!(listed.iter().all(|usage| !usage.is_download && !usage.was_deployed));
+    // A container uses the first image, and the second is used after the list was made.
+    store.touch(&ids[1]);
+    let remove = |index: usize| store.remove_unused(&listed[index], &|id| *id == ids[0]).unwrap();
+    assert_eq!([0, 1, 2].map(remove), [false, false, true]);
+    assert_eq!(store.count(), 3);
+}
+
+#[test]
+fn the_copy_of_a_build_does_not_count_as_a_download() {
+    let remote = Remote::new();
+    let fixture = Fixture::new();
+    let store = &fixture.store;
+    let name = copy_from_node(&remote, &fixture);
+    let origin = || store.by_last_use().pop().map(|usage| (usage.is_download, usage.was_deployed));
+    assert_eq!(origin(), Some((true, false)));
+    store.set_kept(&BTreeSet::from([Digest::of(&remote.documents.manifests[0])])).unwrap();
+    store.set_kept(&BTreeSet::new()).unwrap();
+    assert_eq!(origin(), Some((false, true)));
+    store.tag(&name.to_string(), "mine:1".parse().unwrap()).unwrap();
+    assert_eq!(origin(), Some((false, false)), "a user wants it");
 }
 
 /// Receives the image from a node that has the same layers uncompressed. Returns its name with the

@@ -72,20 +72,13 @@ impl PullError {
 
     /// Whether the received data was rejected, as opposed to a failure of the transfer or the disk.
     pub(crate) fn is_wrong_content(&self) -> bool {
-        match self {
-            Self::Image { source, .. } => {
-                let is_disk_error =
-                    matches!(source, image::Error::Store { .. } | image::Error::NoSpace { .. });
-                !is_disk_error
-            }
-            Self::Registry(_)
-            | Self::NoPlugin { .. }
-            | Self::Stalled
-            | Self::LookupTimeout
-            | Self::Node { .. }
-            | Self::NoSource { .. }
-            | Self::Lost { .. } => false,
-        }
+        matches!(self, Self::Image { .. }) && !self.is_of_own_disk()
+    }
+
+    /// Whether this node could not store the image.
+    pub(crate) fn is_of_own_disk(&self) -> bool {
+        use image::Error::{NoSpace, Store};
+        matches!(self, Self::Image { source: Store { .. } | NoSpace { .. }, .. })
     }
 
     /// Whether the error affects the whole registry, and not only this image.

@@ -18,12 +18,14 @@ mod copies;
 mod documents;
 mod from_registry;
 mod plugins;
+mod removable;
 mod trust;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use background::{blocking, on_thread};
@@ -44,7 +46,7 @@ use types::id::OsRandom;
 use types::image::{ImageName, Reference};
 use types::image_copies::ImageCopy;
 use types::image_tag::{TagOrigin, Visibility};
-use types::node::{NODE_IMAGES_MAX, NodeImage};
+use types::node::NodeImage;
 use types::trust::TrustedKey;
 use types::{NodeId, Task, TaskId};
 
@@ -86,6 +88,8 @@ struct Shared {
     peers: Option<Arc<dyn PeerDialer>>,
     /// Selects the node or registry for each download. `None` until the agent has started.
     sources: watch::Sender<Option<Arc<dyn ImageSources>>>,
+    /// Whether the machine is known to be in no swarm.
+    is_standalone: AtomicBool,
     /// The images that this node must keep; `None` until the managers have sent the list.
     copies: watch::Sender<Option<Vec<ImageCopy>>>,
     /// One permit per name, because the tasks of a service start at the same time and need the same
@@ -114,6 +118,7 @@ impl ImagePuller {
                 registry,
                 peers,
                 sources: watch::Sender::default(),
+                is_standalone: AtomicBool::default(),
                 copies: watch::Sender::default(),
                 pulls: KeyedSemaphore::new(1),
                 unavailable: Mutex::default(),
@@ -133,6 +138,7 @@ impl ImagePuller {
     /// Sets the component that selects the sources of images. Downloads for tasks wait until it is
     /// set.
     pub fn set_sources(&self, sources: Arc<dyn ImageSources>) {
+        self.shared.is_standalone.store(false, Ordering::Relaxed);
         self.shared.sources.send_replace(Some(sources));
     }
 
@@ -141,19 +147,6 @@ impl ImagePuller {
         let mut receiver = self.shared.sources.subscribe();
         let current = receiver.wait_for(Option::is_some).await.expect("the puller owns the sender");
         Option::clone(&current).expect("the wait has ended with a value")
-    }
-
-    /// Lets the [`ImageSources`] select those of `images` that can be removed for a task's image.
-    pub async fn removable(&self, task: TaskId, images: Vec<ImageSummary>) -> Vec<ImageId> {
-        let Some(sources) = self.shared.sources.borrow().clone() else { return vec![] };
-        if images.is_empty() {
-            return vec![];
-        }
-        // A node never reports more images than this. The response has indexes into the list.
-        let described: Vec<NodeImage> =
-            images.iter().take(NODE_IMAGES_MAX).map(node_image).collect();
-        let indexes = sources.removable(task, &described).await;
-        indexes.into_iter().filter_map(|index| Some(images.get(index)?.id)).collect()
     }
 
     /// Makes sure that the node has the image of a task. A name with a digest is only downloaded if
@@ -277,6 +270,11 @@ impl ImagePuller {
             match sources.select(&image, &failed).await {
                 ImageSource::Node { id, addr } => match self.pull_from_node(name, id, addr).await {
                     Ok(image_id) => return Ok(image_id),
+                    // No other source can help.
+                    Err(error) if error.is_of_own_disk() => {
+                        sources.abandon(&image);
+                        return Err(error);
+                    }
                     Err(error) => {
                         let error = with_causes(&error);
                         tracing::info!(image = %name, %error, "failed to download image, trying another source");

@@ -41,7 +41,7 @@ impl ImageSources for FromRegistry {
         ImageSource::Registry { logins: vec![], lost_on: vec![] }
     }
 
-    async fn removable(&self, _: TaskId, _: &[NodeImage]) -> Vec<usize> {
+    async fn removable(&self, _: TaskId, _: &[NodeImage]) -> Vec<executor::RemovableImage> {
         vec![]
     }
 

@@ -9,10 +9,29 @@
 mod table;
 
 pub use self::table::{Effect, Event, Phase, TABLE};
-use crate::{ChangePlan, SecretBytes, Timestamp};
+use crate::{ChangePlan, SecretBytes, Timestamp, Version};
 
 /// Number of deployments in a history, including the present one.
 pub const DEPLOYMENTS_MAX: usize = 10;
+
+/// When a change was planned. The versions of the store give the order, because a clock can be set
+/// back, and each leader has its own.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Moment {
+    /// Zero if an older daemon has written the change.
+    pub version: Version,
+    pub time: Timestamp,
+}
+
+impl Moment {
+    #[must_use]
+    pub fn is_after(self, other: Self) -> bool {
+        if self.version.index == 0 || other.version.index == 0 {
+            return self.time > other.time;
+        }
+        (self.version, self.time) > (other.version, other.time)
+    }
+}
 
 /// The change that has led to the present settings of a service or stack.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,6 +40,8 @@ pub struct Deployment {
     pub number: u64,
     /// The services that a stack changes share the time of its deployment. Zero if unknown.
     pub created_at: Timestamp,
+    /// The version of the store in its [`Moment`].
+    pub created_index: u64,
     /// The user as in the audit log; empty if there was none, or if it is unknown.
     pub user: String,
     /// The number of the deployment to which it returns, if it is a rollback.
@@ -40,6 +61,16 @@ impl Deployment {
     #[must_use]
     pub fn unrecorded(created_at: Timestamp) -> Self {
         Self { number: 1, created_at, ..Self::default() }
+    }
+
+    #[must_use]
+    pub fn moment(&self) -> Moment {
+        Moment { version: Version { index: self.created_index }, time: self.created_at }
+    }
+
+    #[must_use]
+    pub fn is_after(&self, other: &Self) -> bool {
+        self.moment().is_after(other.moment())
     }
 
     /// Its own number or, for a rollback, the number of the deployment that it restores.
@@ -68,6 +99,8 @@ pub struct Rollout {
     /// The time of the stack's deployment, or of its retry, that has put the service into its
     /// sequence. Zero if it is in none.
     pub queued_at: Timestamp,
+    /// The version of the store at that time.
+    pub queued_index: u64,
     /// Whether the service runs once in a deployment of its stack: it is a job without a schedule,
     /// or another service waits for its completion.
     pub is_migration: bool,
@@ -97,6 +130,12 @@ impl Stage {
 }
 
 impl Rollout {
+    /// The beginning of its sequence.
+    #[must_use]
+    pub fn queued(&self) -> Moment {
+        Moment { version: Version { index: self.queued_index }, time: self.queued_at }
+    }
+
     /// The state after the tasks of the spec have worked.
     #[must_use]
     pub fn succeeded(self) -> Self {

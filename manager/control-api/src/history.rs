@@ -6,7 +6,7 @@ use std::sync::Arc;
 use store::{Action, Earlier, Object, ObjectId, State};
 use transport::authorize::Caller;
 use types::change_plan::ChangePlan;
-use types::deployment::{Deployment, DeploymentView, Outcome};
+use types::deployment::{Deployment, DeploymentView, Moment, Outcome};
 use types::image::{ImageName, Reference};
 use types::image_copies::Holders;
 use types::secret::ContentId;
@@ -70,17 +70,18 @@ impl ControlApi {
                 replaced: begun.replaced,
                 rejects: begun.rejects,
                 // A new service has no deployment yet, so its number is 0.
-                ..self.new_deployment(begun.number.max(1), now)
+                ..self.new_deployment(begun.number.max(1), state.moment(now))
             });
         }
     }
 
     /// A deployment by the user of this request.
-    pub(crate) fn new_deployment(&self, number: u64, now: Timestamp) -> Deployment {
+    pub(crate) fn new_deployment(&self, number: u64, now: Moment) -> Deployment {
         let user = self.author.as_ref().map(|author| author.user.clone());
         Deployment {
             number,
-            created_at: now,
+            created_at: now.time,
+            created_index: now.version.index,
             user: user.unwrap_or_default(),
             ..Deployment::default()
         }

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use types::dependency::DependencyCondition;
-use types::deployment::{Outcome, Stage, Working};
+use types::deployment::{Moment, Outcome, Stage, Working};
 use types::update::{UpdateCause, UpdateState};
 use types::{Service, Timestamp};
 
@@ -40,6 +40,11 @@ impl fmt::Display for Obstacle<'_> {
 }
 
 impl State {
+    /// The moment of a change that is planned on this state.
+    pub fn moment(&self, now: Timestamp) -> Moment {
+        Moment { version: self.version(), time: now }
+    }
+
     /// The obstacle of a service that is [held](Stage::is_held). A failure precedes all others.
     pub fn obstacle<'s>(&'s self, service: &'s Service) -> Option<Obstacle<'s>> {
         let rollout = service.rollout();
@@ -53,7 +58,7 @@ impl State {
         while let Some(dependency) = edges.pop() {
             let Some(needed) = self.service_by_name(&dependency.service) else { continue };
             let must_complete = dependency.condition == DependencyCondition::Completed;
-            if is_halted(needed) || (!only_restarts && was_rolled_back_since(needed, rollout.queued_at))
+            if is_halted(needed) || (!only_restarts && was_rolled_back_since(needed, rollout.queued()))
                 || (must_complete && self.has_failed_run(needed))
                 // A first deployment keeps waiting, because a new database can take long to start.
                 || (must_complete && rollout.working != Working::Neither && self.keeps_failing(needed))
@@ -120,8 +125,9 @@ fn is_halted(service: &Service) -> bool {
     service.stage() == Stage::Blocked || (service.is_paused() && service.trial.is_none())
 }
 
-fn was_rolled_back_since(service: &Service, start: Timestamp) -> bool {
+fn was_rolled_back_since(service: &Service, start: Moment) -> bool {
     service.deployment.as_ref().is_some_and(|deployment| {
-        (deployment.is_automatic || deployment.restores.is_some()) && deployment.created_at > start
+        (deployment.is_automatic || deployment.restores.is_some())
+            && deployment.moment().is_after(start)
     })
 }

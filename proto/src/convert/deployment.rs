@@ -15,11 +15,11 @@ enums! {
 // Decoding fails for an unset field of a `required` type.
 messages! {
     required Deployment = objects::Deployment {
-        number, created_at, user, restores, is_automatic, replaced, changes, rejects,
+        number, created_at, user, restores, is_automatic, replaced, changes, rejects, created_index,
     }
     required Rollout = objects::Rollout {
         outcome, working, previous_number, has_taken_over, has_touched_data, stage, queued_at,
-        is_migration,
+        is_migration, queued_index,
     }
     required DeploymentView = control::DeploymentView {
         number, created_at, user, restores, is_automatic, outcome, changes, trial, is_rejected,

@@ -78,6 +78,9 @@ pub struct Rollout {
     /// Whether the service runs once in a deployment of its stack.
     #[prost(bool, tag = "8")]
     pub is_migration: bool,
+    /// The version of the store at `queued_at`; 0 if it is unknown.
+    #[prost(uint64, tag = "9")]
+    pub queued_index: u64,
 }
 /// Tasks with the new spec run beside the stable ones. The steps are in the label `swarm.update-steps`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -162,6 +165,9 @@ pub struct Deployment {
     /// Whether the deployment before it has failed because a user has rolled it back.
     #[prost(bool, tag = "8")]
     pub rejects: bool,
+    /// The version of the store at `created_at`; 0 if it is unknown.
+    #[prost(uint64, tag = "9")]
+    pub created_index: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct JobStatus {

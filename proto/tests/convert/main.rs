@@ -251,11 +251,13 @@ fn service_roundtrips() {
                 has_touched_data: true,
                 stage: types::deployment::Stage::Blocked,
                 queued_at: Timestamp(5),
+                queued_index: 6,
                 is_migration: true,
             }),
             scaling: Some(Default::default()),
             rebalancing: types::rebalance::Rebalancing::default().requested(),
             deployment: Some(Deployment {
+                created_index: 7,
                 number: 4,
                 created_at: Timestamp(3),
                 user: "client ci".into(),

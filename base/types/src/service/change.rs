@@ -260,7 +260,7 @@ impl Service {
         // If the same tasks continue to run, the result of their deployment stays valid.
         let keeps_tasks =
             !needs_new_tasks && self.fallback().is_none() && self.job_status.is_none();
-        let (stage, queued_at) = self.position_for(&changed.spec);
+        let (stage, queued) = self.position_for(&changed.spec);
         changed.rollout = Some(Rollout {
             outcome: if keeps_tasks { old_rollout.outcome } else { Outcome::Unfinished },
             working: match old_rollout.working {
@@ -277,7 +277,8 @@ impl Service {
             has_taken_over: false,
             has_touched_data: old_rollout.has_touched_data && needs_new_tasks,
             stage,
-            queued_at,
+            queued_at: queued.time,
+            queued_index: queued.version.index,
             is_migration: old_rollout.is_migration,
         });
         changed.deployment = Some(Deployment {

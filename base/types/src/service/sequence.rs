@@ -2,7 +2,7 @@
 
 use super::{JobStatus, Service, ServiceSpec};
 use crate::Timestamp;
-use crate::deployment::{Outcome, Rollout, Stage, Working};
+use crate::deployment::{Moment, Outcome, Rollout, Stage, Working};
 
 impl Service {
     #[must_use]
@@ -53,8 +53,12 @@ impl Service {
 
     /// The service at this stage of a sequence that begins `now`.
     #[must_use]
-    pub fn queued(mut self, stage: Stage, now: Timestamp) -> Self {
-        self.rollout = Some(Rollout { queued_at: now, ..self.rollout() });
+    pub fn queued(mut self, stage: Stage, now: Moment) -> Self {
+        self.rollout = Some(Rollout {
+            queued_at: now.time,
+            queued_index: now.version.index,
+            ..self.rollout()
+        });
         self.with_stage(stage)
     }
 
@@ -80,7 +84,7 @@ impl Service {
     }
 
     /// The stage and the time of its sequence with which the deployment of `new` begins.
-    pub(super) fn position_for(&self, new: &ServiceSpec) -> (Stage, Timestamp) {
+    pub(super) fn position_for(&self, new: &ServiceSpec) -> (Stage, Moment) {
         let rollout = self.rollout();
         let task = &self.spec.task;
         let stays = if rollout.is_migration {
@@ -93,9 +97,9 @@ impl Service {
             rollout.working != Working::Spec && !self.is_working_version(new)
         };
         match rollout.stage {
-            _ if !stays => (Stage::Free, Timestamp::default()),
-            Stage::Blocked => (Stage::Waiting, rollout.queued_at),
-            stage => (stage, rollout.queued_at),
+            _ if !stays => (Stage::Free, Moment::default()),
+            Stage::Blocked => (Stage::Waiting, rollout.queued()),
+            stage => (stage, rollout.queued()),
         }
     }
 }

@@ -118,7 +118,7 @@ impl Rotation<'_> {
             }
             (_, None) => return None,
         };
-        Some(changed.queued(Stage::Waiting, now))
+        Some(changed.queued(Stage::Waiting, state.moment(now)))
     }
 
     /// A waiting service that the user has selected without its migration. If it also waits with

@@ -46,7 +46,7 @@ fn deployed_spec(state: &State, service: &Service, of_stack: &Deployment) -> Opt
     let history = state.history(ObjectId::Service(service.id));
     let successors = history.iter().skip(1).map(|next| &next.deployment).chain(&service.deployment);
     let (earlier, _) = history.iter().zip(successors).find(|(_, next)| {
-        next.created_at > of_stack.created_at && !next.is_automatic && next.restores.is_none()
+        next.is_after(of_stack) && !next.is_automatic && next.restores.is_none()
     })?;
     earlier.spec()
 }

@@ -48,7 +48,7 @@ impl Draft<'_> {
         let as_first = Deployment {
             restores: self.restored_deployment,
             changes: store::encode_changes(&self.changed_fields()),
-            ..self.api.new_deployment(1, self.now)
+            ..self.api.new_deployment(1, self.before.moment(self.now))
         };
         let is_recorded = self.stored().is_some_and(|old| old.deployment.is_some());
         if !is_recorded && !has_objects(&self.before, &self.stack) {
@@ -121,7 +121,7 @@ pub(super) fn present_entry(state: &State, next: &State, name: &str) -> HistoryE
             _ => history::service_entries(state, service),
         };
         let is_in_time = |deployment: &Deployment| {
-            recorded.as_ref().is_none_or(|of_stack| deployment.created_at <= of_stack.created_at)
+            recorded.as_ref().is_none_or(|of_stack| !deployment.is_after(of_stack))
         };
         let present_number = service.present_deployment().number;
         let entry = entries.into_iter().rfind(|entry| {

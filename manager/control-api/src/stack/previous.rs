@@ -100,7 +100,7 @@ impl Draft<'_> {
             return &restored.spec;
         }
         let was_updated_alone = stack_deployment
-            .is_some_and(|of_stack| of_stack.created_at < service.present_deployment().created_at);
+            .is_some_and(|of_stack| service.present_deployment().is_after(of_stack));
         if was_updated_alone { service.fallback().unwrap_or(&service.spec) } else { &service.spec }
     }
 

@@ -90,7 +90,7 @@ fn queued(member: &Member<'_>, now: Timestamp) -> Option<Service> {
         service.rollout = Some(Rollout { outcome: Outcome::Unfinished, ..service.rollout() });
     }
     let stage = if service.spec.depends_on.is_empty() { Stage::Free } else { Stage::Waiting };
-    Some(with_role(service, member).queued(stage, now))
+    Some(with_role(service, member).queued(stage, member.before.moment(now)))
 }
 
 /// Whether the present run of a migration is of no use for this deployment.

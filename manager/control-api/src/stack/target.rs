@@ -217,7 +217,7 @@ fn without_changes_by_hand(state: &State, name: &str, present: &Deployment) -> O
     for service in stack_services(state, name) {
         let own = service.present_deployment();
         let entries = state.history(ObjectId::Service(service.id));
-        let is_later = |deployment: &Deployment| deployment.created_at > present.created_at;
+        let is_later = |deployment: &Deployment| deployment.is_after(present);
         let entry = entries.iter().rfind(|entry| !is_later(&entry.deployment)).or(entries.first());
         let Some(entry) = entry.filter(|_| is_later(&own)) else {
             services.push(service.spec.clone());

@@ -79,6 +79,7 @@ fn after_rollback(
         service.deployment = Some(Deployment {
             number: failed.present_deployment().number + 1,
             created_at: context.now,
+            created_index: context.state.version().index,
             // The number 0 means that the deployment of the previous spec is unknown.
             restores: Some(failed.rollout().previous_number).filter(|number| *number > 0),
             is_automatic: true,

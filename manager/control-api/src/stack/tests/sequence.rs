@@ -10,7 +10,7 @@ use types::deployment::Stage;
 use types::service::ServiceMode;
 use types::task::RestartCondition;
 use types::update::FailureAction;
-use types::{Task, TaskStatus};
+use types::{System, Task, TaskStatus, Timestamp};
 
 use super::*;
 use crate::UpdateService;
@@ -385,4 +385,30 @@ async fn rollback_keeps_a_service_that_was_removed_and_deployed_again() {
         assert!(plan.warnings.iter().any(|text| text.contains(name)), "{plan:?}");
         assert!(fixture.store.state().service_by_name(name).is_some());
     }
+}
+
+/// The API of a leader whose clock is an hour ahead.
+fn with_fast_clock(fixture: &Fixture) -> ControlApi {
+    let clock = || Timestamp::now().plus(Duration::from_secs(3600));
+    fixture.api.clone().with_system(System::new(clock, fixture.api.system.random()))
+}
+
+#[tokio::test]
+async fn order_of_deployments_does_not_depend_on_clocks() {
+    let fixture = with_first_release().await;
+    let ahead = with_fast_clock(&fixture);
+    ahead
+        .deploy_stack(DeployStack { spec: release(2, 2), ..DeployStack::default() })
+        .await
+        .unwrap();
+    settle(&fixture).await;
+    end_migration(&fixture, TaskState::Complete).await;
+    let mut db = stored_service(&fixture, "shop_db");
+    container(&mut db.spec).hostname = "by-hand".into();
+    fixture.api.update_service(UpdateService::to(db.id, db.meta.version, db.spec)).await.unwrap();
+    settle(&fixture).await;
+    ahead.roll_back_stack("shop", None, NO_DRY_RUN).await.unwrap();
+    assert_eq!(settle(&fixture).await, ["db2"], "only the change by hand is undone");
+    deploy(&fixture, release(2, 3)).await;
+    assert_eq!(settle(&fixture).await, ["migrate3"], "the earlier rollback blocks nothing");
 }

@@ -182,6 +182,7 @@ fn with_login(fixture: &Fixture, version: u32, content: &str) -> StackSpec {
     for service in &mut spec.services[1..] {
         container(service).secrets.clone_from(&source.services[DB].task.container.secrets);
     }
+    spec.services[2].rollback_config.failure_action = FailureAction::Continue;
     spec
 }
 

@@ -70,8 +70,13 @@ fn pass_day(
     let start = cluster.clock.now();
     machines.begin_next_day()?;
     shop.release(number)?;
-    shop.wait_for_job(start)?;
+    shop.wait_for_starts(start)?;
     shop.wait_until_served()?;
+    // Old tasks need seconds to stop, which on most days overlap with the next build.
+    let incident = plan.incidents.get(&index);
+    if incident.is_some() || number.is_multiple_of(PROGRESS_DAYS) || number == plan.days {
+        shop.wait_until_settled()?;
+    }
     let usage: Vec<Usage> =
         cluster.nodes().map(|node| machines.measure(node)).collect::<Result<_>>()?;
     if number.is_multiple_of(PROGRESS_DAYS) {
@@ -82,10 +87,11 @@ fn pass_day(
     let span = Span::new(start, cluster.clock.now());
     record(cluster, |year| year.days.push(Day { span, usage }));
 
-    let Some(incident) = plan.incidents.get(&index) else { return Ok(()) };
+    let Some(incident) = incident else { return Ok(()) };
     incidents::inject(machines, incident, number)?;
     let healed = cluster.clock.now();
     let context = || format!("after {:?}", incident.kind);
+    shop.wait_until_settled().with_context(context)?;
     shop.wait_until_served().with_context(context)?;
     cluster.print(&format!("  recovered in {:.1?}", cluster.clock.now() - healed));
     shop.save_and_restore().with_context(context)

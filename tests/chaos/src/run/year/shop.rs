@@ -18,7 +18,7 @@ const DOCKERFILE: &str = "FROM scratch\nCOPY app /\nCOPY assets /\nARG VERSION\n
                           ENV VERSION=$VERSION\nENTRYPOINT [\"/app\"]\n";
 /// The new data in each image. Without a collector, it fills a disk within the first half year.
 const ASSET_BYTES: usize = 1 << 20;
-const REPLICAS: usize = 3;
+const REPLICAS: usize = 2;
 /// A backup waits for the one before it, which may wait for a minute after a fault.
 const BACKUP_TIMEOUT: Duration = Duration::from_mins(5);
 
@@ -127,29 +127,41 @@ impl<'a> Shop<'a> {
         self.cluster.ensure_not_aborted()
     }
 
-    pub(super) fn wait_for_job(&self, since: Time) -> Result<()> {
-        self.wait("the daily job", || {
-            let all = self.cluster.witness.all().into_iter().map(|process| process.container);
-            let runs = all.filter(|run| run.role == Role::Job && run.start >= since).count();
-            ensure!(runs == 1, "it has run {runs} times");
+    /// Waits until the daily job has run, and the tasks of the new version have started.
+    pub(super) fn wait_for_starts(&self, since: Time) -> Result<()> {
+        self.wait("the containers of the day", || {
+            let mut started = self.cluster.witness.all();
+            started.retain(|process| process.container.start >= since);
+            let count =
+                |role| started.iter().filter(|process| process.container.role == role).count();
+            let [runs, tasks] = [Role::Job, Role::Web].map(count);
+            ensure!(runs == 1, "the job has run {runs} times");
+            ensure!(tasks >= REPLICAS, "{tasks} web tasks have started");
+            Ok(())
+        })
+    }
+
+    /// Waits until all nodes are ready, and no task is missing or surplus.
+    pub(super) fn wait_until_settled(&self) -> Result<()> {
+        self.wait("the swarm to settle", || {
+            self.check_containers()?;
+            self.check_nodes()?;
+            let web = self.cluster.get(FIRST_MANAGER, "services/shop_web")?;
+            let update = &web["UpdateStatus"];
+            ensure!(update.is_null() || update["State"] == "completed", "the update is {update}");
             Ok(())
         })
     }
 
     /// Waits until each node serves the present version, and the database accepts another row.
     pub(super) fn wait_until_served(&mut self) -> Result<()> {
-        self.wait("the shop", || {
-            self.check_containers()?;
-            for address in &self.cluster.addresses {
+        for address in &self.cluster.addresses {
+            self.wait("the site", || {
                 let page = self.cluster.site.get(*address, "/", &[])?;
                 ensure!(page == format!("Web {} ok", self.version), "{address} serves {page:?}");
-            }
-            self.check_nodes()?;
-            let web = self.cluster.get(FIRST_MANAGER, "services/shop_web")?;
-            let update = &web["UpdateStatus"];
-            ensure!(update.is_null() || update["State"] == "completed", "the update is {update}");
-            Ok(())
-        })?;
+                Ok(())
+            })?;
+        }
         let row = self.write_row()?;
         self.rows.insert(row);
         self.check_rows()

@@ -10,11 +10,11 @@ services:
     ports: ["8080:8080"]
     volumes: ["$WITNESS:/witness:ro"]
     deploy:
-      replicas: 3
+      replicas: 2
       labels:
         swarm.route: shop.example.com,port=8080,tls=off
       restart_policy: { delay: 1s }
-      update_config: { order: start-first, parallelism: 0, monitor: 0s }
+      update_config: { order: start-first, parallelism: 0, monitor: 1ms }
   db:
     image: localhost/shop:0
     environment: { <<: *names, ROLE: Database }
@@ -25,7 +25,7 @@ services:
       placement: { constraints: [node.hostname != n1] }
       # Reboots must not use up the attempts.
       restart_policy: { condition: on-failure, max_attempts: 2, delay: 1s }
-      update_config: { monitor: 0s }
+      update_config: { monitor: 1ms }
 volumes:
   data: {}
 secrets:

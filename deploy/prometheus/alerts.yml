@@ -167,3 +167,10 @@ groups:
         annotations:
           summary: The backup of {{ $labels.name }} is late
           action: Run `swarmctl backup ls` for the reason.
+
+      - alert: SwarmBackupUnrestorable
+        expr: max by (name) (swarm_backup_unrestorable) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: The backup of {{ $labels.name }} may not be restorable
+          action: Run `swarmctl doctor` for the reason.

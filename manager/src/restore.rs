@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use identity::{Identity, PrivateKey, RootBundle, Subject, csr_key_digest};
+use store::backups::Continuation;
 use store::{Action, State, Transaction, codec};
-use types::backup::Repository;
 use types::node::{ManagerStatus, NodeCertificate, NodeStatus, NodeVolume};
 use types::{ClusterId, Node, NodeId, NodeRole, System, Version};
 
@@ -115,12 +115,12 @@ impl RestoredState {
         Vec::from_iter(volumes::Volumes::new(&self.state).uncertain_after_restore())
     }
 
-    /// Lets the scheduled backups continue at `source`, so that a swarm that is restored from a copy
+    /// Lets the scheduled backups continue, so that a swarm that is restored from a copy
     /// of its repositories never writes to the original ones.
-    pub fn continue_backups_at(&mut self, source: Repository) -> Result<(), RestoreError> {
+    pub fn continue_backups(&mut self, continuation: Continuation) -> Result<(), RestoreError> {
         let cluster = self
             .state
-            .with_backups_at(source)
+            .with_continued_backups(continuation)
             .map_err(|error| RestoreError::State(error.to_string()))?;
         self.backup_action = cluster.map(|cluster| Action::Update(cluster.into()));
         Ok(())

@@ -1,12 +1,12 @@
 //! The RPCs of scheduled backups that run restic on this machine, or that come from nodes.
 
+mod schedule;
 mod swarm;
 
 use std::sync::{Arc, Weak};
 
 use api_grpc::status;
 use futures::stream;
-use manager::control_api::SlotResult;
 use manager::store::backups::repository;
 use proto::backups::backups_server::{Backups, BackupsServer};
 use proto::backups::{
@@ -14,10 +14,10 @@ use proto::backups::{
     ReportRequest, ReportResponse, SetupRequest, SetupResponse,
 };
 use proto::rpc::{Responses, streamed};
-pub(crate) use swarm::keep_schedule;
+pub(crate) use schedule::keep_schedule;
 use tonic::{Request, Response, Status};
 use types::Timestamp;
-use types::backup::{IMAGE_DEFAULT, Lease, Repository};
+use types::backup::{IMAGE_DEFAULT, Repository};
 use worker::backup::restic;
 
 use self::swarm::SwarmBackup;
@@ -44,6 +44,12 @@ fn invalid(error: impl std::fmt::Display) -> Status {
     Status::invalid_argument(error.to_string())
 }
 
+fn decoded<M, T: TryFrom<M, Error = proto::ConvertError>>(
+    messages: Vec<M>,
+) -> Result<Vec<T>, Status> {
+    messages.into_iter().map(|message| T::try_from(message).map_err(invalid)).collect()
+}
+
 /// Converts and checks the settings of a user.
 pub(crate) fn checked(message: proto::objects::Repository) -> Result<Repository, Status> {
     let repository = Repository::try_from(message).map_err(invalid)?;
@@ -68,17 +74,19 @@ impl Backups for BackupService {
     ) -> Result<Response<SetupResponse>, Status> {
         let environment = self.environment()?;
         let api = environment.control.caught_up_api().await?;
-        let Some(message) = request.into_inner().repository else {
+        let SetupRequest { repository, skips_tests } = request.into_inner();
+        let Some(message) = repository else {
             api.remove_backups().await.map_err(status::of)?;
             return Ok(Response::new(SetupResponse::default()));
         };
-        let mut destination = destination(message)?;
+        let destination = destination(message)?;
         api.check_backups_supported().map_err(status::of)?;
         let backup = SwarmBackup::begin(&environment).await.map_err(Status::failed_precondition)?;
-        let result =
-            backup.prove(&api, &mut destination).await.map_err(Status::failed_precondition)?;
-        api.set_up_backups(&destination, &result).await.map_err(status::of)?;
-        Ok(Response::new(SetupResponse { image: destination.image }))
+        let mut setup =
+            backup.prove(&api, destination).await.map_err(Status::failed_precondition)?;
+        setup.skips_tests = skips_tests;
+        api.set_up_backups(&setup).await.map_err(status::of)?;
+        Ok(Response::new(SetupResponse { image: setup.destination.image }))
     }
 
     async fn list_snapshots(
@@ -111,9 +119,10 @@ impl Backups for BackupService {
             Repository::name_of_service(&name)
         };
         let restic = swarm::restic_of(&environment).map_err(Status::failed_precondition)?;
-        match restic.snapshots(&repository(&destination, &name)).await {
+        match restic.snapshots(&repository(&destination, &name), Timestamp::now()).await {
             Ok(listing) => Ok(Response::new(ListSnapshotsResponse {
                 snapshots: listing.snapshots.iter().map(Into::into).collect(),
+                is_ranked: true,
             })),
             Err(error @ restic::Error::Missing(_)) => {
                 Err(Status::not_found(format!("found no backups under this name: {error}")))
@@ -127,10 +136,11 @@ impl Backups for BackupService {
         request: Request<FetchSwarmRequest>,
     ) -> Result<Response<Responses<FetchSwarmResponse>>, Status> {
         let FetchSwarmRequest { repository, snapshot, with_images } = request.into_inner();
-        let destination = destination(repository.unwrap_or_default())?;
+        let destination =
+            Repository { is_read_only: true, ..destination(repository.unwrap_or_default())? };
         let environment = self.environment()?;
         let backup = SwarmBackup::begin(&environment).await.map_err(Status::failed_precondition)?;
-        let fetched = backup
+        let (fetched, rival) = backup
             .fetch(&destination, &snapshot.to_ascii_lowercase())
             .await
             .map_err(Status::failed_precondition)?;
@@ -138,9 +148,10 @@ impl Backups for BackupService {
             fetched.load_images(&environment).await.map_err(Status::failed_precondition)?;
         }
         let file = fetched.read_file().map_err(Status::failed_precondition)?;
+        let mut rival = rival.as_ref().map(Into::into);
         let chunks: Vec<_> = file
             .chunks(CHUNK_BYTES)
-            .map(|chunk| Ok(FetchSwarmResponse { chunk: chunk.to_vec() }))
+            .map(|chunk| Ok(FetchSwarmResponse { chunk: chunk.to_vec(), rival: rival.take() }))
             .collect();
         Ok(streamed(stream::iter(chunks)))
     }
@@ -150,26 +161,17 @@ impl Backups for BackupService {
         request: Request<ReportRequest>,
     ) -> Result<Response<ReportResponse>, Status> {
         let node = transport::authorize::node(&request)?.node_id;
-        let ReportRequest { results, leases } = request.into_inner();
-        let leases = leases
-            .into_iter()
-            .map(Lease::try_from)
-            .collect::<Result<Vec<_>, _>>()
-            .map_err(invalid)?;
-        let mut slot_results = vec![];
-        for message in results {
-            slot_results.push(SlotResult {
-                task: message.task.parse().map_err(invalid)?,
-                set_up_at: Timestamp(message.set_up_at),
-                result: message.result.unwrap_or_default().try_into().map_err(invalid)?,
-            });
-        }
+        let ReportRequest { results, leases, tests } = request.into_inner();
         let api = self
             .environment()?
             .control
             .current_api()
             .ok_or_else(|| Status::unavailable("this manager is starting"))?;
-        let renewed = api.report_backups(node, &slot_results, &leases).await.map_err(status::of)?;
+        let renewed = api
+            .report_backups(node, &decoded(results)?, &decoded(leases)?)
+            .await
+            .map_err(status::of)?;
+        api.report_restore_tests(node, &decoded(tests)?).await.map_err(status::of)?;
         Ok(Response::new(ReportResponse {
             renewed: renewed.iter().map(ToString::to_string).collect(),
         }))

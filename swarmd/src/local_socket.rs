@@ -9,6 +9,7 @@ use std::time::Duration;
 use failure::chain;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
+use manager::store::backups::Continuation;
 use proto::daemon::daemon_server::{Daemon as DaemonRpcs, DaemonServer};
 use proto::daemon::{
     BackupRequest, BackupResponse, ForceNewClusterRequest, ForceNewClusterResponse,
@@ -311,13 +312,14 @@ impl DaemonRpcs for DaemonService {
             return Err(Status::invalid_argument("less data than announced"));
         }
         let source = options.source.map(crate::backups::checked).transpose()?;
+        let continuation = Continuation { source, is_drill: options.is_drill };
         let addresses = Addresses {
             listen: options.listen_addr,
             advertise: options.advertise_addr,
             data_path: options.data_path_addr,
         };
         let membership = self.membership.clone();
-        let restoring = async move { membership.restore(addresses, encoded, source).await };
+        let restoring = async move { membership.restore(addresses, encoded, continuation).await };
         Ok(Response::new(self.membership.run_to_end(restoring).await?))
     }
 

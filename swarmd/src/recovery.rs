@@ -8,11 +8,11 @@ use failure::chain;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use manager::RestoredState;
+use manager::store::backups::Continuation;
 use proto::daemon as wire;
 use transport::Tls;
 use transport::identity::Identity;
 use transport::tls::{DialOptions, ExpectRole};
-use types::backup::Repository;
 use types::node::ManagerStatus;
 use types::{Node, NodeId, NodeRole, System, Timestamp};
 
@@ -162,7 +162,7 @@ impl Membership {
         &self,
         addresses: Addresses,
         snapshot: Vec<u8>,
-        source: Option<Repository>,
+        continuation: Continuation,
     ) -> Result<wire::RestoreResponse, Error> {
         let mut current = self.lock_without_swarm().await?;
         let (listener, settings) = addresses.bind().await?;
@@ -172,7 +172,7 @@ impl Membership {
         let decode = move || {
             let mut restored =
                 RestoredState::new(snapshot, &hostname, &volumes, cert_expiry_min, System::host())?;
-            source.map_or(Ok(()), |source| restored.continue_backups_at(source)).map(|()| restored)
+            restored.continue_backups(continuation).map(|()| restored)
         };
         let restored = tokio::task::spawn_blocking(decode).await.map_err(|_| Error::Stopping)??;
         let response = wire::RestoreResponse {

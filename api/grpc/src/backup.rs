@@ -15,6 +15,7 @@ pub(crate) async fn list(
         address: list.address,
         backups: list.backups.iter().map(Into::into).collect(),
         unsaved_services: list.unsaved_services,
+        is_drill: list.is_drill,
     })
 }
 
@@ -22,7 +23,9 @@ pub(crate) async fn run(
     api: &ControlApi,
     request: wire::RunBackupRequest,
 ) -> Result<wire::RunBackupResponse, Error> {
-    let records = api.run_backup(unless_empty(&request.key)).await?;
+    let key = unless_empty(&request.key);
+    let records =
+        if request.is_test { api.test_backup(key).await? } else { api.run_backup(key).await? };
     Ok(wire::RunBackupResponse { records: records.iter().map(Into::into).collect() })
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use proto::convert::ServiceView;
 use syntax::human;
-use types::backup::{BackupList, BackupState, BackupView};
+use types::backup::{BackupList, BackupView, DAY, SWARM_RECORD};
 use types::host_check::{Check, Finding};
 use types::service::labels::BACKUP;
 use types::stack::STACK_LABEL;
@@ -24,8 +24,25 @@ pub(crate) fn findings(
     let managers = nodes.iter().filter(|node| node.manager_status.is_some()).count();
     let mut found = vec![];
     for view in &list.backups {
-        let of_view = missed(view, now).into_iter().chain(unsafe_failover(view, managers));
+        let of_view = [
+            unrestorable(view),
+            missed(view, now),
+            upkeep(view, now),
+            withheld_failover(view),
+            past_failover(view, nodes, now),
+            unsafe_failover(view, managers),
+        ]
+        .into_iter()
+        .flatten();
         found.extend(of_view.map(|finding| (Subject::Backup(view.record.name.clone()), finding)));
+    }
+    if list.is_drill {
+        let problem = "this swarm is a drill, and makes no backups";
+        let remedy = "to keep this swarm, run `swarmctl backup setup`";
+        found.push((
+            Subject::Backup(SWARM_RECORD.to_owned()),
+            Finding::warning(Check::Backup, problem, remedy),
+        ));
     }
     let specs = services.iter().map(|view| &view.service.spec);
     let in_stacks: BTreeSet<_> =
@@ -52,13 +69,10 @@ fn missed(view: &BackupView, now: Timestamp) -> Option<Finding> {
     let remedy = if view.is_lost && record.has_snapshot() {
         format!("bring its node back, or run `swarmctl service restore {service}`")
     } else {
-        format!(
-            "remove the cause, and run `{}`",
-            format!("swarmctl backup run {service}").trim_end()
-        )
+        format!("remove the cause, and run {}", command("run", view))
     };
     if !record.is_late {
-        return (record.state() == BackupState::Failed).then(|| {
+        return (!error.is_empty() && record.result.health.damage.is_none()).then(|| {
             Finding::warning(Check::Backup, format!("its last backup has failed: {error}"), remedy)
         });
     }
@@ -73,6 +87,87 @@ fn missed(view: &BackupView, now: Timestamp) -> Option<Finding> {
         format!("its backup is late, and {last}: {cause}").trim_end_matches(": "),
         remedy,
     ))
+}
+
+fn command(verb: &str, view: &BackupView) -> String {
+    format!("`{}`", format!("swarmctl backup {verb} {}", view.service).trim_end())
+}
+
+fn unrestorable(view: &BackupView) -> Option<Finding> {
+    let health = &view.record.result.health;
+    if health.damage.is_some() {
+        let remedy = match health.error {
+            None => "its node repairs it; examine the storage".to_owned(),
+            Some(_) => format!(
+                "remove the cause, or repair it with restic, and run {}",
+                command("run", view)
+            ),
+        };
+        return Some(Finding::error(Check::Backup, health.problem()?, remedy));
+    }
+    let failure = view.record.test.failure.as_ref()?;
+    let problem =
+        format!("its restore test has failed on node {}: {}", view.test_node, failure.error);
+    Some(Finding::error(
+        Check::Backup,
+        problem,
+        format!("remove the cause, and run {}", command("test-restore", view)),
+    ))
+}
+
+/// The problems of a repository that prevent no restore of the last backup.
+fn upkeep(view: &BackupView, now: Timestamp) -> Option<Finding> {
+    let health = Some(&view.record.result.health).filter(|health| health.damage.is_none())?;
+    let (problem, remedy) = if let Some(problem) = health.problem() {
+        (problem, format!("remove the cause, and run {}", command("run", view)))
+    } else if health.repaired_at.is_set() && now.since(health.repaired_at) < 7 * DAY {
+        let time = human::ago(now, health.repaired_at).to_lowercase();
+        let incomplete = human::count(health.incomplete_snapshots, "earlier snapshot");
+        (
+            format!("its repository was repaired {time}, with a loss of files in {incomplete}"),
+            "examine the storage; this warning ends after a week".to_owned(),
+        )
+    } else if health.is_append_only {
+        (
+            "no snapshot expires, because the storage refuses to remove files".to_owned(),
+            "allow that, or run `restic forget --prune` where it is allowed".to_owned(),
+        )
+    } else {
+        return None;
+    };
+    Some(Finding::warning(Check::Backup, problem, remedy))
+}
+
+fn withheld_failover(view: &BackupView) -> Option<Finding> {
+    view.record.absence.filter(|absence| absence.was_late && view.is_lost)?;
+    let problem =
+        "it does not fail over, because its backup was already late when its node was last seen";
+    let remedy = format!(
+        "bring its node back, or give up the newer data with `swarmctl service restore {}`",
+        view.service
+    );
+    Some(Finding::error(Check::Backup, problem, remedy))
+}
+
+fn past_failover(view: &BackupView, nodes: &[Node], now: Timestamp) -> Option<Finding> {
+    let failover = view.record.failover.as_ref()?;
+    let node =
+        nodes.iter().find(|node| node.id == failover.node && !failover.old_copies.is_empty());
+    let remedy = match node {
+        Some(node) => format!(
+            "node {} keeps them in {}: take what you need, and remove that copy",
+            node.hostname(),
+            failover.old_copies.join(", ")
+        ),
+        None if now.since(failover.lost_at) < DAY => {
+            "no node has them; this warning ends after a day".to_owned()
+        }
+        None => return None,
+    };
+    let [from, to] = [failover.saved_at, failover.lost_at]
+        .map(|time| Timestamp::from_secs(time.since(Timestamp::default()).as_secs()));
+    let problem = format!("after a failover, it may lack the writes from {from} to {to}");
+    Some(Finding::warning(Check::Backup, problem, remedy))
 }
 
 fn unsafe_failover(view: &BackupView, managers: usize) -> Option<Finding> {

@@ -5,21 +5,27 @@
 //! [`BackupRecord`] for each of its slots. The node of the slot's task receives a [`BackupOrder`],
 //! keeps the schedule by itself, and returns a [`BackupResult`].
 
+mod health;
 mod repository;
+mod retention;
 mod settings;
 mod snapshot;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+pub use health::{Health, RestoreTest, TEST_PERIOD, TestFailure, TestOrder, TestResult};
 pub use repository::{IMAGE_DEFAULT, Repository, SWARM_REPOSITORY};
+pub use retention::Retention;
 pub use settings::BackupSettings;
-pub use snapshot::{Snapshot, expired, newest};
+pub use snapshot::{Line, Snapshot, newest, rank, rival};
 
 use crate::{Labels, NodeId, ServiceId, TaskId, Timestamp};
 
 /// The name of the swarm's own record in lists.
 pub const SWARM_RECORD: &str = "(swarm)";
+
+pub const DAY: Duration = Duration::from_hours(24);
 
 /// The destination of backups, and their last results.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,9 +38,29 @@ pub struct Backups {
     /// The time at which `address` was set. Results for an earlier address are ignored.
     pub set_up_at: Timestamp,
     pub records: Vec<BackupRecord>,
+    /// See [`Repository::lines`]. It can lack the present line, which the cluster always knows.
+    pub lines: Vec<Line>,
+    /// Whether the swarm was restored for a drill, and so writes to no repository.
+    pub is_drill: bool,
+    /// Whether restore tests only run on request.
+    pub skips_tests: bool,
 }
 
 impl Backups {
+    /// The records that share the repository of a subject, sorted by slot.
+    pub fn siblings(&self, subject: Subject) -> impl Iterator<Item = &BackupRecord> {
+        self.records.iter().filter(move |record| record.subject.service == subject.service)
+    }
+
+    /// The end of the last restore test that could not read data in the repository of a subject.
+    #[must_use]
+    pub fn unreadable_at(&self, subject: Subject) -> Timestamp {
+        let tests = self.siblings(subject).map(|record| &record.test);
+        let failed =
+            tests.filter(|test| test.failure.as_ref().is_some_and(|failure| failure.is_unreadable));
+        failed.map(|test| test.ended_at).max().unwrap_or_default()
+    }
+
     #[must_use]
     pub fn record(&self, subject: Subject) -> Option<&BackupRecord> {
         self.records.iter().find(|record| record.subject == subject)
@@ -63,7 +89,8 @@ pub struct BackupRecord {
     /// Such as `db.1`, or [`SWARM_RECORD`].
     pub name: String,
     pub every: Duration,
-    /// The time from which backups are expected. Not set while the service lacks this slot.
+    /// The time from which backups are expected. Not set while the service lacks this slot, and in
+    /// a drill.
     pub expected_since: Timestamp,
     pub is_late: bool,
     /// Counts the requests for a backup outside of the schedule.
@@ -71,6 +98,31 @@ pub struct BackupRecord {
     pub result: BackupResult,
     /// The task that its node stops unless the managers renew its lease.
     pub lease: Option<Lease>,
+    pub test: RestoreTest,
+    /// With `failover`: set while no ready node has the data.
+    pub absence: Option<Absence>,
+    /// The last failover, as long as users should hear of it.
+    pub failover: Option<Failover>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Absence {
+    pub since: Timestamp,
+    /// Whether the backup was already late then, which prevents a failover.
+    pub was_late: bool,
+}
+
+/// The cost of an automatic restore.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failover {
+    pub move_id: u64,
+    /// The node that had the data.
+    pub node: NodeId,
+    /// The writes between these two times may be lost.
+    pub saved_at: Timestamp,
+    pub lost_at: Timestamp,
+    /// The names under which that node keeps its volumes; empty if it has lost them.
+    pub old_copies: Vec<String>,
 }
 
 impl BackupRecord {
@@ -86,14 +138,33 @@ impl BackupRecord {
         !self.result.snapshot.is_empty()
     }
 
+    /// Whether a check or a test has shown that a restore can fail.
+    #[must_use]
+    pub fn is_unrestorable(&self) -> bool {
+        self.result.health.damage.is_some() || self.test.failure.is_some()
+    }
+
+    /// A clause for users about the most serious failure.
+    #[must_use]
+    pub fn problem(&self) -> Option<String> {
+        let BackupResult { health, error, .. } = &self.result;
+        match &self.test.failure {
+            _ if !error.is_empty() => Some(error.clone()),
+            Some(failure) if health.damage.is_none() => {
+                Some(format!("its restore test has failed: {}", failure.error))
+            }
+            _ => health.problem(),
+        }
+    }
+
     #[must_use]
     pub fn state(&self) -> BackupState {
-        if !self.expected_since.is_set() {
-            BackupState::Stopped
-        } else if self.is_late {
+        if self.is_late {
             BackupState::Late
-        } else if !self.result.error.is_empty() {
+        } else if self.problem().is_some() {
             BackupState::Failed
+        } else if !self.expected_since.is_set() {
+            BackupState::Stopped
         } else if self.has_snapshot() {
             BackupState::Ok
         } else {
@@ -105,7 +176,7 @@ impl BackupRecord {
 /// The summary of a [`BackupRecord`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BackupState {
-    /// The last attempt has failed, but the backup is not late yet.
+    /// The last attempt, a check or a restore test has failed, but the backup is not late.
     Failed,
     Late,
     Ok,
@@ -148,8 +219,27 @@ pub struct BackupResult {
     pub error: String,
     /// The value of [`BackupRecord::requests`] when the last attempt began.
     pub served_requests: u64,
-    /// The time at which unused data was last removed from the repository.
+    /// The value of [`Health::checked_at`], for earlier releases.
     pub pruned_at: Timestamp,
+    /// See [`Snapshot::counter`]; 0 without one.
+    pub counter: u64,
+    /// Whether the snapshot was made after the slot had stopped, so that it needs no further one.
+    pub is_final: bool,
+    pub health: Health,
+    /// The space that the volumes occupy.
+    pub disk_bytes: u64,
+    /// The size up to which their second copy fits on the disk; 0 without a limit.
+    pub disk_bytes_max: u64,
+}
+
+/// The answer to a [`BackupOrder`], from which it has the first three fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SlotResult {
+    pub task: Option<TaskId>,
+    /// It only counts without a task, because earlier releases do not send it.
+    pub subject: Subject,
+    pub set_up_at: Timestamp,
+    pub result: BackupResult,
 }
 
 /// The permission for a task to run for this time without a renewal. Zero means without a limit.
@@ -159,10 +249,11 @@ pub struct Lease {
     pub duration: Duration,
 }
 
-/// Makes a node save the volumes of a running task.
+/// Makes a node save the volumes of a slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupOrder {
-    pub task: TaskId,
+    /// The running task; `None` if the service has given up the slot, as after a scale to 0.
+    pub task: Option<TaskId>,
     pub record: BackupRecord,
     pub settings: BackupSettings,
     /// A shell command that runs in the task first; empty if there is none.
@@ -172,10 +263,12 @@ pub struct BackupOrder {
     pub repository: Repository,
     /// See [`Backups::set_up_at`].
     pub set_up_at: Timestamp,
-    /// Whether this slot prunes the repository of its service. Only one does.
+    /// Whether this slot checks, repairs and prunes the repository of its service. Only one does.
     pub may_prune: bool,
     /// Whether it creates a missing repository. After a first backup, that is an error instead.
     pub may_create: bool,
+    /// See [`Backups::unreadable_at`].
+    pub unreadable_at: Timestamp,
 }
 
 /// The part of a volume move whose data comes from a snapshot instead of from the source node.
@@ -218,6 +311,8 @@ pub struct BackupList {
     pub backups: Vec<BackupView>,
     /// The names of the services that have local volumes, but no backup.
     pub unsaved_services: Vec<String>,
+    /// See [`Backups::is_drill`].
+    pub is_drill: bool,
 }
 
 /// A record as users see it.
@@ -228,10 +323,12 @@ pub struct BackupView {
     pub service: String,
     /// The hostname of the node that has the data.
     pub node: String,
-    /// Whether a backup can begin, because a task runs.
+    /// Whether a backup can begin, because a task runs, or a ready node has the stopped volumes.
     pub is_running: bool,
     /// Whether no ready node has the data.
     pub is_lost: bool,
     /// Whether the service has `failover`, but its running task has no lease.
     pub lacks_lease: bool,
+    /// The hostname of the node of the last restore test.
+    pub test_node: String,
 }

@@ -23,6 +23,8 @@
 //! * The `cause` in the status of a task or an update. `proto::legacy` restores it from the text.
 //! * The table of the tags of images.
 //! * The `used_paths` of a node.
+//! * Backups: `lines`; `test`, `absence` and `failover` of a record; and `counter`, `is_final`,
+//!   `health` and the sizes of its result.
 
 use crate::bandwidth::Bandwidth;
 use crate::blocked::BLOCKED_LABEL;
@@ -59,6 +61,10 @@ pub const COMPOSE_LEVEL: u32 = 13;
 
 /// The feature level of managers that remove one-off jobs, and of nodes that await their clients.
 pub const ONE_OFF_LEVEL: u32 = 13;
+
+/// The feature level that managers and nodes need for restore tests, drills, and the backups of
+/// stopped volumes.
+pub const RESTORE_TEST_LEVEL: u32 = 13;
 
 /// The feature level of nodes that remove all volumes of a stack on request.
 pub const STACK_VOLUMES_LEVEL: u32 = 13;

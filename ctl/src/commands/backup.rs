@@ -8,6 +8,7 @@ mod repository;
 pub(crate) mod restore;
 mod run;
 mod setup;
+mod test_restore;
 mod verify;
 
 use std::path::{Path, PathBuf};
@@ -59,6 +60,7 @@ enum Command {
     Setup(Box<setup::Setup>),
     Ls(ls::Ls),
     Run(run::Run),
+    TestRestore(test_restore::TestRestore),
     Verify(verify::Verify),
 }
 
@@ -87,6 +89,7 @@ impl Backup {
             Some(Command::Setup(command)) => Box::pin(command.run(host)).await,
             Some(Command::Ls(command)) => command.run(host).await,
             Some(Command::Run(command)) => command.run(host).await,
+            Some(Command::TestRestore(command)) => command.run(host).await,
             Some(Command::Verify(command)) => command.run(host).await,
             None => self.create.run(host).await,
         }

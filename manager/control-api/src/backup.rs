@@ -1,35 +1,38 @@
-//! Scheduled backups: their destination, the results of nodes, and the start of restores.
+//! Scheduled backups: their destination, the requests of users, and the start of restores.
+
+mod reports;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use scheduler::RestoreRequest;
-use scheduler::backups::{is_current, may_renew};
-use store::{Action, State};
+use scheduler::backups::stopped_source;
+use scheduler::restore_tests::tester;
+use store::State;
+use types::Service;
 use types::backup::{
-    BackupList, BackupRecord, BackupResult, Backups, Lease, Repository, RestoreKind, Subject,
+    BackupList, BackupRecord, BackupResult, Repository, RestoreKind, RestoreTest, Subject,
 };
-use types::feature_level::BACKUP_LEVEL;
+use types::feature_level::{BACKUP_LEVEL, RESTORE_TEST_LEVEL};
 use types::node::NodeState;
 use types::volume::can_name;
-use types::{Cluster, NodeId, Service, Task, TaskId, Timestamp};
 use volumes::{Volumes, saved_mounts};
 
+use self::reports::store_result;
 use crate::{ControlApi, Error, Invalid, key};
 
-/// Limits for the texts of a node, which become part of the cluster object.
-const ERROR_BYTES_MAX: usize = 500;
 const SNAPSHOT_ID_LEN: usize = 64;
-/// Maximum number of slots with a backup, for the same reason.
+/// Maximum number of slots with a backup, because their records are part of the cluster object.
 const SLOTS_MAX: u64 = 500;
 
-/// The result of a task's backup, as its node reports it.
-#[derive(Clone, Debug)]
-pub struct SlotResult {
-    pub task: TaskId,
-    /// The value from the order.
-    pub set_up_at: Timestamp,
+/// A destination at which the swarm was saved and restored again.
+#[derive(Clone, Debug, Default)]
+pub struct BackupSetup {
+    pub destination: Repository,
     pub result: BackupResult,
+    /// Whether the storage lacks the last backup of the swarm, because it was emptied or replaced.
+    pub is_new_storage: bool,
+    pub skips_tests: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -69,7 +72,7 @@ impl ControlApi {
         let state = self.state();
         let member = state.node(self.membership.self_id())?.manager_status.as_ref()?;
         let is_leader = self.membership.leader() == Some(member.raft_id);
-        (is_leader && state.backups().is_some()).then_some(state)
+        (is_leader && state.backups().is_some_and(|backups| !backups.is_drill)).then_some(state)
     }
 
     /// Fails if a manager could not store the destination of backups.
@@ -77,21 +80,22 @@ impl ControlApi {
         self.check_feature_level(BACKUP_LEVEL).map(drop)
     }
 
-    /// Stores the destination of backups. `result` is that of saving the swarm there.
-    pub async fn set_up_backups(
-        &self,
-        destination: &Repository,
-        result: &BackupResult,
-    ) -> Result<(), Error> {
-        self.require_level(BACKUP_LEVEL).await?;
+    /// Stores the destination of backups. That ends a drill.
+    pub async fn set_up_backups(&self, setup: &BackupSetup) -> Result<(), Error> {
+        let BackupSetup { destination, result, .. } = setup;
+        self.require_level(if setup.skips_tests { RESTORE_TEST_LEVEL } else { BACKUP_LEVEL })
+            .await?;
         let key = self.store_key().await?;
         let sealed = store::backups::seal_destination(&key, destination).map_err(Error::Seal)?;
         self.change_cluster(|cluster| {
             let backups = cluster.backups.get_or_insert_default();
-            if backups.address != destination.address {
+            backups.is_drill = false;
+            backups.skips_tests = setup.skips_tests;
+            if setup.is_new_storage || backups.address != destination.address {
                 backups.address.clone_from(&destination.address);
                 backups.set_up_at = self.system.now();
                 for record in &mut backups.records {
+                    record.test = RestoreTest::default();
                     // A slot that waits for its volumes must not start without them now.
                     let BackupResult { volumes, node, generation, .. } =
                         std::mem::take(&mut record.result);
@@ -106,6 +110,14 @@ impl ControlApi {
                 backups.records.insert(0, BackupRecord::default());
             }
             store_result(backups, Subject::SWARM, result.clone(), self.system.now());
+            for record in &mut backups.records {
+                if record.subject == Subject::SWARM {
+                    record.test.end(None, self.system.now());
+                } else if record.test.failure.is_some() {
+                    // The new credentials may be the remedy.
+                    record.test.due_at = self.system.now();
+                }
+            }
             Ok(())
         })
         .await
@@ -137,6 +149,7 @@ impl ControlApi {
         BackupList {
             address: state.backups().map(|backups| backups.address.clone()).unwrap_or_default(),
             backups: scheduler::backups::views(&state),
+            is_drill: state.backups().is_some_and(|backups| backups.is_drill),
             unsaved_services: unsaved.map(|service| service.spec.name.clone()).collect(),
         }
     }
@@ -147,10 +160,15 @@ impl ControlApi {
         let service = key.map(|key| key::service(&state, key)).transpose()?;
         self.change_cluster(|cluster| {
             let backups = cluster.backups.as_mut().ok_or_else(not_set_up)?;
+            if backups.is_drill {
+                return Err(Error::Precondition(
+                    "this swarm is a drill, and makes no backups: `swarmctl backup setup` ends that".to_owned(),
+                ));
+            }
             let mut requested = vec![];
             for record in &mut backups.records {
                 let is_selected = service.is_none_or(|service| record.subject.service == Some(service.id));
-                if is_selected && record.expected_since.is_set() {
+                if is_selected && can_be_saved(&state, record) {
                     record.requests += 1;
                     requested.push(record.clone());
                 }
@@ -158,7 +176,7 @@ impl ControlApi {
             match service.filter(|_| requested.is_empty()).map(|service| &service.spec) {
                 None => Ok(requested),
                 Some(spec) if spec.backup().is_some() => {
-                    Err(Error::Precondition(format!("service {} has no task", spec.name)))
+                    Err(Error::Precondition(format!("service {} has no task, and no node can save its volumes", spec.name)))
                 }
                 Some(spec) if spec.labels.contains_key(types::stack::STACK_LABEL) => Err(Error::Precondition(format!(
                     "service {} has no backup: deploy it with `swarm.backup: every=1h` in deploy.labels",
@@ -173,77 +191,31 @@ impl ControlApi {
         .await
     }
 
-    /// Stores the result of a backup of the swarm itself.
-    pub async fn report_swarm_backup(
-        &self,
-        set_up_at: Timestamp,
-        result: &BackupResult,
-    ) -> Result<(), Error> {
-        self.change_backups(|_state, backups| {
-            if backups.set_up_at == set_up_at {
-                store_result(backups, Subject::SWARM, result.clone(), self.system.now());
-            }
-        })
-        .await
-    }
-
-    /// Stores the results and the leases of a node, and returns the tasks whose lease is renewed.
-    pub async fn report_backups(
-        &self,
-        node: NodeId,
-        results: &[SlotResult],
-        leases: &[Lease],
-    ) -> Result<Vec<TaskId>, Error> {
-        self.catch_up().await.map_err(|_| Error::NotReady)?;
-        self.change_backups(|state, backups| {
-            // A node only speaks for its own tasks, and not for a copy that was replaced.
-            let own_task = |id| {
-                let task: &Task = state.task(id)?;
-                (task.node_id == Some(node) && is_current(state, task)).then_some(task)
-            };
-            for SlotResult { task, set_up_at, result } in results {
-                if let Some(task) = own_task(*task).filter(|_| *set_up_at == backups.set_up_at) {
-                    let mut result = BackupResult { node: Some(node), ..result.clone() };
-                    let settings =
-                        state.service(task.service_id).map_or_else(Vec::new, |service| {
-                            Volumes::new(state).settings_of_stack(service)
-                        });
-                    let is_mounted = |name: &str| {
-                        settings.iter().any(|mount| mount.source == name)
-                            || saved_mounts(&task.spec).any(|mount| can_name(&mount.source, name))
-                    };
-                    let mounted = result.volumes.iter().filter(|name| is_mounted(name));
-                    result.volumes = mounted
-                        .take(task.spec.container.mounts.len() + settings.len())
-                        .cloned()
-                        .collect();
-                    store_result(backups, task.backup_subject(), result, self.system.now());
-                }
-            }
-            for lease in leases {
-                if let Some(task) = own_task(lease.task) {
-                    store_lease(state, backups, task, *lease);
-                }
-            }
-        })
-        .await?;
+    /// Starts the restore tests of a service, or else of all services and the swarm.
+    pub async fn test_backup(&self, key: Option<&str>) -> Result<Vec<BackupRecord>, Error> {
+        self.check_feature_level(RESTORE_TEST_LEVEL)?;
         let state = self.state();
-        let renewed = leases.iter().filter(|lease| may_renew(&state, node, **lease));
-        Ok(renewed.map(|lease| lease.task).collect())
-    }
-
-    /// Proposes nothing if `change` changes nothing, as with most renewals of leases.
-    async fn change_backups(&self, change: impl Fn(&State, &mut Backups)) -> Result<(), Error> {
-        self.propose_with_retries(|| {
-            let state = self.state();
-            let Some((cluster, stored)) = state.cluster().zip(state.backups()) else {
-                return Ok((vec![], ()));
-            };
-            let mut backups = stored.clone();
-            change(&state, &mut backups);
-            let changed = (backups != *stored)
-                .then(|| Cluster { backups: Some(backups), ..Cluster::clone(cluster) });
-            Ok((changed.map(|cluster| Action::Update(cluster.into())).into_iter().collect(), ()))
+        let service = key.map(|key| key::service(&state, key)).transpose()?;
+        let is_selected = |subject: Subject| match service {
+            Some(service) => subject.service == Some(service.id),
+            None => subject.service.is_none_or(|id| state.service(id).is_some()),
+        };
+        self.change_cluster(|cluster| {
+            let mut requested = vec![];
+            for record in &mut cluster.backups.as_mut().ok_or_else(not_set_up)?.records {
+                if is_selected(record.subject) {
+                    record.test.due_at = self.system.now();
+                    record.test.running_on =
+                        tester(&state, record).filter(|_| record.has_snapshot());
+                    requested.push(record.clone());
+                }
+            }
+            match service.filter(|_| requested.is_empty()) {
+                Some(service) => {
+                    Err(Error::Precondition(format!("service {} has no backup", service.spec.name)))
+                }
+                None => Ok(requested),
+            }
         })
         .await
     }
@@ -322,6 +294,19 @@ impl ControlApi {
     }
 }
 
+/// Whether `backup run` includes a slot: one that its service has, or had before a scale to 0.
+fn can_be_saved(state: &State, record: &BackupRecord) -> bool {
+    let service = record.subject.service.and_then(|id| state.service(id));
+    match service.filter(|service| service.spec.mode.replicas() == Some(0)) {
+        // Its last task may still be ending.
+        Some(service) => {
+            state.tasks_in_slot(service.id, record.subject.slot).next().is_some()
+                || stopped_source(state, record.subject).is_some()
+        }
+        None => record.expected_since.is_set(),
+    }
+}
+
 fn select_slot(state: &State, service: &Service, requested: Option<u64>) -> Result<u64, Error> {
     if service.spec.mode.replicas().is_none() {
         return Err(Error::Precondition("only replicated services have backups".to_owned()));
@@ -335,39 +320,6 @@ fn select_slot(state: &State, service: &Service, requested: Option<u64>) -> Resu
             "service {} has the slots {slots:?}: select one with --slot",
             service.spec.name
         ))),
-    }
-}
-
-fn store_result(backups: &mut Backups, subject: Subject, mut new: BackupResult, now: Timestamp) {
-    let Some(record) = backups.record_mut(subject) else { return };
-    let stored = &mut record.result;
-    new.error.truncate(new.error.floor_char_boundary(ERROR_BYTES_MAX));
-    new.served_requests = new.served_requests.min(record.requests).max(stored.served_requests);
-    let is_new = new.snapshot.len() == SNAPSHOT_ID_LEN && new.snapshot != stored.snapshot;
-    if is_new && new.generation >= stored.generation {
-        // A clock that is ahead must not hide a late backup.
-        *stored = BackupResult { saved_at: new.saved_at.min(now), ..new };
-        record.is_late &= record.late_at().is_some_and(|late_at| late_at <= now);
-    } else {
-        stored.error = new.error;
-        stored.served_requests = new.served_requests;
-        stored.pruned_at = stored.pruned_at.max(new.pruned_at);
-    }
-}
-
-fn store_lease(state: &State, backups: &mut Backups, task: &Task, lease: Lease) {
-    let settings = state.service(task.service_id).and_then(|service| service.spec.backup());
-    let Some(record) = backups.record_mut(task.backup_subject()) else { return };
-    // During an update, two tasks of a slot can run. The record has the later one.
-    let stored_task = record.lease.and_then(|stored| state.task(stored.task));
-    let is_latest = stored_task.is_none_or(|other| {
-        !is_current(state, other) || other.meta.created_at <= task.meta.created_at
-    });
-    if is_latest
-        && settings.is_some_and(|settings| settings.failover == lease.duration)
-        && !lease.duration.is_zero()
-    {
-        record.lease = Some(lease);
     }
 }
 
@@ -434,44 +386,4 @@ pub(crate) fn check_shared_volumes(state: &State, service: &Service) -> Result<(
         }
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use types::service::labels::BACKUP;
-
-    use super::*;
-    use crate::testing::Fixture;
-
-    #[tokio::test]
-    async fn node_only_reports_for_its_own_tasks() {
-        let fixture = Fixture::manager_with_workers(2).await;
-        let [owner, other] = [2, 3].map(NodeId::from_number);
-        let mut service = types::testing::service(1);
-        service.spec.labels.insert(BACKUP.to_owned(), "every=1m,failover=2m".to_owned());
-        let task = Task { node_id: Some(owner), ..types::testing::task(1) };
-        let subject = task.backup_subject();
-        let lease = Lease { task: task.id, duration: Duration::from_mins(2) };
-        let result =
-            BackupResult { snapshot: "a".repeat(SNAPSHOT_ID_LEN), ..BackupResult::default() };
-        let results = [SlotResult { task: task.id, set_up_at: Timestamp::default(), result }];
-        let mut cluster = Cluster::clone(fixture.store.state().cluster().unwrap());
-        let records = vec![BackupRecord { subject, ..BackupRecord::default() }];
-        cluster.backups = Some(Backups { records, ..Backups::default() });
-        fixture.commit(Action::Update(cluster.into())).await;
-        fixture.commit(Action::Create(service.into())).await;
-        fixture.commit(Action::Create(task.into())).await;
-        fixture.set_node_state("n2", NodeState::Ready).await;
-        fixture.set_node_state("n3", NodeState::Ready).await;
-
-        for (node, is_accepted) in [(other, false), (owner, true)] {
-            let renewed = fixture.api.report_backups(node, &results, &[lease]).await.unwrap();
-            let state = fixture.store.state();
-            let record = state.backup_record(subject).unwrap();
-            let effects = [!renewed.is_empty(), record.has_snapshot(), record.lease.is_some()];
-            assert_eq!(effects, [is_accepted; 3], "{node}");
-        }
-    }
 }

@@ -158,6 +158,7 @@ pub(crate) fn rolled_back(
     earlier: ServiceSpec,
     now: Timestamp,
 ) -> Result<(Service, Vec<String>), Error> {
+    let had_backup = earlier.backup().is_some();
     let changed = state.rolled_back(stored, earlier, now);
     let name = &stored.spec.name;
     // A rollback to a spec that has not passed its trial repeats that trial.
@@ -184,6 +185,9 @@ pub(crate) fn rolled_back(
             )
         })
         .collect();
+    if !had_backup && changed.spec.backup().is_some() {
+        warnings.push(format!("service {name} keeps its backups, which a rollback does not end"));
+    }
     if changed.open_trial().is_some() && changed.deployment != stored.deployment {
         warnings.push(format!(
             "this version of service {name} has not passed its trial, which begins again"

@@ -48,7 +48,7 @@ pub mod validate;
 mod volume_move;
 
 pub use api::{ControlApi, OwnImages};
-pub use backup::{RestoreService, Restoring, SlotResult};
+pub use backup::{BackupSetup, RestoreService, Restoring};
 pub use client::{ClientView, IssuedClient, NewClient};
 pub use cluster::{ClusterUpdate, ClusterView, RootRotationView};
 pub use container::{ContainerNode, ContainerTarget};

@@ -24,13 +24,15 @@ pub(crate) fn events_of(change: &Change, now: Timestamp) -> Vec<Event> {
             match (before.record(record.subject).map(|earlier| earlier.state()), record.state()) {
                 (Some(BackupState::Late | BackupState::Failed), BackupState::Ok) => "backup_ok",
                 (Some(earlier), BackupState::Late) if earlier != BackupState::Late => "backup_late",
-                (Some(BackupState::Ok | BackupState::Waiting), BackupState::Failed) => {
-                    "backup_failed"
-                }
+                (
+                    Some(BackupState::Ok | BackupState::Waiting | BackupState::Stopped),
+                    BackupState::Failed,
+                ) => "backup_failed",
                 _ => continue,
             };
         events.push(
-            new_event(action, record.subject, &record.name).with("error", &record.result.error),
+            new_event(action, record.subject, &record.name)
+                .with("error", record.problem().unwrap_or_default()),
         );
     }
     for moving in &new.volume_moves {

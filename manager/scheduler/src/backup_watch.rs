@@ -1,5 +1,5 @@
 //! The leader loop that keeps a record for each slot with a backup, marks late ones, and starts
-//! failovers.
+//! restore tests and failovers.
 //!
 //! With `failover=2m`, the shim kills the task two minutes after its node sent the last request that
 //! a manager has granted. Managers only grant that to a ready node:
@@ -15,14 +15,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use store::{Action, Change, Object, Plan, PlanContext, Planner, State};
-use types::backup::{BackupRecord, BackupSettings, Backups, RestoreKind, SWARM_RECORD, Subject};
+use types::backup::{
+    Absence, BackupRecord, BackupSettings, Backups, DAY, Failover, RestoreKind, SWARM_RECORD,
+    Subject,
+};
+use types::volume::old_copy_name;
 use types::volume_move::{MovePhase, VolumeMove};
 use types::volume_view::VolumeState;
 use types::{Cluster, NodeId, Timestamp};
 use volumes::{Volumes, fixed_name, saved_mounts};
 
-use crate::backups::{is_ready, latest_task};
+use crate::backups::{is_ready, latest_task, stopped_source};
 use crate::moves::{RestoreRequest, plan_restore};
+use crate::restore_tests;
 
 /// Added to a lease, for clocks that run at different speeds and for the kill itself.
 const LEASE_MARGIN: Duration = Duration::from_secs(30);
@@ -62,7 +67,7 @@ impl Planner for BackupWatch {
         let (Some(cluster), Some(backups)) = (state.cluster(), state.backups()) else {
             return plan;
         };
-        let records = current_records(state, backups, context.now);
+        let mut records = current_records(state, backups, context.now);
         for late_at in
             records.iter().filter(|record| !record.is_late).filter_map(BackupRecord::late_at)
         {
@@ -70,7 +75,12 @@ impl Planner for BackupWatch {
         }
         let model = Volumes::new(state);
         let mut failover = None;
-        for record in &records {
+        for record in &mut records {
+            restore_tests::advance(state, backups, record, context.now, context.ids);
+            if record.test.due_at > context.now {
+                plan.wake_at_latest(record.test.due_at);
+            }
+            record.failover.take_if(|last| !is_of_interest(state, last, context.now));
             // Each slot is examined, so that all timers run, but one plan starts only one restore.
             let kind = self.due_restore(state, &model, record, context.now, &mut plan);
             if let (Some(kind), None) = (kind, &failover) {
@@ -81,16 +91,20 @@ impl Planner for BackupWatch {
                 let planned = plan_restore(state, &request, id, context.now).ok();
                 // A stored restore can already cover the volumes, such as that of a removed service.
                 failover = planned.filter(|moving| moving.id == id);
+                if let Some(moving) = &failover {
+                    record.failover = Some(note_of(moving, kind, record, context.now));
+                }
             }
         }
-        if records == backups.records && failover.is_none() {
+        let lines = state.backup_lines();
+        if records == backups.records && lines == backups.lines && failover.is_none() {
             return plan;
         }
         // This update changes nothing, but makes the transaction fail if the node has returned.
         let source = failover.as_ref().and_then(|moving| state.node(moving.from));
         let condition = source.map(|node| Action::Update(Object::Node(node.clone())));
         let mut cluster = Cluster::clone(cluster);
-        cluster.backups = Some(Backups { records, ..backups.clone() });
+        cluster.backups = Some(Backups { records, lines, ..backups.clone() });
         cluster.volume_moves.extend(failover);
         plan.transactions
             .push(condition.into_iter().chain([Action::Update(cluster.into())]).collect());
@@ -110,7 +124,9 @@ impl BackupWatch {
     ) -> Option<RestoreKind> {
         let subject = record.subject;
         let settings = state.service(subject.service?)?.spec.backup()?;
-        if settings.failover.is_zero() || !record.expected_since.is_set() {
+        // Such a backup can be months old, so only a user may give up the newer data.
+        let was_late = record.absence.is_some_and(|absence| absence.was_late);
+        if settings.failover.is_zero() || was_late || !record.expected_since.is_set() {
             return None;
         }
         let volumes = &record.result.volumes;
@@ -150,6 +166,50 @@ impl BackupWatch {
     }
 }
 
+fn note_of(
+    moving: &VolumeMove,
+    kind: RestoreKind,
+    record: &BackupRecord,
+    now: Timestamp,
+) -> Failover {
+    let left = moving.volumes.iter().filter(|_| kind == RestoreKind::Failover);
+    Failover {
+        move_id: moving.id,
+        node: moving.from,
+        saved_at: record.result.saved_at,
+        lost_at: now,
+        old_copies: left.map(|name| old_copy_name(name, moving.id)).collect(),
+    }
+}
+
+/// Users hear of a failover until they remove its old copies, or for a day if there are none.
+fn is_of_interest(state: &State, failover: &Failover, now: Timestamp) -> bool {
+    let moving = state.volume_moves().iter().find(|moving| moving.id == failover.move_id);
+    if moving.is_some_and(|moving| moving.phase == MovePhase::Canceled) {
+        return false;
+    }
+    let Some(node) = state.node(failover.node).filter(|_| !failover.old_copies.is_empty()) else {
+        return now.since(failover.lost_at) < DAY;
+    };
+    let model = Volumes::new(state);
+    !is_ready(node)
+        || moving.is_some_and(|moving| !moving.pending.is_empty())
+        || failover.old_copies.iter().any(|name| model.copy(name, node.id).has_local_data())
+}
+
+/// Whether the node with the saved volumes is away, or has lost one of them.
+fn is_absent(state: &State, record: &BackupRecord) -> bool {
+    let model = Volumes::new(state);
+    let volumes = &record.result.volumes;
+    let holder = volumes.first().and_then(|name| model.holder(record.subject, name));
+    holder.is_some_and(|id| {
+        let is_gone = |name: &String| {
+            matches!(model.state(name, id), VolumeState::Missing | VolumeState::Restoring)
+        };
+        state.node(id).is_none_or(|node| !is_ready(node)) || volumes.iter().any(is_gone)
+    })
+}
+
 /// Whether a task of another service may still write to the saved volumes. No lease stops it. Updates
 /// refuse that combination, but a rollback can bring it back, and a node can have missed a removal.
 fn has_other_writer(state: &State, record: &BackupRecord, node: NodeId) -> bool {
@@ -177,14 +237,26 @@ fn current_records(state: &State, backups: &Backups, now: Timestamp) -> Vec<Back
     let mut add = |subject, name, settings: BackupSettings, is_expected: bool| {
         let mut record = state.backup_record(subject).cloned().unwrap_or_default();
         record = BackupRecord { subject, name, every: settings.every, ..record };
-        if !is_expected {
+        for sibling in backups.siblings(subject) {
+            record.result.health.merge(&sibling.result.health);
+        }
+        record.result.is_final &= !is_expected;
+        let absence = record.absence.unwrap_or(Absence { since: now, was_late: record.is_late });
+        record.absence =
+            (!settings.failover.is_zero() && is_absent(state, &record)).then_some(absence);
+        if !is_expected || backups.is_drill {
             record.expected_since = Timestamp::default();
         } else if !record.expected_since.is_set() {
             record.expected_since = now;
         }
         record.is_late = record.late_at().is_some_and(|late_at| late_at <= now);
         record.lease = record.lease.filter(|_| !settings.failover.is_zero());
-        if is_expected || !record.result.volumes.is_empty() {
+        let is_kept = is_expected || stopped_source(state, subject).is_some();
+        if !is_kept {
+            // No further attempt could clear it.
+            record.result.error.clear();
+        }
+        if is_kept || !record.result.volumes.is_empty() {
             records.push(record);
         }
     };
@@ -199,6 +271,10 @@ fn current_records(state: &State, backups: &Backups, now: Timestamp) -> Vec<Back
                 .filter(|subject| subject.service == Some(service.id))
                 .map(|subject| subject.slot),
         );
+        // A service can get its first backup while it is stopped.
+        if all.is_empty() && service.spec.mode.replicas() == Some(0) {
+            all.insert(1);
+        }
         for slot in all {
             let subject = Subject { service: Some(service.id), slot };
             add(

@@ -4,11 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use store::State;
-use types::backup::{BackupOrder, BackupView, Backups, Lease, Repository, RestoreKind, Subject};
+use types::backup::{
+    BackupOrder, BackupRecord, BackupView, Backups, Lease, Repository, RestoreKind, Subject,
+};
+use types::feature_level::{RESTORE_TEST_LEVEL, supports};
 use types::node::NodeState;
 use types::service::labels::BACKUP_COMMAND;
 use types::volume_view::VolumeState;
-use types::{Node, NodeId, Task, TaskState};
+use types::{Node, NodeId, Task, TaskId, TaskState, Timestamp};
 use volumes::{Volumes, fixed_name, hostname, is_evicted, saved_mounts};
 
 fn saved_volumes(task: &Task) -> BTreeSet<String> {
@@ -22,7 +25,7 @@ pub(crate) fn latest_task(
     is_suitable: impl Fn(&Task) -> bool,
 ) -> Option<&Task> {
     let tasks = state.tasks_in_slot(subject.service?, subject.slot).map(AsRef::as_ref);
-    tasks.filter(|task| is_suitable(task)).max_by_key(|task| (task.meta.created_at, task.id))
+    tasks.filter(|task| is_suitable(task)).max_by_key(|task| (task.meta.creation(), task.id))
 }
 
 /// Whether a task shall run, and has the valid copy of its volumes.
@@ -41,6 +44,60 @@ pub(crate) fn is_ready(node: &Node) -> bool {
     node.status.state == NodeState::Ready
 }
 
+/// Whether a node can test restores and save stopped volumes, and each manager can store its results.
+pub(crate) fn has_test_level(state: &State, node: &Node) -> bool {
+    supports(node, RESTORE_TEST_LEVEL)
+        && state.managers().all(|manager| supports(manager, RESTORE_TEST_LEVEL))
+}
+
+/// The valid copy of a slot's volumes, while it can be saved.
+#[derive(Clone, Debug)]
+pub struct Source {
+    pub node: NodeId,
+    pub volumes: BTreeSet<String>,
+    task: Option<TaskId>,
+    /// A time after the creation of all earlier tasks of the slot, and before that of later ones.
+    since: Timestamp,
+}
+
+fn source(state: &State, record: &BackupRecord) -> Option<Source> {
+    let Some(task) = running_task(state, record.subject) else {
+        return stopped_source(state, record.subject).filter(|_| !record.expected_since.is_set());
+    };
+    let volumes = Some(saved_volumes(task)).filter(|volumes| !volumes.is_empty())?;
+    Some(Source { node: task.node_id?, volumes, task: Some(task.id), since: task.meta.created_at })
+}
+
+/// The volumes of a slot that its service has given up, once its tasks have ended.
+#[must_use]
+pub fn stopped_source(state: &State, subject: Subject) -> Option<Source> {
+    let service = state.service(subject.service?)?;
+    let is_in_use = |task: &Task| task.desired_state < TaskState::Remove || task.holds_resources();
+    if latest_task(state, subject, is_in_use).is_some() {
+        return None;
+    }
+    let model = Volumes::new(state);
+    let mut volumes = saved_volumes(&model.next_task(service, subject.slot));
+    let node = volumes.iter().find_map(|name| model.holder(subject, name))?;
+    // A volume that was added to the stopped service does not exist yet.
+    let saved = state.backup_record(subject).map(|record| &record.result.volumes);
+    volumes.retain(|name| {
+        model.state(name, node) != VolumeState::New
+            || saved.is_some_and(|saved| saved.contains(name))
+    });
+    let is_taken = state.tasks_on_node(node).any(|task| {
+        task.service_id == service.id && task.holds_resources() && saved_volumes(task) == volumes
+    });
+    let is_present = !volumes.is_empty()
+        && volumes.iter().all(|name| model.state(name, node) == VolumeState::Present);
+    (is_present && !is_taken && has_test_level(state, state.node(node)?)).then_some(Source {
+        node,
+        volumes,
+        task: None,
+        since: service.meta.updated_at,
+    })
+}
+
 /// The state of all backups, for users.
 #[must_use]
 pub fn views(state: &State) -> Vec<BackupView> {
@@ -49,22 +106,35 @@ pub fn views(state: &State) -> Vec<BackupView> {
     let views = records.filter_map(|record| {
         let mut view =
             BackupView { record: record.clone(), is_running: true, ..BackupView::default() };
+        view.test_node = record.test.node.map(|id| hostname(state, id)).unwrap_or_default();
+        // Clients of earlier releases only know this error.
+        let result = &mut view.record.result;
+        if result.error.is_empty() && result.health.damage.is_some() {
+            result.error = result.health.problem().unwrap_or_default();
+        }
         let Some(id) = record.subject.service else { return Some(view) };
         let spec = &state.service(id)?.spec;
         let running = running_task(state, record.subject);
         let volumes =
             latest_task(state, record.subject, |_| true).map(saved_volumes).unwrap_or_default();
-        let holder = volumes.first().and_then(|volume| model.holder(record.subject, volume));
+        let stopped = stopped_source(state, record.subject).map(|source| source.node);
+        let holder = stopped.or_else(|| model.holder(record.subject, volumes.first()?));
         let ready_holder = holder.and_then(|id| state.node(id)).filter(|node| is_ready(node));
         view.service.clone_from(&spec.name);
         view.node = holder.map(|id| hostname(state, id)).unwrap_or_default();
-        view.is_running = running.is_some() && ready_holder.is_some();
+        view.is_running = (running.is_some() || stopped.is_some()) && ready_holder.is_some();
         let has_data = ready_holder.is_some_and(|node| {
             volumes.iter().all(|name| model.copy(name, node.id).has_local_data())
         });
-        view.is_lost = holder.is_some() && !view.is_running && !has_data;
+        view.is_lost = holder.is_some() && stopped.is_none() && !view.is_running && !has_data;
         view.lacks_lease = spec.backup().is_some_and(|settings| !settings.failover.is_zero())
             && running.is_some_and(|task| record.lease.is_none_or(|lease| lease.task != task.id));
+        view.record.failover.take_if(|failover| {
+            state
+                .volume_moves()
+                .iter()
+                .any(|moving| moving.id == failover.move_id && !moving.phase.is_decided())
+        });
         Some(view)
     });
     views.collect()
@@ -73,40 +143,39 @@ pub fn views(state: &State) -> Vec<BackupView> {
 /// The backups that a node must make.
 #[must_use]
 pub fn orders(state: &State, node: NodeId) -> Vec<BackupOrder> {
-    let Some(backups) = state.backups() else { return vec![] };
-    state.tasks_on_node(node).filter_map(|task| order(state, backups, task)).collect()
+    let Some(backups) = state.backups().filter(|backups| !backups.is_drill) else { return vec![] };
+    let mut subjects: BTreeSet<_> =
+        state.tasks_on_node(node).map(|task| task.backup_subject()).collect();
+    let stopped = backups.records.iter().filter(|record| !record.expected_since.is_set());
+    subjects.extend(stopped.map(|record| record.subject));
+    subjects.into_iter().filter_map(|subject| order(state, backups, subject, node)).collect()
 }
 
-fn order(state: &State, backups: &Backups, task: &Task) -> Option<BackupOrder> {
-    let subject = task.backup_subject();
+fn order(state: &State, backups: &Backups, subject: Subject, node: NodeId) -> Option<BackupOrder> {
     let record = backups.record(subject)?;
-    let service = state.service(task.service_id)?;
+    let service = state.service(subject.service?)?;
     let spec = &service.spec;
-    let mut volumes = saved_volumes(task);
-    if running_task(state, subject)?.id != task.id || volumes.is_empty() {
-        return None;
-    }
+    let Source { mut volumes, task, since, .. } =
+        source(state, record).filter(|source| source.node == node)?;
     let model = Volumes::new(state);
-    let node = task.node_id?;
     let settings = model.settings_of_stack(service).into_iter().map(|mount| mount.source);
     volumes.extend(settings.filter(|name| model.state(name, node) == VolumeState::Present));
-    // The records are sorted by slot.
-    let siblings =
-        || backups.records.iter().filter(|other| other.subject.service == subject.service);
-    let first = siblings().find(|other| running_task(state, other.subject).is_some())?;
+    let siblings = || backups.siblings(subject);
+    let running = siblings().find(|other| running_task(state, other.subject).is_some());
+    let first = running.or_else(|| siblings().find(|other| source(state, other).is_some()))?;
     let is_first = first.subject == subject;
-    let has_repository = siblings().any(types::backup::BackupRecord::has_snapshot);
+    let has_repository = siblings().any(BackupRecord::has_snapshot);
     // Two nodes that create a repository at once would destroy it, so the others wait for the first.
     if !is_first && !has_repository && first.result.error.is_empty() {
         return None;
     }
     let name = Repository::name_of_service(&spec.name);
-    let created_secs = Duration::from_nanos(task.meta.created_at.0).as_secs();
+    let created_secs = Duration::from_nanos(since.0).as_secs();
     // An older task can be the valid one again, after a rollback. A task on another node must
     // exceed the stored generation, even if the clock of the leader was set back.
-    let has_moved = record.result.node.is_some_and(|node| Some(node) != task.node_id);
+    let has_moved = record.result.node.is_some_and(|earlier| earlier != node);
     Some(BackupOrder {
-        task: task.id,
+        task,
         record: record.clone(),
         settings: spec.backup()?,
         command: spec.labels.get(BACKUP_COMMAND).cloned().unwrap_or_default(),
@@ -116,6 +185,7 @@ fn order(state: &State, backups: &Backups, task: &Task) -> Option<BackupOrder> {
         set_up_at: backups.set_up_at,
         may_prune: is_first,
         may_create: is_first && !has_repository,
+        unreadable_at: backups.unreadable_at(subject),
     })
 }
 

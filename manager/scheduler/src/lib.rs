@@ -21,6 +21,7 @@ mod order;
 mod pass;
 mod queue;
 mod rebalance;
+pub mod restore_tests;
 mod returns;
 mod rollback;
 mod scheduler;

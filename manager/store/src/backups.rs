@@ -3,13 +3,23 @@
 use prost::Message as _;
 use proto::objects;
 use seal::{StoreKey, Zeroizing};
-use types::backup::{BackupRecord, Backups, Repository, Subject};
+use types::backup::{BackupRecord, Backups, Line, Repository, Subject};
+use types::feature_level::RESTORE_TEST_LEVEL;
 use types::{Cluster, SecretBytes};
 
 use crate::State;
 
 /// The associated data of the encryption.
 const CONTEXT: &[u8] = b"backup repository";
+
+/// The way in which a restored swarm continues its scheduled backups.
+#[derive(Clone, Debug, Default)]
+pub struct Continuation {
+    /// The place from which the state has come, which can be a copy of the repositories, or have other
+    /// credentials. `None` for a backup file.
+    pub source: Option<Repository>,
+    pub is_drill: bool,
+}
 
 impl State {
     #[must_use]
@@ -29,32 +39,65 @@ impl State {
         })
     }
 
+    /// The records of the swarm and of the services that exist.
+    pub fn present_backup_records(&self) -> impl Iterator<Item = &BackupRecord> {
+        let records = self.backups().into_iter().flat_map(|backups| &backups.records);
+        records.filter(|record| record.subject.service.is_none_or(|id| self.service(id).is_some()))
+    }
+
     /// The settings of `backup setup`, with the key. `None` before it, or if they are unreadable.
     #[must_use]
     pub fn backup_destination(&self) -> Option<Repository> {
         let key = StoreKey::try_from(self.cluster()?.content_key.bytes()).ok()?;
         let plain = key.open(CONTEXT, &self.backups()?.sealed).ok()?;
-        objects::Repository::decode(plain.as_slice()).ok()?.try_into().ok()
+        let stored = objects::Repository::decode(plain.as_slice()).ok()?.try_into().ok()?;
+        Some(Repository {
+            lines: self.backup_lines(),
+            is_read_only: self.backups()?.is_drill,
+            ..stored
+        })
     }
 
-    /// The cluster after its restore from `source`, which can be a copy of its repositories, or have
-    /// other credentials. `None` if the cluster has no scheduled backups.
-    pub fn with_backups_at(&self, mut source: Repository) -> Result<Option<Cluster>, seal::Error> {
+    /// The value for [`Repository::lines`]. The own line is the time of the last recovery, which
+    /// managers of all releases store.
+    #[must_use]
+    pub fn backup_lines(&self) -> Vec<Line> {
+        let mut lines = vec![Line::default()];
+        lines.extend(self.backups().into_iter().flat_map(|backups| &backups.lines));
+        lines.extend(self.cluster().map(|cluster| cluster.access.recovered_at));
+        lines.dedup();
+        lines
+    }
+
+    /// The cluster after its restore. `None` if it has no scheduled backups.
+    pub fn with_continued_backups(
+        &self,
+        continuation: Continuation,
+    ) -> Result<Option<Cluster>, seal::Error> {
         let (Some(cluster), Some(stored)) = (self.cluster(), self.backup_destination()) else {
             return Ok(None);
         };
+        let mut source = continuation.source.unwrap_or_else(|| stored.clone());
         if source.image.is_empty() {
             source.image = stored.image;
         }
         // A drill must not tell the monitor of the original that all is well.
-        if source.address == stored.address {
-            source.ping_url = stored.ping_url;
-        }
-        let sealed = seal_destination(&StoreKey::try_from(cluster.content_key.bytes())?, &source)?;
+        let is_original = source.address == stored.address && !continuation.is_drill;
+        source.ping_url = if is_original { stored.ping_url } else { SecretBytes::default() };
         let mut cluster = Cluster::clone(cluster);
-        let Repository { address, image, .. } = source;
-        cluster.backups =
-            cluster.backups.map(|backups| Backups { address, image, sealed, ..backups });
+        let backups = cluster.backups.get_or_insert_default();
+        backups.sealed =
+            seal_destination(&StoreKey::try_from(cluster.content_key.bytes())?, &source)?;
+        backups.address = source.address;
+        backups.image = source.image;
+        backups.lines = self.backup_lines();
+        backups.is_drill = continuation.is_drill;
+        if backups.is_drill {
+            cluster.feature_level = cluster.feature_level.max(RESTORE_TEST_LEVEL);
+        } else if let Some(record) = backups.record_mut(Subject::SWARM) {
+            // The next recovery only finds the new line through a snapshot of the swarm.
+            record.requests += 1;
+        }
         Ok(Some(cluster))
     }
 }

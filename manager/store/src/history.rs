@@ -168,7 +168,11 @@ fn rolled_back_by_history(
         Some(Outcome::Unfinished) => !is_previous || latest_outcome == Some(Outcome::Failed),
         Some(Outcome::Failed) => true,
     };
-    let as_update = needs_trial.then(|| service.with_spec(target.clone()));
+    let as_update = needs_trial.then(|| {
+        let mut spec = target.clone();
+        spec.keep_backup_of(&service.spec);
+        service.with_spec(spec)
+    });
     let with_trial = as_update.filter(|updated| updated.open_trial().is_some());
     let mut changed = with_trial.unwrap_or_else(|| service.rolled_back(target, now));
     if let Some(rollout) = &mut changed.rollout {

@@ -315,7 +315,8 @@ impl<'s> Volumes<'s> {
     }
 
     /// The task that will next need a node in a slot, with the present spec of its service.
-    pub(crate) fn next_task(&self, service: &Service, slot: u64) -> Task {
+    #[must_use]
+    pub fn next_task(&self, service: &Service, slot: u64) -> Task {
         let mut task = future_task(service, slot);
         if let Some(waiting) = self.latest_task(service.id, slot, is_waiting) {
             task.meta = waiting.meta;

@@ -1,8 +1,9 @@
 //! Conversions of scheduled backups and their restores.
 
 use types::backup::{
-    BackupOrder, BackupRecord, BackupResult, BackupSettings, BackupView, Backups, Lease,
-    Repository, Restore, RestoreKind, RestoredVolume, Snapshot, Subject,
+    Absence, BackupOrder, BackupRecord, BackupResult, BackupSettings, BackupView, Backups,
+    Failover, Health, Lease, Repository, Restore, RestoreKind, RestoreTest, RestoredVolume,
+    SlotResult, Snapshot, Subject, TestFailure, TestOrder, TestResult,
 };
 
 use super::message::{enums, messages};
@@ -14,27 +15,48 @@ enums! {
 
 // If absent, a `required` message is an error, and a `default` one decodes as the default.
 messages! {
-    required Backups = objects::Backups { address, image, sealed, set_up_at, records }
+    required Backups = objects::Backups {
+        address, image, sealed, set_up_at, records, lines, is_drill, skips_tests,
+    }
     default Subject = objects::BackupSubject { service, slot }
     default BackupRecord = objects::BackupRecord {
-        subject, name, every, expected_since, is_late, requests, result, lease,
+        subject, name, every, expected_since, is_late, requests, result, lease, test, absence,
+        failover,
     }
     default BackupResult = objects::BackupResult {
         snapshot, saved_at, generation, node, volumes, pause, error, served_requests, pruned_at,
+        counter, is_final, health, disk_bytes, disk_bytes_max,
     }
+    omitted Health = objects::RepositoryHealth {
+        revision, damage, is_salvaged, error, is_append_only, care_due_at, checked_at, suspected_at,
+        is_suspect, repaired_at, incomplete_snapshots,
+    }
+    omitted RestoreTest = objects::RestoreTest {
+        due_at, running_on, passed_at, ended_at, node, failure,
+    }
+    required TestFailure = objects::RestoreTestFailure { error, is_unreadable }
+    required TestOrder = dispatcher::RestoreTestOrder { subject, due_at, counter, repository }
+    required TestResult = backups::RestoreTestResult { subject, due_at, failure }
+    required SlotResult = backups::SlotResult { task, subject, set_up_at, result }
+    required Absence = objects::BackupAbsence { since, was_late }
+    required Failover = objects::BackupFailover { move_id, node, saved_at, lost_at, old_copies }
     required Lease = objects::Lease { task, duration }
     required Repository = objects::Repository {
         address, name, image, password, variables, ssh_key, known_hosts, ca_certificates, ping_url,
+        lines, is_read_only,
     }
     required Restore = objects::Restore { subject, service_name, snapshot, volumes, kind }
     default RestoredVolume = objects::RestoredVolume { name, labels }
     required BackupOrder = dispatcher::BackupOrder {
         task, record, settings, command, volumes, generation, repository, set_up_at, may_prune,
-        may_create,
+        may_create, unreadable_at,
     }
     required BackupSettings = dispatcher::BackupSettings { every, keep, pause, failover }
     default BackupView = control::BackupView {
-        record, service, node, is_running, is_lost, lacks_lease,
+        record, service, node, is_running, is_lost, lacks_lease, test_node,
     }
-    default Snapshot = backups::Snapshot { id, time, slot, generation, swarm, volumes, size_bytes }
+    default Snapshot = backups::Snapshot {
+        id, time, slot, line, generation, counter, swarm, volumes, size_bytes, disk_bytes,
+        is_incomplete, is_foreign,
+    }
 }

@@ -4,6 +4,9 @@ pub struct SetupRequest {
     /// Without it, the swarm ends its backups and forgets the credentials.
     #[prost(message, optional, tag = "1")]
     pub repository: ::core::option::Option<super::super::objects::v1::Repository>,
+    /// Restore tests only run on request.
+    #[prost(bool, tag = "2")]
+    pub skips_tests: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetupResponse {
@@ -21,6 +24,9 @@ pub struct ListSnapshotsRequest {
 pub struct ListSnapshotsResponse {
     #[prost(message, repeated, tag = "1")]
     pub snapshots: ::prost::alloc::vec::Vec<Snapshot>,
+    /// They are sorted by slot, and then from the one that a restore prefers to the oldest.
+    #[prost(bool, tag = "2")]
+    pub is_ranked: bool,
 }
 /// It mirrors the type in `base/types/src/backup/snapshot.rs`, which describes its fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -39,6 +45,16 @@ pub struct Snapshot {
     pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(uint64, tag = "7")]
     pub size_bytes: u64,
+    #[prost(uint64, optional, tag = "8")]
+    pub line: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "9")]
+    pub counter: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "10")]
+    pub disk_bytes: u64,
+    #[prost(bool, tag = "11")]
+    pub is_incomplete: bool,
+    #[prost(bool, tag = "12")]
+    pub is_foreign: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FetchSwarmRequest {
@@ -54,6 +70,9 @@ pub struct FetchSwarmRequest {
 pub struct FetchSwarmResponse {
     #[prost(bytes = "vec", tag = "1")]
     pub chunk: ::prost::alloc::vec::Vec<u8>,
+    /// The last snapshot of another swarm that has saved itself there at the same time.
+    #[prost(message, optional, tag = "2")]
+    pub rival: ::core::option::Option<Snapshot>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportRequest {
@@ -62,6 +81,8 @@ pub struct ReportRequest {
     /// The leases that the shims of the node enforce.
     #[prost(message, repeated, tag = "2")]
     pub leases: ::prost::alloc::vec::Vec<super::super::objects::v1::Lease>,
+    #[prost(message, repeated, tag = "3")]
+    pub tests: ::prost::alloc::vec::Vec<RestoreTestResult>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SlotResult {
@@ -72,6 +93,19 @@ pub struct SlotResult {
     pub set_up_at: u64,
     #[prost(message, optional, tag = "3")]
     pub result: ::core::option::Option<super::super::objects::v1::BackupResult>,
+    /// It names a stopped slot, for which `task` is empty.
+    #[prost(message, optional, tag = "4")]
+    pub subject: ::core::option::Option<super::super::objects::v1::BackupSubject>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoreTestResult {
+    #[prost(message, optional, tag = "1")]
+    pub subject: ::core::option::Option<super::super::objects::v1::BackupSubject>,
+    /// The value from the order.
+    #[prost(uint64, tag = "2")]
+    pub due_at: u64,
+    #[prost(message, optional, tag = "3")]
+    pub failure: ::core::option::Option<super::super::objects::v1::RestoreTestFailure>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportResponse {

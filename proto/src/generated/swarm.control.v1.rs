@@ -414,6 +414,9 @@ pub struct ListBackupsResponse {
     /// The names of the services that have local volumes, but no backup.
     #[prost(string, repeated, tag = "3")]
     pub unsaved_services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The swarm was restored for a drill, and makes no backups.
+    #[prost(bool, tag = "4")]
+    pub is_drill: bool,
 }
 /// It mirrors the type in `base/types/src/backup.rs`, which describes its fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -430,12 +433,17 @@ pub struct BackupView {
     pub is_lost: bool,
     #[prost(bool, tag = "6")]
     pub lacks_lease: bool,
+    #[prost(string, tag = "7")]
+    pub test_node: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RunBackupRequest {
     /// A service; empty for all services and the swarm itself.
     #[prost(string, tag = "1")]
     pub key: ::prost::alloc::string::String,
+    /// Start restore tests instead. Each has ended when the `ended_at` of its record has changed.
+    #[prost(bool, tag = "2")]
+    pub is_test: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RunBackupResponse {

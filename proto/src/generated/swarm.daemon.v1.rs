@@ -305,6 +305,9 @@ pub struct RestoreOptions {
     /// The repository from which the state has come, if any. Scheduled backups continue there.
     #[prost(message, optional, tag = "5")]
     pub source: ::core::option::Option<super::super::objects::v1::Repository>,
+    /// The restored swarm writes to no repository. Daemons before feature level 13 ignore this.
+    #[prost(bool, tag = "6")]
+    pub is_drill: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoreResponse {

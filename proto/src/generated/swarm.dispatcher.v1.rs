@@ -687,6 +687,8 @@ pub struct NodeNotice {
     /// The tasks whose leases the node renews, or ends if their duration is zero.
     #[prost(message, repeated, tag = "231")]
     pub leases: ::prost::alloc::vec::Vec<super::super::objects::v1::Lease>,
+    #[prost(message, repeated, tag = "232")]
+    pub restore_tests: ::prost::alloc::vec::Vec<RestoreTestOrder>,
     /// Absent if the leader is of a release that does not know owners.
     #[prost(message, optional, tag = "240")]
     pub volume_owners: ::core::option::Option<OwnerList>,
@@ -727,6 +729,19 @@ pub struct BackupOrder {
     pub may_prune: bool,
     #[prost(bool, tag = "10")]
     pub may_create: bool,
+    #[prost(uint64, tag = "11")]
+    pub unreadable_at: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoreTestOrder {
+    #[prost(message, optional, tag = "1")]
+    pub subject: ::core::option::Option<super::super::objects::v1::BackupSubject>,
+    #[prost(uint64, tag = "2")]
+    pub due_at: u64,
+    #[prost(uint64, tag = "3")]
+    pub counter: u64,
+    #[prost(message, optional, tag = "4")]
+    pub repository: ::core::option::Option<super::super::objects::v1::Repository>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupSettings {

@@ -1909,6 +1909,12 @@ pub struct Backups {
     pub set_up_at: u64,
     #[prost(message, repeated, tag = "5")]
     pub records: ::prost::alloc::vec::Vec<BackupRecord>,
+    #[prost(uint64, repeated, tag = "6")]
+    pub lines: ::prost::alloc::vec::Vec<u64>,
+    #[prost(bool, tag = "7")]
+    pub is_drill: bool,
+    #[prost(bool, tag = "8")]
+    pub skips_tests: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupSubject {
@@ -1936,6 +1942,12 @@ pub struct BackupRecord {
     pub result: ::core::option::Option<BackupResult>,
     #[prost(message, optional, tag = "8")]
     pub lease: ::core::option::Option<Lease>,
+    #[prost(message, optional, tag = "9")]
+    pub test: ::core::option::Option<RestoreTest>,
+    #[prost(message, optional, tag = "10")]
+    pub absence: ::core::option::Option<BackupAbsence>,
+    #[prost(message, optional, tag = "11")]
+    pub failover: ::core::option::Option<BackupFailover>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupResult {
@@ -1957,6 +1969,83 @@ pub struct BackupResult {
     pub served_requests: u64,
     #[prost(uint64, tag = "9")]
     pub pruned_at: u64,
+    #[prost(uint64, tag = "10")]
+    pub counter: u64,
+    #[prost(bool, tag = "11")]
+    pub is_final: bool,
+    #[prost(message, optional, tag = "12")]
+    pub health: ::core::option::Option<RepositoryHealth>,
+    #[prost(uint64, tag = "13")]
+    pub disk_bytes: u64,
+    #[prost(uint64, tag = "14")]
+    pub disk_bytes_max: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RepositoryHealth {
+    #[prost(uint64, tag = "1")]
+    pub revision: u64,
+    #[prost(string, optional, tag = "2")]
+    pub damage: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, tag = "3")]
+    pub is_salvaged: bool,
+    #[prost(string, optional, tag = "4")]
+    pub error: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, tag = "5")]
+    pub is_append_only: bool,
+    #[prost(uint64, tag = "6")]
+    pub care_due_at: u64,
+    #[prost(uint64, tag = "7")]
+    pub checked_at: u64,
+    #[prost(uint64, tag = "8")]
+    pub suspected_at: u64,
+    #[prost(bool, tag = "9")]
+    pub is_suspect: bool,
+    #[prost(uint64, tag = "10")]
+    pub repaired_at: u64,
+    #[prost(uint64, tag = "11")]
+    pub incomplete_snapshots: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoreTest {
+    #[prost(uint64, tag = "1")]
+    pub due_at: u64,
+    #[prost(string, tag = "2")]
+    pub running_on: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub passed_at: u64,
+    #[prost(uint64, tag = "4")]
+    pub ended_at: u64,
+    #[prost(string, tag = "5")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "6")]
+    pub failure: ::core::option::Option<RestoreTestFailure>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoreTestFailure {
+    #[prost(string, tag = "1")]
+    pub error: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub is_unreadable: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupAbsence {
+    #[prost(uint64, tag = "1")]
+    pub since: u64,
+    #[prost(bool, tag = "2")]
+    pub was_late: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupFailover {
+    #[prost(uint64, tag = "1")]
+    pub move_id: u64,
+    #[prost(string, tag = "2")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub saved_at: u64,
+    #[prost(uint64, tag = "4")]
+    pub lost_at: u64,
+    #[prost(string, repeated, tag = "5")]
+    pub old_copies: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Lease {
@@ -1985,6 +2074,10 @@ pub struct Repository {
     pub ca_certificates: ::prost::alloc::string::String,
     #[prost(bytes = "vec", tag = "9")]
     pub ping_url: ::prost::alloc::vec::Vec<u8>,
+    #[prost(uint64, repeated, tag = "10")]
+    pub lines: ::prost::alloc::vec::Vec<u64>,
+    #[prost(bool, tag = "11")]
+    pub is_read_only: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Restore {

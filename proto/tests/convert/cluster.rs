@@ -1,7 +1,8 @@
 //! Round trips of nodes and the cluster. The values are arbitrary, and most are not the defaults.
 
 use types::backup::{
-    BackupRecord, BackupResult, Backups, Lease, Restore, RestoreKind, RestoredVolume, Subject,
+    Absence, BackupRecord, BackupResult, Backups, Health, Lease, Restore, RestoreKind, RestoreTest,
+    RestoredVolume, Subject,
 };
 use types::cluster::{
     ClusterLock, ExternalCa, ExternalCaProtocol, LostImage, LostVolume, RootCaState, RootRotation,
@@ -200,6 +201,11 @@ fn backups() -> Backups {
         error: "full".into(),
         served_requests: 4,
         pruned_at: Timestamp(5),
+        counter: 6,
+        is_final: true,
+        health: Health { revision: 1, damage: Some("pack".into()), ..Health::default() },
+        disk_bytes: 7,
+        disk_bytes_max: 8,
     };
     let record = BackupRecord {
         subject: subject(),
@@ -208,6 +214,9 @@ fn backups() -> Backups {
         expected_since: Timestamp(6),
         is_late: true,
         requests: 7,
+        test: RestoreTest { due_at: Timestamp(2), ..RestoreTest::default() },
+        absence: Some(Absence { since: Timestamp(3), was_late: true }),
+        failover: None,
         result,
         lease: Some(Lease { task: TaskId::from_number(1), duration: Duration::from_mins(2) }),
     };
@@ -217,6 +226,9 @@ fn backups() -> Backups {
         sealed: vec![8],
         set_up_at: Timestamp(9),
         records: vec![record],
+        lines: vec![Timestamp(0), Timestamp(4)],
+        is_drill: true,
+        skips_tests: true,
     }
 }
 

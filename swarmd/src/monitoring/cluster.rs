@@ -151,6 +151,16 @@ const FAMILIES: &[Family] = &[
         },
     ),
     gauge(
+        "swarm_backup_unrestorable",
+        "1 if the repository is damaged, or the last restore test has failed",
+        &["name"],
+        |scrape, out| {
+            for record in leader_state(scrape).into_iter().flat_map(State::present_backup_records) {
+                out.add([&record.name], record.is_unrestorable());
+            }
+        },
+    ),
+    gauge(
         "swarm_backup_timestamp_seconds",
         "Time of the last successful backup; 0 without one",
         &["name"],

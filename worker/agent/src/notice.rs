@@ -5,7 +5,7 @@ use std::sync::Arc;
 use proto::ConvertError;
 use proto::dispatcher as wire;
 use types::Node;
-use types::backup::{BackupOrder, Lease};
+use types::backup::{BackupOrder, Lease, TestOrder};
 use types::trust::TrustedKey;
 use types::volume_move::MoveOrder;
 use types::volume_owner::OwnerList;
@@ -25,8 +25,9 @@ pub struct NodeNotice {
     pub trusted_keys: Vec<TrustedKey>,
     /// The moves of volumes that this node has not finished.
     pub volume_moves: Vec<MoveOrder>,
-    /// The running tasks whose volumes this node saves.
+    /// The slots whose volumes this node saves.
     pub backups: Vec<BackupOrder>,
+    pub restore_tests: Vec<TestOrder>,
     /// The leases that this node renews, or ends if their duration is zero.
     pub leases: Vec<Lease>,
     /// `None` if the leader is of a release that does not know the owners of volumes.
@@ -49,6 +50,11 @@ impl TryFrom<wire::NodeNotice> for NodeNotice {
             trusted_keys: trusted_keys.collect::<Result<_, _>>()?,
             volume_moves: volume_moves.collect::<Result<_, _>>()?,
             backups: notice.backups.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+            restore_tests: notice
+                .restore_tests
+                .into_iter()
+                .map(TryInto::try_into)
+                .collect::<Result<_, _>>()?,
             leases: notice.leases.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
             volume_owners: notice.volume_owners.map(|list| Arc::new(list.into())),
         })

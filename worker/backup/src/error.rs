@@ -16,9 +16,6 @@ pub enum Error {
         "the changed files cannot be copied within a pause of {0:?}: raise `pause`, or use pause=off"
     )]
     PauseTooShort(Duration),
-    /// The snapshot exists, but old ones cannot be removed, or a check has found damage.
-    #[error("it is saved, but the repository has a problem")]
-    Maintenance(#[source] restic::Error),
     #[error(transparent)]
     Restic(#[from] restic::Error),
     #[error(transparent)]

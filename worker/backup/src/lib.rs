@@ -1,9 +1,10 @@
 //! Backups of volumes on a node. [`Backups`] keeps the schedule of the node's tasks, and [`restic`]
-//! runs the program that writes and reads the repositories.
+//! runs the program that writes and reads the repositories. [`care`] keeps these restorable.
 //!
 //! The crate reads the date only from its callers, so that tests can choose it.
 
 mod backups;
+pub mod care;
 mod error;
 pub mod restic;
 

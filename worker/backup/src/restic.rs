@@ -1,29 +1,27 @@
 //! The commands of restic that save and restore volumes. Each runs in a container of its own.
 //!
-//! A snapshot has one directory `/volumes/NAME` for each volume, and the tags `slot=1`,
-//! `generation=1767225600` and `swarm=ID`. Plain restic thus reads it without this program.
+//! A snapshot has one directory `/volumes/NAME` for each volume, and tags such as `slot=1` and
+//! `counter=7`. Plain restic thus reads it without this program.
 
 mod container;
+mod listing;
 mod output;
+mod upkeep;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 pub use container::Options;
 use container::{Access, Call, Containers};
-use output::Patience;
-use serde::Deserialize;
+pub use listing::{Listing, select};
+use listing::{MARK_TAG, tags_of};
+use output::{LOCKED_CODE, Output, Patience};
 use types::Timestamp;
 use types::backup::{Repository, Snapshot};
+pub(crate) use upkeep::{CHECK_PARTS, Extent};
 
 const VOLUMES_DIR: &str = "/volumes";
-/// A daily check reads one of this many parts of the data.
-const CHECK_PARTS: u64 = 30;
-/// The number of IDs in one command line.
-const FORGOTTEN_MAX: usize = 1000;
-const DAY: Duration = Duration::from_hours(24);
 
 /// The directories on this machine, by the names of their volumes.
 pub type Directories = BTreeMap<String, PathBuf>;
@@ -38,6 +36,14 @@ pub enum Error {
     WrongKey(String),
     #[error("the repository has no snapshot of it")]
     NoSnapshot,
+    #[error("its snapshots are incomplete or from another line, so name one with --snapshot")]
+    NoOwnSnapshot,
+    #[error("a restore would take snapshot {0}, which is older than the last backup")]
+    Outdated(String),
+    #[error("the storage refuses to remove files")]
+    AppendOnly,
+    #[error("the storage is full, so add space or lower `keep`: {0}")]
+    Full(String),
     #[error("the repository has no snapshot {0}")]
     UnknownSnapshot(String),
     #[error("several snapshots start with {0}")]
@@ -55,12 +61,15 @@ impl From<Error> for String {
     }
 }
 
-/// The snapshots of a repository.
+/// A snapshot that is about to be saved.
 #[derive(Clone, Debug, Default)]
-pub struct Listing {
-    pub snapshots: Vec<Snapshot>,
-    /// restic's message about a snapshot that it cannot read.
-    pub unreadable: Option<String>,
+pub struct NewSnapshot {
+    /// A name such as `db.1`.
+    pub host: String,
+    /// Its time, and the fields that become tags.
+    pub tags: Snapshot,
+    /// Whether unchanged files are read too, because the repository may have lost their data.
+    pub rereads: bool,
 }
 
 /// Clones share all state.
@@ -86,72 +95,107 @@ impl Restic {
         self.containers.pin_image(name).await
     }
 
-    /// Runs a command that only needs the repository, and returns its output.
+    /// Runs a command, and after a lock has stopped it, once more without the stale locks. `saved` has
+    /// the time and the files of a backup.
+    #[boxed::future]
+    async fn output(
+        &self,
+        repository: &Repository,
+        line: &str,
+        saved: Option<(Timestamp, &Directories)>,
+        patience: Patience,
+    ) -> Result<Output, Error> {
+        let mut args: Vec<String> = line.split(' ').map(str::to_owned).collect();
+        if let Some((time, directories)) = saved {
+            args.push(format!(
+                "--time={}",
+                time.to_string().trim_end_matches('Z').replace('T', " ")
+            ));
+            args.extend(directories.keys().map(|name| format!("{VOLUMES_DIR}/{name}")));
+        }
+        let volumes = saved.map(|(_, directories)| (Access::Read, directories));
+        let call = Call { args: args.clone(), volumes, patience };
+        let output = self.containers.run(repository, call, &mut |_bytes| {}).await?;
+        if output.code != Some(LOCKED_CODE) {
+            return Ok(output);
+        }
+        self.unlock(repository).await?;
+        // Only a backup waits: all other commands are repeated later.
+        args.extend(saved.map(|_| "--retry-lock=2m".to_owned()));
+        self.containers.run(repository, Call { args, volumes, patience }, &mut |_bytes| {}).await
+    }
+
+    /// Runs a command that only needs the repository, and must succeed.
     async fn run(
         &self,
         repository: &Repository,
         line: &str,
         patience: Patience,
-    ) -> Result<output::Output, Error> {
-        let args = line.split(' ').map(str::to_owned).collect();
-        let call = Call { args, volumes: None, patience };
-        self.containers.run(repository, call, &mut |_bytes| {}).await?.checked(repository)
+    ) -> Result<Output, Error> {
+        self.output(repository, line, None, patience).await?.checked(repository)
     }
 
-    /// Removes the locks of processes that have ended. This also finds a missing repository.
-    pub async fn unlock(&self, repository: &Repository) -> Result<(), Error> {
-        self.run(repository, "unlock", Patience::Short).await.map(drop)
+    /// Removes the locks of processes that have ended.
+    pub(crate) async fn unlock(&self, repository: &Repository) -> Result<(), Error> {
+        let call =
+            Call { args: vec!["unlock".to_owned()], volumes: None, patience: Patience::Short };
+        self.containers.run(repository, call, &mut |_bytes| {}).await?.checked(repository).map(drop)
     }
 
     pub async fn create(&self, repository: &Repository) -> Result<(), Error> {
         self.run(repository, "init", Patience::Short).await.map(drop)
     }
 
-    pub async fn snapshots(&self, repository: &Repository) -> Result<Listing, Error> {
+    pub async fn snapshots(
+        &self,
+        repository: &Repository,
+        now: Timestamp,
+    ) -> Result<Listing, Error> {
         let output = self.run(repository, "snapshots --json --no-lock", Patience::Short).await?;
-        let listed: Vec<ListedSnapshot> =
-            serde_json::from_str(&output.last_line).map_err(|error| {
-                Error::Failed(format!("failed to read restic's list of snapshots: {error}"))
-            })?;
+        let listing = Listing::parse(&output.last_line, &repository.lines, now)?;
         let unreadable = output.errors.into_iter().find(|line| line.starts_with("Ignoring"));
-        Ok(Listing {
-            snapshots: listed.into_iter().filter_map(ListedSnapshot::parse).collect(),
-            unreadable,
-        })
+        Ok(Listing { unreadable, ..listing })
     }
 
-    /// Saves directories, and returns the ID of the snapshot. `host` is a name such as `db.1`, and
-    /// `tags` has the slot, the generation and the swarm.
+    /// Saves directories, and returns the ID of the snapshot.
     pub async fn save(
         &self,
         repository: &Repository,
-        host: &str,
-        tags: &Snapshot,
+        new: &NewSnapshot,
         directories: &Directories,
     ) -> Result<String, Error> {
-        let Snapshot { slot, generation, swarm, .. } = tags;
+        let NewSnapshot { host, tags, rereads } = new;
         let line = format!(
-            "backup --json --no-scan --retry-lock 10m --host {host} --tag slot={slot},generation={generation},swarm={swarm}"
+            "backup --json --no-scan --force={rereads} --host {host} --tag {}",
+            tags_of(tags)
         );
-        let paths = directories.keys().map(|name| format!("{VOLUMES_DIR}/{name}"));
-        let args = line.split(' ').map(str::to_owned).chain(paths).collect();
-        let call =
-            Call { args, volumes: Some((Access::Read, directories)), patience: Patience::Long };
-        let output = self.containers.run(repository, call, &mut |_bytes| {}).await?;
+        let output =
+            self.output(repository, &line, Some((tags.time, directories)), Patience::Long).await?;
         let summary =
             serde_json::from_str::<serde_json::Value>(&output.last_line).unwrap_or_default();
         let id = summary["snapshot_id"].as_str().map(str::to_owned);
         match (output.checked(repository), id) {
             (Ok(_), Some(id)) => Ok(id),
             (Ok(_), None) => Err(Error::Failed("restic has not reported a snapshot".to_owned())),
-            (Err(error), incomplete) => {
-                // restic keeps a snapshot that lacks unreadable files. No restore may select it.
-                if let Err(error) = self.forget(repository, incomplete.as_slice()).await {
-                    tracing::error!(?incomplete, %error, "failed to remove an incomplete snapshot");
-                }
-                Err(error)
-            }
+            (Err(error), None) => Err(error),
+            (Err(error), Some(id)) => match self.withdraw(repository, &id).await {
+                Ok(()) => Err(error),
+                Err(cause) => Err(Error::Failed(format!(
+                    "remove the incomplete snapshot {id:.8} with restic ({cause}): {error}"
+                ))),
+            },
         }
+    }
+
+    /// restic keeps a snapshot that lacks unreadable files. No restore may select it, also if the
+    /// repository is locked, or removes nothing.
+    async fn withdraw(&self, repository: &Repository, id: &str) -> Result<(), Error> {
+        if self.forget(repository, &[id.to_owned()]).await.is_ok() {
+            return Ok(());
+        }
+        let line =
+            format!("backup --retry-lock=9m --host {MARK_TAG} --tag {MARK_TAG}={id} /dev/null");
+        self.run(repository, &line, Patience::Long).await.map(drop)
     }
 
     /// Fills empty directories from a snapshot, and verifies them. `on_progress` receives the number
@@ -171,125 +215,5 @@ impl Restic {
         let call =
             Call { args, volumes: Some((Access::Write, directories)), patience: Patience::Long };
         self.containers.run(repository, call, on_progress).await?.checked(repository).map(drop)
-    }
-
-    async fn forget(&self, repository: &Repository, ids: &[String]) -> Result<(), Error> {
-        for chunk in ids.chunks(FORGOTTEN_MAX) {
-            self.run(repository, &format!("forget {}", chunk.join(" ")), Patience::Long).await?;
-        }
-        Ok(())
-    }
-
-    /// Removes the expired snapshots of a slot. A locked repository keeps them until the next call.
-    pub async fn expire(
-        &self,
-        repository: &Repository,
-        slot: u64,
-        keep: Duration,
-    ) -> Result<(), Error> {
-        let listing = self.snapshots(repository).await?;
-        let expired = types::backup::expired(&listing.snapshots, slot, keep);
-        let ids: Vec<String> = expired.into_iter().map(|snapshot| snapshot.id.clone()).collect();
-        match self.forget(repository, &ids).await {
-            Ok(()) | Err(Error::Locked) => {
-                listing.unreadable.map_or(Ok(()), |text| Err(Error::Failed(text)))
-            }
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Once a day, removes unused data and checks a part of the rest. `pruned_at` is the time at
-    /// which that last succeeded.
-    pub async fn prune_if_due(
-        &self,
-        repository: &Repository,
-        pruned_at: &mut Timestamp,
-        now: Timestamp,
-    ) -> Result<(), Error> {
-        // A new repository has nothing to remove, so its first day only begins now.
-        if pruned_at.is_set() {
-            let Some(part) = part_to_check(*pruned_at, now) else { return Ok(()) };
-            for line in
-                ["prune".to_owned(), format!("check --read-data-subset={part}/{CHECK_PARTS}")]
-            {
-                match self.run(repository, &line, Patience::Long).await {
-                    // Another slot is saving. That only counts as an error if it never ends.
-                    Err(Error::Locked) if now.since(*pruned_at) < 3 * DAY => return Ok(()),
-                    result => drop(result?),
-                }
-            }
-        }
-        *pruned_at = now;
-        Ok(())
-    }
-}
-
-/// The part of the data that today's check reads, from 1; `None` within a day of the last check.
-fn part_to_check(pruned_at: Timestamp, now: Timestamp) -> Option<u64> {
-    let day = now.since(Timestamp::default()).as_secs() / DAY.as_secs();
-    (now.since(pruned_at) >= DAY).then_some(day % CHECK_PARTS + 1)
-}
-
-/// The snapshot whose ID starts with `prefix`, or without one the newest of the slot.
-pub fn select<'a>(listing: &'a Listing, slot: u64, prefix: &str) -> Result<&'a Snapshot, Error> {
-    if prefix.is_empty() {
-        if let Some(problem) = &listing.unreadable {
-            return Err(Error::NewestUnreadable(problem.clone()));
-        }
-        let newest = types::backup::newest(&listing.snapshots, slot);
-        return newest.ok_or(Error::NoSnapshot);
-    }
-    let mut matching = listing.snapshots.iter().filter(|snapshot| snapshot.id.starts_with(prefix));
-    match (matching.next(), matching.next()) {
-        (Some(only), None) => Ok(only),
-        (Some(_), Some(_)) => Err(Error::AmbiguousSnapshot(prefix.to_owned())),
-        (None, _) => Err(Error::UnknownSnapshot(prefix.to_owned())),
-    }
-}
-
-/// An entry of `restic snapshots --json`.
-#[derive(Deserialize)]
-struct ListedSnapshot {
-    id: String,
-    time: Timestamp,
-    paths: Vec<String>,
-    #[serde(default)]
-    tags: Vec<String>,
-    #[serde(default)]
-    summary: serde_json::Value,
-}
-
-impl ListedSnapshot {
-    /// `None` for a snapshot that a user has added. It is neither restored nor removed.
-    fn parse(self) -> Option<Snapshot> {
-        let tag =
-            |name: &str| self.tags.iter().find_map(|tag| tag.strip_prefix(name)?.strip_prefix('='));
-        let names =
-            self.paths.iter().filter_map(|path| path.strip_prefix(VOLUMES_DIR)?.strip_prefix('/'));
-        Some(Snapshot {
-            time: self.time,
-            slot: tag("slot")?.parse().ok()?,
-            generation: tag("generation")?.parse().ok()?,
-            swarm: tag("swarm")?.to_owned(),
-            volumes: names.map(str::to_owned).collect(),
-            size_bytes: self.summary["total_bytes_processed"].as_u64().unwrap_or(0),
-            id: self.id,
-        })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    #[test]
-    fn daily_checks_read_all_data_within_a_month() {
-        let day = |number: u64| Timestamp::from_secs(number * DAY.as_secs());
-        assert_eq!(part_to_check(day(7), day(7).plus(DAY / 2)), None);
-        let parts: BTreeSet<u64> =
-            (7..37).filter_map(|number| part_to_check(day(number), day(number + 1))).collect();
-        assert_eq!(parts, (1..=CHECK_PARTS).collect());
     }
 }

@@ -1,5 +1,6 @@
 //! The place where restic stores backups, and all that it needs to reach it.
 
+use super::Line;
 use crate::SecretBytes;
 
 /// restic's official image. `backup setup` stores the digest that this name has then.
@@ -31,6 +32,11 @@ pub struct Repository {
     pub ca_certificates: String,
     /// The leader requests this URL while no backup is late. Empty if there is a name.
     pub ping_url: SecretBytes,
+    /// The lines of snapshots from which the swarm descends, and at last its own. If they are unknown,
+    /// as before `swarmctl restore`, all snapshots count as one line.
+    pub lines: Vec<Line>,
+    /// Whether nothing may be written, not even a lock.
+    pub is_read_only: bool,
 }
 
 impl Repository {

@@ -1,28 +1,46 @@
-//! Snapshots in a repository: which one is restored, and which ones are removed.
+//! Snapshots in a repository, and which one a restore takes. Three tags order those of a slot:
+//!
+//! 1. The *line*. Each recovery of the swarm begins one. A swarm prefers its own line, and then those
+//!    from which it descends. So the original never takes the snapshots of a drill.
+//! 2. The *generation*, which rises with each task.
+//! 3. The *counter*, which rises with each snapshot.
+//!
+//! Earlier releases only write the generation. Their snapshots are placed among the others by time.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use crate::Timestamp;
 
-const KEPT_LAST: usize = 7;
-const DAY: Duration = Duration::from_hours(24);
 /// restic shows this many characters of an ID.
 const SHORT_ID_LEN: usize = 8;
+
+/// The time of the recovery with which a line has begun; zero for the first line of a swarm.
+pub type Line = Timestamp;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Snapshot {
     pub id: String,
     pub time: Timestamp,
     pub slot: u64,
+    /// `None` if the node or its leader was of an earlier release.
+    pub line: Option<Line>,
     /// Rises with each task of the slot: it is the Unix time at which the managers created that
     /// task. A node that is cut off continues to save its old task, and so cannot supersede the
     /// snapshots of the task that has replaced it.
     pub generation: u64,
+    /// Exceeds that of all snapshots that the slot had before, in any line.
+    pub counter: Option<u64>,
     /// The ID of the swarm that has made it.
     pub swarm: String,
     pub volumes: BTreeSet<String>,
     pub size_bytes: u64,
+    /// The space that the volumes have occupied on their disk; 0 if it is unknown.
+    pub disk_bytes: u64,
+    /// Whether it lacks files, because restic could not read them, or because of a repair.
+    pub is_incomplete: bool,
+    /// Whether this swarm does not descend from its line. [`rank`] sets this.
+    pub is_foreign: bool,
 }
 
 impl Snapshot {
@@ -30,67 +48,117 @@ impl Snapshot {
     pub fn short_id(&self) -> &str {
         self.id.get(..SHORT_ID_LEN).unwrap_or(&self.id)
     }
+
+    /// The index of its line in `lines`. Without a tag, that is the line in which its task began.
+    pub(super) fn line_index(&self, lines: &[Line]) -> Option<usize> {
+        match self.line {
+            _ if lines.is_empty() => Some(0),
+            Some(own) => lines.iter().position(|line| *line == own),
+            None => lines
+                .iter()
+                .rposition(|line| line.since(Line::default()).as_secs() <= self.generation),
+        }
+    }
 }
 
-/// The latest snapshot of the highest generation of a slot.
-#[must_use]
-pub fn newest(snapshots: &[Snapshot], slot: u64) -> Option<&Snapshot> {
-    let of_slot = snapshots.iter().filter(|snapshot| snapshot.slot == slot);
-    of_slot.max_by_key(|snapshot| (snapshot.generation, snapshot.time))
-}
-
-/// The snapshots of a slot that need not be kept. The last seven stay, all of the last 24 hours, and
-/// for the time `keep` the last one of each day and generation. Ages count from the [`newest`]
-/// snapshot, so that nothing expires while backups fail.
-#[must_use]
-pub fn expired(snapshots: &[Snapshot], slot: u64, keep: Duration) -> Vec<&Snapshot> {
-    let mut sorted: Vec<_> = snapshots.iter().filter(|snapshot| snapshot.slot == slot).collect();
-    sorted.sort_by_key(|snapshot| std::cmp::Reverse((snapshot.generation, snapshot.time)));
-    let now = sorted.first().map(|snapshot| snapshot.time).unwrap_or_default();
-    let mut seen = BTreeSet::new();
-    let mut position = 0;
-    sorted.retain(|snapshot| {
-        position += 1;
-        let day = Duration::from_nanos(snapshot.time.0).as_secs() / DAY.as_secs();
-        let is_last_of_day = seen.insert((snapshot.generation, day));
-        let age = now.since(snapshot.time);
-        !(position <= KEPT_LAST || age <= DAY || (is_last_of_day && age <= keep))
+/// Sorts snapshots by slot, and then from the one that a restore prefers to the oldest. `lines` are
+/// those of [`super::Repository::lines`].
+pub fn rank(snapshots: &mut [Snapshot], lines: &[Line], now: Timestamp) {
+    let mut counted = vec![];
+    for snapshot in snapshots.iter_mut() {
+        snapshot.is_foreign = snapshot.line_index(lines).is_none();
+        counted.extend(snapshot.counter.map(|counter| (snapshot.slot, counter, snapshot.time)));
+    }
+    counted.sort_unstable();
+    // A snapshot without a counter precedes the first one that is later, or all if it is misdated.
+    let next_counter = |snapshot: &Snapshot| {
+        let next = counted.iter().find(|(slot, _, time)| {
+            *slot == snapshot.slot && (*time > snapshot.time || snapshot.time > now)
+        });
+        next.map_or(u64::MAX, |(_, counter, _)| *counter)
+    };
+    snapshots.sort_by_cached_key(|snapshot| {
+        let counter = snapshot.counter.unwrap_or_else(|| next_counter(snapshot));
+        let position = (counter, snapshot.counter.is_some(), snapshot.time);
+        (snapshot.slot, Reverse((snapshot.line_index(lines), snapshot.generation, position)))
     });
-    sorted
+}
+
+/// The snapshot that a restore of a slot takes from a list in the order of [`rank`].
+#[must_use]
+pub fn newest(ranked: &[Snapshot], slot: u64) -> Option<&Snapshot> {
+    ranked
+        .iter()
+        .find(|snapshot| snapshot.slot == slot && !snapshot.is_incomplete && !snapshot.is_foreign)
+}
+
+/// The best snapshot of an earlier line that was still saved after the line of `selected` had begun.
+/// Two swarms have then run at once, and `selected` may be that of a drill.
+#[must_use]
+pub fn rival<'a>(ranked: &'a [Snapshot], selected: &Snapshot) -> Option<&'a Snapshot> {
+    let line = selected.line?;
+    ranked.iter().find(|other| other.line.unwrap_or_default() < line && other.time > line)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn at(hour: u64, generation: u64) -> Snapshot {
-        let time = Timestamp::from_secs(hour * 3600);
-        Snapshot { id: hour.to_string(), time, slot: 1, generation, ..Snapshot::default() }
-    }
+    /// Line, generation, counter and time. The counter 0 stands for an earlier release.
+    type Tags = [u64; 4];
 
-    fn kept_hours(snapshots: &[Snapshot], keep_days: u32) -> Vec<u64> {
-        let removed = expired(snapshots, 1, DAY * keep_days);
-        let kept = snapshots.iter().filter(|snapshot| !removed.contains(snapshot));
-        kept.map(|snapshot| snapshot.id.parse().unwrap()).collect()
+    fn ranked(all: &[Tags], lines: &[u64]) -> Vec<Snapshot> {
+        let to_snapshot = |(index, &[line, generation, counter, time]): (usize, &Tags)| Snapshot {
+            id: index.to_string(),
+            line: (counter > 0).then(|| Line::from_secs(line)),
+            generation,
+            counter: (counter > 0).then_some(counter),
+            time: Timestamp::from_secs(time),
+            ..Snapshot::default()
+        };
+        let mut snapshots: Vec<_> = all.iter().enumerate().map(to_snapshot).collect();
+        let lines: Vec<_> = lines.iter().copied().map(Line::from_secs).collect();
+        rank(&mut snapshots, &lines, Timestamp::from_secs(100));
+        snapshots
     }
 
     #[test]
-    fn old_snapshots_are_thinned_out() {
-        // A new task has begun in the hour 61.
-        let hourly: Vec<_> = (0..=120).map(|hour| at(hour, u64::from(hour > 60))).collect();
-        let last_day: Vec<u64> = (96..=120).collect();
-        assert_eq!(kept_hours(&hourly, 4), [&[47, 60, 71, 95], &last_day[..]].concat());
-        assert_eq!(kept_hours(&hourly, 0), last_day);
-        let rare: Vec<_> = (1..=8).map(|number| at(number * 1000, 0)).collect();
-        assert_eq!(kept_hours(&rare, 1), [2000, 3000, 4000, 5000, 6000, 7000, 8000]);
-        assert!(expired(&hourly, 2, DAY).is_empty());
+    fn restore_takes_the_last_snapshot_of_the_own_line() {
+        // The first snapshot of each case must win.
+        let cases: [(&str, &[u64], &[Tags]); 10] = [
+            ("a clock was ahead", &[0], &[[0, 1, 2, 20], [0, 1, 1, 900]]),
+            ("the clock is behind", &[0], &[[0, 1, 2, 5], [0, 1, 1, 20], [0, 1, 0, 10]]),
+            ("the original after a drill", &[0], &[[0, 1, 1, 10], [50, 51, 2, 60]]),
+            ("the drill itself", &[0, 50], &[[50, 51, 2, 60], [0, 70, 3, 80]]),
+            ("a new line", &[0, 70], &[[0, 1, 2, 20], [0, 1, 1, 10], [50, 51, 3, 60]]),
+            ("no swarm yet", &[], &[[0, 0, 3, 70], [50, 0, 2, 60]]),
+            ("after an upgrade", &[0], &[[0, 1, 1, 20], [0, 1, 0, 10], [0, 1, 0, 900]]),
+            ("after a downgrade", &[0], &[[0, 1, 0, 30], [0, 1, 1, 20]]),
+            ("an old node in a new line", &[0, 50], &[[0, 70, 0, 80], [50, 51, 2, 60]]),
+            ("only an earlier release", &[0], &[[0, 1, 0, 20], [0, 1, 0, 10]]),
+        ];
+        for (name, lines, all) in cases {
+            assert_eq!(newest(&ranked(all, lines), 0).unwrap().id, "0", "{name}");
+        }
     }
 
     #[test]
     fn node_that_is_cut_off_supersedes_nothing() {
-        let mut snapshots: Vec<_> = (0..2000).map(|hour| at(hour, 1)).collect();
-        snapshots.push(at(10, 2));
-        assert_eq!(newest(&snapshots, 1), Some(&at(10, 2)));
-        assert!(!expired(&snapshots, 1, DAY).contains(&&at(10, 2)));
+        assert_eq!(newest(&ranked(&[[0, 1, 9, 90], [0, 2, 2, 20]], &[0]), 0).unwrap().id, "1");
+    }
+
+    #[test]
+    fn incomplete_and_foreign_snapshots_are_never_the_default() {
+        let mut snapshots = ranked(&[[0, 1, 1, 10], [50, 51, 2, 60]], &[0]);
+        snapshots[0].is_incomplete = true;
+        assert_eq!(newest(&snapshots, 0), None);
+    }
+
+    #[test]
+    fn lines_are_only_rivals_if_they_overlap() {
+        for (time, expected) in [(40, false), (55, true)] {
+            let snapshots = ranked(&[[50, 0, 2, 60], [0, 0, 1, time]], &[]);
+            assert_eq!(rival(&snapshots, &snapshots[0]).is_some(), expected);
+        }
     }
 }

@@ -98,6 +98,7 @@ impl Service {
     /// The service after a rollback to the spec `earlier`, which starts no trial.
     #[must_use]
     pub fn rolled_back(&self, mut earlier: ServiceSpec, now: Timestamp) -> Self {
+        earlier.keep_backup_of(&self.spec);
         // Scaling applies to both versions of a trial, so a rollback does not undo it.
         if self.trial.is_some() {
             earlier.mode = self.spec.mode;

@@ -10,6 +10,7 @@ use crate::autoscale::Autoscale;
 use crate::backup::BackupSettings;
 use crate::bandwidth::{RECEIVE_LABEL, SEND_LABEL};
 use crate::blocked::BLOCKED_LABEL;
+use crate::container_spec::MountKind;
 use crate::network::PublishMode;
 use crate::route::{self, Route};
 use crate::trial::{self, Match, Step};
@@ -123,6 +124,22 @@ impl ServiceSpec {
     #[must_use]
     pub fn backup(&self) -> Option<BackupSettings> {
         self.setting(BACKUP, BackupSettings::parse)
+    }
+
+    /// Gives the target of a rollback the backups of the `present` spec, if it has volumes but no
+    /// backups of its own.
+    pub fn keep_backup_of(&mut self, present: &Self) {
+        let has_volume = self.task.container.mounts.iter().any(|mount| {
+            mount.kind == MountKind::Volume
+                && !mount.source.is_empty()
+                && mount.volume.driver_config.is_directory()
+        });
+        if has_volume && self.backup().is_none() && present.backup().is_some() {
+            for key in [BACKUP, BACKUP_COMMAND] {
+                self.labels
+                    .extend(present.labels.get(key).map(|value| (key.to_owned(), value.clone())));
+            }
+        }
     }
 
     /// The steps of the service's trials; empty if its updates have no trial.

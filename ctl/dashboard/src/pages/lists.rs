@@ -205,7 +205,7 @@ pub(super) fn backups(view: &View<'_>) -> Option<Markup> {
     let services = view.services();
     let is_shown = |name: &str| services.iter().any(|service| service.name() == name);
     let backups = view.swarm.backups.iter().filter(|backup| is_shown(&backup.service));
-    table(&["Task", "Node", "Last backup", "State", ""], backups, |backup| {
+    table(&["Task", "Node", "Last backup", "Restore tested", "State", ""], backups, |backup| {
         let record = &backup.record;
         let tone = match record.state() {
             BackupState::Ok => Tone::Good,
@@ -217,7 +217,8 @@ pub(super) fn backups(view: &View<'_>) -> Option<Markup> {
             td { b { (record.name) } }
             td { (backup.node) }
             td { @if record.has_snapshot() { (ago(view.now, record.result.saved_at)) } @else { "never" } }
-            td.wide { (badge(tone, record.state().as_str())) " " (record.result.error) }
+            td { @if record.test.passed_at.is_set() { (ago(view.now, record.test.passed_at)) } @else { "never" } }
+            td.wide { (badge(tone, record.state().as_str())) " " (record.problem().unwrap_or_default()) }
             td { @if backup.is_running { (button(view.swarm, Verb::BackUp, &backup.service)) } }
         } }
     })

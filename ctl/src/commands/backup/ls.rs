@@ -10,26 +10,30 @@ use proto::backups::ListSnapshotsRequest;
 use proto::control::ListBackupsRequest;
 use tonic::Code;
 use types::Timestamp;
-use types::backup::{BackupList, BackupView, SWARM_RECORD, Snapshot};
+use types::backup::{BackupList, BackupView, SWARM_RECORD, Snapshot, rank};
 
-const COLUMNS: [Column; 8] = [
+const COLUMNS: [Column; 11] = [
     shown("Name", "NAME"),
     shown("Node", "NODE"),
     shown("Last", "LAST"),
     shown("Pause", "PAUSE"),
     shown("State", "STATE"),
+    shown("Tested", "TESTED"),
     shown("Error", "ERROR"),
     hidden("Snapshot", "SNAPSHOT"),
     hidden("SavedAt", "SAVED AT"),
+    hidden("TestedAt", "TESTED AT"),
+    hidden("CheckedAt", "CHECKED AT"),
 ];
 
-const SNAPSHOT_COLUMNS: [Column; 6] = [
+const SNAPSHOT_COLUMNS: [Column; 7] = [
     shown("ID", "ID"),
     shown("Slot", "SLOT"),
     shown("Time", "TIME"),
     shown("Age", "AGE"),
     shown("Size", "SIZE"),
     shown("Volumes", "VOLUMES"),
+    shown("Note", "NOTE"),
 ];
 
 /// List the last backup of each task, or the snapshots of a service
@@ -38,7 +42,7 @@ const SNAPSHOT_COLUMNS: [Column; 6] = [
 #[command(after_help = "Examples:
   swarmctl backup ls
   swarmctl backup ls --filter state=late
-  swarmctl backup ls db              The first snapshot of each slot is the one that a restore takes
+  swarmctl backup ls db              A restore takes each slot's first snapshot without a note
   swarmctl backup ls '(swarm)'")]
 pub(super) struct Ls {
     /// Name of a service, which may have been removed
@@ -66,7 +70,23 @@ pub(crate) async fn list(connection: &Connection) -> Result<BackupList, Error> {
         address: response.address,
         backups,
         unsaved_services: response.unsaved_services,
+        is_drill: response.is_drill,
     })
+}
+
+/// The snapshots of a service, or with an empty name of the swarm, in the order of [`rank`].
+pub(crate) async fn snapshots(
+    connection: &Connection,
+    service: &str,
+) -> Result<Vec<Snapshot>, Error> {
+    let request = ListSnapshotsRequest { service: service.to_owned() };
+    let response = connection.backups().list_snapshots(request).await?;
+    let mut snapshots =
+        response.snapshots.into_iter().map(Snapshot::try_from).collect::<Result<Vec<_>, _>>()?;
+    if !response.is_ranked {
+        rank(&mut snapshots, &[], Timestamp::now());
+    }
+    Ok(snapshots)
 }
 
 impl Ls {
@@ -95,6 +115,9 @@ impl Ls {
                     "the swarm has no repository for backups: run `swarmctl backup setup`",
                 );
             }
+            if list.is_drill {
+                output::note("this swarm is a drill, and makes no backups");
+            }
             let selected = list
                 .backups
                 .iter()
@@ -104,14 +127,8 @@ impl Ls {
         if service.is_empty() {
             return Err(Error::Usage("the name of the service is empty".to_owned()));
         }
-        let service = if service == SWARM_RECORD { String::new() } else { service.clone() };
-        let listed =
-            connection.backups().list_snapshots(ListSnapshotsRequest { service }).await?.snapshots;
-        let mut snapshots =
-            listed.into_iter().map(Snapshot::try_from).collect::<Result<Vec<_>, _>>()?;
-        snapshots.sort_by_key(|snapshot| {
-            (snapshot.slot, std::cmp::Reverse((snapshot.generation, snapshot.time)))
-        });
+        let name = if service == SWARM_RECORD { "" } else { service.as_str() };
+        let snapshots = snapshots(&connection, name).await?;
         self.list.print(
             &SNAPSHOT_COLUMNS,
             snapshots.iter().map(|snapshot| snapshot_row(snapshot, now)).collect(),
@@ -129,6 +146,8 @@ fn backup_row(view: &BackupView, now: Timestamp) -> Row {
     let record = &view.record;
     let result = &record.result;
     let saved_at = Some(result.saved_at).filter(|_| record.has_snapshot());
+    let [tested_at, checked_at] =
+        [record.test.passed_at, result.health.checked_at].map(|time| time.is_set().then_some(time));
     let or_dash = |text: Option<String>| {
         text.filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned())
     };
@@ -138,15 +157,23 @@ fn backup_row(view: &BackupView, now: Timestamp) -> Row {
         or_dash(saved_at.map(|time| human::ago(now, time))),
         or_dash(pause(view)),
         record.state().as_str().to_owned(),
-        result.error.clone(),
+        or_dash(tested_at.map(|time| human::ago(now, time))),
+        record.problem().unwrap_or_default(),
         result.snapshot.clone(),
         saved_at.map(|time| time.to_string()).unwrap_or_default(),
+        tested_at.map(|time| time.to_string()).unwrap_or_default(),
+        checked_at.map(|time| time.to_string()).unwrap_or_default(),
     ];
     row(&COLUMNS, cells.map(Into::into))
 }
 
 fn snapshot_row(snapshot: &Snapshot, now: Timestamp) -> Row {
     let whole_seconds = Timestamp::from_secs(snapshot.time.since(Timestamp::default()).as_secs());
+    let note = match (snapshot.is_incomplete, snapshot.is_foreign) {
+        (true, _) => "incomplete",
+        (false, true) => "other line",
+        (false, false) => "",
+    };
     let cells = [
         snapshot.short_id().to_owned(),
         snapshot.slot.to_string(),
@@ -154,6 +181,7 @@ fn snapshot_row(snapshot: &Snapshot, now: Timestamp) -> Row {
         human::ago(now, snapshot.time),
         human::size(snapshot.size_bytes),
         Vec::from_iter(snapshot.volumes.clone()).join(", "),
+        note.to_owned(),
     ];
     row(&SNAPSHOT_COLUMNS, cells.map(Into::into))
 }

@@ -11,8 +11,11 @@ use ctl_client::output;
 use proto::backups::FetchSwarmRequest;
 use proto::daemon::get_status_response::State;
 use proto::daemon::restore_request::Part;
-use proto::daemon::{GetStatusRequest, RestoreOptions, RestoreRequest};
+use proto::daemon::{
+    BackupHeader, GetStatusRequest, RestoreOptions, RestoreRequest, RestoreResponse,
+};
 use types::backup::Repository;
+use types::feature_level::RESTORE_TEST_LEVEL;
 
 use super::repository::RepositoryFlags;
 use super::{file, images, summary};
@@ -58,6 +61,9 @@ pub(crate) struct Restore {
     /// Do not load the images of the backup
     #[arg(long)]
     no_images: bool,
+    /// Only practice: the restored swarm reads the backups, but never writes or removes any
+    #[arg(long)]
+    drill: bool,
 }
 
 impl Restore {
@@ -70,6 +76,9 @@ impl Restore {
                 "this node is part of swarm {}: use a new machine, or `swarmctl leave --force` first",
                 status.cluster_id
             )));
+        }
+        if self.drill && status.feature_level < RESTORE_TEST_LEVEL {
+            return Err(Error::Failed("this daemon cannot run a drill: upgrade it".to_owned()));
         }
         let key = secret_input::backup_key(self.key_file.as_deref(), KeyUse::Decrypt)?;
         let source =
@@ -91,11 +100,12 @@ impl Restore {
             output::note(format!("warning: the backup lacks image {image}"));
         }
         let options = RestoreOptions {
-            listen_addr: self.listen_addr,
-            advertise_addr: self.advertise_addr.unwrap_or_default(),
-            data_path_addr: self.data_path_addr.unwrap_or_default(),
+            listen_addr: self.listen_addr.clone(),
+            advertise_addr: self.advertise_addr.clone().unwrap_or_default(),
+            data_path_addr: self.data_path_addr.clone().unwrap_or_default(),
             size_bytes: header.size_bytes,
             source: source.as_ref().map(Into::into),
+            is_drill: self.drill,
         };
         // The stream must own the state, so it cannot borrow it through `chunks`.
         let chunks = (0..state.len()).step_by(CHUNK_BYTES_MAX).map(move |start| {
@@ -105,9 +115,13 @@ impl Restore {
         let parts = std::iter::once(Part::Options(options)).chain(chunks);
         let requests = parts.map(|part| RestoreRequest { part: Some(part) });
         let restored = daemon.restore(tokio_stream::iter(requests)).await?;
+        self.report(&header, &restored)
+    }
+
+    fn report(&self, header: &BackupHeader, restored: &RestoreResponse) -> Result<(), Error> {
         output::text(format!(
             "Restored {}.\nCurrent node ({}) is its only manager, at {}.\n",
-            summary(&header),
+            summary(header),
             restored.node_id,
             restored.advertise_addr
         ))?;
@@ -121,7 +135,12 @@ impl Restore {
             "To add managers, run 'swarmctl node promote NODE', or 'swarmctl join-token manager' and \
              follow the instructions.",
         )?;
-        if let Some(address) = &self.from {
+        if self.drill {
+            output::line(
+                "This is a drill, which makes no backups. To restore the data of services, run 'swarmctl \
+                 service restore --lost'.",
+            )?;
+        } else if let Some(address) = &self.from {
             output::line(format!(
                 "Backups continue in {address}. To restore the data of services, join more nodes if they \
                  need them, and run 'swarmctl service restore --lost'."
@@ -164,6 +183,13 @@ impl Restore {
         let mut encrypted = tempfile::NamedTempFile::new().map_err(failed)?;
         while let Some(response) = chunks.message().await? {
             encrypted.write_all(&response.chunk).map_err(failed)?;
+            if let Some(rival) = response.rival {
+                output::note(format!(
+                    "warning: this backup may be from a drill, because an earlier swarm was still saving \
+                     itself. For that one, run `swarmctl leave --force`, and restore with --snapshot {:.8}",
+                    rival.id
+                ));
+            }
         }
         let content = file::read(encrypted.path(), repository.password.bytes())?;
         let saved_at = types::Timestamp(content.header.created_at);

@@ -31,16 +31,13 @@ pub(super) struct Run {
 
 impl Run {
     pub(super) async fn run(self, host: &Host) -> Result<(), Error> {
-        if self.service.as_ref().is_some_and(String::is_empty) {
-            return Err(Error::Usage("the name of the service is empty".to_owned()));
-        }
+        let request = RunBackupRequest { key: key_of(self.service)?, is_test: false };
         let connection = host.connect().await?;
-        let request = RunBackupRequest { key: self.service.unwrap_or_default() };
         let records = connection.control().run_backup(request).await?.records;
         let mut errors = vec![];
         for message in records.into_iter().filter(|_| !self.detach) {
             let requested = BackupRecord::try_from(message)?;
-            match wait(&connection, &requested).await {
+            match Box::pin(outcome(&connection, &requested)).await {
                 Ok(view) => {
                     let pause = ls::pause(&view)
                         .map(|time| format!(", after a pause of {time}"))
@@ -57,8 +54,44 @@ impl Run {
     }
 }
 
+/// The key of a request, which is empty for all services.
+pub(super) fn key_of(service: Option<String>) -> Result<String, Error> {
+    if service.as_ref().is_some_and(String::is_empty) {
+        return Err(Error::Usage("the name of the service is empty".to_owned()));
+    }
+    Ok(service.unwrap_or_default())
+}
+
 /// Waits for the first backup that has begun after the request.
-async fn wait(connection: &Connection, requested: &BackupRecord) -> Result<BackupView, Error> {
+async fn outcome(connection: &Connection, requested: &BackupRecord) -> Result<BackupView, Error> {
+    let view = wait(connection, requested, |view| {
+        if view.record.result.served_requests >= requested.requests {
+            Progress::Ended
+        } else if view.is_running {
+            Progress::Running
+        } else if view.record.expected_since.is_set() {
+            Progress::Blocked("its task does not run; the backup follows when it does")
+        } else {
+            Progress::Blocked("no ready node of this release has its stopped volumes")
+        }
+    })
+    .await?;
+    let error = &view.record.result.error;
+    if error.is_empty() { Ok(view) } else { Err(Error::Failed(error.clone())) }
+}
+
+pub(super) enum Progress {
+    Ended,
+    Running,
+    /// The error, if this lasts.
+    Blocked(&'static str),
+}
+
+pub(super) async fn wait(
+    connection: &Connection,
+    requested: &BackupRecord,
+    progress_of: impl Fn(&BackupView) -> Progress,
+) -> Result<BackupView, Error> {
     let mut seen_at = Instant::now();
     loop {
         let problem = match ls::list(connection).await {
@@ -67,19 +100,11 @@ async fn wait(connection: &Connection, requested: &BackupRecord) -> Result<Backu
                     list.backups.into_iter().find(|view| view.record.subject == requested.subject);
                 let view =
                     found.ok_or_else(|| Error::Failed("it no longer has a backup".to_owned()))?;
-                let result = &view.record.result;
-                if result.served_requests >= requested.requests {
-                    return if result.error.is_empty() {
-                        Ok(view)
-                    } else {
-                        Err(Error::Failed(result.error.clone()))
-                    };
+                match progress_of(&view) {
+                    Progress::Ended => return Ok(view),
+                    Progress::Running => None,
+                    Progress::Blocked(reason) => Some(Error::Failed(reason.to_owned())),
                 }
-                (!view.is_running).then(|| {
-                    Error::Failed(
-                        "its task does not run; the backup follows when it does".to_owned(),
-                    )
-                })
             }
             Err(error) => Some(error),
         };

@@ -36,11 +36,14 @@ pub(super) struct Setup {
     key_file: Option<PathBuf>,
     #[command(flatten)]
     repository: RepositoryFlags,
-    /// URL that the leader requests every 5 minutes while no backup is late
+    /// URL that the leader requests every 5 minutes while no backup is late or damaged
     #[arg(long, value_name = "URL")]
     ping: Option<String>,
+    /// Do not download each backup once a month to test it
+    #[arg(long)]
+    no_restore_tests: bool,
     /// End all backups, and forget the key and the credentials; the repository stays
-    #[arg(long, conflicts_with_all = ["address", "key_file", "ping", "repository_flags"])]
+    #[arg(long, conflicts_with_all = ["address", "key_file", "ping", "no_restore_tests", "repository_flags"])]
     remove: bool,
 }
 
@@ -49,7 +52,7 @@ impl Setup {
         let connection = host.connect().await?;
         connection.daemon()?; // Fails for a remote client.
         let (Some(address), Some(key_file)) = (&self.address, &self.key_file) else {
-            connection.backups().setup(SetupRequest { repository: None }).await?;
+            connection.backups().setup(SetupRequest::default()).await?;
             return Ok(output::line(
                 "The swarm makes no further backups. The existing ones stay.",
             )?);
@@ -70,7 +73,10 @@ impl Setup {
             output::note(format!("created the key {}", key_file.display()));
         }
         output::note("saving the swarm and restoring it again, to test the repository");
-        let request = SetupRequest { repository: Some((&repository).into()) };
+        let request = SetupRequest {
+            repository: Some((&repository).into()),
+            skips_tests: self.no_restore_tests,
+        };
         let image = connection.backups().setup(request).await?.image;
         if !image.contains('@') {
             output::note(format!(

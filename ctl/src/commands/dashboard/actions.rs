@@ -102,7 +102,7 @@ pub(super) async fn apply(
             control.run_job(RunJobRequest { key: name.clone() }).await?;
         }
         Verb::BackUp => {
-            control.run_backup(RunBackupRequest { key: name.clone() }).await?;
+            control.run_backup(RunBackupRequest { key: name.clone(), is_test: false }).await?;
         }
         Verb::CreateSecret => {
             SecretId::create(connection, &content_spec, Some(data)).await?;

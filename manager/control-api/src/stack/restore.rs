@@ -14,6 +14,7 @@ use super::draft::{Draft, positions_of};
 use super::sequence;
 use super::target::{RollbackGoal, Scope, lacks_data, select};
 use crate::Error;
+use crate::backup::check_shared_volumes;
 use crate::content::ContentKind;
 use crate::deployer::{Stage, restart_warning};
 use crate::history::{check_references, rolled_back};
@@ -60,6 +61,14 @@ pub(super) fn plan(draft: &mut Draft<'_>, goal: RollbackGoal) -> Result<(), Erro
     }
     if target.scope == Scope::AllObjects {
         draft.remove_all_except(&positions);
+    }
+    // Only now do all services have their earlier mounts.
+    let saved = draft.state.services().filter(|service| service.spec.backup().is_some());
+    for service in saved {
+        let conflict = check_shared_volumes(&draft.state, service).err();
+        let was_valid = |old: &Arc<Service>| check_shared_volumes(&draft.before, old).is_ok();
+        let added = conflict.filter(|_| draft.before.service(service.id).is_none_or(was_valid));
+        draft.changes.warnings.extend(added.map(|error| error.to_string()));
     }
     sequence::skip(draft);
     draft.sort_changes(&positions);
@@ -130,11 +139,11 @@ fn restore_service(
     let target = if spec.task == stored.spec.task { confined } else { spec.clone() };
     let (mut restored, warnings) = rolled_back(&draft.state, &stored, target, draft.now)?;
     draft.api.confine_earlier(&draft.before, &draft.stack, &mut restored.spec);
+    draft.changes.warnings.extend(warnings);
     if restored.spec == stored.spec && !has_paused_update(&stored) {
         draft.keep(&stored.into());
         return Ok(());
     }
-    draft.changes.warnings.extend(warnings);
     if draft.api.confinement().is_some() {
         draft.changes.warnings.extend(restart_warning(&stored));
     }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use manager::control_api::{
-    ControlApi, DeployStack, Error, RestoreService, Restoring, UpdateService, UpdateTo,
+    BackupSetup, ControlApi, DeployStack, Error, RestoreService, Restoring, UpdateService, UpdateTo,
 };
 use store::State;
 use tokio::runtime::Runtime;
-use types::backup::{BackupResult, Repository, RestoreKind};
+use types::backup::{Repository, RestoreKind};
 use types::node::{Availability, NodeState};
 use types::risk::Risk;
 use types::service::ServiceMode;
@@ -50,7 +50,8 @@ impl Operator {
         let (manager, api) = Manager::start(NODES);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         let destination = Repository { address: "/backups".to_owned(), ..Repository::default() };
-        runtime.block_on(api.set_up_backups(&destination, &BackupResult::default())).unwrap();
+        let setup = BackupSetup { destination, ..BackupSetup::default() };
+        runtime.block_on(api.set_up_backups(&setup)).unwrap();
         let mut site = Site::default();
         for node in nodes() {
             site.machines.insert(node, Machine::default());

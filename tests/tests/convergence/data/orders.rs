@@ -3,9 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use manager::control_api::SlotResult;
 use swarm_tests::scenario::World;
-use types::backup::{BackupOrder, BackupResult, Restore, Snapshot, newest};
+use types::backup::{BackupOrder, BackupResult, Restore, SlotResult, Snapshot, newest, rank};
 use types::volume::restored_name;
 use types::volume_move::{MoveOrder, MovePhase, MoveStep};
 use types::{NodeId, Timestamp};
@@ -31,6 +30,8 @@ impl Repositories {
         let id = format!("{:064x}", self.rows.len());
         self.rows.insert(id.clone(), rows);
         self.snapshots.entry(order.repository.name.clone()).or_default().push(Snapshot {
+            line: order.repository.lines.last().copied(),
+            counter: Some(self.rows.len() as u64),
             id: id.clone(),
             time: now,
             slot: order.record.subject.slot,
@@ -49,8 +50,10 @@ impl Repositories {
     }
 
     fn newest_rows(&self, order: &MoveOrder, restore: &Restore) -> Option<&Rows> {
-        let snapshots = self.snapshots.get(&order.repository.as_ref()?.name)?;
-        let snapshot = newest(snapshots, restore.subject.slot)?;
+        let repository = order.repository.as_ref()?;
+        let mut snapshots = self.snapshots.get(&repository.name)?.clone();
+        rank(&mut snapshots, &repository.lines, Timestamp::default());
+        let snapshot = newest(&snapshots, restore.subject.slot)?;
         (snapshot.volumes == order.volumes).then(|| &self.rows[&snapshot.id])
     }
 }
@@ -70,20 +73,26 @@ impl Site {
         }
         let mut results = vec![];
         for order in &daemon.backups {
+            let Some(task) = order.task else { continue };
             let name = order.volumes.first().expect("each service has one volume");
-            let last = daemon.results.get(&order.task).unwrap_or(&order.record.result);
+            let last = daemon.results.get(&task).unwrap_or(&order.record.result);
             let is_due = last.served_requests < order.record.requests
                 || last.saved_at.plus(order.settings.every) <= world.now();
-            if is_due && machine.disk.is_usable(name) && world.workers().has_process(order.task) {
+            if is_due && machine.disk.is_usable(name) && world.workers().has_process(task) {
                 let rows = &machine.disk.volumes[name].rows;
                 self.ledger.note_backup(name, rows);
                 let result = self.repositories.save(order, rows.clone(), world.now());
-                daemon.results.insert(order.task, result);
+                daemon.results.insert(task, result);
             }
-            if let Some(result) = daemon.results.get(&order.task).cloned()
+            if let Some(result) = daemon.results.get(&task).cloned()
                 && result.snapshot != order.record.result.snapshot
             {
-                results.push(SlotResult { task: order.task, set_up_at: order.set_up_at, result });
+                results.push(SlotResult {
+                    task: order.task,
+                    subject: order.record.subject,
+                    set_up_at: order.set_up_at,
+                    result,
+                });
             }
         }
         results

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent::ManagerDialer;
+use proto::backups::ReportRequest;
 use proto::backups::backups_client::BackupsClient;
-use proto::backups::{ReportRequest, SlotResult};
 use runtime::{Container, Runtime, boot_time_ms};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use types::backup::{BackupResult, Lease};
-use types::{TaskId, Timestamp};
+use types::TaskId;
+use types::backup::{Lease, SlotResult, Subject, TestResult};
 
 use super::{Notices, changed};
 
@@ -23,15 +23,21 @@ const RENEWAL_PERIOD: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The latest result of each task, with the `set_up_at` of its order.
-pub(super) type Results = BTreeMap<TaskId, (Timestamp, BackupResult)>;
+/// The latest results of this node.
+#[derive(Clone, Default)]
+pub(super) struct Reports {
+    /// Rises with each change.
+    pub(super) serial: u64,
+    pub(super) slots: BTreeMap<Subject, SlotResult>,
+    pub(super) tests: Vec<TestResult>,
+}
 
 pub(super) struct Reporter {
     pub(super) runtime: Runtime,
     pub(super) notices: Notices,
     pub(super) dialer: Arc<dyn ManagerDialer>,
-    pub(super) results: watch::Receiver<Results>,
-    pub(super) confirmed: watch::Sender<Results>,
+    pub(super) reports: watch::Receiver<Reports>,
+    pub(super) confirmed: watch::Sender<u64>,
     /// The manager that has last responded.
     pub(super) manager: Option<BackupsClient>,
 }
@@ -52,11 +58,11 @@ impl Reporter {
             }
             unlimited = ended.iter().map(|lease| lease.task).collect();
 
-            let results = self.results.borrow_and_update().clone();
-            let has_news = !results.is_empty() && results != *self.confirmed.borrow();
+            let reports = self.reports.borrow_and_update().clone();
+            let has_news = reports.serial != *self.confirmed.borrow();
             let delay = if !has_news && limited.is_empty() {
                 None
-            } else if Box::pin(self.report(results, &limited)).await {
+            } else if Box::pin(self.report(reports, &limited)).await {
                 Some(RENEWAL_PERIOD).filter(|_| !limited.is_empty())
             } else {
                 Some(RETRY_PAUSE)
@@ -71,7 +77,7 @@ impl Reporter {
             };
             tokio::select! {
                 () = other_leases => {}
-                Ok(()) = self.results.changed() => {}
+                Ok(()) = self.reports.changed() => {}
                 () = sleep(delay.unwrap_or_default()), if delay.is_some() => {}
             }
         }
@@ -82,7 +88,7 @@ impl Reporter {
     }
 
     /// Returns whether a manager has responded.
-    async fn report(&mut self, results: Results, leases: &[Lease]) -> bool {
+    async fn report(&mut self, reports: Reports, leases: &[Lease]) -> bool {
         let start_ms = boot_time_ms();
         let mut enforced = vec![];
         for lease in leases {
@@ -95,14 +101,9 @@ impl Reporter {
                 enforced.push((lease, container, end_ms));
             }
         }
-        let to_message =
-            |(task, (set_up_at, result)): (&TaskId, &(Timestamp, BackupResult))| SlotResult {
-                task: task.to_string(),
-                set_up_at: set_up_at.0,
-                result: Some(result.into()),
-            };
         let request = ReportRequest {
-            results: results.iter().map(to_message).collect(),
+            results: reports.slots.values().map(Into::into).collect(),
+            tests: reports.tests.iter().map(Into::into).collect(),
             leases: enforced.iter().map(|(lease, ..)| (*lease).into()).collect(),
         };
         let Some(renewed) = self.call(&request).await else { return false };
@@ -112,7 +113,7 @@ impl Reporter {
                 drop(timeout(CALL_TIMEOUT, container.renew_lease(Some(end_ms))).await);
             }
         }
-        self.confirmed.send_replace(results);
+        self.confirmed.send_replace(reports.serial);
         true
     }
 

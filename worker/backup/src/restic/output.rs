@@ -23,7 +23,7 @@ const SHORT_RETRIES_MAX: usize = 2;
 
 /// The exit codes of restic 0.17 and later.
 const MISSING_CODE: i32 = 10;
-const LOCKED_CODE: i32 = 11;
+pub(super) const LOCKED_CODE: i32 = 11;
 const WRONG_PASSWORD_CODE: i32 = 12;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,0 +1,254 @@
+//! The schedule of one slot: its backups, and the care of its repository.
+
+use std::time::Duration;
+
+use failure::chain;
+use tokio::time::{Instant, timeout};
+use types::Timestamp;
+use types::backup::{BackupOrder, BackupResult, BackupSettings, SlotResult, Snapshot};
+
+use super::{Backups, Key, RETRY_PAUSE, changed};
+use crate::care::{Job, Next, Occasion};
+use crate::restic::{self, Listing};
+use crate::{CommandError, Error};
+
+/// The longest sleep, because the schedule follows the wall clock, which can jump.
+const SLEEP_MAX: Duration = Duration::from_mins(1);
+const COMMAND_TIMEOUT: Duration = Duration::from_mins(30);
+/// The time in which the managers must confirm a result, or else nothing is removed.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The next attempt after a failure.
+#[derive(Clone, Copy)]
+struct Retry {
+    delay: Duration,
+    at: Instant,
+    /// Other settings may be the remedy, so they end the delay.
+    settings: BackupSettings,
+}
+
+pub(super) struct Slot<'a> {
+    node: &'a Backups,
+    order: BackupOrder,
+    /// It can be newer than that in the order.
+    result: BackupResult,
+    retry: Option<Retry>,
+    next: Next,
+    /// No care is due before this time, because no manager has responded.
+    cut_off_until: Instant,
+}
+
+impl<'a> Slot<'a> {
+    pub(super) fn new(node: &'a Backups, order: BackupOrder) -> Self {
+        let mut result = order.record.result.clone();
+        if !result.health.checked_at.is_set() {
+            result.health.checked_at = result.pruned_at;
+            result.health.care_due_at = result.pruned_at.plus(types::backup::DAY);
+        }
+        Self { node, order, result, retry: None, next: Next::Wait, cut_off_until: Instant::now() }
+    }
+
+    /// Runs until the order has ended, and its current job with it.
+    #[boxed::future]
+    pub(super) async fn run(mut self) {
+        let node = self.node;
+        let key = Key::of(&self.order);
+        let mut notices = node.parts.notices.clone();
+        while let Some(order) = node.order(&mut notices, key) {
+            self.order = order;
+            self.result.health.merge(&self.order.record.result.health);
+            self.result.health.suspect(self.order.unreadable_at);
+            match (self.time_until_backup(), self.time_until_care()) {
+                (Duration::ZERO, _) => node.in_turn(Box::pin(self.back_up())).await,
+                (_, Duration::ZERO) => node.in_turn(Box::pin(self.care(Occasion::Schedule))).await,
+                (backup, care) => {
+                    drop(timeout(backup.min(care).min(SLEEP_MAX), changed(&mut notices)).await)
+                }
+            }
+        }
+    }
+
+    fn is_requested(&self) -> bool {
+        self.result.served_requests < self.order.record.requests
+    }
+
+    fn time_until_backup(&self) -> Duration {
+        let Self { order, result, .. } = self;
+        match self.retry {
+            _ if self.is_requested() || self.next == Next::Save => Duration::ZERO,
+            Some(retry) if retry.settings != order.settings => Duration::ZERO,
+            Some(retry) => retry.at.saturating_duration_since(Instant::now()),
+            None if !order.volumes.is_subset(&result.volumes) => Duration::ZERO,
+            None if order.task.is_none() && result.is_final && result.error.is_empty() => {
+                Duration::MAX
+            }
+            None => {
+                time_until_next(result.saved_at, order.settings.every, self.node.parts.system.now())
+            }
+        }
+    }
+
+    fn time_until_care(&self) -> Duration {
+        if !self.order.may_prune || self.result.snapshot.is_empty() {
+            return Duration::MAX;
+        }
+        let time = self.result.health.time_until_care(self.node.parts.system.now());
+        time.max(self.cut_off_until.saturating_duration_since(Instant::now()))
+    }
+
+    fn job(&self) -> Job<'_> {
+        Job {
+            restic: &self.node.parts.restic,
+            repository: &self.order.repository,
+            slot: self.order.record.subject.slot,
+            settings: self.order.settings,
+            is_caretaker: self.order.may_prune,
+            system: &self.node.parts.system,
+        }
+    }
+
+    /// Returns the serial number of the report.
+    fn publish(&self) -> u64 {
+        let Key { subject, task, set_up_at } = Key::of(&self.order);
+        let report = SlotResult { task, subject, set_up_at, result: self.result.clone() };
+        self.node.report(|reports| drop(reports.slots.insert(subject, report)))
+    }
+
+    /// Makes one attempt, and publishes its result.
+    async fn back_up(&mut self) {
+        let may_be_remedied = self.is_requested() || self.retry.is_some();
+        self.next = Next::Wait;
+        self.result.served_requests = self.order.record.requests;
+        let listed = match self.job().snapshots().await {
+            Err(restic::Error::Missing(_))
+                if self.order.may_create && self.result.snapshot.is_empty() =>
+            {
+                None
+            }
+            Err(error) => return self.fail(&error.into()),
+            Ok(listing) => Some(listing),
+        };
+        match Box::pin(self.save(listed)).await {
+            Ok(result) => {
+                let task = &self.order.record.name;
+                tracing::info!(task, snapshot = result.snapshot, pause = ?result.pause, "backup saved");
+                self.result = result;
+                self.retry = None;
+                if may_be_remedied {
+                    self.result.health.retry();
+                }
+                self.care(Occasion::Saved).await;
+            }
+            Err(error) => {
+                self.fail(&error);
+                if let Error::Restic(cause) = &error {
+                    self.care(Occasion::of_failure(cause)).await;
+                }
+            }
+        }
+    }
+
+    fn fail(&mut self, error: &Error) {
+        self.result.error = chain(error);
+        tracing::warn!(task = self.order.record.name, error = self.result.error, "backup failed");
+        let settings = self.order.settings;
+        let delay = self.retry.map_or(RETRY_PAUSE, |retry| retry.delay * 2).min(settings.every);
+        self.retry = Some(Retry { delay, at: Instant::now() + delay, settings });
+        self.publish();
+    }
+
+    async fn care(&mut self, occasion: Occasion) {
+        // A node that is cut off must not remove snapshots: a restore elsewhere may be reading them.
+        let serial = self.publish();
+        let mut confirmed = self.node.confirmed.subscribe();
+        let is_confirmed =
+            timeout(CONFIRMATION_TIMEOUT, confirmed.wait_for(|last| *last >= serial)).await.is_ok();
+        let order = self.node.order(&mut self.node.parts.notices.clone(), Key::of(&self.order));
+        if !is_confirmed || order.is_none() {
+            self.cut_off_until = Instant::now() + RETRY_PAUSE;
+            return;
+        }
+        let mut health = self.result.health.clone();
+        self.next = self.job().care(&mut health, occasion).await;
+        self.result.pruned_at = health.checked_at;
+        self.result.health = health;
+        self.publish();
+    }
+
+    /// `listing` is `None` if the repository must be created.
+    async fn save(&self, listing: Option<Listing>) -> Result<BackupResult, Error> {
+        let Self { node, order, .. } = self;
+        self.run_command().await?;
+        // restic needs seconds to derive the key of a new repository, while the copy waits for the disk.
+        let is_missing = listing.is_none();
+        let create = async {
+            if is_missing { node.parts.restic.create(&order.repository).await } else { Ok(()) }
+        };
+        let (created, copy) = tokio::join!(Box::pin(create), Box::pin(node.copies.prepare(order)));
+        created?;
+        let tags = Snapshot {
+            generation: order.generation,
+            swarm: node.parts.swarm.to_string(),
+            ..Snapshot::default()
+        };
+        let new = self.job().next_snapshot(
+            &order.record.name,
+            tags,
+            &listing.unwrap_or_default(),
+            &self.result,
+        );
+        let saved = copy?.save(&new).await?;
+        Ok(BackupResult {
+            snapshot: saved.snapshot,
+            saved_at: saved.made_at,
+            pause: saved.pause,
+            disk_bytes: saved.disk_bytes,
+            disk_bytes_max: saved.disk_bytes_max,
+            generation: new.tags.generation,
+            counter: new.tags.counter.unwrap_or(0),
+            volumes: order.volumes.clone(),
+            is_final: order.task.is_none(),
+            error: String::new(),
+            ..self.result.clone()
+        })
+    }
+
+    async fn run_command(&self) -> Result<(), CommandError> {
+        let BackupOrder { task, command, .. } = &self.order;
+        let Some(task) = task.filter(|_| !command.trim().is_empty()) else { return Ok(()) };
+        let attached = self.node.parts.containers.executor.runtime().attach(task.as_str()).await?;
+        let container = attached.ok_or(CommandError::TaskEnded)?;
+        let shell = ["/bin/sh", "-c", command].map(str::to_owned);
+        let ended = container.exec(&shell, COMMAND_TIMEOUT).await?;
+        match ended.code {
+            _ if ended.timed_out => Err(CommandError::Timeout(COMMAND_TIMEOUT)),
+            0 => Ok(()),
+            code => Err(CommandError::Exit { code, output: ended.output.trim().to_owned() }),
+        }
+    }
+}
+
+fn time_until_next(saved_at: Timestamp, every: Duration, now: Timestamp) -> Duration {
+    let is_clock_set_back = saved_at.since(now) > every;
+    if is_clock_set_back { Duration::ZERO } else { saved_at.plus(every).since(now) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn schedule_follows_the_clock() {
+        let saved_at = Timestamp::from_secs(1000);
+        for (name, now, expected) in [
+            ("just saved", 1000, 60),
+            ("nearly due", 1059, 1),
+            ("overdue", 5000, 0),
+            ("the clock is slightly behind", 990, 70),
+            ("the clock was set back", 900, 0),
+        ] {
+            let time = time_until_next(saved_at, Duration::from_mins(1), Timestamp::from_secs(now));
+            assert_eq!(time.as_secs(), expected, "{name}");
+        }
+    }
+}

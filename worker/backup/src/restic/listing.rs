@@ -1,0 +1,168 @@
+//! The snapshots of a repository, and the tags that describe them.
+//!
+//! A snapshot is incomplete if it has restic's tag `repaired`, or if another snapshot marks it with the
+//! tag `incomplete=ID`. Such a mark can also be written to storage that removes nothing.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use types::Timestamp;
+use types::backup::{Line, Snapshot, newest, rank};
+
+use super::{Error, VOLUMES_DIR};
+
+pub(super) const MARK_TAG: &str = "incomplete";
+const REPAIRED_TAG: &str = "repaired";
+
+#[derive(Clone, Debug, Default)]
+pub struct Listing {
+    /// In the order of [`rank`].
+    pub snapshots: Vec<Snapshot>,
+    /// restic's message about a snapshot that it cannot read.
+    pub unreadable: Option<String>,
+    /// The IDs of all snapshots, also of those that a user has added.
+    pub(crate) ids: Vec<String>,
+    /// The damaged snapshots of which a repair has saved the rest.
+    pub(crate) replaced: Vec<String>,
+    /// The marks of incomplete snapshots that no longer exist.
+    pub(crate) unused_marks: Vec<String>,
+}
+
+impl Listing {
+    pub(super) fn parse(json: &str, lines: &[Line], now: Timestamp) -> Result<Self, Error> {
+        let entries: Vec<Entry> = serde_json::from_str(json).map_err(|error| {
+            Error::Failed(format!("failed to read restic's list of snapshots: {error}"))
+        })?;
+        let ids: Vec<String> = entries.iter().map(|entry| entry.id.clone()).collect();
+        let originals = entries
+            .iter()
+            .filter(|entry| entry.is_repaired())
+            .filter_map(|entry| entry.original.clone());
+        let replaced: Vec<String> = originals.filter(|id| ids.contains(id)).collect();
+        let mut marks: BTreeMap<&str, String> = entries
+            .iter()
+            .filter_map(|entry| Some((entry.tag(MARK_TAG)?, entry.id.clone())))
+            .collect();
+        let mut snapshots: Vec<Snapshot> = entries.iter().filter_map(Entry::snapshot).collect();
+        for snapshot in &mut snapshots {
+            snapshot.is_incomplete |=
+                marks.remove(snapshot.id.as_str()).is_some() || replaced.contains(&snapshot.id);
+        }
+        rank(&mut snapshots, lines, now);
+        Ok(Self {
+            snapshots,
+            unreadable: None,
+            ids,
+            replaced,
+            unused_marks: marks.into_values().collect(),
+        })
+    }
+}
+
+/// The snapshot whose ID starts with `prefix`, or without one the newest of the slot.
+pub fn select<'a>(listing: &'a Listing, slot: u64, prefix: &str) -> Result<&'a Snapshot, Error> {
+    if prefix.is_empty() {
+        if let Some(problem) = &listing.unreadable {
+            return Err(Error::NewestUnreadable(problem.clone()));
+        }
+        let has_any = listing.snapshots.iter().any(|snapshot| snapshot.slot == slot);
+        return newest(&listing.snapshots, slot).ok_or(if has_any {
+            Error::NoOwnSnapshot
+        } else {
+            Error::NoSnapshot
+        });
+    }
+    let mut matching = listing.snapshots.iter().filter(|snapshot| snapshot.id.starts_with(prefix));
+    match (matching.next(), matching.next()) {
+        (Some(only), None) => Ok(only),
+        (Some(_), Some(_)) => Err(Error::AmbiguousSnapshot(prefix.to_owned())),
+        (None, _) => Err(Error::UnknownSnapshot(prefix.to_owned())),
+    }
+}
+
+/// The value for restic's option `--tag`.
+pub(super) fn tags_of(snapshot: &Snapshot) -> String {
+    let Snapshot { slot, generation, swarm, line, counter, disk_bytes, .. } = snapshot;
+    let mut tags = vec![format!("slot={slot},generation={generation},swarm={swarm}")];
+    tags.extend(line.map(|line| format!("line={}", line.0)));
+    tags.extend(counter.map(|counter| format!("counter={counter}")));
+    tags.extend((*disk_bytes > 0).then(|| format!("disk={disk_bytes}")));
+    tags.join(",")
+}
+
+/// An entry of `restic snapshots --json`.
+#[derive(Deserialize)]
+struct Entry {
+    id: String,
+    time: Timestamp,
+    paths: Vec<String>,
+    original: Option<String>,
+    #[serde(default)]
+    tags: Vec<String>,
+    #[serde(default)]
+    summary: serde_json::Value,
+}
+
+impl Entry {
+    fn tag(&self, name: &str) -> Option<&str> {
+        self.tags.iter().find_map(|tag| tag.strip_prefix(name)?.strip_prefix('='))
+    }
+
+    fn number(&self, name: &str) -> Option<u64> {
+        self.tag(name)?.parse().ok()
+    }
+
+    fn is_repaired(&self) -> bool {
+        self.tags.iter().any(|tag| tag == REPAIRED_TAG)
+    }
+
+    /// `None` for a snapshot that a user has added. It is not restored, and does not expire.
+    fn snapshot(&self) -> Option<Snapshot> {
+        let names =
+            self.paths.iter().filter_map(|path| path.strip_prefix(VOLUMES_DIR)?.strip_prefix('/'));
+        Some(Snapshot {
+            id: self.id.clone(),
+            time: self.time,
+            slot: self.number("slot")?,
+            line: self.number("line").map(Timestamp),
+            generation: self.number("generation")?,
+            counter: self.number("counter"),
+            swarm: self.tag("swarm")?.to_owned(),
+            volumes: names.map(str::to_owned).collect(),
+            size_bytes: self.summary["total_bytes_processed"].as_u64().unwrap_or(0),
+            disk_bytes: self.number("disk").unwrap_or(0),
+            is_incomplete: self.is_repaired(),
+            is_foreign: false,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn marked_and_repaired_snapshots_are_not_selected() {
+        let own = |counter| tags_of(&Snapshot { counter: Some(counter), ..Snapshot::default() });
+        let entries = [
+            ("whole", own(1), None),
+            ("partial", own(2), None),
+            ("mark", "incomplete=partial".to_owned(), None),
+            ("unused", "incomplete=gone".to_owned(), None),
+            ("damaged", own(3), None),
+            ("rest", own(3) + ",repaired", Some("damaged")),
+        ]
+        .map(|(id, tags, original)| {
+            let tags = Vec::from_iter(tags.split(','));
+            let time = "2030-01-01T00:00:00Z";
+            json!({"id": id, "time": time, "paths": [], "tags": tags, "original": original})
+        });
+        let listing =
+            Listing::parse(&json!(entries).to_string(), &[], Timestamp::default()).unwrap();
+        assert_eq!(select(&listing, 0, "").unwrap().id, "whole");
+        assert!(select(&listing, 0, "rest").unwrap().is_incomplete);
+        assert_eq!([listing.replaced, listing.unused_marks], [["damaged"], ["unused"]]);
+    }
+}

@@ -36,6 +36,8 @@ const NFT: Tool = tool("nft", "nftables", "lists and changes firewall rules in t
 const IPTABLES: Tool = tool("iptables", "iptables", "is the firewall of nodes in tests");
 const SSHD: Tool = tool("sshd", "openssh-server", "connects swarmctl to another machine");
 const MKFS: Tool = tool("mkfs.ext4", "e2fsprogs", "creates disks that tests fill");
+const XFS: Tool = tool("mkfs.xfs", "xfsprogs", "creates disks on which backups clone files");
+const BTRFS: Tool = tool("mkfs.btrfs", "btrfs-progs", "creates disks on which backups clone files");
 const MMDEBSTRAP: Tool =
     tool("mmdebstrap", "mmdebstrap", "creates the Debian systems on which tests install swarm");
 const OBJCOPY: Tool = tool("objcopy", "binutils", "separates debug information from programs");
@@ -71,6 +73,8 @@ pub(crate) const BENCH: &[Tool] = &[
     NFT,
     OBJCOPY,
     SSHD,
+    XFS,
+    BTRFS,
     tool("wrk", "wrk", "loads proxies with HTTP/1.1"),
     tool("h2load", "nghttp2-client", "loads proxies with HTTP/2"),
 ];
@@ -105,6 +109,8 @@ pub(crate) const TEST: &[Tool] = &[
     CURL,
     tool("script", "bsdutils", "runs commands in a terminal"),
     MKFS,
+    XFS,
+    BTRFS,
 ];
 
 /// The additional tools of `cargo xtask test --all`.

@@ -10,6 +10,7 @@ use rustix::mount::{
     MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind, mount_change,
     mount_remount, unmount,
 };
+use test_machine::disk::FileSystem;
 use test_machine::network::Subnet;
 use test_machine::run;
 
@@ -30,6 +31,7 @@ pub struct HostOptions {
     pub second_interface: bool,
     /// Keep the state directory on a separate file system of this size in MiB.
     pub state_disk_mib: Option<u32>,
+    pub state_file_system: FileSystem,
 }
 
 impl HostOptions {
@@ -41,6 +43,7 @@ impl HostOptions {
             ipv6_autoconf: true,
             second_interface: true,
             state_disk_mib: Some(STATE_DISK_MIB),
+            state_file_system: FileSystem::Ext4,
         }
     }
 
@@ -48,8 +51,9 @@ impl HostOptions {
     pub fn is_testable(&self) -> bool {
         // These checks precede `unavailable`, so that a package is reported as missing, which fails
         // the run in CI.
+        let (program, package) = self.state_file_system.tool();
         let has_disk_tools =
-            || self.state_disk_mib.is_none() || test_machine::has_package("mkfs.ext4", "e2fsprogs");
+            || self.state_disk_mib.is_none() || test_machine::has_package(program, package);
         if !test_machine::has_namespaces() || !has_disk_tools() {
             return false;
         }
@@ -70,8 +74,9 @@ impl HostOptions {
             if !Path::new("/dev/loop-control").exists() {
                 return Some("needs loop devices".to_owned());
             }
-            if let Err(error) = Command::new("mkfs.ext4").arg("-V").output() {
-                return Some(format!("needs mkfs.ext4 (package e2fsprogs): {error}"));
+            let (program, package) = self.state_file_system.tool();
+            if let Err(error) = Command::new(program).arg("-V").output() {
+                return Some(format!("needs {program} (package {package}): {error}"));
             }
         }
         None
@@ -92,18 +97,11 @@ pub fn mount_dns_server(dir: &str) -> Result<()> {
     std::fs::remove_file(&file).context(file)
 }
 
-/// Creates an image of an ext4 file system. The file is sparse.
-pub(crate) fn make_disk(image: &Path, size_mib: u32) -> Result<()> {
-    let file = std::fs::File::create(image).with_context(|| image.display().to_string())?;
-    file.set_len(u64::from(size_mib) << 20)?;
-    run(Command::new("mkfs.ext4").arg("-q").arg(image)).map(drop)
-}
-
 /// Mounts a disk image in the mount namespace of the caller. Called by the node's init process, so
 /// that the mount ends with it.
 pub fn mount_disk(image: &str, dir: &str) -> Result<()> {
     std::fs::create_dir_all(dir).with_context(|| dir.to_owned())?;
-    run(Command::new("mount").args(["-t", "ext4", "-o", "loop", image, dir])).map(drop)
+    run(Command::new("mount").args(["-o", "loop", image, dir])).map(drop)
 }
 
 /// Replaces the cgroup mounts in the caller's mount namespace with those of systemd, and shares all

@@ -20,7 +20,7 @@ use test_machine::network::{Network, Subnet};
 use test_machine::{Namespace, eventually};
 
 use crate::lab::NamedNamespace;
-use crate::{HostOptions, LabOptions, Programs, host};
+use crate::{HostOptions, LabOptions, Programs};
 
 pub use commands::{Finished, words};
 pub use queries::Task;
@@ -78,7 +78,7 @@ impl Node {
         };
         network.connect(&node.net, "eth0", number)?;
         if let Some(size_mib) = node.host.state_disk_mib {
-            host::make_disk(&node.disk(), size_mib)?;
+            node.host.state_file_system.make_image(&node.disk(), size_mib)?;
         }
         Ok(node)
     }

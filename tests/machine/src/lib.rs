@@ -3,6 +3,7 @@
 
 pub mod busybox;
 pub mod capture;
+pub mod disk;
 pub mod leftovers;
 mod namespace;
 pub mod network;

@@ -14,8 +14,11 @@
 //! pass 2   Begin, Create (root), Update db, block 0 as tag only, block 1 with data, size,
 //!          Remove old, End
 //! ```
+//!
+//! A copy on the same file system can share the blocks of large files instead: see [`Clones`].
 
 mod blocks;
+mod clones;
 mod frame;
 mod receiver;
 mod sender;
@@ -30,6 +33,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::Node;
 use crate::entry_path::DEPTH_MAX;
+pub use clones::Clones;
 pub use receiver::Receiver;
 pub use sender::Sender;
 

@@ -24,6 +24,7 @@ const UPDATE: u64 = 2;
 const REMOVE: u64 = 3;
 const END: u64 = 4;
 const BEGIN: u64 = 5;
+const CLONE: u64 = 6;
 
 /// A keyed hash, by which blocks are compared.
 pub(super) type Tag = [u8; 16];
@@ -39,6 +40,8 @@ pub(super) enum Frame {
     Create(Entry),
     /// Changes a file. Its blocks follow, the unchanged ones without data.
     Update(Entry),
+    /// Creates or replaces a file with the clone that has this number. Never sent to another node.
+    Clone(Entry, u64),
     /// Removes the entry with this path.
     Remove(Vec<u8>),
     End,
@@ -49,6 +52,11 @@ impl Frame {
         match self {
             Self::Create(entry) => put_number(out, CREATE).and_then(|()| put_entry(out, entry)),
             Self::Update(entry) => put_number(out, UPDATE).and_then(|()| put_entry(out, entry)),
+            Self::Clone(entry, number) => {
+                put_number(out, CLONE)?;
+                put_entry(out, entry)?;
+                put_number(out, *number)
+            }
             Self::Remove(path) => put_number(out, REMOVE).and_then(|()| put_bytes(out, path)),
             Self::End => put_number(out, END),
             Self::Begin(key) => put_number(out, BEGIN).and_then(|()| out.write_all(key)),
@@ -59,6 +67,7 @@ impl Frame {
         Ok(match get_number(input)? {
             CREATE => Self::Create(get_entry(input)?),
             UPDATE => Self::Update(get_entry(input)?),
+            CLONE => Self::Clone(get_entry(input)?, get_number(input)?),
             REMOVE => Self::Remove(get_bytes(input)?),
             END => Self::End,
             BEGIN => Self::Begin(get_array(input)?),

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use oci::printable;
 
+use super::Clones;
 use super::frame::{BLOCK_BYTES, Frame, Part, get_part};
 use super::writer::{Queue, Step, Writer};
 use crate::{Entry, Error, Kind, Tree, components};
@@ -24,9 +25,34 @@ impl Receiver {
         // Each of the two threads needs its own tree. An exact one keeps all metadata.
         let tree = || Tree::exact(path, trash, what);
         Ok(Self {
-            creator: Creator { tree: tree()?, what: what.to_owned(), buffer: vec![0; BLOCK_BYTES] },
+            creator: Creator {
+                tree: tree()?,
+                what: what.to_owned(),
+                buffer: vec![0; BLOCK_BYTES],
+                clones: None,
+                cloned_paths: vec![],
+            },
             writer: Writer { tree: tree()?, what: what.to_owned() },
         })
+    }
+
+    /// Accepts the clones of a sender with the same `clones`.
+    #[must_use]
+    pub fn with_clones(mut self, clones: Option<Clones>) -> Self {
+        self.creator.clones = clones;
+        self
+    }
+
+    /// After a last pass, empties the clones that it has made, which the next passes repeat anyway.
+    /// Their originals keep changing, and each write to a shared block would take a new one.
+    pub fn release_clones(&mut self) -> Result<(), Error> {
+        let creator = &mut self.creator;
+        for path in std::mem::take(&mut creator.cloned_paths) {
+            let (_parents, name) = creator.enter(&path)?;
+            let emptied = creator.tree.existing_file(name)?.set_len(0);
+            emptied.map_err(|error| Error::file("shrink", Path::new(&creator.what), error))?;
+        }
+        Ok(())
     }
 
     /// Applies the next pass. This thread creates the entries, and a second one fills them.
@@ -56,10 +82,14 @@ struct Creator {
     tree: Tree,
     what: String,
     buffer: Vec<u8>,
+    clones: Option<Clones>,
+    /// The files that the latest pass has cloned.
+    cloned_paths: Vec<Vec<u8>>,
 }
 
 impl Creator {
     fn apply_pass(&mut self, input: &mut impl Read, mut queue: Queue) -> Result<(), Error> {
+        self.cloned_paths.clear();
         loop {
             match Frame::read(input).map_err(|error| unreadable(&self.what, error))? {
                 Frame::Begin(hash_key) => queue.push(Step::Begin(hash_key))?,
@@ -76,6 +106,7 @@ impl Creator {
                     queue.push(Step::Open { file, entry, known_size: None })?;
                     self.queue_blocks(input, &mut queue)?;
                 }
+                Frame::Clone(entry, number) => self.take_clone(entry, number)?,
                 Frame::Remove(path) => {
                     let (_parents, name) = self.enter(&path)?;
                     self.tree.remove(name)?;
@@ -83,6 +114,17 @@ impl Creator {
                 Frame::End => return queue.flush(),
             }
         }
+    }
+
+    fn take_clone(&mut self, entry: Entry, number: u64) -> Result<(), Error> {
+        let (_parents, name) = self.enter(&entry.path)?;
+        let Some(clones) = &self.clones else {
+            return Err(unreadable(&self.what, ErrorKind::InvalidData.into()));
+        };
+        let file = self.tree.moved_file(clones.directory(), &Clones::name(number), name)?;
+        self.tree.finish_file(&file, &entry)?;
+        self.cloned_paths.push(entry.path);
+        Ok(())
     }
 
     /// Creates an entry that is not a regular file. The empty path is the root of the copy.

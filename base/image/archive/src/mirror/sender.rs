@@ -9,8 +9,8 @@ use std::path::Path;
 use rustix::fs::{AtFlags, CWD, FileType, Stat, major, minor, readlinkat, statat, syncfs};
 
 use super::blocks::Blocks;
-use super::frame::{Block, Frame, Key};
-use super::{check_depth, is_copied};
+use super::frame::{BLOCK_BYTES, Block, Frame, Key, put_size};
+use super::{Clones, check_depth, is_copied};
 use crate::links::Links;
 use crate::packer::{child_path, is_gone, with_path};
 use crate::reader::PERMISSION_BITS;
@@ -27,6 +27,7 @@ pub struct Sender {
     descriptors: Descriptors,
     key: Key,
     blocks: Blocks,
+    clones: Option<Clones>,
     /// The whole directory; `None` before the first pass.
     root: Option<Sent>,
 }
@@ -53,7 +54,9 @@ enum Content {
     Directory(Box<[Sent]>),
     /// The blocks of a regular file. Its further hard links are `Other`.
     File(Box<[Block]>),
-    /// Links and special files, which each pass creates again.
+    /// A regular file whose copy is a clone.
+    Cloned,
+    /// Links, special files and placeholders for clones, which each pass creates again.
     Other,
 }
 
@@ -64,8 +67,16 @@ impl Sender {
             descriptors: Descriptors::open()?,
             key: *key,
             blocks: Blocks::new(key),
+            clones: None,
             root: None,
         })
+    }
+
+    /// Clones large files, for a receiver with the same `clones`. Those that have just changed stay
+    /// empty until the last pass, because a clone makes the writers of its original wait.
+    #[must_use]
+    pub fn with_clones(self, clones: Option<Clones>) -> Self {
+        Self { clones, ..self }
     }
 
     /// Sends the changes of a directory. `now_secs` is the Unix time. The last pass gives `None`,
@@ -88,6 +99,9 @@ impl Sender {
         let mut pass = Pass {
             descriptors: &self.descriptors,
             blocks: &mut self.blocks,
+            clones: self.clones.as_ref(),
+            clone_count: 0,
+            is_last: now_secs.is_none(),
             links: Links::default(),
             settled_before,
             out: &mut *out,
@@ -101,6 +115,9 @@ impl Sender {
 struct Pass<'a, W> {
     descriptors: &'a Descriptors,
     blocks: &'a mut Blocks,
+    clones: Option<&'a Clones>,
+    clone_count: u64,
+    is_last: bool,
     links: Links,
     /// A file last changed before this Unix time surely gets a new stamp with its next change.
     /// `None` if no stamp of this pass is reliable.
@@ -120,15 +137,16 @@ impl<W: Write> Pass<'_, W> {
     ) -> io::Result<Sent> {
         let stat = node.stat();
         let is_unchanged = previous.as_ref().is_some_and(|sent| sent.stamp == Some(stamp(stat)));
+        let mut is_settled = is_unchanged || self.is_settled(stat);
         let hard_link_target =
             if node.is_directory() { None } else { self.links.earlier_path(stat, path) };
         let content = match (hard_link_target, previous.map(|sent| sent.content)) {
             (Some(target), _) => self.send_other(path, stat, Kind::Hardlink { target })?,
-            (None, Some(Content::File(blocks))) if is_unchanged => Content::File(blocks),
+            (None, Some(same @ (Content::File(_) | Content::Cloned))) if is_unchanged => same,
             (None, old_content) if node.is_directory() => {
                 let children = match old_content {
                     Some(Content::Directory(children)) => Some(children),
-                    Some(Content::File(_) | Content::Other) | None => None,
+                    Some(Content::File(_) | Content::Cloned | Content::Other) | None => None,
                 };
                 if !is_unchanged || children.is_none() {
                     let directory =
@@ -140,14 +158,18 @@ impl<W: Write> Pass<'_, W> {
                 let old_children = children.unwrap_or_default();
                 Content::Directory(self.send_children(path, node, old_children, depth)?)
             }
-            (None, old_content) if node.kind() == FileType::RegularFile => Content::File(
-                self.send_file(path, node, old_content).map_err(|error| with_path(path, error))?,
-            ),
+            (None, old_content) if node.kind() == FileType::RegularFile => {
+                // The receiver may release the clones of a last pass, so none of them is settled.
+                is_settled = self.is_settled(stat);
+                self.send_file(path, node, old_content).map_err(|error| with_path(path, error))?
+            }
             (None, _) => self.send_other(path, stat, special_kind(node)?)?,
         };
-        let is_settled =
-            is_unchanged || self.settled_before.is_some_and(|secs| stat.st_ctime < secs);
         Ok(Sent { name: name.into(), stamp: is_settled.then(|| stamp(stat)), content })
+    }
+
+    fn is_settled(&self, stat: &Stat) -> bool {
+        self.settled_before.is_some_and(|secs| stat.st_ctime < secs)
     }
 
     fn send_children(
@@ -198,17 +220,35 @@ impl<W: Write> Pass<'_, W> {
         path: &[u8],
         node: &Node,
         previous: Option<Content>,
-    ) -> io::Result<Box<[Block]>> {
+    ) -> io::Result<Content> {
         let file = node.open_file(self.descriptors)?;
         let entry = new_entry(path, node.stat(), Kind::File, xattrs::portable_attributes(&file)?);
-        let (frame, blocks) = match previous {
-            Some(Content::File(blocks)) => (Frame::Update(entry), blocks),
-            Some(Content::Directory(_) | Content::Other) | None => {
-                (Frame::Create(entry), Box::default())
-            }
+        let old_blocks = match previous {
+            Some(Content::File(blocks)) => Some(blocks),
+            Some(Content::Directory(_) | Content::Cloned | Content::Other) | None => None,
         };
+        let is_large = node.stat().st_size.cast_unsigned() >= Clones::FILE_BYTES_MIN;
+        // A large file only has blocks if the kernel has refused its clone.
+        let was_refused = old_blocks
+            .as_ref()
+            .is_some_and(|blocks| (blocks.len() * BLOCK_BYTES) as u64 > Clones::FILE_BYTES_MIN);
+        if let Some(clones) = self.clones.filter(|_| is_large && !was_refused) {
+            if !self.is_last && !self.is_settled(node.stat()) {
+                // Further hard links of the file need a target.
+                Frame::Create(entry).write(self.out)?;
+                put_size(self.out, 0)?;
+                return Ok(Content::Other);
+            }
+            self.clone_count += 1;
+            if clones.add(&file, self.clone_count)? {
+                Frame::Clone(entry, self.clone_count).write(self.out)?;
+                return Ok(Content::Cloned);
+            }
+        }
+        let frame = if old_blocks.is_some() { Frame::Update(entry) } else { Frame::Create(entry) };
         frame.write(self.out)?;
-        self.blocks.send(&file, node.stat(), &blocks, self.out)
+        let blocks = old_blocks.unwrap_or_default();
+        self.blocks.send(&file, node.stat(), &blocks, self.out).map(Content::File)
     }
 
     fn send_other(&mut self, path: &[u8], stat: &Stat, kind: Kind) -> io::Result<Content> {
@@ -225,7 +265,7 @@ fn stamp(stat: &Stat) -> Stamp {
 /// Recognizes most unchanged files with one system call. Those with several hard links are left to
 /// [`Pass::send`], which must see each link.
 fn is_unchanged_file(directory: &Node, sent: &Sent) -> bool {
-    matches!(sent.content, Content::File(_))
+    matches!(sent.content, Content::File(_) | Content::Cloned)
         && statat(directory, &*sent.name, AtFlags::SYMLINK_NOFOLLOW)
             .is_ok_and(|stat| stat.st_nlink == 1 && sent.stamp == Some(stamp(&stat)))
 }

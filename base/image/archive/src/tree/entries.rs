@@ -99,6 +99,20 @@ impl Tree {
         .map(File::from)
     }
 
+    /// Like [`Tree::file`], but takes the file `old_name` from another directory.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn moved_file(
+        &mut self,
+        from: BorrowedFd<'_>,
+        old_name: &str,
+        name: &[u8],
+    ) -> Result<File, Error> {
+        self.create(name, "move a file into", |dir| {
+            rustix::fs::renameat_with(from, old_name, dir, name, rustix::fs::RenameFlags::NOREPLACE)
+        })?;
+        self.existing_file(name)
+    }
+
     /// Opens a file that [`Tree::file`] has created, to change it.
     pub(crate) fn existing_file(&self, name: &[u8]) -> Result<File, Error> {
         // The type is checked first, because opening a device can have effects.

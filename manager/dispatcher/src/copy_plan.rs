@@ -7,6 +7,7 @@
 //!
 //! The target of a volume move also gets the images of the tasks that follow the volumes, even if a
 //! registry has these images. So does one further node if an image needs a login: see [`spares`].
+//! The image of restic stays on each node that has it.
 
 mod spares;
 
@@ -90,6 +91,7 @@ impl CopyPlan {
             plan.hostnames.insert(digest.to_owned(), remembered);
         }
         plan.add_spares(state, &candidates, overdue);
+        plan.add_restic(state);
         plan.add_moves(state);
         plan
     }

@@ -58,6 +58,28 @@ impl CopyPlan {
         }
     }
 
+    /// Protects the image of restic from prunes. No container uses it between two backups, and a
+    /// restore must not depend on its registry: a node without it reads it from these nodes.
+    pub(super) fn add_restic(&mut self, state: &State) {
+        let Some(Ok(name)) = state.backups().map(|backups| backups.image.parse::<Reference>())
+        else {
+            return;
+        };
+        let identifier = name
+            .digest()
+            .map_or_else(|| name.clone().with_default_tag().canonical(), str::to_owned);
+        for node in state.nodes() {
+            let mut images = node.description.iter().flat_map(|description| &description.images);
+            let found = images.find(|image| {
+                image.digests.contains(&identifier) || image.names.contains(&identifier)
+            });
+            let digest = found.and_then(|image| image.digests.first());
+            if let Some(Ok(pinned)) = digest.map(|digest| name.clone().with_digest(digest)) {
+                self.add_spare(state, node, &pinned, &Holders::of(&pinned, [&**node]));
+            }
+        }
+    }
+
     /// Returns whether the node keeps the image, which it cannot if it has too many copies.
     fn add_spare(
         &mut self,

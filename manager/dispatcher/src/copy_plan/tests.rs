@@ -239,3 +239,14 @@ fn target_of_a_move_gets_the_image_of_its_tasks() {
         assert_eq!(plan_text(&state, &BTreeSet::new()), expected, "{target} {phase:?}");
     }
 }
+
+#[test]
+fn image_of_restic_stays_where_it_is() {
+    let mut state = state_with(testing::service(1), &["manager has", "has", ""]);
+    assert_eq!(plan_text(&state, &BTreeSet::new()), "---");
+    let image = format!("restic/restic:0.18.1@{}", digest());
+    let mut cluster = testing::cluster();
+    cluster.backups = Some(types::backup::Backups { image, ..Default::default() });
+    apply(&mut state, vec![Action::Create(cluster.into())]);
+    assert_eq!(plan_text(&state, &BTreeSet::new()), "kk-");
+}

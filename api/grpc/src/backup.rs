@@ -2,8 +2,9 @@
 
 use control_api::{ControlApi, Error, RestoreService, Restoring};
 use proto::control as wire;
-use types::backup::RestoreKind;
+use types::backup::{Origin, RestoreKind};
 
+use crate::convert::malformed;
 use crate::volume_move::unless_empty;
 
 pub(crate) async fn list(
@@ -38,10 +39,12 @@ pub(crate) async fn restore(
         (false, true) => RestoreKind::SwitchedOff,
         (false, false) => RestoreKind::Replace,
     };
+    let origin = request.origin.map(Origin::try_from).transpose().map_err(malformed)?;
     let restore = RestoreService {
         key: &request.key,
         slot: Some(request.slot).filter(|slot| *slot != 0),
         snapshot: &request.snapshot,
+        origin: origin.as_ref(),
         to: unless_empty(&request.to),
         kind,
     };
@@ -50,7 +53,10 @@ pub(crate) async fn restore(
             id,
             absent_node: String::new(),
             other_services: Vec::from_iter(api.others_in_restore(id)),
-            warnings: crate::warnings(&api.risks_of_move(id)),
+            warnings: crate::warnings(&api.risks_of_move(id))
+                .into_iter()
+                .chain(origin.as_ref().and_then(|_| api.warning_of_partial_restore(id)))
+                .collect(),
         },
         Restoring::NeedsConfirmation(absent_node) => {
             wire::RestoreServiceResponse { absent_node, ..Default::default() }

@@ -1,5 +1,7 @@
 //! Problems of scheduled backups, and volumes that have none.
 
+mod limits;
+
 use std::collections::BTreeSet;
 
 use proto::convert::ServiceView;
@@ -24,6 +26,8 @@ pub(crate) fn findings(
     let managers = nodes.iter().filter(|node| node.manager_status.is_some()).count();
     let mut found = vec![];
     for view in &list.backups {
+        let service = services.iter().find(|other| other.service.spec.name == view.service);
+        let settings = service.and_then(|found| found.service.spec.backup());
         let of_view = [
             unrestorable(view),
             missed(view, now),
@@ -31,6 +35,7 @@ pub(crate) fn findings(
             withheld_failover(view),
             past_failover(view, nodes, now),
             unsafe_failover(view, managers),
+            settings.and_then(|settings| limits::finding(&view.record.result, settings)),
         ]
         .into_iter()
         .flatten();

@@ -11,7 +11,7 @@ mod retention;
 mod settings;
 mod snapshot;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub use health::{Health, RestoreTest, TEST_PERIOD, TestFailure, TestOrder, TestResult};
@@ -275,13 +275,33 @@ pub struct BackupOrder {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Restore {
     pub subject: Subject,
-    /// The name of the service, and so of its repository.
+    /// The name of the service, and without an `origin` also that of the repository.
     pub service_name: String,
     /// The start of the snapshot's ID; empty for the [`newest`] one.
     pub snapshot: String,
     /// The volumes in the snapshot.
     pub volumes: Vec<RestoredVolume>,
     pub kind: RestoreKind,
+    /// `None` if the service and its volumes were saved under their present names.
+    pub origin: Option<Origin>,
+}
+
+impl Restore {
+    /// The name that a volume has in the snapshot.
+    #[must_use]
+    pub fn saved_name<'a>(&'a self, volume: &'a str) -> &'a str {
+        let saved = self.origin.as_ref().and_then(|origin| origin.volumes.get(volume));
+        saved.map_or(volume, String::as_str)
+    }
+}
+
+/// The names under which the data of a restore was saved.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Origin {
+    /// The service whose repository has the snapshot.
+    pub service: String,
+    /// The volumes in the snapshot, by the names that they have now.
+    pub volumes: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

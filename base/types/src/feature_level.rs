@@ -79,6 +79,12 @@ pub const NOTIFICATION_LEVEL: u32 = 12;
 /// The feature level that managers need to store backups, and nodes to save and restore volumes.
 pub const BACKUP_LEVEL: u32 = 11;
 
+/// The feature level that managers and nodes need to restore what was saved under other names.
+pub const RESTORE_ORIGIN_LEVEL: u32 = 13;
+
+/// The feature level that managers need for `copy=off`, and for the options of restic.
+pub const BACKUP_OPTIONS_LEVEL: u32 = 13;
+
 /// The feature level that managers and nodes need in a swarm with a mesh.
 pub const MESH_LEVEL: u32 = 10;
 
@@ -189,6 +195,7 @@ pub fn required_level(spec: &ServiceSpec) -> u32 {
         (RELEASE_LEVEL, settings.rebalances),
         (ROUTE_LEVEL, !settings.routes.is_empty()),
         (BACKUP_LEVEL, settings.backup.is_some()),
+        (BACKUP_OPTIONS_LEVEL, settings.backup.is_some_and(|backup| backup.is_in_place)),
         (task_level(&spec.task), true),
     ])
 }

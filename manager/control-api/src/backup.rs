@@ -11,11 +11,13 @@ use scheduler::restore_tests::tester;
 use store::State;
 use types::Service;
 use types::backup::{
-    BackupList, BackupRecord, BackupResult, Repository, RestoreKind, RestoreTest, Subject,
+    BackupList, BackupRecord, BackupResult, Origin, Repository, RestoreKind, RestoreTest, Subject,
 };
-use types::feature_level::{BACKUP_LEVEL, RESTORE_TEST_LEVEL};
+use types::feature_level::{
+    BACKUP_LEVEL, BACKUP_OPTIONS_LEVEL, RESTORE_ORIGIN_LEVEL, RESTORE_TEST_LEVEL,
+};
 use types::node::NodeState;
-use types::volume::can_name;
+use types::volume::{can_name, is_valid_volume_name};
 use volumes::{Volumes, saved_mounts};
 
 use self::reports::store_result;
@@ -42,6 +44,8 @@ pub struct RestoreService<'a> {
     pub slot: Option<u64>,
     /// The start of a snapshot's ID; empty for the newest one.
     pub snapshot: &'a str,
+    /// The contents of that snapshot. `None` expects all volumes of the slot.
+    pub origin: Option<&'a Origin>,
     pub to: Option<&'a str>,
     pub kind: RestoreKind,
 }
@@ -85,6 +89,9 @@ impl ControlApi {
         let BackupSetup { destination, result, .. } = setup;
         self.require_level(if setup.skips_tests { RESTORE_TEST_LEVEL } else { BACKUP_LEVEL })
             .await?;
+        if !setup.destination.options.is_empty() {
+            self.require_level(BACKUP_OPTIONS_LEVEL).await?;
+        }
         let key = self.store_key().await?;
         let sealed = store::backups::seal_destination(&key, destination).map_err(Error::Seal)?;
         self.change_cluster(|cluster| {
@@ -236,9 +243,24 @@ impl ControlApi {
         names
     }
 
+    /// Names the volumes of the slot that a restore leaves as they are.
+    #[must_use]
+    pub fn warning_of_partial_restore(&self, id: u64) -> Option<String> {
+        let state = self.state();
+        let moving = state.volume_moves().iter().find(|moving| moving.id == id)?;
+        let names = scheduler::unrestored_volumes(&state, moving);
+        (!names.is_empty()).then(|| {
+            format!(
+                "these volumes are not restored from the snapshot, and stay as they are: {}",
+                names.join(", ")
+            )
+        })
+    }
+
     /// Starts to restore the volumes of a slot, or joins a restore that does the same.
     pub async fn restore_service(&self, request: RestoreService<'_>) -> Result<Restoring, Error> {
-        let RestoreService { snapshot, kind, .. } = request;
+        let RestoreService { snapshot, origin, kind, .. } = request;
+        origin.map(check_origin).transpose()?;
         if snapshot.len() > SNAPSHOT_ID_LEN
             || !snapshot.bytes().all(|byte| byte.is_ascii_hexdigit())
         {
@@ -255,7 +277,7 @@ impl ControlApi {
             slot: select_slot(&state, service, request.slot)?,
         };
         let restore =
-            RestoreRequest { subject, snapshot, to: self.optional_node(request.to)?, kind };
+            RestoreRequest { subject, snapshot, origin, to: self.optional_node(request.to)?, kind };
         let id = self.new_move_id();
         let plan = || {
             scheduler::plan_restore(&self.state(), &restore, id, self.system.now()).map_err(
@@ -282,6 +304,9 @@ impl ControlApi {
                 NodeState::Ready | NodeState::Down | NodeState::Unknown => {}
             }
         }
+        if planned.restore.is_some_and(|restore| restore.origin.is_some()) {
+            self.require_level(RESTORE_ORIGIN_LEVEL).await?;
+        }
         self.change_cluster(|cluster| {
             let planned = plan()?;
             let move_id = planned.id;
@@ -304,6 +329,24 @@ fn can_be_saved(state: &State, record: &BackupRecord) -> bool {
                 || stopped_source(state, record.subject).is_some()
         }
         None => record.expected_since.is_set(),
+    }
+}
+
+/// The names become parts of paths. Every name of a service is also valid for a volume.
+fn check_origin(origin: &Origin) -> Result<(), Invalid> {
+    const VOLUMES_MAX: usize = 256;
+    if origin.volumes.len() > VOLUMES_MAX {
+        return Err(Invalid::new("Origin", format!("at most {VOLUMES_MAX} volumes are allowed")));
+    }
+    let mut names = origin.volumes.keys().chain(origin.volumes.values()).chain([&origin.service]);
+    if let Some(name) = names.find(|name| !is_valid_volume_name(name)) {
+        let problem = format!("{name:.70?} is not the name of a service or a volume");
+        return Err(Invalid::new("Origin", problem));
+    }
+    let mut seen = BTreeSet::new();
+    match origin.volumes.values().find(|saved| !seen.insert(*saved)) {
+        Some(saved) => Err(Invalid::new("Origin", format!("volume {saved} is given twice"))),
+        None => Ok(()),
     }
 }
 

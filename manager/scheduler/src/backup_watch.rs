@@ -84,8 +84,13 @@ impl Planner for BackupWatch {
             // Each slot is examined, so that all timers run, but one plan starts only one restore.
             let kind = self.due_restore(state, &model, record, context.now, &mut plan);
             if let (Some(kind), None) = (kind, &failover) {
-                let request =
-                    RestoreRequest { subject: record.subject, snapshot: "", to: None, kind };
+                let request = RestoreRequest {
+                    subject: record.subject,
+                    snapshot: "",
+                    origin: None,
+                    to: None,
+                    kind,
+                };
                 let id = u128::from_be_bytes(context.ids.bytes()) as u64;
                 // Without a suitable node, the task waits until that changes.
                 let planned = plan_restore(state, &request, id, context.now).ok();

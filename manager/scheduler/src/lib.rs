@@ -38,7 +38,7 @@ pub use filter::is_eligible;
 pub use groups::{Unfit, UnfitGroup, unfit_groups};
 pub use moves::{
     MoveRequest, RestoreRequest, VolumeMover, cancel_move, movable_volumes, move_warning,
-    plan_move, plan_restore,
+    plan_move, plan_restore, unrestored_volumes,
 };
 pub use rebalance::{Rebalancer, expected_moves, rebalancing_obstacle};
 pub use rollback::rollback_obstacle;

@@ -191,6 +191,7 @@ fn task_waits_for_the_restore_of_a_copy_that_its_node_does_not_list() {
         snapshot: String::new(),
         volumes: vec![],
         kind: RestoreKind::Replace,
+        origin: None,
     };
     let moving =
         VolumeMove { restore: Some(of_other_service), ..move_to_second_node(MovePhase::Stopping) };

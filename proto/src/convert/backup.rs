@@ -2,7 +2,7 @@
 
 use types::backup::{
     Absence, BackupOrder, BackupRecord, BackupResult, BackupSettings, BackupView, Backups,
-    Failover, Health, Lease, Repository, Restore, RestoreKind, RestoreTest, RestoredVolume,
+    Failover, Health, Lease, Origin, Repository, Restore, RestoreKind, RestoreTest, RestoredVolume,
     SlotResult, Snapshot, Subject, TestFailure, TestOrder, TestResult,
 };
 
@@ -43,15 +43,16 @@ messages! {
     required Lease = objects::Lease { task, duration }
     required Repository = objects::Repository {
         address, name, image, password, variables, ssh_key, known_hosts, ca_certificates, ping_url,
-        lines, is_read_only,
+        lines, is_read_only, options,
     }
-    required Restore = objects::Restore { subject, service_name, snapshot, volumes, kind }
+    required Restore = objects::Restore { subject, service_name, snapshot, volumes, kind, origin }
+    required Origin = objects::RestoreOrigin { service, volumes }
     default RestoredVolume = objects::RestoredVolume { name, labels }
     required BackupOrder = dispatcher::BackupOrder {
         task, record, settings, command, volumes, generation, repository, set_up_at, may_prune,
         may_create, unreadable_at,
     }
-    required BackupSettings = dispatcher::BackupSettings { every, keep, pause, failover }
+    required BackupSettings = dispatcher::BackupSettings { every, keep, pause, failover, is_in_place }
     default BackupView = control::BackupView {
         record, service, node, is_running, is_lost, lacks_lease, test_node,
     }

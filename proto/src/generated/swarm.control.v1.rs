@@ -451,7 +451,7 @@ pub struct RunBackupResponse {
     #[prost(message, repeated, tag = "1")]
     pub records: ::prost::alloc::vec::Vec<super::super::objects::v1::BackupRecord>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RestoreServiceRequest {
     #[prost(string, tag = "1")]
     pub key: ::prost::alloc::string::String,
@@ -470,6 +470,9 @@ pub struct RestoreServiceRequest {
     /// The user confirms that the node with the volumes, which is not ready, is switched off.
     #[prost(bool, tag = "6")]
     pub is_switched_off: bool,
+    /// What `snapshot` contains. Without it, the snapshot must have all volumes of the service.
+    #[prost(message, optional, tag = "7")]
+    pub origin: ::core::option::Option<super::super::objects::v1::RestoreOrigin>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoreServiceResponse {

@@ -740,6 +740,9 @@ pub struct ListVolumesRequest {
 pub struct ListVolumesResponse {
     #[prost(message, repeated, tag = "1")]
     pub volumes: ::prost::alloc::vec::Vec<Volume>,
+    /// With sizes: the bytes of each second copy that the node keeps for backups.
+    #[prost(uint64, repeated, tag = "2")]
+    pub backup_copy_bytes: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InspectVolumeRequest {

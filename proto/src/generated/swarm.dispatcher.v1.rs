@@ -753,6 +753,8 @@ pub struct BackupSettings {
     pub pause: u64,
     #[prost(uint64, tag = "4")]
     pub failover: u64,
+    #[prost(bool, tag = "5")]
+    pub is_in_place: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MoveOrder {

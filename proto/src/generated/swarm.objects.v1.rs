@@ -2078,6 +2078,8 @@ pub struct Repository {
     pub lines: ::prost::alloc::vec::Vec<u64>,
     #[prost(bool, tag = "11")]
     pub is_read_only: bool,
+    #[prost(string, repeated, tag = "12")]
+    pub options: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Restore {
@@ -2091,6 +2093,18 @@ pub struct Restore {
     pub volumes: ::prost::alloc::vec::Vec<RestoredVolume>,
     #[prost(enumeration = "RestoreKind", tag = "5")]
     pub kind: i32,
+    #[prost(message, optional, tag = "6")]
+    pub origin: ::core::option::Option<RestoreOrigin>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RestoreOrigin {
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub volumes: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RestoredVolume {

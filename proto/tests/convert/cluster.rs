@@ -187,6 +187,7 @@ fn restore() -> Restore {
         snapshot: "5a".into(),
         volumes: vec![RestoredVolume { name: "db".into(), labels: labels() }],
         kind: RestoreKind::Failover,
+        origin: Some(types::backup::Origin { service: "old".into(), volumes: labels() }),
     }
 }
 

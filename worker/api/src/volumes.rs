@@ -63,6 +63,12 @@ impl Volumes {
         .await
     }
 
+    /// The bytes of each second copy that the node keeps for backups.
+    pub async fn backup_copy_sizes(&self) -> Vec<u64> {
+        let store = self.store.clone();
+        blocking(move || store.shadow_sizes()).await
+    }
+
     /// The volumes that this node has registered, and those that only their plugins know.
     async fn all(&self) -> Vec<VolumeSummary> {
         let store = self.store.clone();

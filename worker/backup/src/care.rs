@@ -151,8 +151,12 @@ Next::Wait
             now: self.system.now(),
         };
         let expired = retention.expired(&listing.snapshots).into_iter();
-        let ids: Vec<String> =
-            expired.map(|snapshot| snapshot.id.clone()).chain(listing.unused_marks).collect();
+        let drafts = listing.drafts.get(&self.slot).filter(|_| occasion == Occasion::Saved);
+        let ids: Vec<String> = expired
+            .map(|snapshot| snapshot.id.clone())
+            .chain(listing.unused_marks)
+            .chain(drafts.into_iter().flatten().cloned())
+            .collect();
         health.is_append_only = match self.restic.forget(self.repository, &ids).await {
             Ok(()) => false,
             Err(Error::AppendOnly) => true,

@@ -10,12 +10,18 @@ pub enum Error {
     TaskEnded,
     #[error("the command in swarm.backup-command has failed")]
     Command(#[from] CommandError),
-    #[error("the disk has no room for a copy of the volumes: free some, or use pause=off")]
+    #[error(
+        "the disk has no room for a second copy of the volumes: free some, or save them during a \
+         longer pause with copy=off,pause=5m"
+    )]
     NoRoom,
     #[error(
-        "the changed files cannot be copied within a pause of {0:?}: raise `pause`, or use pause=off"
+        "the changed files need {needed:.1?} to copy, but the pause ends after {limit:?}: raise \
+         `pause`, or keep the volumes on XFS or Btrfs"
     )]
-    PauseTooShort(Duration),
+    CopyTooSlow { needed: Duration, limit: Duration },
+    #[error("restic cannot save the volumes within a pause of {0:?}: raise `pause`")]
+    ReadingTooSlow(Duration),
     #[error(transparent)]
     Restic(#[from] restic::Error),
     #[error(transparent)]

@@ -4,8 +4,10 @@
 //! `counter=7`. Plain restic thus reads it without this program.
 
 mod container;
+mod drafts;
 mod listing;
 mod output;
+mod restore;
 mod upkeep;
 
 use std::collections::BTreeMap;
@@ -14,8 +16,9 @@ use std::sync::Arc;
 
 pub use container::Options;
 use container::{Access, Call, Containers};
+pub(crate) use drafts::Reading;
+use listing::MARK_TAG;
 pub use listing::{Listing, select};
-use listing::{MARK_TAG, tags_of};
 use output::{LOCKED_CODE, Output, Patience};
 use types::Timestamp;
 use types::backup::{Repository, Snapshot};
@@ -30,6 +33,10 @@ pub type Directories = BTreeMap<String, PathBuf>;
 pub enum Error {
     #[error("the repository {0} does not exist")]
     Missing(String),
+    #[error(
+        "{0} lacks the repository `swarm`: is its file system mounted on this node? If it was emptied, run `swarmctl backup setup`"
+    )]
+    NotMounted(String),
     #[error("the repository is locked: a lock of a lost node expires after 30 minutes")]
     Locked,
     #[error("the key does not open the repository {0}")]
@@ -87,6 +94,11 @@ impl Restic {
     /// Removes the containers that an earlier daemon or a canceled command has left.
     pub(crate) async fn remove_leftovers(&self) -> Result<(), Error> {
         self.containers.remove_leftovers().await
+    }
+
+    /// Waits until the commands whose futures were dropped have ended.
+    pub(crate) async fn until_stopped(&self) {
+        self.containers.until_stopped().await;
     }
 
     /// Downloads an image, and returns its name with the digest. An image that is only on this
@@ -164,13 +176,27 @@ impl Restic {
         new: &NewSnapshot,
         directories: &Directories,
     ) -> Result<String, Error> {
+        self.save_as(Reading::Still, repository, new, directories).await
+    }
+
+    #[boxed::future]
+    pub(crate) async fn save_as(
+        &self,
+        reading: Reading,
+        repository: &Repository,
+        new: &NewSnapshot,
+        directories: &Directories,
+    ) -> Result<String, Error> {
         let NewSnapshot { host, tags, rereads } = new;
         let line = format!(
             "backup --json --no-scan --force={rereads} --host {host} --tag {}",
-            tags_of(tags)
+            reading.tags(tags)
         );
-        let output =
+        let mut output =
             self.output(repository, &line, Some((tags.time, directories)), Patience::Long).await?;
+        if reading.is_changing() {
+            output.accept_vanished_files();
+        }
         let summary =
             serde_json::from_str::<serde_json::Value>(&output.last_line).unwrap_or_default();
         let id = summary["snapshot_id"].as_str().map(str::to_owned);
@@ -178,6 +204,7 @@ impl Restic {
             (Ok(_), Some(id)) => Ok(id),
             (Ok(_), None) => Err(Error::Failed("restic has not reported a snapshot".to_owned())),
             (Err(error), None) => Err(error),
+            (Err(error), Some(_)) if reading == Reading::Draft => Err(error),
             (Err(error), Some(id)) => match self.withdraw(repository, &id).await {
                 Ok(()) => Err(error),
                 Err(cause) => Err(Error::Failed(format!(
@@ -196,24 +223,5 @@ impl Restic {
         let line =
             format!("backup --retry-lock=9m --host {MARK_TAG} --tag {MARK_TAG}={id} /dev/null");
         self.run(repository, &line, Patience::Long).await.map(drop)
-    }
-
-    /// Fills empty directories from a snapshot, and verifies them. `on_progress` receives the number
-    /// of restored bytes.
-    pub async fn restore(
-        &self,
-        repository: &Repository,
-        snapshot_id: &str,
-        directories: &Directories,
-        on_progress: &mut (dyn FnMut(u64) + Send),
-    ) -> Result<(), Error> {
-        let target = container::RESTORE_DIR;
-        let line =
-            format!("restore {snapshot_id} --json --sparse --verify --no-lock --target {target}");
-        let included = directories.keys().map(|name| format!("--include={VOLUMES_DIR}/{name}"));
-        let args = line.split(' ').map(str::to_owned).chain(included).collect();
-        let call =
-            Call { args, volumes: Some((Access::Write, directories)), patience: Patience::Long };
-        self.containers.run(repository, call, on_progress).await?.checked(repository).map(drop)
     }
 }

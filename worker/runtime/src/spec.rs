@@ -279,6 +279,8 @@ pub enum Seccomp {
     /// Docker's default profile.
     #[default]
     Default,
+    /// That profile without the calls that added capabilities would permit, such as `mount`.
+    Unprivileged,
     /// No filter.
     Unconfined,
     /// A profile that the user has supplied.

@@ -4,12 +4,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use background::on_thread;
-use backup::restic::select;
+use background::{blocking, on_thread};
+use backup::restic::{Restic, select};
 use failure::chain;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use types::backup::{Restore, RestoreKind, Snapshot};
+use types::Timestamp;
+use types::backup::{Repository, Restore, RestoreKind, Snapshot};
 use types::volume::restored_name;
 use types::volume_move::MoveOrder;
 use volume::Incoming;
@@ -18,6 +19,7 @@ use super::VolumeMoves;
 use super::target::PROGRESS_PERIOD;
 
 const SYNC_PERIOD: Duration = Duration::from_secs(1);
+const SPACE_PERIOD: Duration = Duration::from_millis(200);
 
 impl VolumeMoves {
     /// Restores the volumes under other names, until they are verified and on disk.
@@ -33,14 +35,17 @@ impl VolumeMoves {
                 .map_err(|error| chain(&error))?;
         }
         let staged = names.iter().map(|name| restored_name(name, id)).collect();
-        let incoming = self.volumes.begin_receive(id, &staged).map_err(|error| chain(&error))?;
+        let incoming =
+            self.volumes.begin_receive(id, &staged).map(Arc::new).map_err(|error| chain(&error))?;
 
-        let listing = restic.snapshots(repository).await?;
+        let listing = restic.snapshots(repository, Timestamp::now()).await?;
         let snapshot = select(&listing, restore.subject.slot, &restore.snapshot)?;
-        if let Some(name) = names.iter().find(|name| !snapshot.volumes.contains(**name)) {
+        let saved_names: Vec<String> =
+            names.iter().map(|name| restore.saved_name(name).to_owned()).collect();
+        if let Some(name) = saved_names.iter().find(|name| !snapshot.volumes.contains(*name)) {
             let found = Vec::from_iter(snapshot.volumes.clone()).join(", ");
             return Err(format!(
-                "snapshot {} lacks volume {name}: it has {found}",
+                "snapshot {0} lacks volume {name}: it has {found}, which --snapshot {0} restores",
                 snapshot.short_id()
             ));
         }
@@ -50,7 +55,7 @@ impl VolumeMoves {
             report.total_bytes = snapshot.size_bytes;
         });
         let volumes = restore.volumes.clone();
-        let size_bytes = snapshot.size_bytes;
+        let size_bytes = needed_bytes(restic, repository, snapshot, &incoming).await?;
         let created = on_thread(move || {
             incoming.create_restored(&volumes, size_bytes).map(|paths| (incoming, paths))
         });
@@ -63,31 +68,66 @@ impl VolumeMoves {
                 self.volumes.report_move(id, |report| report.copied_bytes = bytes);
             }
         };
-        let targets = names.into_iter().cloned().zip(paths.clone()).collect();
+        let targets = saved_names.into_iter().zip(paths.clone()).collect();
         let has_ended = CancellationToken::new();
         let restoring = async {
             let _end = has_ended.drop_guard_ref();
-            restic.restore(repository, &snapshot.id, &targets, &mut on_progress).await
+            tokio::select! {
+                restored = restic.restore(repository, &snapshot.id, &targets, &mut on_progress) => {
+                    restored.map_err(|error| alternative(&listing.snapshots, snapshot, &error))
+                }
+                error = until_full(&incoming) => Err(format!("the disk is full: {}", chain(&error))),
+            }
         };
-        let (restored, synced) = tokio::join!(restoring, sync_until(&has_ended, incoming, paths));
-        restored
-            .map_err(|error| format!("{}{error}", alternative(&listing.snapshots, snapshot)))?;
+        let (restored, synced) = tokio::join!(restoring, sync_until(&has_ended, &incoming, paths));
+        restored?;
         synced.map_err(|error| chain(&error))
     }
+}
+
+/// The space for the files of a snapshot, without the holes of sparse ones.
+async fn needed_bytes(
+    restic: &Restic,
+    repository: &Repository,
+    snapshot: &Snapshot,
+    incoming: &Arc<Incoming>,
+) -> Result<u64, String> {
+    if snapshot.disk_bytes > 0 {
+        return Ok(snapshot.disk_bytes.min(snapshot.size_bytes));
+    }
+    // Earlier releases have not recorded the space that the volumes occupied.
+    match check_space(incoming, snapshot.size_bytes).await {
+        Ok(()) => Ok(snapshot.size_bytes),
+        Err(_) => Ok(restic.distinct_bytes(repository, &snapshot.id).await?),
+    }
+}
+
+/// The files can need more than expected: restic fills small holes, and only some disks compress.
+async fn until_full(incoming: &Arc<Incoming>) -> volume::Error {
+    loop {
+        tokio::time::sleep(SPACE_PERIOD).await;
+        if let Err(error) = check_space(incoming, 0).await {
+            return error;
+        }
+    }
+}
+
+async fn check_space(incoming: &Arc<Incoming>, bytes: u64) -> Result<(), volume::Error> {
+    let incoming = Arc::clone(incoming);
+    blocking(move || incoming.check_space(bytes)).await
 }
 
 /// Syncs the volumes while restic writes and verifies them, and once more after its end, which then
 /// takes little time. No sync is canceled, because Linux reports a write error only once.
 async fn sync_until(
     has_ended: &CancellationToken,
-    incoming: Incoming,
+    incoming: &Arc<Incoming>,
     paths: Vec<PathBuf>,
 ) -> Result<(), volume::Error> {
     let Some(path) = paths.into_iter().next() else { return Ok(()) };
-    let incoming = Arc::new(incoming);
     loop {
         let is_last = tokio::time::timeout(SYNC_PERIOD, has_ended.cancelled()).await.is_ok();
-        let incoming = Arc::clone(&incoming);
+        let incoming = Arc::clone(incoming);
         let path = path.clone();
         on_thread(move || incoming.sync(&path)).await?;
         if is_last {
@@ -96,17 +136,15 @@ async fn sync_until(
     }
 }
 
-/// The start of an error, which names the snapshot before the one that has failed.
-fn alternative(snapshots: &[Snapshot], failed: &Snapshot) -> String {
-    let rank = |snapshot: &Snapshot| (snapshot.generation, snapshot.time);
-    let earlier =
-        snapshots.iter().filter(|other| other.slot == failed.slot && rank(other) < rank(failed));
-    let hint = match earlier.max_by_key(|other| rank(other)) {
+/// The text of an error, which names the snapshot before the one that has failed.
+fn alternative(ranked: &[Snapshot], failed: &Snapshot, error: &backup::restic::Error) -> String {
+    let earlier = ranked.rsplit(|other| other.id == failed.id).next().unwrap_or_default();
+    let hint = match types::backup::newest(earlier, failed.slot) {
         Some(previous) => format!(
             " (if it is damaged, try the previous one with --snapshot {})",
             previous.short_id()
         ),
         None => String::new(),
     };
-    format!("snapshot {}{hint}: ", failed.short_id())
+    format!("snapshot {}{hint}: {error}", failed.short_id())
 }

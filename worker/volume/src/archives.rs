@@ -8,11 +8,14 @@ use std::io::{self, Read, Write};
 use archive::{Descriptors, Ids, Node, Packer, TarReader, Tree};
 use files::failed_to;
 use rustix::fs::CWD;
+use tokio_util::sync::CancellationToken;
 use types::{TaskId, Timestamp};
 
 use crate::Error;
 use crate::reservation::{Purpose, Reservation};
-use crate::shadow::{Lifetime, Shadow};
+use crate::shadow::Shadow;
+use crate::shadow::cache::CachedShadow;
+use crate::shadow::space::Usage;
 use crate::store::{Activity, User, VolumeStore};
 use crate::volume::{NewVolume, Volume};
 
@@ -110,8 +113,31 @@ impl Export {
     }
 
     /// Creates an empty [`Shadow`], or `None` if the disk has no room to copy the volume. Blocks.
-    pub fn shadow(&self, lifetime: Lifetime) -> Result<Option<Shadow>, Error> {
-        Shadow::create(&self.store, &self.volume, lifetime)
+    pub fn shadow(&self) -> Result<Option<Shadow>, Error> {
+        Shadow::create(&self.store, &self.volume)
+    }
+
+    /// Like [`Self::shadow`], but continues the copy of an earlier backup. The store cancels
+    /// `recall` when it needs the space, and the caller must then drop the shadow. Blocks.
+    pub fn cached_shadow(&self, recall: &CancellationToken) -> Result<Option<CachedShadow>, Error> {
+        CachedShadow::borrow(&self.store, &self.volume, recall)
+    }
+
+    /// The space that the volume occupies. Blocks.
+    #[must_use]
+    pub fn occupied_bytes(&self) -> u64 {
+        Usage::of(&self.path()).bytes
+    }
+
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.volume.name
+    }
+
+    #[must_use]
+    pub fn is_mounted_by(&self, task: TaskId) -> bool {
+        let state = self.store.shared.lock();
+        state.users.get(&task).is_some_and(|user| user.volumes.contains(&self.volume.name))
     }
 
     /// The directory with the files of the volume.

@@ -8,6 +8,7 @@ mod moves;
 mod owners;
 mod project;
 
+use std::fs::Metadata;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
@@ -233,20 +234,23 @@ impl Directory {
 
     /// Removes the files of removed volumes in the background: there can be millions. If the trash
     /// cannot be read, the next removal tries again.
-    fn empty_trash(&self) {
-        let trash = self.root.join(TRASH);
-        let remove = move || {
-            for name in entry_names(&trash).unwrap_or_default() {
-                let path = trash.join(name);
-                if let Err(error) = files::remove_tree(&path) {
-                    let path = path.display();
-                    tracing::error!(%path, %error, "failed to remove the files of a removed volume");
-                }
-            }
-        };
+    pub(crate) fn empty_trash(&self) {
+        let directory = Self { root: self.root.clone() };
         let thread = std::thread::Builder::new().name("removal".to_owned());
-        if let Err(error) = thread.spawn(remove) {
+        if let Err(error) = thread.spawn(move || directory.empty_trash_now()) {
             tracing::error!(%error, "failed to start removing the files of removed volumes");
+        }
+    }
+
+    /// Like [`Self::empty_trash`], for a caller that needs the space.
+    pub(crate) fn empty_trash_now(&self) {
+        let trash = self.root.join(TRASH);
+        for name in entry_names(&trash).unwrap_or_default() {
+            let path = trash.join(name);
+            if let Err(error) = files::remove_tree(&path) {
+                let path = path.display();
+                tracing::error!(%path, %error, "failed to remove the files of a removed volume");
+            }
         }
     }
 }
@@ -255,21 +259,29 @@ impl Directory {
 #[must_use]
 pub fn size(dir: &Path) -> u64 {
     let mut bytes = 0;
+    visit(dir, |metadata| bytes += occupied_bytes(metadata));
+    bytes
+}
+
+pub(crate) fn occupied_bytes(metadata: &Metadata) -> u64 {
+    // The kernel counts in blocks of 512 bytes, whatever the file system uses.
+    metadata.blocks() * 512
+}
+
+/// Calls `on_entry` for everything below a directory, without following links.
+pub(crate) fn visit(dir: &Path, mut on_entry: impl FnMut(&Metadata)) {
     let mut dirs = vec![dir.to_owned()];
     while let Some(dir) = dirs.pop() {
         let Ok(entries) = std::fs::read_dir(dir) else { continue };
         for entry in entries.flatten() {
-            // Does not follow links.
             if let Ok(metadata) = entry.metadata() {
-                // The kernel counts in blocks of 512 bytes, whatever the file system uses.
-                bytes += metadata.blocks() * 512;
+                on_entry(&metadata);
                 if metadata.is_dir() {
                     dirs.push(entry.path());
                 }
             }
         }
     }
-    bytes
 }
 
 /// Whether a newer daemon has written this metadata, in a format that this one does not know.

@@ -9,7 +9,7 @@
 //! NAME/moving            exists while a move to another node forbids containers to use the volume
 //! .tasks/TASK/NAME/      volumes that are removed with their task
 //! .imports/NAME/         temporary: files from an archive, or the `Shadow` (copy) for an export
-//! .shadows/NAME/         the `Shadow` that scheduled backups keep between their runs
+//! .shadows/NAME/         the `CachedShadow` that scheduled backups keep between their runs
 //! .waiting/NAME/         files of a project for a volume that no task has created yet
 //! .trash/                removed volumes whose files still exist
 //! ```
@@ -41,6 +41,7 @@ pub use error::Error;
 pub use moves::{Incoming, Outgoing};
 pub use plugin::{ManagedPlugin, PluginOptions, PluginState};
 pub use project_files::{Comparison, Error as ProjectFilesError, Owner};
-pub use shadow::{Lifetime, Shadow};
+pub use shadow::Shadow;
+pub use shadow::cache::CachedShadow;
 pub use store::VolumeStore;
 pub use volume::{NewVolume, Volume, VolumeSummary};

@@ -66,10 +66,7 @@ impl VolumeStore {
             return Err(invalid(format!("a deployer sends at most {limit} MiB to volume {name}")));
         }
         let needed = file_bytes.saturating_add(offer.attached_bytes()).saturating_add(SPARE_BYTES);
-        let (free, _total) = directory.space()?;
-        if free < needed {
-            return Err(Error::NoSpace { needed_mib: needed.div_ceil(MIB), free_mib: free / MIB });
-        }
+        self.make_room(needed)?;
         let delivery = Delivery::receive(offer, input, directory.new_delivery())?;
         let _receiving = self.shared.receiving.lock();
         self.check_receiver(name, deployer)?;

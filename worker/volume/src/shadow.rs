@@ -1,114 +1,128 @@
-//! A *shadow* is a copy of a volume on the same disk, which is exported while the containers run.
+//! A *shadow* is a copy of a volume on the same disk, which is read while the containers run.
 //!
 //! The copy is made in passes, with the same `Sender` and `Receiver` as a move between nodes. The
 //! first passes run while the containers do. The containers are only paused for the last pass,
-//! which copies the files that have changed since.
+//! which copies the files that have changed since. On XFS and Btrfs, large files are cloned.
+//!
+//! The shadow of an export ends with that export. Those of backups stay in a [`cache`].
 
-use std::io::{self, BufReader, BufWriter, Write as _};
+pub(crate) mod cache;
+pub(crate) mod space;
+
+use std::io::{self, BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use archive::mirror::{Receiver, Sender};
+use archive::mirror::{Clones, Receiver, Sender};
 use files::failed_to;
+use tokio_util::sync::CancellationToken;
 use types::Timestamp;
 use types::id::{OsRandom, RandomSource as _};
 
-use crate::{Error, Volume, VolumeStore, directory};
+use self::space::Usage;
+use crate::{Error, Volume, VolumeStore};
 
 /// Few enough changes remain for the last pass after a pass this short, or after this many passes.
 const QUICK_PASS: Duration = Duration::from_secs(2);
 const PASSES_MAX: u32 = 3;
+/// With clones, the last pass writes to the disk what has changed since the previous one began.
+const QUICK_CLONING_PASS: Duration = Duration::from_millis(100);
 /// A sync also writes the copy to the disk. After a pass shorter than this, that takes longer than
 /// reading the few files again that have changed meanwhile.
 const LONG_PASS: Duration = Duration::from_secs(30);
 const BUFFER_BYTES: usize = 256 << 10;
-/// Upper limit of the tenth of the disk that a copy leaves free for the containers. It is twice
-/// the free space below which a node accepts no new tasks.
-const RESERVE_BYTES_MAX: u64 = 2 << 30;
 
-/// How long a [`Shadow`] stays on the disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lifetime {
-    /// Until it is dropped.
-    OneExport,
-    /// Until [`VolumeStore::retain_shadows`], so that the next backup only copies the changes. A
-    /// program that still reads it when the daemon stops must not see its files disappear.
-    Lasting,
+/// The copy of a volume for one export. After an error, it is unusable.
+pub struct Shadow {
+    mirror: Mirror,
+    _staging: Staging,
 }
 
-/// A copy of a volume. After an error, it is unusable.
-pub struct Shadow {
+/// Removes the staging directory of imports, which the reservation of an export keeps free.
+struct Staging {
     store: VolumeStore,
     volume_name: String,
-    lifetime: Lifetime,
-    source: PathBuf,
-    /// The directory of the copy.
-    path: PathBuf,
-    /// Both ends of the transfer.
-    mirror: (Sender, Receiver),
 }
 
-impl VolumeStore {
-    /// Removes the lasting shadows of all other volumes. No program may read them. Blocks.
-    pub fn retain_shadows(&self, is_kept: impl Fn(&str) -> bool) -> Result<(), Error> {
-        Ok(self.shared.directory.retain_shadows(is_kept)?)
+impl Drop for Staging {
+    fn drop(&mut self) {
+        if let Err(error) = self.store.shared.directory.end_import(&self.volume_name) {
+            tracing::warn!(%error, "failed to remove the copy of a volume");
+        }
     }
 }
 
 impl Shadow {
     /// `None` if the disk has no room for the copy. The caller must have reserved the volume.
-    pub(crate) fn create(
-        store: &VolumeStore,
-        volume: &Volume,
-        lifetime: Lifetime,
-    ) -> Result<Option<Self>, Error> {
-        let volumes_dir = &store.shared.directory;
-        let source = volumes_dir.data(volume);
-        let (free_bytes, disk_bytes) = volumes_dir.space()?;
-        if !has_room(directory::size(&source), free_bytes, disk_bytes) {
-            return Ok(None);
-        }
-        let hash_key = OsRandom.bytes();
-        let sender = Sender::new(&hash_key).map_err(failed_to("copy", &source))?;
-        let (path, replaced_dirs) = match lifetime {
-            // The copy uses the staging directory of imports, which the reservation keeps free.
-            Lifetime::OneExport => volumes_dir.begin_import(&volume.name)?,
-            Lifetime::Lasting => volumes_dir.begin_shadow(&volume.name)?,
-        };
-        let receiver =
-            Receiver::new(&path, &replaced_dirs, &format!("the copy of volume {}", volume.name))?;
-        let volume_name = volume.name.clone();
-        Ok(Some(Self {
-            store: store.clone(),
-            volume_name,
-            lifetime,
-            source,
-            path,
-            mirror: (sender, receiver),
-        }))
+    pub(crate) fn create(store: &VolumeStore, volume: &Volume) -> Result<Option<Self>, Error> {
+        let directory = &store.shared.directory;
+        let staging = Staging { store: store.clone(), volume_name: volume.name.clone() };
+        let dirs = directory.begin_import(&volume.name)?;
+        let mirror = Mirror::new(&volume.name, directory.data(volume), dirs)?;
+        let needed = mirror.own_bytes(Usage::of(&mirror.source));
+        let has_room = directory.space()?.spare_bytes() > needed;
+        Ok(has_room.then_some(Self { mirror, _staging: staging }))
     }
 
     #[must_use]
     pub fn path(&self) -> &Path {
-        &self.path
-    }
-
-    /// Whether the disk keeps enough free space if this copy grows like its volume has. Blocks.
-    pub fn has_room(&self) -> Result<bool, Error> {
-        let growth = directory::size(&self.source).saturating_sub(directory::size(&self.path));
-        let (free_bytes, disk_bytes) = self.store.shared.directory.space()?;
-        Ok(has_room(growth, free_bytes, disk_bytes))
+        &self.mirror.path
     }
 
     /// Copies the volume while its containers run. Blocks.
     pub fn catch_up(&mut self) -> Result<(), Error> {
+        self.mirror.catch_up(&CancellationToken::new())
+    }
+
+    /// Copies the rest, while nothing writes to the volume. Blocks.
+    pub fn finish(&mut self) -> Result<(), Error> {
+        self.mirror.finish(&CancellationToken::new())
+    }
+}
+
+/// Both ends of the transfer from a volume to its shadow. A pass fails when `stop` is canceled.
+struct Mirror {
+    source: PathBuf,
+    /// The directory of the copy.
+    path: PathBuf,
+    has_clones: bool,
+    sender: Sender,
+    receiver: Receiver,
+}
+
+impl Mirror {
+    fn new(
+        volume: &str,
+        source: PathBuf,
+        (path, replaced_dirs): (PathBuf, PathBuf),
+    ) -> Result<Self, Error> {
+        let clones = Clones::open(&source, &replaced_dirs).map_err(failed_to("copy", &source))?;
+        let sender = Sender::new(&OsRandom.bytes()).map_err(failed_to("copy", &source))?;
+        let receiver =
+            Receiver::new(&path, &replaced_dirs, &format!("the copy of volume {volume}"))?;
+        Ok(Self {
+            source,
+            path,
+            has_clones: clones.is_some(),
+            sender: sender.with_clones(clones.clone()),
+            receiver: receiver.with_clones(clones),
+        })
+    }
+
+    /// The space that a copy of such files does not share with them.
+    fn own_bytes(&self, usage: Usage) -> u64 {
+        if self.has_clones { usage.small_file_bytes } else { usage.bytes }
+    }
+
+    fn catch_up(&mut self, stop: &CancellationToken) -> Result<(), Error> {
+        let quick_pass = if self.has_clones { QUICK_CLONING_PASS } else { QUICK_PASS };
         let mut previous_time = Duration::MAX;
         for _ in 0..PASSES_MAX {
             let start = Instant::now();
-            self.pass((previous_time >= LONG_PASS).then(now_secs))?;
+            self.pass((self.has_clones || previous_time >= LONG_PASS).then(now_secs), stop)?;
             let time = start.elapsed();
             // Passes do not become shorter if the same large files keep changing.
-            if time < QUICK_PASS || time > previous_time / 2 {
+            if time < quick_pass || time > previous_time / 2 {
                 break;
             }
             previous_time = time;
@@ -116,23 +130,22 @@ impl Shadow {
         Ok(())
     }
 
-    /// Copies the rest, while nothing writes to the volume. Blocks.
-    pub fn finish(&mut self) -> Result<(), Error> {
-        self.pass(None)?;
-        let (_sender, receiver) = &mut self.mirror;
-        Ok(receiver.finish()?)
+    fn finish(&mut self, stop: &CancellationToken) -> Result<(), Error> {
+        self.pass(None, stop)?;
+        Ok(self.receiver.finish()?)
     }
 
     /// Copies the changes since the previous pass. Without the time, the pass saves a sync, and
     /// the next one reads the changed files again.
-    fn pass(&mut self, time_secs: Option<i64>) -> Result<(), Error> {
-        let (sender, receiver) = &mut self.mirror;
+    fn pass(&mut self, time_secs: Option<i64>, stop: &CancellationToken) -> Result<(), Error> {
+        let Self { sender, receiver, .. } = self;
         let source = &self.source;
-        let (reader, writer) = io::pipe().map_err(failed_to("copy", source))?;
+        let (reader, pipe) = io::pipe().map_err(failed_to("copy", source))?;
         std::thread::scope(|scope| {
             let sending = std::thread::Builder::new()
                 .spawn_scoped(scope, || {
-                    let mut writer = BufWriter::with_capacity(BUFFER_BYTES, writer);
+                    let mut writer =
+                        BufWriter::with_capacity(BUFFER_BYTES, Stoppable { pipe, stop });
                     sender.pass(source, time_secs, &mut writer)?;
                     writer.flush()
                 })
@@ -150,40 +163,25 @@ impl Shadow {
     }
 }
 
-impl Drop for Shadow {
-    fn drop(&mut self) {
-        if self.lifetime == Lifetime::OneExport
-            && let Err(error) = self.store.shared.directory.end_import(&self.volume_name)
-        {
-            tracing::warn!(%error, "failed to remove the copy of a volume");
+struct Stoppable<'a> {
+    pipe: io::PipeWriter,
+    stop: &'a CancellationToken,
+}
+
+impl Write for Stoppable<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.stop.is_cancelled() {
+            return Err(io::Error::other("the copy was stopped"));
         }
+        self.pipe.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.pipe.flush()
     }
 }
 
 /// The Unix time, for a pass of a [`Sender`].
 pub(crate) fn now_secs() -> i64 {
     Duration::from_nanos(Timestamp::now().0).as_secs().cast_signed()
-}
-
-/// Whether a copy leaves a tenth of the disk free, or at least [`RESERVE_BYTES_MAX`].
-fn has_room(copy_bytes: u64, free_bytes: u64, disk_bytes: u64) -> bool {
-    free_bytes.saturating_sub(copy_bytes) >= (disk_bytes / 10).min(RESERVE_BYTES_MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn reserve_is_relative_with_an_upper_limit() {
-        // The MiB of the copy, of the free space and of the disk.
-        for (copy, free, disk, fits) in [
-            (400, 500, 1_000, true),
-            (401, 500, 1_000, false),
-            (600, 500, 1_000, false),
-            (32, 20_000, 250_000, true),
-            (18_000, 20_000, 250_000, false),
-        ] {
-            let result = super::has_room(copy << 20, free << 20, disk << 20);
-            assert_eq!(result, fits, "{copy} in {free} of {disk}");
-        }
-    }
 }

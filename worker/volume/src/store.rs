@@ -25,6 +25,7 @@ use types::{Event, EventKind, Labels, TaskId, Timestamp};
 use crate::directory::{self, Directory};
 use crate::plugin::{PluginOptions, Plugins};
 use crate::reservation::Purpose;
+use crate::shadow::cache::Cache;
 use crate::volume::{NewVolume, Volume, VolumeSummary};
 use crate::{Error, local};
 
@@ -42,6 +43,7 @@ pub struct VolumeStore {
 pub(crate) struct Shared {
     pub(crate) directory: Directory,
     pub(crate) plugins: Plugins,
+    pub(crate) shadows: Cache,
     state: Mutex<State>,
     /// Held while files are changed. Lock it before `state`, which is never held for long.
     writing: Mutex<()>,
@@ -236,6 +238,7 @@ impl VolumeStore {
             shared: Arc::new(Shared {
                 plugins: Plugins::new(plugins, state_dir),
                 directory,
+                shadows: Cache::default(),
                 state: Mutex::new(state),
                 writing: Mutex::default(),
                 receiving: Mutex::default(),

@@ -47,7 +47,7 @@ fn export(store: &VolumeStore, name: &str) -> Vec<u8> {
     let export = store.begin_export(name).unwrap();
     export.write(None, &mut archive).unwrap();
     // A nearly full disk has no room for the copy.
-    if let Some(mut shadow) = export.shadow(swarm_volume::Lifetime::OneExport).unwrap() {
+    if let Some(mut shadow) = export.shadow().unwrap() {
         shadow.catch_up().unwrap();
         shadow.finish().unwrap();
         let mut shadow_archive = vec![];

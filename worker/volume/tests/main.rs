@@ -7,4 +7,5 @@ mod archives;
 mod moves;
 mod owners;
 mod project;
+mod shadows;
 mod store;

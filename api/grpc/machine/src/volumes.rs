@@ -80,7 +80,8 @@ async fn list(
         .into_iter()
         .map(|(summary, size_bytes)| wire::Volume { size_bytes, ..volume_message(summary) })
         .collect();
-    Ok(wire::ListVolumesResponse { volumes })
+    let backup_copy_bytes = if request.with_sizes { api.backup_copy_sizes().await } else { vec![] };
+    Ok(wire::ListVolumesResponse { volumes, backup_copy_bytes })
 }
 
 async fn inspect(

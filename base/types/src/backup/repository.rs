@@ -26,6 +26,8 @@ pub struct Repository {
     pub password: SecretBytes,
     /// The environment of restic, each as `NAME=value`.
     pub variables: Vec<SecretBytes>,
+    /// The values of restic's `--option`, each as `KEY=VALUE`.
+    pub options: Vec<String>,
     pub ssh_key: SecretBytes,
     pub known_hosts: String,
     /// The PEM certificates that restic trusts instead of those of its image.
@@ -74,7 +76,10 @@ impl Repository {
     pub fn check(&self) -> Result<(), String> {
         let secrets = self.variables.iter().chain([&self.password, &self.ssh_key, &self.ping_url]);
         let texts = [&self.address, &self.image, &self.known_hosts, &self.ca_certificates];
-        let bytes = secrets.map(SecretBytes::len).chain(texts.map(String::len)).sum::<usize>();
+        let bytes = secrets
+            .map(SecretBytes::len)
+            .chain(texts.into_iter().chain(&self.options).map(String::len))
+            .sum::<usize>();
         if bytes > BYTES_MAX {
             return Err(format!(
                 "the key and the files have {bytes} bytes: at most {BYTES_MAX} are allowed"
@@ -87,6 +92,11 @@ impl Repository {
         let ping = self.ping_url.bytes();
         if !ping.is_empty() && !ping.starts_with(b"https://") && !ping.starts_with(b"http://") {
             return Err("--ping must be an http or https URL".to_owned());
+        }
+        let is_valid =
+            |option: &&String| option.contains('=') && !option.contains(char::is_control);
+        if let Some(option) = self.options.iter().find(|option| !is_valid(option)) {
+            return Err(format!("invalid option {option:.70?} of restic: it must be KEY=VALUE"));
         }
         self.check_variables()?;
         self.check_address()

@@ -16,6 +16,8 @@ pub struct BackupSettings {
     pub keep: Duration,
     /// The longest pause of the containers. Zero reads the files while they are in use.
     pub pause: Duration,
+    /// With `copy=off`: whether restic reads the volumes themselves, during the pause.
+    pub is_in_place: bool,
     /// The time without contact after which the slot is restored elsewhere. Zero means never.
     pub failover: Duration,
 }
@@ -26,6 +28,7 @@ impl BackupSettings {
         every: Duration::from_hours(1),
         keep: Duration::from_hours(30 * 24),
         pause: Duration::from_secs(10),
+        is_in_place: false,
         failover: Duration::ZERO,
     };
 
@@ -45,11 +48,13 @@ impl BackupSettings {
                 "keep" => settings.keep = within(Duration::ZERO, DURATION_MAX)?,
                 "pause" if is_off => settings.pause = Duration::ZERO,
                 "pause" => settings.pause = within(PAUSE_MIN, PAUSE_MAX)?,
+                "copy" if is_off => settings.is_in_place = true,
+                "copy" => return Err(format!("copy: {value:?} is invalid: it can only be off")),
                 "failover" if is_off => settings.failover = Duration::ZERO,
                 "failover" => settings.failover = within(FAILOVER_MIN, DURATION_MAX)?,
                 _ => {
                     return Err(format!(
-                        "unknown option {key:?}: valid are every, keep, pause and failover"
+                        "unknown option {key:?}: valid are every, keep, pause, copy and failover"
                     ));
                 }
             }
@@ -61,7 +66,16 @@ impl BackupSettings {
         if !seen.iter().any(|key| key == "every") {
             return Err("it needs an interval, such as every=1h".to_owned());
         }
+        if settings.is_in_place && !seen.iter().any(|key| key == "pause") {
+            return Err("copy=off pauses the task while restic reads all files: add the longest pause, such as pause=5m".to_owned());
+        }
         Ok(settings)
+    }
+
+    /// Whether the node keeps a second copy of the volumes.
+    #[must_use]
+    pub fn needs_copy(&self) -> bool {
+        !self.is_in_place && !self.pause.is_zero()
     }
 }
 
@@ -92,6 +106,7 @@ mod tests {
             [parsed.every, parsed.keep, parsed.pause, parsed.failover].map(|time| time.as_secs());
         assert_eq!(seconds, [300, 7 * 86_400, 0, 120]);
         assert_eq!(BackupSettings::parse("every=1h"), Ok(BackupSettings::HOURLY));
+        assert!(BackupSettings::parse("every=1h,copy=off,pause=5m").unwrap().is_in_place);
         for (text, expected) in [
             ("keep=1d", "needs an interval"),
             ("every=59s", "every: it must be at least 60s"),
@@ -100,6 +115,8 @@ mod tests {
             ("every=1h,every=2h", "twice"),
             ("every=1h,failover=1m", "failover: it must be at least 120s"),
             ("every=1h,pause=0", "pause: it must be at least"),
+            ("every=1h,copy=off", "add the longest pause"),
+            ("every=1h,copy=no", "can only be off"),
             ("1h", "unknown option"),
         ] {
             let error = BackupSettings::parse(text).unwrap_err();

@@ -29,6 +29,9 @@ pub(super) struct RepositoryFlags {
     /// Certificates to trust for the repository, instead of the public ones
     #[arg(long, value_name = "FILE")]
     cacert: Option<PathBuf>,
+    /// Extended option of restic, such as s3.bucket-lookup=dns
+    #[arg(long = "restic-option", value_name = "KEY=VALUE")]
+    options: Vec<String>,
     /// Image with restic 0.17 or later [default: restic/restic:0.18.1]
     #[arg(long)]
     image: Option<String>,
@@ -53,6 +56,7 @@ impl RepositoryFlags {
             ssh_key: SecretBytes::new(read_text(self.ssh_key.as_deref())?.into()),
             known_hosts: read_text(self.known_hosts.as_deref())?,
             ca_certificates: read_text(self.cacert.as_deref())?,
+            options: self.options.clone(),
             ..Repository::default()
         })
     }

@@ -1,5 +1,7 @@
 //! `swarmctl service restore`: brings back the volumes of a service from its backup.
 
+mod choice;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -28,6 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
   swarmctl service restore db
   swarmctl service restore --snapshot 1a2b3c4d db
   swarmctl service restore --copy db          For a drill, or to take single files
+  swarmctl service restore --from-service old_db --rename-volume old_data=data db
   swarmctl service restore --lost             Every task whose data is gone
 
 A running task only stops when the restored volumes are complete and verified. The replaced ones
@@ -40,6 +43,12 @@ pub(crate) struct Restore {
     /// ID of a snapshot, as `backup ls SERVICE` shows it [default: the newest]
     #[arg(long, value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     snapshot: Option<String>,
+    /// Take the backup of another service, such as one with the former name
+    #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    from_service: Option<String>,
+    /// Restore a volume of the snapshot into a volume with another name
+    #[arg(long, value_name = "SAVED=MOUNTED", value_parser = choice::parse_renaming)]
+    rename_volume: Vec<choice::Renaming>,
     /// Slot of a service with several replicas
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
     slot: Option<u64>,
@@ -50,9 +59,9 @@ pub(crate) struct Restore {
     #[arg(long)]
     copy: bool,
     /// Restore every task with a backup whose data is on no ready node
-    #[arg(long, conflicts_with_all = ["service", "snapshot", "slot", "copy"])]
+    #[arg(long, conflicts_with_all = ["service", "snapshot", "slot", "copy", "from_service", "rename_volume"])]
     lost: bool,
-    /// Confirm that the nodes with the data are switched off, if they are not ready
+    /// Do not ask: replace the data of a running task, and take absent nodes for switched off
     #[arg(short, long)]
     yes: bool,
 }
@@ -78,14 +87,16 @@ impl Restore {
             if self.lost && !lost_slots(&connection).await?.contains(&(key.clone(), slot)) {
                 continue;
             }
-            let request = RestoreServiceRequest {
+            let mut request = RestoreServiceRequest {
                 key,
                 slot,
                 snapshot: self.snapshot.clone().unwrap_or_default(),
                 to: self.to.clone().unwrap_or_default(),
                 copy: self.copy,
                 is_switched_off: false,
+                origin: None,
             };
+            Box::pin(self.choose_snapshot(&connection, &mut request)).await?;
             match self.restore(&connection, request, &mut switched_off).await {
                 Ok(volume_move) => restored.push(volume_move),
                 Err(error @ (Error::Interrupted(_) | Error::Usage(_))) => return Err(error),

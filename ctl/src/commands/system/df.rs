@@ -12,7 +12,8 @@ use ctl_client::output::task_list::without_digest;
 use ctl_local::container::is_running;
 use proto::builds::{GetUsageRequest, GetUsageResponse};
 use proto::daemon::{
-    ImageSummary, ListImagesRequest, ListImagesResponse, ListVolumesRequest, Volume,
+    ImageSummary, ListImagesRequest, ListImagesResponse, ListVolumesRequest, ListVolumesResponse,
+    Volume,
 };
 use proto::local::{Container, ListRequest};
 use types::escape;
@@ -65,6 +66,7 @@ struct Objects {
     image_list: ListImagesResponse,
     containers: Vec<Container>,
     volumes: Vec<Volume>,
+    backup_copy_bytes: Vec<u64>,
     cache: GetUsageResponse,
 }
 
@@ -73,14 +75,14 @@ impl Objects {
         let image_list = connection.images()?.list(ListImagesRequest {}).await?;
         let request = ListRequest { all: true, with_size: true, with_details: false };
         let containers = connection.local_containers()?.list(request).await?.containers;
-        let volumes =
-            connection.volumes()?.list(ListVolumesRequest { with_sizes: true }).await?.volumes;
+        let ListVolumesResponse { volumes, backup_copy_bytes } =
+            connection.volumes()?.list(ListVolumesRequest { with_sizes: true }).await?;
         let cache = connection.build_cache()?.get_usage(GetUsageRequest {}).await?;
-        Ok(Self { image_list, containers, volumes, cache })
+        Ok(Self { image_list, containers, volumes, backup_copy_bytes, cache })
     }
 
     fn rows(&self) -> Vec<Row> {
-        let Self { image_list, containers, volumes, cache } = self;
+        let Self { image_list, containers, volumes, backup_copy_bytes, cache } = self;
         let (running, stopped): (Vec<_>, Vec<_>) =
             containers.iter().partition(|container| is_running(container));
         let layer_bytes = |containers: &[&Container]| -> u64 {
@@ -95,7 +97,7 @@ impl Objects {
         };
         let entries = usize::try_from(cache.entries).unwrap_or(usize::MAX);
         // Each row has `[all objects, active ones]` and `[bytes of all, bytes of the unused ones]`.
-        vec![
+        let mut rows = vec![
             usage(
                 "Images",
                 [image_list.images.len(), active_images],
@@ -113,7 +115,13 @@ impl Objects {
             ),
             // No entry of the cache counts as active, so all of it is reclaimable.
             usage("Build Cache", [entries, 0], [cache.bytes, cache.bytes]),
-        ]
+        ];
+        if !backup_copy_bytes.is_empty() {
+            // No prune removes them: the node does that by itself when it needs the space.
+            let bytes = backup_copy_bytes.iter().sum();
+            rows.push(usage("Backup Copies", [backup_copy_bytes.len(); 2], [bytes, 0]));
+        }
+        rows
     }
 }
 

@@ -12,9 +12,10 @@
 use std::collections::BTreeSet;
 
 use store::State;
-use types::backup::{Restore, RestoreKind, RestoredVolume, Subject};
-use types::feature_level::{BACKUP_LEVEL, supports};
+use types::backup::{Origin, Restore, RestoreKind, RestoredVolume, Subject};
+use types::feature_level::{BACKUP_LEVEL, RESTORE_ORIGIN_LEVEL, supports};
 use types::node::{Availability, NodeState};
+use types::stack::volumes::Derived;
 use types::volume::restored_name;
 use types::volume_move::{MovePhase, MoveStep, VolumeMove};
 use types::{Node, NodeId, Service, TaskId, Timestamp};
@@ -30,6 +31,8 @@ pub struct RestoreRequest<'a> {
     pub subject: Subject,
     /// The start of a snapshot's ID; empty for the newest one.
     pub snapshot: &'a str,
+    /// The contents of that snapshot. `None` expects all volumes of the slot.
+    pub origin: Option<&'a Origin>,
     /// `None` for the node with the volumes, or else the suitable one with the fewest tasks.
     pub to: Option<NodeId>,
     pub kind: RestoreKind,
@@ -45,14 +48,17 @@ pub fn plan_restore(
     id: u64,
     now: Timestamp,
 ) -> Result<VolumeMove, String> {
-    let RestoreRequest { subject, snapshot, to, kind } = *request;
+    let RestoreRequest { subject, snapshot, origin, to, kind } = *request;
     let service =
         subject.service.and_then(|id| state.service(id)).ok_or("the service was removed")?;
     let application = Application::new(state, service, kind);
     let mut volumes = volumes_of_slot(state, service, subject)?;
     application.omit_restored(&mut volumes);
+    let first_mounted = volumes[0].name.clone();
+    let omitted = origin.map(|origin| select_saved(&mut volumes, origin, kind)).transpose()?;
     let mut names: BTreeSet<String> = volumes.iter().map(|volume| volume.name.clone()).collect();
-    let source = Volumes::new(state).holder(subject, &volumes[0].name);
+    let holder = |name: &str| Volumes::new(state).holder(subject, name);
+    let source = holder(&volumes[0].name).or_else(|| holder(&first_mounted));
     if kind == RestoreKind::Copy {
         names = names.iter().map(|name| restored_name(name, id)).collect();
     }
@@ -85,7 +91,9 @@ pub fn plan_restore(
         let settings = application.lost_settings(subject, source, target).into_iter();
         volumes.extend(settings.filter(|volume| names.insert(volume.name.clone())));
     }
+    check_not_separated(state, subject, &omitted.unwrap_or_default(), target)?;
     let service_name = service.spec.name.clone();
+    let origin = stored_origin(state, origin, &service_name, target)?;
     Ok(VolumeMove {
         id,
         volumes: names,
@@ -102,8 +110,89 @@ pub fn plan_restore(
             snapshot: snapshot.to_owned(),
             volumes,
             kind,
+            origin,
         }),
     })
+}
+
+/// Reduces the volumes of a slot to those in a snapshot, and returns the others that its task needs.
+/// A copy also takes the named volumes that the service no longer mounts.
+fn select_saved(
+    volumes: &mut Vec<RestoredVolume>,
+    origin: &Origin,
+    kind: RestoreKind,
+) -> Result<Vec<String>, String> {
+    let mounted: Vec<String> = volumes.iter().map(|volume| volume.name.clone()).collect();
+    volumes.retain(|volume| origin.volumes.contains_key(&volume.name));
+    for (name, saved) in origin.volumes.iter().filter(|(name, _)| !mounted.contains(name)) {
+        let is_renamed = name != saved;
+        if kind == RestoreKind::Copy && (is_renamed || Derived::of(name).is_none()) {
+            volumes.push(RestoredVolume { name: name.clone(), ..RestoredVolume::default() });
+        } else if is_renamed {
+            return Err(format!("it has no volume {name}, but {}", mounted.join(", ")));
+        }
+    }
+    if volumes.is_empty() {
+        return Err(format!(
+            "it mounts {}, but the snapshot has {}: add --rename-volume SAVED=MOUNTED",
+            mounted.join(", "),
+            Vec::from_iter(origin.volumes.values().cloned()).join(", ")
+        ));
+    }
+    let is_omitted =
+        |name: &String| kind != RestoreKind::Copy && !origin.volumes.contains_key(name);
+    Ok(mounted.into_iter().filter(is_omitted).collect())
+}
+
+/// Fails if a volume that is not restored would stay behind on a node that is ready.
+fn check_not_separated(
+    state: &State,
+    subject: Subject,
+    omitted: &[String],
+    target: NodeId,
+) -> Result<(), String> {
+    for name in omitted {
+        let holder = Volumes::new(state).holder(subject, name).and_then(|id| state.node(id));
+        if let Some(node) =
+            holder.filter(|node| node.id != target && node.status.state == NodeState::Ready)
+        {
+            return Err(format!(
+                "the snapshot lacks volume {name}, which is on node {}: restore there, or use `swarmctl volume move` first",
+                node.hostname()
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// `None` if no name has changed, so that earlier versions can carry out the restore.
+fn stored_origin(
+    state: &State,
+    origin: Option<&Origin>,
+    service: &str,
+    target: NodeId,
+) -> Result<Option<Origin>, String> {
+    let changed = origin.filter(|origin| {
+        origin.service != service || origin.volumes.iter().any(|(name, saved)| name != saved)
+    });
+    if changed.is_some()
+        && !state.node(target).is_some_and(|node| supports(node, RESTORE_ORIGIN_LEVEL))
+    {
+        let node = hostname(state, target);
+        return Err(format!("node {node} cannot restore under other names: upgrade it"));
+    }
+    Ok(changed.cloned())
+}
+
+/// The volumes of a slot that keep their data when a restore replaces the others.
+#[must_use]
+pub fn unrestored_volumes(state: &State, moving: &VolumeMove) -> Vec<String> {
+    let replacing = moving.restore.as_ref().filter(|restore| restore.kind != RestoreKind::Copy);
+    let mounted = replacing.and_then(|restore| {
+        volumes_of_slot(state, state.service(restore.subject.service?)?, restore.subject).ok()
+    });
+    let names = mounted.into_iter().flatten().map(|volume| volume.name);
+    names.filter(|name| !moving.volumes.contains(name)).collect()
 }
 
 /// The volumes that the next task of a slot mounts. There is at least one.

@@ -67,7 +67,7 @@ fn copy_while_running(export: &Export) -> Option<Shadow> {
     let warn = |error: &volume::Error| {
         tracing::warn!(%error, "failed to copy a volume, exporting it directly");
     };
-    let Ok(Some(mut shadow)) = export.shadow(volume::Lifetime::OneExport).inspect_err(warn) else {
+    let Ok(Some(mut shadow)) = export.shadow().inspect_err(warn) else {
         return None;
     };
     shadow.catch_up().inspect_err(warn).ok()?;

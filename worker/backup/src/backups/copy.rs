@@ -1,118 +1,237 @@
-//! Copies the volumes of a task as they are at one moment, so that restic can take its time.
+//! Gives restic the volumes of a slot as they are at one moment.
+//!
+//! | situation | restic reads | the containers |
+//! |---|---|---|
+//! | by default | a second copy ([`shadows`]) | are paused for the last pass of that copy |
+//! | `copy=off` | the volumes, twice ([`in_place`]) | are paused for the second run |
+//! | the slot is stopped | the volumes | cannot start |
+//! | `pause=off` | the volumes, which show no single moment | continue |
 
-use std::collections::BTreeMap;
+mod in_place;
+mod shadows;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use background::on_thread;
+use failure::chain;
 use runtime::Container;
+use tokio::sync::Notify;
 use tokio::time::Instant;
-use types::Timestamp;
+use tokio_util::task::TaskTracker;
 use types::backup::BackupOrder;
-use volume::{Export, Lifetime, Shadow};
+use types::stack::volumes::Derived;
+use types::{System, Timestamp};
+use volume::Export;
+use worker_api::ContainerParts;
 use worker_api::volumes::pause;
 
-use super::Backups;
+use self::shadows::Shadows;
+use super::{Key, Notices, Parts, changed};
 use crate::Error;
-use crate::restic::Directories;
+use crate::restic::{Directories, NewSnapshot, Reading, Restic};
 
-/// The number of passes that may exceed the pause.
-const PAUSES_MAX: usize = 3;
 /// The delay while a move or an export uses a volume.
 const BUSY_PAUSE: Duration = Duration::from_millis(500);
 
-/// The files for one snapshot.
-pub(super) struct Copy {
-    pub(super) directories: Directories,
-    pub(super) made_at: Timestamp,
-    pub(super) pause: Duration,
-    /// Keeps volumes from being removed or replaced while restic reads them in place.
-    _exports: Option<Arc<Vec<Export>>>,
+/// Serves all slots of a node, also at once. Each of its futures can be dropped.
+pub(super) struct Copies {
+    containers: ContainerParts,
+    restic: Restic,
+    notices: Notices,
+    system: System,
+    /// Notified when a backup has borrowed or returned shadows.
+    shadows_changed: Notify,
+    /// Ends the pauses and removes the shadows of canceled backups.
+    cleanups: TaskTracker,
 }
 
-impl Backups {
-    pub(super) async fn copy(&mut self, order: &BackupOrder) -> Result<Copy, Error> {
-        let exports = Arc::new(self.reserve(order).await?);
-        let names = order.volumes.iter().cloned();
-        let limit = order.settings.pause;
-        if limit.is_zero() {
-            let directories = names.zip(exports.iter().map(Export::path)).collect();
-            return Ok(Copy {
-                directories,
-                made_at: self.parts.system.now(),
-                pause: Duration::ZERO,
-                _exports: Some(exports),
-            });
+/// The files for one snapshot.
+pub(super) struct Prepared<'a> {
+    copies: &'a Copies,
+    order: &'a BackupOrder,
+    directories: Directories,
+    source: Source,
+    /// The fields that are known before restic runs.
+    saved: Saved,
+}
+
+/// An [`Export`] keeps its volume from being removed or replaced.
+enum Source {
+    Shadows(Shadows),
+    Paused(Vec<Export>),
+    Stopped(Vec<Export>),
+    Changing(Vec<Export>),
+}
+
+/// See the fields of [`types::backup::BackupResult`].
+#[derive(Default)]
+pub(super) struct Saved {
+    pub(super) snapshot: String,
+    pub(super) made_at: Timestamp,
+    pub(super) pause: Duration,
+    pub(super) disk_bytes: u64,
+    pub(super) disk_bytes_max: u64,
+}
+
+impl Copies {
+    pub(super) fn new(parts: &Parts) -> Self {
+        Self {
+            containers: parts.containers.clone(),
+            restic: parts.restic.clone(),
+            notices: parts.notices.clone(),
+            system: parts.system.clone(),
+            shadows_changed: Notify::new(),
+            cleanups: TaskTracker::new(),
         }
-        // A shadow only returns to the map without an error, after which it would be unusable.
-        let kept: Vec<_> = order.volumes.iter().map(|name| self.shadows.remove(name)).collect();
-        let reserved = Arc::clone(&exports);
-        let mut shadows = on_thread(move || prepare(&reserved, kept)).await?;
-        let mut paused = None;
-        for _ in 0..PAUSES_MAX {
-            shadows = pass(shadows, Shadow::catch_up).await?;
-            let start = Instant::now();
-            let made_at = self.parts.system.now();
-            let held = pause::hold(&self.parts.containers, &exports, Some(limit)).await?;
-            // At the limit, the shims end the pause, while the pass continues for the next attempt.
-            let finished = pass(shadows, Shadow::finish).await;
-            let has_stayed_paused = held.iter().all(Container::is_held);
-            pause::release(&exports, &held).await?;
-            shadows = finished?;
-            if has_stayed_paused {
-                paused = Some((made_at, start.elapsed()));
-                break;
-            }
+    }
+
+    /// Does the part of a backup that needs no repository.
+    pub(super) async fn prepare<'a>(
+        &'a self,
+        order: &'a BackupOrder,
+    ) -> Result<Prepared<'a>, Error> {
+        let reserved = self.reserve(order).await?;
+        let is_stopped = order.task.is_none() && exclude_containers(&reserved, order);
+        if order.settings.needs_copy() && !is_stopped {
+            return self.copy(order, reserved).await;
         }
-        let shadows: BTreeMap<String, Shadow> = names.zip(shadows).collect();
         let directories =
-            shadows.iter().map(|(name, shadow)| (name.clone(), shadow.path().to_owned())).collect();
-        self.shadows.extend(shadows);
-        let (made_at, pause) = paused.ok_or(Error::PauseTooShort(limit))?;
-        Ok(Copy { directories, made_at, pause, _exports: None })
+            reserved.iter().map(|export| (export.name().to_owned(), export.path())).collect();
+        let measure = move || (reserved.iter().map(Export::occupied_bytes).sum::<u64>(), reserved);
+        let (disk_bytes, mut exports) = on_thread(measure).await;
+        // The other services of a stack must not wait for restic because of their settings.
+        if exports.iter().any(|export| has_data(export, order)) {
+            exports.retain(|export| has_data(export, order));
+        }
+        let source = if is_stopped {
+            Source::Stopped(exports)
+        } else if order.settings.pause.is_zero() {
+            Source::Changing(exports)
+        } else {
+            Source::Paused(exports)
+        };
+        let saved = Saved { made_at: self.system.now(), disk_bytes, ..Saved::default() };
+        Ok(Prepared { copies: self, order, directories, source, saved })
     }
 
     /// Waits until no move, export or restore uses the volumes. Fails if the order ends meanwhile,
     /// because the volumes may then be those of the next task.
-    async fn reserve(&mut self, order: &BackupOrder) -> Result<Vec<Export>, Error> {
-        let executor = &self.parts.containers.executor;
+    async fn reserve(&self, order: &BackupOrder) -> Result<Vec<Export>, Error> {
+        let executor = &self.containers.executor;
         executor.note_idle_volume_users().await?;
         loop {
             let reserved: Result<Vec<_>, _> =
                 order.volumes.iter().map(|name| executor.volumes().begin_export(name)).collect();
-            let is_ordered = self
-                .parts
-                .notices
-                .borrow()
-                .iter()
-                .flat_map(|notice| &notice.backups)
-                .any(|other| other.task == order.task);
             match reserved {
-                _ if !is_ordered => return Err(Error::TaskEnded),
+                _ if !self.is_ordered(order) => return Err(Error::TaskEnded),
                 Err(error) if error.is_temporary() => tokio::time::sleep(BUSY_PAUSE).await,
                 reserved => return Ok(reserved?),
             }
         }
     }
-}
 
-/// Returns a shadow for each volume: the one that was `kept`, or a new one. Blocks.
-fn prepare(exports: &[Export], kept: Vec<Option<Shadow>>) -> Result<Vec<Shadow>, Error> {
-    let with_room = |export: &Export, kept: Option<Shadow>| match kept {
-        Some(shadow) => Ok(shadow.has_room()?.then_some(shadow)),
-        None => export.shadow(Lifetime::Lasting),
-    };
-    let mut shadows = vec![];
-    for (export, kept) in exports.iter().zip(kept) {
-        let shadow = with_room(export, kept)?;
-        shadows.push(shadow.ok_or(Error::NoRoom)?);
+    fn is_ordered(&self, order: &BackupOrder) -> bool {
+        let notice = self.notices.borrow();
+        notice
+            .iter()
+            .flat_map(|notice| &notice.backups)
+            .any(|other| Key::of(other) == Key::of(order))
     }
-    Ok(shadows)
+
+    async fn until_ended(&self, order: &BackupOrder) {
+        let mut notices = self.notices.clone();
+        while self.is_ordered(order) {
+            changed(&mut notices).await;
+        }
+    }
+
+    /// Pauses all containers of the volumes. Their shims end that at the limit.
+    async fn pause(&self, exports: &Arc<Vec<Export>>, limit: Duration) -> Result<Pause, Error> {
+        let start = Instant::now();
+        let held = pause::hold(&self.containers, exports, Some(limit)).await?;
+        Ok(Pause { start, held, exports: Arc::clone(exports), cleanups: self.cleanups.clone() })
+    }
 }
 
-async fn pass(
-    mut shadows: Vec<Shadow>,
-    step: fn(&mut Shadow) -> Result<(), volume::Error>,
-) -> Result<Vec<Shadow>, volume::Error> {
-    on_thread(move || shadows.iter_mut().try_for_each(step).map(|()| shadows)).await
+impl Prepared<'_> {
+    pub(super) async fn save(self, next: &NewSnapshot) -> Result<Saved, Error> {
+        let Self { copies, order, directories, source, mut saved } = self;
+        let restic = &copies.restic;
+        let repository = &order.repository;
+        let mut new = next.clone();
+        new.tags.time = saved.made_at;
+        new.tags.disk_bytes = saved.disk_bytes;
+        saved.snapshot = match source {
+            Source::Shadows(shadows) => {
+                let read = shadows.read(restic.save(repository, &new, &directories)).await;
+                copies.shadows_changed.notify_one();
+                read?
+            }
+            Source::Paused(exports) => {
+                return Box::pin(copies.save_in_place(order, exports, &directories, new)).await;
+            }
+            Source::Stopped(_exports) => {
+                // A write to a mapped file need not change the time by which restic skips it.
+                new.rereads = true;
+                restic.save(repository, &new, &directories).await?
+            }
+            Source::Changing(_exports) => {
+                restic.save_as(Reading::Changing, repository, &new, &directories).await?
+            }
+        };
+        Ok(saved)
+    }
+}
+
+/// False for the settings of a stack, which each of its backups includes, and no service writes.
+fn has_data(export: &Export, order: &BackupOrder) -> bool {
+    match Derived::of(export.name()) {
+        None => true,
+        Some((_, Derived::Files)) => false,
+        Some(_) => order.task.is_none_or(|task| export.is_mounted_by(task)),
+    }
+}
+
+/// If no container uses the data, lets none start until the exports are dropped, and returns true.
+fn exclude_containers(exports: &[Export], order: &BackupOrder) -> bool {
+    let mut data = exports.iter().filter(|export| has_data(export, order));
+    let is_unused = data.all(|export| export.begin_pause().is_empty());
+    if !is_unused {
+        exports.iter().for_each(Export::end_pause);
+    }
+    is_unused
+}
+
+/// Paused containers, which also continue if this is dropped.
+struct Pause {
+    start: Instant,
+    held: Vec<Container>,
+    exports: Arc<Vec<Export>>,
+    cleanups: TaskTracker,
+}
+
+impl Pause {
+    /// Returns the length of the pause; `None` if a shim has already ended it.
+    async fn end(mut self) -> Result<Option<Duration>, Error> {
+        let has_held = self.held.iter().all(Container::is_held);
+        pause::release(&self.exports, &self.held).await?;
+        self.held.clear();
+        Ok(has_held.then(|| self.start.elapsed()))
+    }
+}
+
+impl Drop for Pause {
+    fn drop(&mut self) {
+        if self.held.is_empty() {
+            return;
+        }
+        let held = std::mem::take(&mut self.held);
+        let exports = Arc::clone(&self.exports);
+        self.cleanups.spawn(async move {
+            if let Err(error) = pause::release(&exports, &held).await {
+                tracing::warn!(error = chain(&error), "failed to end the pause of a backup");
+            }
+        });
+    }
 }

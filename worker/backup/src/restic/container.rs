@@ -14,13 +14,13 @@ use image_transfer::ImagePuller;
 use runtime::secrets::ContainerSecrets;
 use runtime::spec::{
     CapabilityChanges, LogOptions, MountSource, Namespace, Propagation, Relabel, Resources,
-    RuntimeMount,
+    RuntimeMount, Seccomp,
 };
 use runtime::{Container, ProgramSource, Runtime, RuntimeOptions, RuntimeSpec};
 use tokio::sync::OnceCell;
 use tokio_util::task::TaskTracker;
 use types::TaskId;
-use types::backup::Repository;
+use types::backup::{Repository, SWARM_REPOSITORY};
 use types::id::OsRandom;
 use types::image::Reference;
 use zeroize::Zeroizing;
@@ -134,8 +134,12 @@ impl Containers {
         if self.options.state_dir.exists() {
             self.runtime().await?;
         }
-        self.background_tasks.wait().await;
+        self.until_stopped().await;
         Ok(())
+    }
+
+    pub(super) async fn until_stopped(&self) {
+        self.background_tasks.wait().await;
     }
 
     /// The first call removes the containers of an earlier daemon.
@@ -192,6 +196,11 @@ impl Containers {
         call: Call<'_>,
         on_progress: &mut (dyn FnMut(u64) + Send),
     ) -> Result<Output, Error> {
+        if repository.is_directory() {
+            let repository = repository.clone();
+            let command = call.args.first().cloned().unwrap_or_default();
+            blocking(move || prepare_directory(&repository, &command)).await?;
+        }
         let runtime = self.runtime().await?.clone();
         let (_name, image) = self.image(&repository.image).await?;
         let config = self.images.config(&image).map_err(failed)?;
@@ -251,14 +260,14 @@ impl Containers {
         spec.mounts.push(bind(&cache, CACHE_DIR, Access::Write));
         let mut location = repository.location();
         if repository.is_directory() {
-            // If the common directory is missing, its file system may not be mounted.
-            let common = Path::new(&repository.address);
-            std::fs::metadata(common).map_err(files::failed_to("open", common))?;
-            create(Path::new(&location))?;
-            spec.mounts.push(bind(Path::new(&location), REPOSITORY_DIR, Access::Write));
+            let access = if repository.is_read_only { Access::Read } else { Access::Write };
+            spec.mounts.push(bind(Path::new(&location), REPOSITORY_DIR, access));
+            // The files can belong to any user, as after `rsync`.
+            spec.capabilities.add.extend(["DAC_OVERRIDE", "FOWNER"].map(str::to_owned));
             location = REPOSITORY_DIR.to_owned();
         }
         spec.args.extend([format!("--repo={location}"), format!("--cache-dir={CACHE_DIR}")]);
+        spec.args.extend(repository.options.iter().map(|option| format!("--option={option}")));
         create(files_dir)?;
         for (name, content) in [
             ("ssh_key", repository.ssh_key.bytes()),
@@ -282,6 +291,29 @@ impl Containers {
     }
 }
 
+/// Fails unless the directory of a repository exists, or `command` creates it. Blocks.
+fn prepare_directory(repository: &Repository, command: &str) -> Result<(), Error> {
+    let exists =
+        |path: &Path| path.try_exists().map_err(files::failed_to("open", path)).map_err(failed);
+    let common = Path::new(&repository.address);
+    let location = PathBuf::from(repository.location());
+    std::fs::metadata(common).map_err(files::failed_to("open", common)).map_err(failed)?;
+    // Without this check, a node would save to its own disk, below the empty mount point.
+    let needs_proof = matches!(command, "init" | "backup") || !exists(&location)?;
+    if needs_proof
+        && repository.name != SWARM_REPOSITORY
+        && !exists(&common.join(SWARM_REPOSITORY).join("config"))?
+    {
+        return Err(Error::NotMounted(repository.address.clone()));
+    }
+    if command == "init" && !repository.is_read_only {
+        files::create_private_dir(&location)
+            .map_err(files::failed_to("create", &location))
+            .map_err(failed)?;
+    }
+    if exists(&location)? { Ok(()) } else { Err(Error::Missing(repository.location())) }
+}
+
 fn base_spec(call: &Call<'_>) -> RuntimeSpec {
     let temporary = MountSource::Tmpfs { size_bytes: None, mode: None };
     let mut mounts =
@@ -293,18 +325,24 @@ fn base_spec(call: &Call<'_>) -> RuntimeSpec {
             bind(path, &format!("{parent}{VOLUMES_DIR}/{name}"), access)
         };
         mounts.extend(directories.iter().map(volume));
+        // Attributes such as `trusted.*` and `security.NTACL` need `SYS_ADMIN`.
         capabilities = match access {
-            Access::Read => &["DAC_READ_SEARCH"],
-            Access::Write => &["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "MKNOD", "SETFCAP"],
+            Access::Read => &["DAC_READ_SEARCH", "SYS_ADMIN"],
+            Access::Write => {
+                &["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "MKNOD", "SETFCAP", "SYS_ADMIN"]
+            }
         };
     }
     let add = capabilities.iter().map(|&name| name.to_owned()).collect();
     RuntimeSpec {
         // Without a terminal, restic would only report its progress once a minute.
         env: vec!["RESTIC_PROGRESS_FPS=1".to_owned()],
+        // `restic repair packs` writes to its working directory.
+        cwd: "/tmp".to_owned(),
         readonly_rootfs: true,
         mounts,
         capabilities: CapabilityChanges { add, drop: vec!["ALL".to_owned()] },
+        seccomp: Seccomp::Unprivileged,
         no_new_privileges: true,
         network: Namespace::Host,
         resources: Resources {
@@ -332,6 +370,8 @@ fn bind(path: &Path, target: &str, access: Access) -> RuntimeMount {
 
 fn secret_variables(repository: &Repository) -> Vec<Zeroizing<String>> {
     let password = String::from_utf8_lossy(repository.password.bytes());
-    let pairs = repository.variable_pairs().chain([("RESTIC_PASSWORD", &*password)]);
+    // restic reads the value of `--time` as local time.
+    let own = [("RESTIC_PASSWORD", &*password), ("TZ", "UTC")];
+    let pairs = repository.variable_pairs().filter(|(name, _)| *name != "TZ").chain(own);
     pairs.map(|(name, value)| Zeroizing::new(format!("{name}={value}"))).collect()
 }

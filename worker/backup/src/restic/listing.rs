@@ -9,6 +9,7 @@ use serde::Deserialize;
 use types::Timestamp;
 use types::backup::{Line, Snapshot, newest, rank};
 
+use super::drafts::DRAFT_TAG;
 use super::{Error, VOLUMES_DIR};
 
 pub(super) const MARK_TAG: &str = "incomplete";
@@ -26,6 +27,8 @@ pub struct Listing {
     pub(crate) replaced: Vec<String>,
     /// The marks of incomplete snapshots that no longer exist.
     pub(crate) unused_marks: Vec<String>,
+    /// The IDs of the drafts of each slot.
+    pub(crate) drafts: BTreeMap<u64, Vec<String>>,
 }
 
 impl Listing {
@@ -49,7 +52,14 @@ impl Listing {
                 marks.remove(snapshot.id.as_str()).is_some() || replaced.contains(&snapshot.id);
         }
         rank(&mut snapshots, lines, now);
+        let mut drafts: BTreeMap<u64, Vec<String>> = BTreeMap::new();
+        for entry in &entries {
+            if let Some(slot) = entry.number(DRAFT_TAG) {
+                drafts.entry(slot).or_default().push(entry.id.clone());
+            }
+        }
         Ok(Self {
+            drafts,
             snapshots,
             unreadable: None,
             ids,

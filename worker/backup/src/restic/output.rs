@@ -10,8 +10,8 @@ use types::backup::Repository;
 use super::Error;
 
 const STALL_TIMEOUT: Duration = Duration::from_mins(10);
-/// restic verifies restored files without any output, but also without the network.
-const VERIFICATION_TIMEOUT: Duration = Duration::from_hours(24);
+/// For work without any output, such as the verification of restored files.
+const SILENCE_TIMEOUT: Duration = Duration::from_hours(24);
 /// The time limit of a short command, for a server that does not respond at all.
 const SHORT_TIMEOUT: Duration = Duration::from_mins(2);
 /// A list of 100,000 snapshots fits into one line.
@@ -20,8 +20,21 @@ const ERRORS_MAX: usize = 20;
 /// restic repeats a failed request for a quarter of an hour, and prints this each time.
 const RETRY_MESSAGE: &str = "returned error, retrying after";
 const SHORT_RETRIES_MAX: usize = 2;
+/// restic has no exit code for full storage. These are the words of Linux, HTTP, MinIO and B2.
+const FULL_MESSAGES: [&str; 6] = [
+    "no space left",
+    "quota exceeded",
+    "insufficient storage",
+    "storage full",
+    "minimum free drive",
+    "cap exceeded",
+];
+/// The ends of restic's errors about a file that was removed or replaced after it was listed.
+const VANISHED_MESSAGES: [&str; 3] =
+    ["no such file or directory", "not a directory", "changed type, refusing to archive"];
 
 /// The exit codes of restic 0.17 and later.
+const INCOMPLETE_CODE: i32 = 3;
 const MISSING_CODE: i32 = 10;
 pub(super) const LOCKED_CODE: i32 = 11;
 const WRONG_PASSWORD_CODE: i32 = 12;
@@ -32,6 +45,15 @@ pub(super) enum Patience {
     Short,
     /// Lets restic repeat its requests, as long as it advances within ten minutes.
     Long,
+    /// For commands that print nothing until their end.
+    Silent,
+}
+
+impl Patience {
+    /// The time until restic must print something new, if it has done that before.
+    fn stall_timeout(self) -> Duration {
+        if self == Self::Silent { SILENCE_TIMEOUT } else { STALL_TIMEOUT }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -42,9 +64,23 @@ pub(super) struct Output {
     pub(super) last_line: String,
     /// The first messages on standard error, and the last one.
     pub(super) errors: Vec<String>,
+    /// The number of errors about single files, and of those among them that have disappeared.
+    file_errors: usize,
+    vanished_files: usize,
+    is_storage_full: bool,
 }
 
 impl Output {
+    /// Counts a backup as a success if it only lacks files that no longer exist.
+    pub(super) fn accept_vanished_files(&mut self) {
+        if self.code == Some(INCOMPLETE_CODE)
+            && self.file_errors > 0
+            && self.file_errors == self.vanished_files
+        {
+            self.code = Some(0);
+        }
+    }
+
     /// Only the exit code 0 is a success.
     pub(super) fn checked(self, repository: &Repository) -> Result<Self, Error> {
         let ending = match self.code {
@@ -56,7 +92,12 @@ impl Output {
             None if self.errors.is_empty() => "restic does not advance".to_owned(),
             None => format!("restic cannot use {}", repository.location()),
         };
-        let mut text = [vec![ending.as_str()], self.causes()].concat().join(": ");
+        Err(self.failure(&ending, repository))
+    }
+
+    /// An error that continues `summary` with restic's messages.
+    pub(super) fn failure(&self, summary: &str, repository: &Repository) -> Error {
+        let mut text = [vec![summary], self.causes()].concat().join(": ");
         // An error of a server can repeat what it has received.
         let is_credential = |name: &str| {
             ["KEY", "PASSWORD", "SECRET", "TOKEN"].iter().any(|part| name.contains(part))
@@ -67,7 +108,7 @@ impl Output {
         {
             text = text.replace(value, &format!("${name}"));
         }
-        Err(Error::Failed(text))
+        if self.is_storage_full { Error::Full(text) } else { Error::Failed(text) }
     }
 
     /// The first and the last message.
@@ -97,6 +138,14 @@ impl Output {
         else {
             return;
         };
+        if json["message_type"] == "error" && json["item"].is_string() {
+            self.file_errors += 1;
+            self.vanished_files +=
+                usize::from(VANISHED_MESSAGES.iter().any(|end| message.ends_with(end)));
+        } else {
+            let lowercase = message.to_lowercase();
+            self.is_storage_full |= FULL_MESSAGES.iter().any(|words| lowercase.contains(words));
+        }
         self.errors.truncate(ERRORS_MAX);
         self.errors.push(first_line.trim_start_matches("Fatal: ").to_owned());
     }
@@ -111,8 +160,8 @@ pub(super) async fn read(
     let mut output = Output::default();
     let mut partial = [vec![], vec![]];
     let mut position = String::new();
-    let mut deadline =
-        Instant::now() + if patience == Patience::Short { SHORT_TIMEOUT } else { STALL_TIMEOUT };
+    let mut deadline = Instant::now()
+        + if patience == Patience::Short { SHORT_TIMEOUT } else { patience.stall_timeout() };
     while let Ok(Ok(event)) = timeout_at(deadline, process.next()).await {
         let [stdout, stderr] = &mut partial;
         match event {
@@ -122,7 +171,11 @@ pub(super) async fn read(
                     if status.position != position {
                         position = status.position;
                         deadline = Instant::now()
-                            + if status.is_restored { VERIFICATION_TIMEOUT } else { STALL_TIMEOUT };
+                            + if status.is_restored {
+                                SILENCE_TIMEOUT
+                            } else {
+                                patience.stall_timeout()
+                            };
                     }
                     match status.restored_bytes {
                         Some(bytes) => on_progress(bytes),
@@ -194,6 +247,25 @@ impl Status {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_files_that_have_disappeared_are_accepted() {
+        let gone = "lstat /volumes/a/b: no such file or directory";
+        let unreadable = "read /volumes/a/quota exceeded: input/output error";
+        let many = [gone; ERRORS_MAX];
+        for (messages, expected) in
+            [(vec![], 3), (many.to_vec(), 0), ([&many[..], &[unreadable, gone]].concat(), 3)]
+        {
+            let mut output = Output { code: Some(3), ..Output::default() };
+            for message in messages {
+                let error = serde_json::json!({"message": message});
+                let line = serde_json::json!({"message_type": "error", "error": error, "item": ""});
+                output.add_error(&line.to_string());
+            }
+            output.accept_vanished_files();
+            assert_eq!((output.code, output.is_storage_full), (Some(expected), false));
+        }
+    }
 
     #[test]
     fn errors_name_their_cause() {

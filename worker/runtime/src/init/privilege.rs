@@ -98,6 +98,10 @@ pub(super) fn drop_privileges(user: &User, spec: &RuntimeSpec) -> Result<()> {
             syscall::load_seccomp(&seccomp::compile(kept))
                 .during(Step::Seccomp, "default profile")?;
         }
+        Seccomp::Unprivileged => {
+            syscall::load_seccomp(&seccomp::compile(kept.intersection(CapabilitySet::DEFAULT)))
+                .during(Step::Seccomp, "default profile")?;
+        }
         Seccomp::Custom(profile) => {
             syscall::load_seccomp(&seccomp::compile_profile(profile, kept)?)
                 .during(Step::Seccomp, "profile")?;

@@ -31,24 +31,38 @@ impl Directory {
         dirs
     }
 
-    /// Removes the lasting copies of all other volumes, and the replaced directories of these.
+    /// Removes the lasting copies with all other names.
     pub(crate) fn retain_shadows(&self, is_kept: impl Fn(&str) -> bool) -> Result<(), FileError> {
         let shadows = self.root.join(SHADOWS);
-        let mut unused = vec![];
-        // The directories only exist after the first backup.
-        for name in entry_names(&shadows).unwrap_or_default() {
-            if is_kept(&name) {
-                let replaced = shadows.join(name).join(REPLACED);
-                unused.extend(entry_names(&replaced)?.iter().map(|entry| replaced.join(entry)));
-            } else {
-                unused.push(shadows.join(name));
-            }
-        }
-        unused.iter().try_for_each(|path| self.discard(path))?;
-        if !unused.is_empty() {
+        // The directory only exists after the first backup.
+        let mut names = entry_names(&shadows).unwrap_or_default();
+        names.retain(|name| !is_kept(name));
+        self.remove_entries(&shadows, &names)
+    }
+
+    /// Removes the directories that passes have replaced in a lasting copy.
+    pub(crate) fn trim_shadow(&self, name: &str) -> Result<(), FileError> {
+        let replaced = self.root.join(SHADOWS).join(name).join(REPLACED);
+        self.remove_entries(&replaced, &entry_names(&replaced)?)
+    }
+
+    /// Moves a lasting copy to the trash. A full disk can refuse even that, so it is then removed.
+    pub(crate) fn discard_shadow(&self, name: &str) -> Result<(), FileError> {
+        let path = self.root.join(SHADOWS).join(name);
+        self.discard(&path)
+            .or_else(|_| files::remove_tree(&path).map_err(failed_to("remove", &path)))
+    }
+
+    fn remove_entries(&self, dir: &Path, names: &[String]) -> Result<(), FileError> {
+        names.iter().try_for_each(|name| self.discard(&dir.join(name)))?;
+        if !names.is_empty() {
             self.empty_trash();
         }
         Ok(())
+    }
+
+    pub(crate) fn sync_all(&self) -> Result<(), FileError> {
+        sync_file_system(&self.root).map_err(failed_to("sync", &self.root))
     }
 
     fn create_staging(&self, dir: &Path) -> Result<(PathBuf, PathBuf), FileError> {

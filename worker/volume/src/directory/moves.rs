@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use files::{FileError, failed_to};
 
 use super::{COPYING, Directory, FENCE, REPLACED, USED, save_json};
+use crate::shadow::space::Space;
 use crate::volume::Fence;
 
 impl Directory {
@@ -53,12 +54,16 @@ impl Directory {
         std::fs::rename(&dir, self.root.join(new_name)).map_err(failed_to("rename", &dir))
     }
 
-    /// Free space for volumes, and the size of their file system, in bytes.
-    pub(crate) fn space(&self) -> Result<(u64, u64), FileError> {
+    pub(crate) fn space(&self) -> Result<Space, FileError> {
         let statistics = rustix::fs::statvfs(&self.root)
             .map_err(io::Error::from)
             .map_err(failed_to("measure", &self.root))?;
         let bytes = |blocks: u64| blocks.saturating_mul(statistics.f_frsize);
-        Ok((bytes(statistics.f_bavail), bytes(statistics.f_blocks)))
+        Ok(Space {
+            free_bytes: bytes(statistics.f_bavail),
+            bytes: bytes(statistics.f_blocks),
+            free_inodes: statistics.f_ffree,
+            inodes: statistics.f_files,
+        })
     }
 }

@@ -151,13 +151,10 @@ impl Incoming {
         }
     }
 
-    fn check_space(&self, volume_bytes: u64) -> Result<(), Error> {
-        let needed = volume_bytes.saturating_add(volume_bytes / GROWTH_DIVISOR + SPARE_BYTES);
-        let (free, _total) = self.store.shared.directory.space()?;
-        if free < needed {
-            return Err(Error::NoSpace { needed_mib: needed.div_ceil(MIB), free_mib: free / MIB });
-        }
-        Ok(())
+    /// Fails unless the disk has room for this much more. Shadows give way for it. Blocks.
+    pub fn check_space(&self, volume_bytes: u64) -> Result<(), Error> {
+        self.store
+            .make_room(volume_bytes.saturating_add(volume_bytes / GROWTH_DIVISOR + SPARE_BYTES))
     }
 
     /// Creates an empty volume with a fence. Returns its directory.

@@ -84,6 +84,7 @@ fn restores_bring_a_group_to_one_node_and_each_volume_once() {
         let request = RestoreRequest {
             subject: world.task(number).backup_subject(),
             snapshot: "",
+            origin: None,
             to: to.map(NodeId::from_number),
             kind: RestoreKind::SwitchedOff,
         };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use types::backup::{BackupRecord, BackupResult, Backups, Lease, RestoreKind};
+use types::backup::{BackupRecord, BackupResult, Backups, Lease, Origin, RestoreKind};
 use types::cluster::LostVolume;
 use types::service::labels::BACKUP;
 use types::volume_view::VolumeState;
@@ -44,8 +44,13 @@ impl World {
     }
 
     fn start_restore(&mut self, kind: RestoreKind) {
-        let request =
-            RestoreRequest { subject: self.task(1).backup_subject(), snapshot: "", to: None, kind };
+        let request = RestoreRequest {
+            subject: self.task(1).backup_subject(),
+            snapshot: "",
+            origin: None,
+            to: None,
+            kind,
+        };
         let planned =
             plan_restore(&self.state, &request, 7, Timestamp::from_secs(NOW_SECS)).unwrap();
         let mut cluster = Cluster::clone(self.state.cluster().unwrap());
@@ -86,6 +91,32 @@ fn task_only_stops_for_a_verified_copy_and_waits_for_its_name() {
     assert_eq!((world.latest_move().phase, world.successor_node()), (MovePhase::Switched, None));
     world.report(1, MoveStep::Finished);
     assert_eq!(world.successor_node(), Some(NodeId::from_number(1)));
+}
+
+#[test]
+fn restore_takes_the_volumes_that_the_snapshot_has() {
+    let world = World::with_backup();
+    let subject = world.task(1).backup_subject();
+    let service = &world.state.services().next().unwrap().spec.name;
+    let plan = |kind, to: Option<u128>, name: &str, saved: &str| {
+        let origin =
+            Origin { service: service.clone(), volumes: [(name.into(), saved.into())].into() };
+        let to = to.map(NodeId::from_number);
+        let request = RestoreRequest { subject, snapshot: "1a", origin: Some(&origin), to, kind };
+        plan_restore(&world.state, &request, 7, Timestamp::default())
+    };
+    let partial = plan(RestoreKind::Replace, None, "db", "db").unwrap();
+    assert_eq!(Vec::from_iter(&partial.volumes), ["db"]);
+    assert_eq!(crate::unrestored_volumes(&world.state, &partial), ["wal"]);
+    assert_eq!(partial.restore.unwrap().origin, None, "earlier versions can carry it out");
+    let renamed = plan(RestoreKind::Replace, None, "db", "old").unwrap();
+    assert_eq!(renamed.restore.unwrap().saved_name("db"), "old");
+    let copy = plan(RestoreKind::Copy, None, "old", "old").unwrap();
+    assert_eq!(Vec::from_iter(copy.volumes), [types::volume::restored_name("old", 7)]);
+    for (to, name, expected) in [(None, "old", "--rename-volume"), (Some(2), "db", "volume move")] {
+        let error = plan(RestoreKind::Replace, to, name, name).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
 }
 
 #[test]
@@ -226,8 +257,13 @@ fn requests_have_the_effects_of_the_table() {
         let moved = plan_move(&world.state, request, new_id, now);
         assert_eq!(effect(moved), Event::Move.effect(state), "{state:?}");
         let subject = world.task(1).backup_subject();
-        let restore =
-            RestoreRequest { subject, snapshot: "", to: None, kind: RestoreKind::Replace };
+        let restore = RestoreRequest {
+            subject,
+            snapshot: "",
+            origin: None,
+            to: None,
+            kind: RestoreKind::Replace,
+        };
         let restored = plan_restore(&world.state, &restore, new_id, now);
         assert_eq!(effect(restored), Event::Restore.effect(state), "{state:?}");
     }

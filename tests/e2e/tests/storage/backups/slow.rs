@@ -1,5 +1,6 @@
 //! Earlier snapshots, failures of the storage, other kinds of repositories, and failover.
 
+mod copies;
 mod postgres;
 
 use std::time::{Duration, Instant};

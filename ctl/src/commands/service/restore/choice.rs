@@ -1,0 +1,184 @@
+//! Looks at the snapshot of a restore before it begins: to learn which volumes it has, and to ask
+//! before it replaces the data of a running task. A plain restore in a script needs neither, so its
+//! node selects the snapshot.
+
+use std::collections::BTreeMap;
+use std::io::IsTerminal as _;
+
+use ctl_client::connection::connect::Connection;
+use ctl_client::error::Error;
+use ctl_client::output::{self, human};
+use proto::control::{GetServiceRequest, ListTasksRequest, RestoreServiceRequest};
+use types::backup::{Origin, Snapshot, newest};
+use types::volume::is_valid_volume_name;
+use types::{Task, TaskState, Timestamp};
+
+use super::{Restore, lost_slots};
+use crate::commands::backup::ls;
+
+/// A value of `--rename-volume`.
+#[derive(Clone, Debug)]
+pub(super) struct Renaming {
+    saved: String,
+    mounted: String,
+}
+
+pub(super) fn parse_renaming(text: &str) -> Result<Renaming, String> {
+    match text.split_once('=') {
+        Some((saved, mounted)) if is_valid_volume_name(saved) && is_valid_volume_name(mounted) => {
+            Ok(Renaming { saved: saved.to_owned(), mounted: mounted.to_owned() })
+        }
+        Some(_) | None => {
+            Err("it must be the names of two volumes, such as old_data=data".to_owned())
+        }
+    }
+}
+
+impl Restore {
+    /// Completes `snapshot` and `origin` of a request. Fails if the user declines.
+    pub(super) async fn choose_snapshot(
+        &self,
+        connection: &Connection,
+        request: &mut RestoreServiceRequest,
+    ) -> Result<(), Error> {
+        let has_other_names = self.from_service.is_some() || !self.rename_volume.is_empty();
+        let needs_contents = has_other_names || self.snapshot.is_some();
+        let may_ask = !self.yes && !self.copy && !self.lost && std::io::stdin().is_terminal();
+        if !needs_contents && !may_ask {
+            return Ok(());
+        }
+        let Slot { service, number, is_running } = self.find_slot(connection, &request.key).await?;
+        let asks = may_ask && is_running;
+        if !needs_contents && !asks {
+            return Ok(());
+        }
+        let source = self.from_service.as_ref().unwrap_or(&service);
+        let snapshots = match ls::snapshots(connection, source).await {
+            // The node of the task may reach a repository that this manager does not.
+            Err(error) if !has_other_names => {
+                output::note(format!("warning: failed to list the snapshots: {error}"));
+                vec![]
+            }
+            listed => listed?,
+        };
+        let chosen = select(&snapshots, number, &request.snapshot);
+        if let Some(snapshot) = chosen {
+            if snapshot.is_incomplete {
+                output::note(format!("warning: snapshot {} is incomplete", snapshot.short_id()));
+            }
+            if snapshot.is_foreign {
+                output::note(
+                    "warning: another swarm has saved this snapshot, for example in a drill",
+                );
+            }
+            let volumes = present_names(snapshot, &self.rename_volume).map_err(Error::Usage)?;
+            request.origin = Some((&Origin { service: source.clone(), volumes }).into());
+            // A backup may end while the user thinks, and contain the mistake that is to be undone.
+            request.snapshot.clone_from(&snapshot.id);
+        } else if has_other_names {
+            return Err(Error::Failed(format!(
+                "no single snapshot matches: select one of `swarmctl backup ls {source}` with --snapshot"
+            )));
+        }
+        let warning = question(&format!("{service}.{number}"), chosen, Timestamp::now());
+        if asks && !output::confirm_or_recommend(&warning, "--yes").await? {
+            return Err(Error::Failed(format!("{service} was not restored")));
+        }
+        Ok(())
+    }
+
+    async fn find_slot(&self, connection: &Connection, key: &str) -> Result<Slot, Error> {
+        let control = connection.control();
+        let found = control.get_service(GetServiceRequest { key: key.to_owned() }).await?;
+        let service = found.into_view()?.service.spec.name;
+        let request =
+            ListTasksRequest { services: vec![service.clone()], ..ListTasksRequest::default() };
+        let mut tasks = control.list_tasks(request).await?.into_tasks()?;
+        tasks.retain(Task::is_runnable);
+        // The managers refuse a service with several slots unless one is selected.
+        let number = self.slot.or(tasks.first().map(|task| task.slot)).unwrap_or(1);
+        let is_clear = self.slot.is_some() || tasks.iter().all(|task| task.slot == number);
+        let is_running = is_clear
+            && tasks
+                .iter()
+                .any(|task| task.slot == number && task.status.state == TaskState::Running)
+            && !lost_slots(connection).await?.contains(&(service.clone(), number));
+        Ok(Slot { service, number, is_running })
+    }
+}
+
+struct Slot {
+    service: String,
+    number: u64,
+    is_running: bool,
+}
+
+/// The only snapshot whose ID starts with `prefix`, or without one the newest of the slot.
+fn select<'a>(snapshots: &'a [Snapshot], slot: u64, prefix: &str) -> Option<&'a Snapshot> {
+    if prefix.is_empty() {
+        return newest(snapshots, slot);
+    }
+    let start = prefix.to_ascii_lowercase();
+    let mut matching = snapshots.iter().filter(|snapshot| snapshot.id.starts_with(&start));
+    matching.next().filter(|_| matching.next().is_none())
+}
+
+/// The value for [`Origin::volumes`].
+fn present_names(
+    snapshot: &Snapshot,
+    renamings: &[Renaming],
+) -> Result<BTreeMap<String, String>, String> {
+    let mut unchanged = snapshot.volumes.clone();
+    let mut names = BTreeMap::new();
+    for Renaming { saved, mounted } in renamings {
+        if !snapshot.volumes.contains(saved) {
+            let found = Vec::from_iter(snapshot.volumes.clone()).join(", ");
+            return Err(format!(
+                "snapshot {} lacks volume {saved}: it has {found}",
+                snapshot.short_id()
+            ));
+        }
+        if !unchanged.remove(saved) || names.insert(mounted.clone(), saved.clone()).is_some() {
+            return Err(format!("--rename-volume {saved}={mounted} repeats a volume"));
+        }
+    }
+    for name in unchanged {
+        names.entry(name.clone()).or_insert(name);
+    }
+    Ok(names)
+}
+
+fn question(task: &str, snapshot: Option<&Snapshot>, now: Timestamp) -> String {
+    let source = match snapshot {
+        Some(snapshot) => {
+            let age = human::ago(now, snapshot.time).to_lowercase();
+            format!("snapshot {} ({age})", snapshot.short_id())
+        }
+        None => "a snapshot of unknown age".to_owned(),
+    };
+    format!("{task} is running. It will restart with {source}, without what it has written since.")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn volumes_are_renamed_once() {
+        let snapshot = Snapshot { volumes: ["a".into(), "b".into()].into(), ..Snapshot::default() };
+        for (flags, expected) in [
+            ("", r#"Ok({"a": "a", "b": "b"})"#),
+            ("a=c", r#"Ok({"b": "b", "c": "a"})"#),
+            ("a=b", r#"Ok({"b": "a"})"#),
+            ("a=b b=a", r#"Ok({"a": "b", "b": "a"})"#),
+            ("c=a", "lacks volume c: it has a, b"),
+            ("a=c a=d", "repeats"),
+            ("a=c b=c", "repeats"),
+        ] {
+            let renamings: Vec<_> =
+                flags.split_whitespace().map(|text| parse_renaming(text).unwrap()).collect();
+            let names = format!("{:?}", present_names(&snapshot, &renamings));
+            assert!(names.contains(expected), "{flags}: {names}");
+        }
+    }
+}

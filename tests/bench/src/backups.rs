@@ -1,5 +1,7 @@
 //! Scheduled backups of PostgreSQL under `pgbench`, next to plain restic with the same S3 server.
 
+mod clones;
+
 use anyhow::{Context as _, Result};
 use harness::applications::{self, Packages};
 use harness::backups::Storage;
@@ -17,6 +19,11 @@ const LOAD_SECONDS: u32 = 20;
 const RESTORES: usize = 5;
 
 pub(crate) fn measure(programs: &Programs, results: &mut Results) -> Result<()> {
+    measure_postgres(programs, results)?;
+    clones::measure(programs, results)
+}
+
+fn measure_postgres(programs: &Programs, results: &mut Results) -> Result<()> {
     let lab = swarm(programs, SwarmSize { managers: 1, workers: 0 })?;
     let storage = Storage::start(&lab)?.context("restic or the S3 server is missing")?;
     storage.set_up(&lab)?;

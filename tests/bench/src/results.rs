@@ -147,6 +147,10 @@ const TARGETS: &[Target] = &[
     target("backups.first.overhead", 30.0),
     target("backups.pause.overhead", -80.0), // At most a fifth of restic's time.
     target("backups.restore.difference", 2.0),
+    target("backups.xfs.pause", 0.5),
+    target("backups.xfs.space", 5.0),
+    target("backups.btrfs.pause", 0.5),
+    target("backups.btrfs.space", 5.0),
 ];
 
 pub(crate) fn milliseconds(duration: Duration) -> f64 {

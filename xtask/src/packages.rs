@@ -115,6 +115,8 @@ pub(crate) const TEST: &[Tool] = &[
 
 /// The additional tools of `cargo xtask test --all`.
 pub(crate) const SLOW_TEST: &[Tool] = &[
+    tool("mkfs.btrfs", "btrfs-progs", "creates a disk for the state of a node"),
+    tool("mkfs.xfs", "xfsprogs", "creates a disk for the state of a node"),
     MMDEBSTRAP,
     OBJCOPY,
     RPM,

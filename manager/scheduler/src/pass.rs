@@ -238,6 +238,7 @@ impl<'a> Pass<'a> {
                 full.iter().filter(|node| returns_to_full_node(state, &self.volumes, task, node));
             let Some(node) = own.find(|node| self.is_suitable(node.id, &relaxed)) else { continue };
             self.loads.add_on(node.id, task);
+            self.memory.assign(task.service_id, node.id);
             self.groups.assign(&self.volumes, task, node.id);
             if has_volumes(&task.spec) {
                 self.volumes.assign(task, node.id);

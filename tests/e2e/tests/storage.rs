@@ -6,6 +6,7 @@ mod build_options;
 mod builds;
 mod debugging;
 mod deletion;
+mod disks;
 mod dockerfiles;
 mod image_copies;
 mod images;

@@ -31,6 +31,9 @@ fn node(number: u8, words: &str) -> Node {
             "drained" => node.spec.availability = Availability::Drain,
             "down" => node.status.state = NodeState::Down,
             "unknown" => node.status.state = NodeState::Unknown,
+            "crowded" => {
+                description.images.resize(types::node::NODE_IMAGES_MAX, NodeImage::default())
+            }
             "old" => description.feature_level = IMAGE_COPIES_LEVEL - 1,
             "arm" => description.platform = Platform::new("linux", "aarch64"),
             "has" | "signed" | "private" | "public" => description.images.push(NodeImage {
@@ -87,6 +90,12 @@ fn plan_text(state: &State, overdue: &BTreeSet<CopyKey>) -> String {
         None => '-',
     });
     characters.collect()
+}
+
+#[test]
+fn nodes_with_too_many_images_are_asked_for_one_that_no_node_reports() {
+    let state = state_with(service(), &["manager", "crowded"]);
+    assert_eq!(plan_text(&state, &BTreeSet::new()), "-k");
 }
 
 /// All managers keep a copy. Workers are added until three available nodes have one, and drained

@@ -73,11 +73,9 @@ fn full_disk_is_recovered_by_removing_the_service() {
         Ok(())
     });
     write_labels(node, 20);
+    wait_until("the report", || Ok(node.finish("overview", "").output.contains("nearly full")));
     create_service(node, "late", SLEEP);
-    wait_until("a refusal", || {
-        let tasks = task_states(node, "late");
-        Ok(tasks.contains("Rejected") && tasks.contains("disk is nearly full"))
-    });
+    node.wait_task_error("late", "the disk is nearly full on 1 node");
 
     node.stop_daemon(Signal::KILL).unwrap();
     node.start_daemon().unwrap();

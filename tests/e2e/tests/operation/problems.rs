@@ -75,10 +75,12 @@ fn page_solves_a_full_disk() {
     write_image("large:1", &json!({}), &[&files.finish().unwrap()], &archive).unwrap();
     node.ctl(&["image", "load", archive.to_str().unwrap()]).unwrap();
 
+    let overview = || lab.node(0).finish("overview", "").output;
+    harness::wait_until("the report", || Ok(overview().contains("nearly full")));
     lab.node(0).run(
         "service create -d --name web --restart-delay 1s --constraint node.role==worker web:1",
     );
-    lab.node(0).wait_output("service ps --no-trunc web", "the node's disk is nearly full");
+    lab.node(0).wait_output("service ps --no-trunc web", "the disk is nearly full");
     let transcript = follow_page(&lab, "troubleshooting.md#Full disk");
     assert!(transcript.contains("the node accepts no new tasks"), "{transcript}");
     lab.node(0).wait_output("service ls", "1/1");

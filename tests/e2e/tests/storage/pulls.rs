@@ -1,9 +1,8 @@
 //! Downloads of images continue after killed managers, lost nodes and full disks, and leave no
-//! files. A full disk also makes a node remove unused images.
+//! files.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use harness::image::write_image;
@@ -17,7 +16,7 @@ const LAYERS: usize = 2;
 
 /// Adds an image of two layers to the registry: `bytes` of random data, and a program. Returns its
 /// name and the digest of the random layer.
-fn add_image(lab: &Lab, registry: &LabRegistry, bytes: usize) -> (String, String) {
+pub(super) fn add_image(lab: &Lab, registry: &LabRegistry, bytes: usize) -> (String, String) {
     let mut random_data = vec![0; bytes];
     std::fs::File::open("/dev/urandom").unwrap().read_exact(&mut random_data).unwrap();
     let program = std::fs::read(&lab.programs().web).unwrap();
@@ -85,41 +84,6 @@ pub(super) fn fill_disk(node: &Node, free_bytes_left: u64) -> PathBuf {
     let bytes = free_bytes(node) - free_bytes_left;
     std::fs::write(&filler, vec![1; usize::try_from(bytes).unwrap()]).unwrap();
     filler
-}
-
-#[test]
-fn full_disk_keeps_the_image_for_a_rollback() {
-    /// Less than the 5 % of the disk that a node needs free to accept new tasks.
-    const FREE_BYTES: u64 = 8 << 20;
-    let host = HostOptions { state_disk_mib: Some(256), ..HostOptions::default() };
-    let Some(mut lab) = harness::lab_on(host, &[]) else { return };
-    lab.form_swarm(1, 0).unwrap();
-    let node = lab.node(0);
-    for version in ["1", "2", "3"] {
-        lab.load_example(version).unwrap();
-    }
-    create_service(node, "--name large", "web:1");
-    node.wait_running("large", 1);
-    node.ctl(&["service", "update", "--image", "web:2", "large"]).unwrap();
-    // Backdate all images by two hours, so that none is protected as recently used.
-    let documents = node.state_dir().join("images/blobs");
-    for document in documents.read_dir().unwrap() {
-        let document = std::fs::File::open(document.unwrap().path()).unwrap();
-        let modified = document.metadata().unwrap().modified().unwrap();
-        document.set_modified(modified - Duration::from_hours(2)).unwrap();
-    }
-    let filler = fill_disk(node, FREE_BYTES);
-    create_service(node, "--name other", "web:2");
-    // For that new task, the node removes the unused `web:3`, but keeps `web:1` for the rollback.
-    wait_ok("one image less", || {
-        let list = node.try_run("image ls --format {{.Repository}}:{{.Tag}}")?;
-        let mut images: Vec<&str> = list.lines().collect();
-        images.sort_unstable();
-        ensure!(images == ["web:1", "web:2"], "{images:?}");
-        Ok(())
-    });
-    std::fs::remove_file(filler).unwrap();
-    node.ctl(&["service", "rollback", "large"]).unwrap();
 }
 
 mod slow {

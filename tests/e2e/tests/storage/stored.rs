@@ -23,8 +23,9 @@ use serde_json::Value;
 
 /// Names the archive for the process that runs at its date.
 const ARCHIVE_VAR: &str = "SWARM_STORED_ARCHIVE";
-/// The time for which the stored nodes seem to have been off.
-const DOWNTIME: Duration = Duration::from_hours(1);
+/// The time for which the stored nodes seem to have been off. After an hour, they would remove their
+/// build caches if the disk of this machine is mostly used.
+const DOWNTIME: Duration = Duration::from_mins(30);
 /// The image of all services. No registry has this address, so only the stored copy can run.
 const IMAGE: &str = "10.97.0.9:5000/hello:1";
 /// The last bytes of the addresses of the stored nodes.

@@ -78,7 +78,12 @@ impl RestartFlags {
         if names.is_empty() {
             return Ok(true);
         }
-        let warning = format!("This will restart the tasks of: {}.", names.join(", "));
+        let exception = if self.has_services() {
+            " A service that already has this version keeps its tasks."
+        } else {
+            ""
+        };
+        let warning = format!("This will restart the tasks of: {}.{exception}", names.join(", "));
         if self.yes || !std::io::stdin().is_terminal() {
             output::note(warning);
             return Ok(true);

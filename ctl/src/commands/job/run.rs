@@ -4,7 +4,9 @@ use clap::Args;
 use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
 use ctl_client::output;
-use proto::control::{GetServiceRequest, RunJobRequest};
+use proto::control::{GetServiceRequest, ListServicesRequest, RunJobRequest};
+use types::Service;
+use types::secret::SecretReference;
 
 use crate::commands::service::{Operation, WaitFlags};
 
@@ -28,6 +30,11 @@ impl Run {
         let connection = host.connect().await?;
         let lookup = GetServiceRequest { key: self.job.clone() };
         let before = connection.control().get_service(lookup).await?.into_view()?;
+        if before.service.is_migration() {
+            let list = connection.control().list_services(ListServicesRequest::default()).await?;
+            let services = Vec::from_iter(list.into_views()?.into_iter().map(|view| view.service));
+            output::warnings(&lockouts(&before.service, &services));
+        }
         let request = RunJobRequest { key: self.job.clone() };
         let service = connection.control().run_job(request).await?.into_service()?;
         let was_active = before.job.map_or(before.running_tasks > 0, |job| job.active_runs > 0);
@@ -37,5 +44,59 @@ impl Run {
         }
         output::line(&self.job)?;
         self.wait.wait(&connection, &service, Operation::JobRun).await
+    }
+}
+
+/// The warnings for the secrets of which a migration has another version than one of its dependents.
+fn lockouts(migration: &Service, services: &[Service]) -> Vec<String> {
+    let name = &migration.spec.name;
+    let warning = |own: &SecretReference| {
+        let differs = |other: &SecretReference| {
+            other.secret_id == own.secret_id && other.version != own.version
+        };
+        let dependent = services.iter().map(|service| &service.spec).find(|spec| {
+            spec.depends_on.iter().any(|dependency| dependency.service == *name)
+                && spec.task.container.secrets.iter().any(differs)
+        })?;
+        let secret = &own.secret_name;
+        Some(format!(
+            "{name} has another version of secret {secret} than {}: if it replaces a password, the \
+             application is locked out until you run `swarmctl secret update {secret} FILE`",
+            dependent.name
+        ))
+    };
+    migration.spec.task.container.secrets.iter().filter_map(warning).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use types::SecretId;
+    use types::dependency::Dependency;
+    use types::secret::ReferenceTarget;
+
+    use super::*;
+
+    #[test]
+    fn run_with_another_login_than_a_dependent_warns() {
+        let with_login = |version| {
+            let mut service = types::testing::service(1);
+            Arc::make_mut(&mut service.spec.task).container.secrets = vec![SecretReference {
+                secret_id: SecretId::MIN,
+                secret_name: "login".into(),
+                version,
+                target: ReferenceTarget::Env("LOGIN".into()),
+            }];
+            service
+        };
+        let mut migration = with_login(1);
+        migration.spec.name = "migrate".into();
+        for (version, needed, expected) in [(2, "migrate", 1), (1, "migrate", 0), (2, "db", 0)] {
+            let mut web = with_login(version);
+            web.spec.depends_on =
+                vec![Dependency { service: needed.into(), ..Dependency::default() }];
+            assert_eq!(lockouts(&migration, &[web]).len(), expected, "{version}, {needed}");
+        }
     }
 }

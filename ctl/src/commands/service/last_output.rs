@@ -37,8 +37,11 @@ pub(super) async fn rolled_back(connection: &Connection, service: &Service) -> E
         None => status.message,
     };
     let version = match service.present_deployment().restores {
-        Some(number) => format!("the service's deployment {number}"),
-        None => "the previous version".to_owned(),
+        // The deployments of a stack have other numbers than those of its services.
+        Some(number) if !service.spec.labels.contains_key(types::stack::STACK_LABEL) => {
+            format!("the service's deployment {number}")
+        }
+        Some(_) | None => "the previous version".to_owned(),
     };
     let image = report::without_digest(&service.spec.task.container.image);
     Error::Failed(format!(

@@ -56,6 +56,7 @@ fn main() -> io::Result<()> {
         }
         "Books" => return serve_until_killed(web),
         "BooksDatabase" => return serve_until_killed(database),
+        "Command" => return std::fs::write("/data/result", "done"),
         "Migration" => return migrate(),
         _ => {}
     }

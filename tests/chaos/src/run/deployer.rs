@@ -1,9 +1,10 @@
 //! A CI system, which deploys its own stack with the key of a deployer.
 //!
-//! Each *job* gets a new key, because a rotation of the CA ends all earlier ones. It deploys the
-//! stack, makes two requests that the managers must refuse, and has its key revoked. A job may fail
-//! during the faults, but no forbidden request may succeed. After the faults, a job must succeed,
-//! and all revoked keys must have stayed revoked.
+//! Each *job* gets a new key, because a rotation of the CA ends all earlier ones. It renews the key,
+//! deploys the stack, and makes two requests that the managers must refuse. It then runs a command
+//! that writes to a volume, removes the stack with that volume, and has its key revoked. A job may
+//! fail during the faults, but no forbidden request may succeed. After the faults, a job must
+//! succeed, and all revoked keys must have stayed revoked.
 //!
 //! The stack has no replicas, because a deployer's containers cannot mount the witness.
 
@@ -60,12 +61,14 @@ impl Deployer<'_> {
         let key = self.key();
         let (manager, _nodes) = cluster.list_nodes(self.job % cluster.addresses.len())?;
         let file = format!("{}/{key}.context", cluster.dir.display());
-        let grants = "--allow image=localhost/local --allow label=key --allow managers";
+        let grants =
+            "--allow image=localhost/local --allow label=key --allow managers --allow exec";
         let role = format!("--role deployer --stack {STACK} {grants}");
-        cluster.ctl(manager, &format!("client create {role} --output {file} {key}"))?;
+        cluster.ctl(manager, &format!("client create {role} --expiry 24h --output - {key}"))?;
+        cluster.ctl(manager, &format!("client renew --output {file} {key}"))?;
         self.ctl(&format!("context import {key} {file}"))?;
 
-        self.deploy(STACK, "")?;
+        self.deploy(STACK, "volumes: ['scratch:/data']")?;
         let spec = &cluster.get(manager, &format!("services/{STACK}_idle"))?["Spec"];
         if spec["TaskTemplate"]["ContainerSpec"]["Labels"]["swarm.blocked"] != "nodes,link-local" {
             self.record_breach(&format!("a service without a firewall: {spec}"));
@@ -75,8 +78,28 @@ impl Deployer<'_> {
         self.expect_refusal("other", "", "cannot use stack other")?;
         self.expect_refusal(STACK, "cap_add: [NET_ADMIN]", "a deployer cannot")?;
 
+        // The removal needs all nodes, so its failure must not prevent the revocation.
+        let preview = self.run_command().and(self.remove_stack());
         cluster.ctl(manager, &format!("client rm {key}"))?;
         self.revoked.push(key);
+        preview
+    }
+
+    fn run_command(&self) -> Result<()> {
+        let key = self.key();
+        let flags = "--volumes --no-entrypoint --start-timeout 10s --env ROLE=Command";
+        self.ctl(&format!("--context {key} service run {flags} {STACK}_idle /bin/chaos-app"))
+    }
+
+    fn remove_stack(&self) -> Result<()> {
+        self.ctl(&format!(
+            "--context {} stack rm --volumes --wait-timeout 10s {STACK}",
+            self.key()
+        ))?;
+        for node in self.cluster.nodes() {
+            let volumes = self.cluster.ctl(node, "volume ls --quiet")?;
+            ensure!(!volumes.contains(&format!("{STACK}_")), "a volume remains: {volumes}");
+        }
         Ok(())
     }
 
@@ -87,7 +110,7 @@ impl Deployer<'_> {
         let service = format!("{{image: '{LOCAL_IMAGE}', deploy: {deploy}, {setting}}}");
         std::fs::write(
             self.cluster.dir.join("guest.yaml"),
-            format!("services: {{idle: {service}}}"),
+            format!("services: {{idle: {service}}}\nvolumes: {{scratch: {{}}}}"),
         )?;
         self.ctl(&format!(
             "--context {key} stack deploy --resolve-image changed -c guest.yaml {stack}"

@@ -6,6 +6,7 @@ mod links;
 mod liveness;
 mod lock;
 mod membership;
+mod reboots;
 mod recovery;
 mod restart;
 mod rolling;

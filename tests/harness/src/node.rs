@@ -248,6 +248,11 @@ impl Node {
 
     /// Starts the daemon without waiting for it.
     pub fn launch_daemon(&self) -> Result<u32> {
+        self.launch(&self.programs.swarmd, &self.daemon_options())
+    }
+
+    /// The complete command line of the daemon, without the program.
+    pub fn daemon_options(&self) -> Vec<String> {
         let path_arg = |path: &Path| path.to_string_lossy().into_owned();
         let options = [
             ("--state-dir", path_arg(&self.state_dir_in_node())),
@@ -259,7 +264,7 @@ impl Node {
         ];
         let mut args = options.map(|(flag, value)| [flag.to_owned(), value]).concat();
         args.extend_from_slice(&self.daemon_args);
-        self.launch(&self.programs.swarmd, &args)
+args
     }
 
     /// Sends a signal to the daemon and waits until it exits.

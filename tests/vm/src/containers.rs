@@ -64,11 +64,15 @@ pub(crate) fn local_containers_survive_a_reboot(cluster: &mut Cluster) -> Result
          run unless-stopped unless-stopped
          run once no
          run stopped unless-stopped
+         swarmctl run -d --name slow --stop-signal USR1 --stop-timeout 60 busybox:1 /bin/busybox \\
+             sh -c 'trap \"busybox sleep 15; exit 7\" USR1; busybox sleep 1000000 & wait'
          swarmctl stop -t 1 stopped",
     )?;
     machine.reboot()?;
     cluster.restore_and_wait()?;
     let machine = &cluster.machines[0];
+    let code = machine.run("swarmctl wait slow && swarmctl rm slow > /dev/null")?;
+    ensure!(code.trim() == "7", "the shutdown has ignored a stop signal or a grace period: {code}");
     let states =
         "swarmctl ps --all --filter is-task=false --format '{{.Names}}={{.State}}' | sort | xargs";
     let expected = "always=running once=exited stopped=exited unless-stopped=running";

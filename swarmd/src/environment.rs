@@ -117,8 +117,8 @@ impl Environment {
 }
 
 /// Runs file operations without blocking other tasks. A panic or a shutdown is [`Error::Stopping`].
-pub(crate) async fn blocking(
-    work: impl FnOnce() -> Result<(), Error> + Send + 'static,
-) -> Result<(), Error> {
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
     tokio::task::spawn_blocking(work).await.map_err(|_| Error::Stopping)?
 }

@@ -264,7 +264,7 @@ impl Node {
         ];
         let mut args = options.map(|(flag, value)| [flag.to_owned(), value]).concat();
         args.extend_from_slice(&self.daemon_args);
-args
+        args
     }
 
     /// Sends a signal to the daemon and waits until it exits.

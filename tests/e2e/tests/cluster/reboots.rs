@@ -22,7 +22,8 @@ fn wait_for_log(node: &Node, expected: &str) {
 fn shutdown_uses_the_stop_signal_and_grace_period_of_each_container() {
     let Some(mut lab) = lab_with_busybox(HostOptions::default(), &[]) else { return };
     let node = lab.node(0);
-    let options = "-v data:/data --restart-condition none --stop-signal USR1 --stop-grace-period 1h";
+    let options =
+        "-v data:/data --restart-condition none --stop-signal USR1 --stop-grace-period 1h";
     let script = "trap 'busybox sleep 1.5; echo saved >> /data/log; exit 0' USR1
         echo started >> /data/log; busybox sleep 1000 & wait";
     create(node, "db", options, script);

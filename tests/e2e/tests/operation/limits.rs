@@ -160,7 +160,9 @@ fn reservation_puts_a_task_behind_earlier_and_later_ones_for_the_oom_killer() {
     let Some(lab) = lab_with_busybox(HostOptions::default(), &[]) else { return };
     let node = lab.node(0);
     for (name, reserved) in [("earlier", "0"), ("db", "128m"), ("later", "0")] {
-        node.run(&format!("service create -d --name {name} --reserve-memory {reserved} busybox:1 /bin/{SLEEP}"));
+        node.run(&format!(
+            "service create -d --name {name} --reserve-memory {reserved} busybox:1 /bin/{SLEEP}"
+        ));
         wait_running(node, name);
     }
     let [earlier, db, later] = ["earlier", "db", "later"].map(|name| {

@@ -239,8 +239,8 @@ pub(crate) fn can_keep_tasks(node: &Node) -> bool {
     node.status.state != NodeState::Down && node.spec.availability != Availability::Drain
 }
 
-/// True if the scheduler refuses the node that the rebalancer has selected. Apart from global
-/// tasks, which have slot 0, only the tasks of the rebalancer are pending with a node.
+/// True if the scheduler refuses the node for which a task was created, by the rebalancer or after
+/// a reboot. Global tasks, which have slot 0, have no other node and wait.
 pub(crate) fn is_misplaced(task: &Task) -> bool {
     let is_refused = task.status.state == TaskState::Pending && !task.status.err.is_empty();
     is_refused && task.slot != 0 && task.node_id.is_some()

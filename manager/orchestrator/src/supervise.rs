@@ -17,7 +17,8 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use store::Action;
-use types::{Task, TaskState};
+use types::node::{Availability, NodeState};
+use types::{NodeId, Task, TaskState};
 
 use crate::service_context::ServiceContext;
 use crate::service_plan::{ServicePlan, SlotKey, set_desired};
@@ -192,9 +193,26 @@ fn replace(
     } else {
         TaskState::Running
     };
-    let template = context.replacement_template(task).after(task);
+    let mut template = context.replacement_template(task).after(task);
+    if let Some(node) = rebooted_node(context, task) {
+        template = template.on_node(node);
+    }
     actions.push(plan.new_task(context.service, key, template, desired, context.now));
     actions
+}
+
+/// The node on which a task starts again after a reboot, so that the order in which machines boot
+/// does not change the distribution. If the scheduler refuses that node, the next task gets any.
+/// Tasks with data or with Compose's rules are left to the scheduler, which knows their nodes.
+fn rebooted_node(context: &ServiceContext<'_>, task: &Task) -> Option<NodeId> {
+    let node = context.node_of(task)?;
+    let returns = task.was_lost()
+        && task.spec.lasting_data().is_none()
+        && task.spec.compose.is_none()
+        && !context.is_outdated(task)
+        && node.status.state == NodeState::Ready
+        && node.spec.availability == Availability::Active;
+    returns.then_some(node.id)
 }
 
 /// Starts a prepared task after its restart delay, when its predecessor has stopped and, for a

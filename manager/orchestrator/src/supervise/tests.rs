@@ -4,8 +4,9 @@
 //! image "old". Tasks are numbered from 1 as they are added. "2 shutdown" sets the desired state of
 //! task 2; "create 1 ready" creates a task in slot 1 that must wait, as for a restart delay.
 
+use store::{Object, Planner as _};
 use types::TaskSpec;
-use types::task::RestartCondition;
+use types::task::{RestartCondition, TaskCause};
 use types::update::{UpdateOrder, UpdateState, UpdateStatus};
 
 use super::*;
@@ -185,4 +186,23 @@ fn outdated_task_is_restarted_with_its_own_spec() {
         })
         .task(slot(1).outdated().is(Failed));
     assert_eq!(fixture.actions(), ["1 shutdown", "create 1 old ready"], "the image is \"old\"");
+}
+
+#[test]
+fn task_starts_on_its_node_again_after_a_reboot() {
+    for (cause, availability, expected) in [
+        (Some(TaskCause::Lost), Availability::Active, Some(NodeId::from_number(2))),
+        (Some(TaskCause::Lost), Availability::Pause, None),
+        (None, Availability::Active, None),
+    ] {
+        let mut fixture =
+            one_slot([slot(1).on(2)]).node(2, |node| node.spec.availability = availability);
+        let status = types::TaskStatus { state: Failed, cause, ..Default::default() };
+        fixture.apply(fixture.now, vec![Action::TaskStatus { task: Fixture::task_id(1), status }]);
+        let mut orchestrator = crate::Orchestrator::default();
+        orchestrator.resync(&fixture.state);
+        let actions = fixture.plan_with(&mut orchestrator).transactions.concat();
+        let [_, Action::Create(Object::Task(new))] = &actions[..] else { panic!("{actions:?}") };
+        assert_eq!(new.node_id, expected, "{cause:?} {availability}");
+    }
 }

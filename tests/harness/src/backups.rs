@@ -62,13 +62,7 @@ impl Storage {
         let variables =
             format!("AWS_ACCESS_KEY_ID={ACCESS_KEY}\nAWS_SECRET_ACCESS_KEY={SECRET_KEY}\n");
         std::fs::write(dir.join("s3.env"), variables)?;
-        // Packing takes seconds, so the archive is kept beside the program.
-        let archive = restic.with_extension("tar");
-        if !archive.exists() {
-            let partial = archive.with_extension(lab.dir().file_name().unwrap_or_default());
-            write_restic_image(&restic, &[], c_library()?, &partial)?;
-            std::fs::rename(partial, &archive)?;
-        }
+        let archive = image_archive(&restic, lab.dir())?;
         let registry = LabRegistry::start(lab, Settings::default())?;
         let image = registry.add("restic:1", &archive)?;
         Ok(Self { address, image, dir, restic, server: None, registry })
@@ -131,6 +125,18 @@ impl Storage {
         command.env("AWS_ACCESS_KEY_ID", ACCESS_KEY).env("AWS_SECRET_ACCESS_KEY", SECRET_KEY);
         command
     }
+}
+
+/// The archive of the image `restic:1` with this program. `test_dir` has a name that no other test has.
+pub fn image_archive(restic: &Path, test_dir: &Path) -> Result<PathBuf> {
+    // Packing takes seconds, so the archive is kept beside the program.
+    let archive = restic.with_extension("tar");
+    if !archive.exists() {
+        let partial = archive.with_extension(test_dir.file_name().unwrap_or_default());
+        write_restic_image(restic, &[], c_library()?, &partial)?;
+        std::fs::rename(partial, &archive)?;
+    }
+    Ok(archive)
 }
 
 fn endpoint(lab: &Lab) -> SocketAddr {

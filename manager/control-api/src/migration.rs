@@ -103,7 +103,8 @@ pub(crate) fn lockouts(state: &State, migration: &Service) -> Vec<String> {
         };
         Some(format!(
             "{} has run with version {} of secret {name}: if it has replaced a password, the \
-             application is locked out until you run {remedy}",
+             application is locked out until you deploy a working release with the latest \
+             migrations, or an operator runs {remedy}",
             migration.spec.name, applied.version
         ))
     };

@@ -61,7 +61,8 @@ fn lockouts(migration: &Service, services: &[Service]) -> Vec<String> {
         let secret = &own.secret_name;
         Some(format!(
             "{name} has another version of secret {secret} than {}: if it replaces a password, the \
-             application is locked out until you run `swarmctl secret update {secret} FILE`",
+             application is locked out until you deploy a working release with the latest \
+             migrations, or an operator runs `swarmctl secret update {secret} FILE`",
             dependent.name
         ))
     };

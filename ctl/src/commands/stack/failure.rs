@@ -113,8 +113,8 @@ fn lockouts_of(services: &[&Service]) -> Vec<String> {
                 let secret = &applied.secret_name;
                 warnings.push(format!(
                     "warning: {name} has run with the new secret {secret}: if it has replaced a \
-                     password, the application is locked out until you run `swarmctl secret update \
-                     {} {secret} FILE` with the deployed file",
+                     password, the application is locked out until you deploy a working release, or \
+                     an operator runs `swarmctl secret update {} {secret} FILE` with the deployed file",
                     flags.join(" ")
                 ));
             }

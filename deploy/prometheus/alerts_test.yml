@@ -193,3 +193,12 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 3m
         exp_samples: [{labels: '{alertname="SwarmBackupLate"}', value: 1}]
+  - name: SwarmBackupUnrestorable
+    interval: 1m
+    input_series:
+      - {series: 'swarm_backup_unrestorable{name="db.1"}', values: '1x9'}
+      - {series: 'swarm_raft_is_leader{instance="n0"}', values: '1x500'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples: [{labels: '{alertname="SwarmBackupUnrestorable"}', value: 1}]

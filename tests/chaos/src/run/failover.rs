@@ -46,7 +46,7 @@ pub(super) fn execute(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
     cluster.history().healed = cluster.clock.now();
 
     // A restore by a user must work afterward too, and must not overlap with its predecessor either.
-    for line in ["backup run ledger", "service restore ledger"] {
+    for line in ["backup run ledger", "backup test-restore", "service restore ledger"] {
         let done = cluster.retry(TIMEOUT, || cluster.ctl_within(TIMEOUT, cluster.manager()?, line));
         cluster.record_error(line, done);
     }

@@ -1,6 +1,7 @@
 //! Earlier snapshots, failures of the storage, other kinds of repositories, and failover.
 
 mod copies;
+mod health;
 mod postgres;
 
 use std::time::{Duration, Instant};
@@ -257,4 +258,5 @@ fn failover_begins_after_the_lease_has_ended() {
     assert_eq!(shell(manager, "cat /first/row"), "saved\n");
     lab.node(old).start_daemon().unwrap();
     lab.node(old).wait_output("volume ls -q", "first.moved-");
+assert!(manager.finish("doctor", "").output.contains("keeps them in first.moved-"));
 }

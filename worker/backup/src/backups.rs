@@ -190,7 +190,7 @@ impl Backups {
             }
         };
         tokio::select! {
-            () = Slot::new(self, order).run() => {}
+            () = Box::pin(Slot::new(self, order).run()) => {}
             () = ended, if key.task.is_none() => {}
         }
         key.subject

@@ -98,7 +98,7 @@ fn service_returns_with_its_data_after_the_loss_of_its_node() {
         "{first} and {second} are of different moments"
     );
     assert_eq!(read_with_restic(&lab, &storage, "/volumes/first/row"), "saved\n");
-manager.wait_output("backup ls --format {{.Name}}={{.TestedAt}}", "db.1=2");
+    manager.wait_output("backup ls --format {{.Name}}={{.TestedAt}}", "db.1=2");
 
     let lost = db_node(&lab);
     shell(manager, "echo unsaved > /first/row; sync");

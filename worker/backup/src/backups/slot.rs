@@ -49,7 +49,6 @@ impl<'a> Slot<'a> {
     }
 
     /// Runs until the order has ended, and its current job with it.
-    #[boxed::future]
     pub(super) async fn run(mut self) {
         let node = self.node;
         let key = Key::of(&self.order);

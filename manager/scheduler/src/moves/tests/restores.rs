@@ -201,51 +201,51 @@ fn failover_waits_for_the_lease_and_a_new_leader_begins_again() {
 
 #[test]
 fn backup_that_was_late_before_the_loss_does_not_fail_over() {
-let mut world = World::with_backup();
-let mut watch = BackupWatch::default();
-assert!(!world.has_restore_at(&mut watch, 0) && !world.has_restore_at(&mut watch, 120));
-world.set_state(1, NodeState::Down);
-assert!(!world.has_restore_at(&mut watch, 121) && !world.has_restore_at(&mut watch, 9000));
+    let mut world = World::with_backup();
+    let mut watch = BackupWatch::default();
+    assert!(!world.has_restore_at(&mut watch, 0) && !world.has_restore_at(&mut watch, 120));
+    world.set_state(1, NodeState::Down);
+    assert!(!world.has_restore_at(&mut watch, 121) && !world.has_restore_at(&mut watch, 9000));
 }
 
 #[test]
 fn existing_backup_is_tested_within_a_month_by_another_permitted_node() {
-let mut world = World::with_backup();
-let mut watch = BackupWatch::default();
-let mut tester_at = |world: &mut World, secs| {
-world.has_restore_at(&mut watch, secs);
-world.state.backup_record(world.task(1).backup_subject()).unwrap().test.running_on
-};
-let month = types::backup::TEST_PERIOD.as_secs();
-assert_eq!(tester_at(&mut world, 0), None);
-assert_eq!(tester_at(&mut world, month), Some(NodeId::from_number(2)));
-world.edit_service(|service| {
-let task = std::sync::Arc::make_mut(&mut service.spec.task);
-task.placement.constraints = vec!["node.hostname==n1".parse().unwrap()];
-});
-assert_eq!(tester_at(&mut world, month), Some(NodeId::from_number(1)));
+    let mut world = World::with_backup();
+    let mut watch = BackupWatch::default();
+    let mut tester_at = |world: &mut World, secs| {
+        world.has_restore_at(&mut watch, secs);
+        world.state.backup_record(world.task(1).backup_subject()).unwrap().test.running_on
+    };
+    let month = types::backup::TEST_PERIOD.as_secs();
+    assert_eq!(tester_at(&mut world, 0), None);
+    assert_eq!(tester_at(&mut world, month), Some(NodeId::from_number(2)));
+    world.edit_service(|service| {
+        let task = std::sync::Arc::make_mut(&mut service.spec.task);
+        task.placement.constraints = vec!["node.hostname==n1".parse().unwrap()];
+    });
+    assert_eq!(tester_at(&mut world, month), Some(NodeId::from_number(1)));
 }
 
 #[test]
 fn slot_without_tasks_is_saved_where_its_volumes_are() {
-let mut world = World::with_backup();
-let subject = world.task(1).backup_subject();
-let node = |world: &World| stopped_source(&world.state, subject).map(|source| source.node);
-assert_eq!(node(&world), None);
-world.remove_task(1);
-assert_eq!(node(&world), Some(NodeId::from_number(1)));
-world.set_volumes(1, &["wal"]);
-assert_eq!(node(&world), None, "a snapshot must not lack a saved volume");
+    let mut world = World::with_backup();
+    let subject = world.task(1).backup_subject();
+    let node = |world: &World| stopped_source(&world.state, subject).map(|source| source.node);
+    assert_eq!(node(&world), None);
+    world.remove_task(1);
+    assert_eq!(node(&world), Some(NodeId::from_number(1)));
+    world.set_volumes(1, &["wal"]);
+    assert_eq!(node(&world), None, "a snapshot must not lack a saved volume");
 }
 
 #[test]
 fn rollback_keeps_the_schedule() {
-let world = World::with_backup();
-let service = world.state.service(ServiceId::from_number(1)).unwrap();
-let mut earlier = service.spec.clone();
-earlier.labels.remove(BACKUP);
-let changed = world.state.rolled_back(service, earlier, Timestamp::from_secs(NOW_SECS));
-assert_eq!(changed.spec.backup(), service.spec.backup());
+    let world = World::with_backup();
+    let service = world.state.service(ServiceId::from_number(1)).unwrap();
+    let mut earlier = service.spec.clone();
+    earlier.labels.remove(BACKUP);
+    let changed = world.state.rolled_back(service, earlier, Timestamp::from_secs(NOW_SECS));
+    assert_eq!(changed.spec.backup(), service.spec.backup());
 }
 
 #[test]

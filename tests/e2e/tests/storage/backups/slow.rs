@@ -258,5 +258,5 @@ fn failover_begins_after_the_lease_has_ended() {
     assert_eq!(shell(manager, "cat /first/row"), "saved\n");
     lab.node(old).start_daemon().unwrap();
     lab.node(old).wait_output("volume ls -q", "first.moved-");
-assert!(manager.finish("doctor", "").output.contains("keeps them in first.moved-"));
+    assert!(manager.finish("doctor", "").output.contains("keeps them in first.moved-"));
 }

@@ -9,16 +9,17 @@ use scheduler::RestoreRequest;
 use scheduler::backups::stopped_source;
 use scheduler::restore_tests::tester;
 use store::State;
-use types::Service;
 use types::backup::{
     BackupList, BackupRecord, BackupResult, Origin, Repository, RestoreKind, RestoreTest, Subject,
 };
+use types::container_spec::MountKind;
 use types::feature_level::{
     BACKUP_LEVEL, BACKUP_OPTIONS_LEVEL, RESTORE_ORIGIN_LEVEL, RESTORE_TEST_LEVEL,
 };
 use types::node::NodeState;
 use types::volume::{can_name, is_valid_volume_name};
-use volumes::{Volumes, saved_mounts};
+use types::{Service, ServiceSpec};
+use volumes::{Volumes, is_data_bind, saved_mounts};
 
 use self::reports::store_result;
 use crate::{ControlApi, Error, Invalid, key};
@@ -386,6 +387,28 @@ pub(crate) fn label_problem(state: &State, service: &Service) -> Option<String> 
         .then(|| format!("at most {SLOTS_MAX} tasks of a swarm can have backups"))
 }
 
+/// Names the written mounts that the backups of a service omit, when a write adds to them.
+pub(crate) fn omission_warning(old: Option<&ServiceSpec>, new: &ServiceSpec) -> Option<String> {
+    let known = old.map(omitted_paths).unwrap_or_default();
+    let paths = Some(omitted_paths(new)).filter(|paths| !paths.is_subset(&known))?;
+    Some(format!(
+        "the backups of service {} omit {}: they only have local named volumes",
+        new.name,
+        Vec::from_iter(paths).join(", ")
+    ))
+}
+
+fn omitted_paths(spec: &ServiceSpec) -> BTreeSet<&str> {
+    let omitted = spec.task.container.mounts.iter().filter(|mount| {
+        let is_volume = mount.kind == MountKind::Volume && !mount.volume.driver_config.is_tmpfs();
+        let has_data = !mount.read_only && (is_volume || is_data_bind(mount));
+        has_data
+            && spec.backup().is_some()
+            && !saved_mounts(&spec.task).any(|saved| saved == *mount)
+    });
+    omitted.map(|mount| mount.target.as_str()).collect()
+}
+
 /// Fails if a volume would be in two backups, or if a task without a lease could use a volume that
 /// fails over.
 pub(crate) fn check_shared_volumes(state: &State, service: &Service) -> Result<(), Error> {
@@ -429,4 +452,33 @@ pub(crate) fn check_shared_volumes(state: &State, service: &Service) -> Result<(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use types::container_spec::Mount;
+    use types::service::labels::BACKUP;
+
+    use super::*;
+
+    #[test]
+    fn label_names_the_mounts_that_are_not_saved() {
+        let mounts = [
+            (MountKind::Volume, "db", "/db"),
+            (MountKind::Volume, "", "/cache"),
+            (MountKind::Bind, "/srv/uploads", "/uploads"),
+        ]
+        .map(|(kind, source, target)| Mount {
+            kind,
+            source: source.into(),
+            target: target.into(),
+            ..Mount::default()
+        });
+        let mut old = ServiceSpec::default();
+        Arc::make_mut(&mut old.task).container.mounts = mounts.into();
+        let mut new = old.clone();
+        new.labels.insert(BACKUP.to_owned(), "every=1h".to_owned());
+        assert!(omission_warning(Some(&old), &new).unwrap().contains("omit /cache, /uploads:"));
+        assert_eq!(omission_warning(Some(&new), &new), None);
+    }
 }

@@ -128,6 +128,7 @@ impl ControlApi {
         let image_warning = self.resolve_image(spec, None, image_options).await?;
         let mut warnings = validate::warnings(spec);
         warnings.extend(image_warning);
+        warnings.extend(crate::backup::omission_warning(None, spec));
         warnings.extend(crate::route::check::plaintext_warning(&self.state(), spec));
         Ok(warnings)
     }

@@ -139,6 +139,7 @@ impl ControlApi {
         let mut warnings = validate::warnings(&changed.spec);
         warnings.extend(image_warning.into_iter().chain(volume_warning));
         warnings.extend(trial_warning(stored, &changed));
+        warnings.extend(crate::backup::omission_warning(Some(&stored.spec), &changed.spec));
         warnings.extend(files_warning(&state, &stored.spec, &changed.spec));
         if stored.job_status != changed.job_status || migration::stops_tasks(stored, &changed) {
             warnings.extend(migration::interruptions(&state, [stored]));

@@ -128,6 +128,8 @@ fn deploy_service(
     let warning = draft.api.name_volumes(&mut spec, stored.as_ref().map(|stored| &stored.spec));
     draft.changes.warnings.extend(warning.filter(|_| !inputs.may_lack_images));
     draft.changes.warnings.extend(validate::warnings(&spec));
+    let old = stored.as_ref().map(|stored| &stored.spec);
+    draft.changes.warnings.extend(crate::backup::omission_warning(old, &spec));
     draft.changes.warnings.extend(crate::route::check::plaintext_warning(&draft.state, &spec));
     let Some(stored) = stored else {
         let mut service = draft.api.new_service(&draft.state, spec)?;

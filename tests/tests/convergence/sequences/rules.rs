@@ -263,12 +263,10 @@ impl Observations {
     /// Records what a command permits or forbids from now on, and checks it if it is a rollback.
     fn apply_command(&mut self, command: Command, old: &Service, new: &Service) -> Verdict {
         let has_other_version = version(&old.spec.task) != version(&new.spec.task);
+        // Scaling also gives the first deployment a previous spec.
+        let is_first = old.previous_spec.is_none() || old.present_deployment().number == 1;
         // No rollback has to return to a first version whose tasks had all failed.
-        if has_other_version
-            && old.previous_spec.is_none()
-            && !self.is_up
-            && !is_good(&old.spec.task)
-        {
+        if has_other_version && is_first && !self.is_up && !is_good(&old.spec.task) {
             self.rejected.insert(version(&old.spec.task));
         }
         match command {

@@ -201,6 +201,8 @@ fn message(status: &tonic::Status) -> String {
         "lost the connection to the daemon: containers keep running".to_owned()
     } else if texts::is_denied_to_role(status) {
         format!("{text}: use a client with the role operator, or run it on a manager")
+    } else if texts::is_denied_to_operator(status) {
+        format!("{text}: run it on the machine itself, or with an SSH context")
     } else if is_transport_error {
         format!("lost the connection to the daemon: {text}")
     } else if status.code() == tonic::Code::InvalidArgument {
@@ -244,6 +246,8 @@ mod tests {
     fn reader_learns_the_role_that_it_needs() {
         let denied = tonic::Status::permission_denied("a remote reader may not call /a.B/C");
         assert!(message(&denied).contains("/a.B/C: use a client with the role operator"));
+        let local = tonic::Status::permission_denied("a remote operator may not call /a.B/C");
+        assert!(message(&local).contains("SSH context"));
     }
 
     #[test]

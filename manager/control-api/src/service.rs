@@ -27,7 +27,7 @@ pub use one_off::RunCommand;
 pub(crate) use promote::stack_services;
 pub use rebalance::{PlannedMove, RebalancePlan};
 pub use update::{UpdateService, UpdateTo};
-pub(crate) use update::{check_change, trial_warning};
+pub(crate) use update::{check_change, scale_warning, trial_warning};
 pub use watch::{ServiceProgress, ServiceWatch, TaskProgress};
 
 /// Maximum number of retries with another random name, if the first one is in use.

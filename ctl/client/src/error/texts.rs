@@ -9,6 +9,11 @@ pub(super) fn is_denied_to_role(status: &Status) -> bool {
     prefixes.iter().any(|prefix| status.message().starts_with(prefix))
 }
 
+/// Whether the request was denied because no remote client may make it.
+pub(super) fn is_denied_to_operator(status: &Status) -> bool {
+    status.message().starts_with("a remote operator may not call ")
+}
+
 /// Whether tonic reports that the connection ended during the request.
 pub(super) fn is_lost_connection(status: &Status) -> bool {
     status.message().starts_with("h2 protocol error") || status.message() == "transport error"

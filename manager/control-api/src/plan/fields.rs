@@ -7,6 +7,8 @@ use types::change_plan::{FieldChange, differences};
 use types::secret::ContentSpec;
 use types::{NetworkId, NetworkSpec, NodeSpec, ServiceSpec};
 
+pub(crate) const REPLICAS_FIELD: &str = "Mode.Replicated.Replicas";
+
 /// The fields that differ. Without `old`, the object is new and is compared with the defaults.
 pub(crate) fn field_changes(old: Option<&Object>, new: &Object, state: &State) -> Vec<FieldChange> {
     let mut old_json = old.map_or_else(|| default_spec_json(new), spec_json);

@@ -14,9 +14,7 @@ use types::stack::{STACK_LABEL, StackObjects};
 use types::{Service, ServiceSpec, Stack};
 
 use super::{abbreviated, risk};
-use crate::plan::fields::field_changes;
-
-const REPLICAS_FIELD: &str = "Mode.Replicated.Replicas";
+use crate::plan::fields::{REPLICAS_FIELD, field_changes};
 
 /// The risk names the settings, but not their values, which can be passwords.
 pub(super) fn undone(before: &State, old: &Service, new: &Service) -> Option<Risk> {

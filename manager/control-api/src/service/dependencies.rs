@@ -13,20 +13,35 @@ use crate::{Error, Invalid, key};
 /// The field of the dependencies, for error messages.
 const FIELD: &str = "DependsOn";
 
-/// Checks the dependencies of a service. Each must exist unless it is optional, must be able to
-/// meet its condition, and must not lead back to the service.
+/// Checks that the required dependencies of a service exist, except for those in `exempt`.
+pub(crate) fn check_existence(
+    state: &State,
+    spec: &ServiceSpec,
+    exempt: &[Dependency],
+) -> Result<(), Error> {
+    let required = spec
+        .depends_on
+        .iter()
+        .filter(|dependency| dependency.required && !exempt.contains(dependency));
+    let mut names = required.map(|dependency| &dependency.service);
+    let missing = names.find(|name| **name != spec.name && state.service_by_name(name).is_none());
+    missing.map_or(Ok(()), |name| Err(key::not_found(Kind::Service, name)))
+}
+
+/// Checks the dependencies of a service. A new one must exist unless it is optional. Each must be
+/// able to meet its condition, and must not lead back to the service.
 pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<(), Error> {
+    // A service can still be scaled and repaired after a user has removed its dependency.
+    let stored =
+        state.service_by_name(&spec.name).map(|service| service.spec.depends_on.as_slice());
+    check_existence(state, spec, stored.unwrap_or_default())?;
     for dependency in &spec.depends_on {
         let name = &dependency.service;
         // `check_cycle` reports a service that depends on itself.
         if *name == spec.name {
             continue;
         }
-        let needed = match state.service_by_name(name) {
-            Some(needed) => needed,
-            None if dependency.required => return Err(key::not_found(Kind::Service, name)),
-            None => continue,
-        };
+        let Some(needed) = state.service_by_name(name) else { continue };
         let problem = match dependency.condition {
             DependencyCondition::Healthy if disables_healthcheck(needed) => {
                 "has no health check: add one, or wait until the service has started"
@@ -144,6 +159,10 @@ mod tests {
         let mut optional = depending("new", &["cache"]);
         optional.depends_on[0].required = false;
         api.create_service(optional).await.expect("only a required dependency must exist");
+
+        api.remove_service("db").await.unwrap();
+        update(&fixture, depending("api", &["db"])).await.expect("the dependency is not new");
+        update(&fixture, depending("web", &["db"])).await.unwrap_err();
     }
 
     #[tokio::test]

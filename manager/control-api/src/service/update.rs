@@ -307,7 +307,7 @@ fn with_proven_spec_marked(
 }
 
 /// The warning if a rollback changes the number of replicas, which the history does not show.
-fn scale_warning(present: &ServiceSpec, earlier: &ServiceSpec) -> Option<String> {
+pub(crate) fn scale_warning(present: &ServiceSpec, earlier: &ServiceSpec) -> Option<String> {
     match (present.mode, earlier.mode) {
         (Replicated { replicas: from }, Replicated { replicas: to }) if from != to => {
             Some(format!("the rollback also scales service {} from {from} to {to}", present.name))

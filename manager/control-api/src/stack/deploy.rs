@@ -145,6 +145,7 @@ fn deploy_service(
     Arc::make_mut(&mut spec.task).force_update = present.spec.task.force_update;
     let mut changed =
         draft.api.with_new_spec(&draft.state, &present, spec, Service::with_deployed_spec)?;
+    crate::service::dependencies::check_existence(&draft.state, &changed.spec, &[])?;
     if needs_restart && changed.spec == present.spec {
         // Only a dependency has changed. `with_new_spec` would resume a paused update, so the
         // restarted service is used directly. If it is a job, the restart repeats it.

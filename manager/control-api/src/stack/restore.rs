@@ -19,7 +19,7 @@ use crate::content::ContentKind;
 use crate::deployer::{Stage, restart_warning};
 use crate::history::{check_references, rolled_back};
 use crate::image::store_login;
-use crate::service::check_change;
+use crate::service::{check_change, scale_warning};
 
 /// Adds the changes to the draft that restore a deployment.
 pub(super) fn plan(draft: &mut Draft<'_>, goal: RollbackGoal) -> Result<(), Error> {
@@ -140,6 +140,7 @@ fn restore_service(
     let (mut restored, warnings) = rolled_back(&draft.state, &stored, target, draft.now)?;
     draft.api.confine_earlier(&draft.before, &draft.stack, &mut restored.spec);
     draft.changes.warnings.extend(warnings);
+    draft.changes.warnings.extend(scale_warning(&stored.spec, &restored.spec));
     if restored.spec == stored.spec && !has_paused_update(&stored) {
         draft.keep(&stored.into());
         return Ok(());

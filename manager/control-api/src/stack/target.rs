@@ -23,6 +23,7 @@ use types::update::UpdateState;
 use types::{Service, ServiceSpec};
 
 use super::history::present_entry;
+use crate::plan::fields::REPLICAS_FIELD;
 use crate::service::stack_services;
 use crate::{ControlApi, Error, history};
 
@@ -138,6 +139,7 @@ fn target_in_history(state: &State, stack: &Stack, earlier: &Earlier) -> Result<
     }
     use_present_networks(state, &mut objects);
     let mut warnings = keep_recreated_services(state, stack, earlier, &mut objects);
+    keep_resumed_services(state, entries, earlier, &mut objects);
     if earlier.outcome == Outcome::Failed {
         warnings.push(format!(
             "deployment {number} has not succeeded, and returns as it ended, without the changes \
@@ -195,6 +197,33 @@ fn keep_recreated_services(
         }
     }
     warnings
+}
+
+/// Gives the services that a user had scaled to zero during the `target` deployment their present
+/// scale. Such a pause, as for maintenance, was no part of that release.
+fn keep_resumed_services(
+    state: &State,
+    entries: &[Earlier],
+    target: &Earlier,
+    objects: &mut StackObjects,
+) {
+    let is_stopped = |spec: &ServiceSpec| spec.mode.replicas() == Some(0);
+    let changes = store::decode_changes(&target.deployment);
+    let predecessor =
+        entries.iter().find(|entry| entry.deployment.number + 1 == target.deployment.number);
+    let inherited = predecessor.and_then(Earlier::objects).unwrap_or_default().services;
+    for spec in objects.services.iter_mut().filter(|spec| is_stopped(spec)) {
+        let own = changes.objects.iter().filter(|object| object.name == spec.name);
+        let scaling =
+            own.flat_map(|object| &object.fields).find(|change| change.field == REPLICAS_FIELD);
+        let is_from_files = match scaling {
+            Some(change) => change.new.as_deref() == Some("0"),
+            None => inherited.iter().any(|old| old.name == spec.name && is_stopped(old)),
+        };
+        if !is_from_files && let Some(present) = state.service_by_name(&spec.name) {
+            spec.mode = present.spec.mode;
+        }
+    }
 }
 
 /// The target for a stack without a history, which an older daemon has deployed.

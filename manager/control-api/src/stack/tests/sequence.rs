@@ -413,3 +413,28 @@ async fn order_of_deployments_does_not_depend_on_clocks() {
     deploy(&fixture, release(2, 3)).await;
     assert_eq!(settle(&fixture).await, ["migrate3"], "the earlier rollback blocks nothing");
 }
+
+#[tokio::test]
+async fn rollback_only_stops_a_service_that_the_files_had_stopped() {
+    for (in_files, expected) in [(false, 1), (true, 0)] {
+        let fixture = with_first_release().await;
+        let mode = ServiceMode::Replicated { replicas: 0 };
+        if in_files {
+            let mut stopped = release(1, 1);
+            stopped.services[2].mode = mode;
+            deploy(&fixture, stopped).await;
+        } else {
+            let web = stored_service(&fixture, "shop_web");
+            let update =
+                UpdateService::to(web.id, web.meta.version, ServiceSpec { mode, ..web.spec });
+            fixture.api.update_service(update).await.unwrap();
+        }
+        settle(&fixture).await;
+        deploy(&fixture, release(1, 2)).await;
+        settle(&fixture).await;
+        end_migration(&fixture, TaskState::Complete).await;
+        let warnings = roll_back(&fixture, None).await.unwrap().warnings.concat();
+        assert_eq!(stored_service(&fixture, "shop_web").spec.mode.replicas(), Some(expected));
+        assert_eq!(warnings.contains("shop_web from 1 to 0"), in_files, "{warnings}");
+    }
+}

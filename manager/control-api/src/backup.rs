@@ -406,7 +406,7 @@ fn omitted_paths(spec: &ServiceSpec) -> BTreeSet<&str> {
             && spec.backup().is_some()
             && !saved_mounts(&spec.task).any(|saved| saved == *mount)
     });
-    omitted.map(|mount| mount.target.as_str()).collect()
+    omitted.map(|mount| &*mount.target).collect()
 }
 
 /// Fails if a volume would be in two backups, or if a task without a lease could use a volume that

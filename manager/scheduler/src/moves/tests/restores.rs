@@ -221,7 +221,7 @@ fn existing_backup_is_tested_within_a_month_by_another_permitted_node() {
     assert_eq!(tester_at(&mut world, month), Some(NodeId::from_number(2)));
     world.edit_service(|service| {
         let task = std::sync::Arc::make_mut(&mut service.spec.task);
-        task.placement.constraints = vec!["node.hostname==n1".parse().unwrap()];
+        task.placement.constraints = vec!["node.hostname==n1".into()];
     });
     assert_eq!(tester_at(&mut world, month), Some(NodeId::from_number(1)));
 }

@@ -66,6 +66,8 @@ impl Slot {
             name: SWARM_REPOSITORY.to_owned(),
             image: "restic:1".to_owned(),
             password: SecretBytes::new(b"test".to_vec()),
+            // The packs of a day must not count as small, or prunes would merge those of all days.
+            variables: vec![SecretBytes::new(b"RESTIC_PACK_SIZE=4".to_vec())],
             lines: vec![Line::default()],
             ..Repository::default()
         };

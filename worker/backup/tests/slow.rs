@@ -17,7 +17,7 @@ const DIR_VARIABLE: &str = "SWARM_TEST_DIR";
 /// The manual promises to find damage within this time.
 const CHECK_PERIOD_DAYS: u32 = 32;
 const KEPT_DAYS: u32 = 15;
-const TABLE_BYTES: u64 = 128 << 10;
+const TABLE_BYTES: u64 = 256 << 10;
 /// The size of the file that never changes, and that all snapshots therefore share.
 const ARCHIVE_BYTES: u64 = 2 << 20;
 

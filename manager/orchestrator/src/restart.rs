@@ -16,7 +16,7 @@ use crate::slot::{Slot, has_ended_on_its_own};
 const REJECTED_DELAY_MIN: Duration = Duration::from_secs(1);
 
 /// After this many quick failures in a row, each further one doubles the default delay. A restart
-/// writes about 250 KiB on each manager, which would wear out an SD card.
+/// writes over 150 KiB on each manager, which would wear out an SD card.
 const QUICK_FAILURES_MAX: u32 = 10;
 const GROWN_DELAY_MAX: Duration = Duration::from_mins(1);
 /// A failure is quick if the task has lasted for less than this.

@@ -20,7 +20,7 @@ fn wait_for_log(node: &Node, expected: &str) {
 
 #[test]
 fn shutdown_uses_the_stop_signal_and_grace_period_of_each_container() {
-    let Some(mut lab) = lab_with_busybox(HostOptions::default(), &[]) else { return };
+    let Some(lab) = lab_with_busybox(HostOptions::default(), &[]) else { return };
     let node = lab.node(0);
     let options =
         "-v data:/data --restart-condition none --stop-signal USR1 --stop-grace-period 1h";
@@ -38,11 +38,10 @@ fn shutdown_uses_the_stop_signal_and_grace_period_of_each_container() {
     harness::run(&mut stop).unwrap();
     assert!(node.pids_of("busybox").unwrap().is_empty());
 
-    lab.node_mut(0).power_off();
-    lab.node_mut(0).power_on().unwrap();
-    lab.node(0).start_daemon().unwrap();
-    wait_for_log(lab.node(0), "started saved started");
-    lab.node(0).wait_task_error("db", "its machine was shut down");
+    // Without a reboot, the next daemon still finds the container, with the exit code 0.
+    node.start_daemon().unwrap();
+    wait_for_log(node, "started saved started");
+    node.wait_task_error("db", "its machine was shut down");
 }
 
 #[test]

@@ -22,6 +22,7 @@ fn release(db_version: u32, version: u32) -> StackSpec {
         container(&mut spec).hostname = format!("{name}{version}");
         // Only `Results` monitors such updates.
         spec.update_config.failure_action = FailureAction::Continue;
+        spec.rollback_config.failure_action = FailureAction::Continue;
         spec
     };
     let after = |name: &str, condition| {
@@ -31,6 +32,7 @@ fn release(db_version: u32, version: u32) -> StackSpec {
         mode: ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 },
         depends_on: after("shop_db", Healthy),
         update_config: ServiceSpec::default().update_config,
+        rollback_config: ServiceSpec::default().rollback_config,
         ..service("migrate", version)
     };
     Arc::make_mut(&mut migrate.task).restart_policy.condition = RestartCondition::None;
@@ -182,7 +184,6 @@ fn with_login(fixture: &Fixture, version: u32, content: &str) -> StackSpec {
     for service in &mut spec.services[1..] {
         container(service).secrets.clone_from(&source.services[DB].task.container.secrets);
     }
-    spec.services[2].rollback_config.failure_action = FailureAction::Continue;
     spec
 }
 

@@ -1,4 +1,4 @@
-//! The collector: the only part of a node that removes data to free disk space.
+//! The collector: the part of a node that removes images and caches to free disk space.
 //!
 //! It is one task, which measures the disk every two seconds, and serves writers that need room
 //! (see [`image::Room`]). A *round* goes through [`policy::STAGES`], from what is cheapest to get
@@ -14,7 +14,8 @@
 
 mod policy;
 
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
@@ -28,6 +29,7 @@ use image_transfer::ImagePuller;
 use tokio::sync::mpsc;
 use types::Timestamp;
 use types::fitness::DiskState;
+use volume::VolumeStore;
 
 use self::policy::{Candidate, Garbage, Goal, Measurement, STAGES};
 use crate::Images;
@@ -49,6 +51,8 @@ pub(crate) struct Collector {
     puller: ImagePuller,
     builder: Builder,
     executor: ContainerExecutor,
+    /// `None` if the volumes have a file system of their own.
+    volumes: Option<VolumeStore>,
 }
 
 impl Collector {
@@ -72,7 +76,16 @@ impl Collector {
             }
             !lacks_room()
         });
+        let device = |dir: &Path| dir.metadata().ok().map(|metadata| metadata.dev());
+        let is_shared = device(executor.volumes().root()) == device(&images.dir);
+        if is_shared {
+            let room = images.store.room().clone();
+            executor.volumes().set_collector(move |bytes| {
+                room.make(bytes);
+            });
+        }
         let collector = Arc::new(Self {
+            volumes: is_shared.then(|| executor.volumes().clone()),
             dir: images.dir.clone(),
             images: images.store.clone(),
             puller: images.puller.clone(),
@@ -153,8 +166,9 @@ impl Collector {
     fn remove(&self, images: &[(Garbage, &ImageUsage)], wanted_bytes: u64) {
         self.images.remove_abandoned_layers();
         for (garbage, goal) in STAGES {
-            // A write that cannot fit anyway is not worth an image that may be irreplaceable.
-            let is_in_vain = garbage == Garbage::OtherImage && !self.could_fit(wanted_bytes);
+            // A write that cannot fit anyway is not worth what is hard to get again.
+            let is_in_vain = matches!(garbage, Garbage::Shadow | Garbage::OtherImage)
+                && !self.could_fit(wanted_bytes);
             let bytes = if is_in_vain { 0 } else { wanted_bytes };
             // Nothing is removed from a disk that cannot be measured.
             let is_needed = || Space::of(&self.dir).is_ok_and(|space| !goal.is_met(space, bytes));
@@ -163,6 +177,7 @@ impl Collector {
                     policy::is_recent(used_at, Timestamp::now()) || !is_needed()
                 }),
                 Garbage::RecentCache => self.shrink_cache(&|_used_at| !is_needed()),
+                Garbage::Shadow => self.remove_shadows(&|| !is_needed()),
                 Garbage::ReplaceableImage | Garbage::UsefulImage | Garbage::OtherImage => {
                     for (_, usage) in images.iter().filter(|(kind, _)| *kind == garbage) {
                         if goal == Goal::Room && is_needed() {
@@ -179,7 +194,8 @@ impl Collector {
 
     fn could_fit(&self, bytes: u64) -> bool {
         let (_total, unused) = self.images.disk_usage(&|id| self.executor.image_in_use(id));
-        Space::of(&self.dir).is_ok_and(|space| bytes <= space.free_bytes.saturating_add(unused))
+        let shadows: u64 = self.volumes.iter().flat_map(VolumeStore::shadow_sizes).sum();
+        Space::of(&self.dir).is_ok_and(|space| bytes <= space.free_bytes + unused + shadows)
     }
 
     /// Btrfs and ZFS count deleted files as free only after their next transaction. Without waiting
@@ -194,6 +210,17 @@ impl Collector {
     fn shrink_cache(&self, must_stay: &dyn Fn(Timestamp) -> bool) {
         if let Err(error) = self.builder.reclaim(must_stay) {
             tracing::warn!(error = failure::chain(&error), "failed to shrink the build cache");
+        }
+    }
+
+    fn remove_shadows(&self, is_enough: &dyn Fn() -> bool) {
+        if let Some(volumes) = &self.volumes
+            && let Err(error) = volumes.remove_shadows_until(is_enough)
+        {
+            tracing::warn!(
+                error = failure::chain(&error),
+                "failed to remove the copies for backups"
+            );
         }
     }
 

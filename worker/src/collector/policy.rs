@@ -22,6 +22,8 @@ pub(super) enum Garbage {
     /// A spare copy, or a version that a service has recently had.
     UsefulImage,
     RecentCache,
+    /// The copy of a volume that shortens its next backup.
+    Shadow,
     /// An old image that a user has built or loaded. This may be its only copy.
     OtherImage,
 }
@@ -36,11 +38,12 @@ pub(super) enum Goal {
 
 /// Each kind of garbage is removed until its goal is met. The cache precedes images of the same age,
 /// because it would keep their layers on the disk.
-pub(super) const STAGES: [(Garbage, Goal); 5] = [
+pub(super) const STAGES: [(Garbage, Goal); 6] = [
     (Garbage::OldCache, Goal::Headroom),
     (Garbage::ReplaceableImage, Goal::Headroom),
     (Garbage::RecentCache, Goal::Room),
     (Garbage::UsefulImage, Goal::Room),
+    (Garbage::Shadow, Goal::Room),
     (Garbage::OtherImage, Goal::Room),
 ];
 

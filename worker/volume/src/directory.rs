@@ -45,7 +45,7 @@ static DISCARD_COUNT: AtomicU64 = AtomicU64::new(0);
 
 #[derive(Debug)]
 pub(crate) struct Directory {
-    root: PathBuf,
+    pub(crate) root: PathBuf,
 }
 
 impl Directory {

@@ -20,6 +20,7 @@
 
 mod archives;
 mod attach;
+mod collector;
 mod directory;
 mod error;
 mod local;

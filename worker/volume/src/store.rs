@@ -22,6 +22,7 @@ use types::volume::{ANONYMOUS_LABEL, DriverConfig};
 use types::volume_move::MoveReport;
 use types::{Event, EventKind, Labels, TaskId, Timestamp};
 
+use crate::collector::Collector;
 use crate::directory::{self, Directory};
 use crate::plugin::{PluginOptions, Plugins};
 use crate::reservation::Purpose;
@@ -44,6 +45,7 @@ pub(crate) struct Shared {
     pub(crate) directory: Directory,
     pub(crate) plugins: Plugins,
     pub(crate) shadows: Cache,
+    pub(crate) collector: Collector,
     state: Mutex<State>,
     /// Held while files are changed. Lock it before `state`, which is never held for long.
     writing: Mutex<()>,
@@ -239,6 +241,7 @@ impl VolumeStore {
                 plugins: Plugins::new(plugins, state_dir),
                 directory,
                 shadows: Cache::default(),
+                collector: Collector::default(),
                 state: Mutex::new(state),
                 writing: Mutex::default(),
                 receiving: Mutex::default(),
@@ -253,6 +256,18 @@ impl VolumeStore {
     pub fn with_events(mut self, events: Journal) -> Self {
         self.events = events;
         self
+    }
+
+    /// Sets the function that frees this many bytes for a move, a restore or the files of a project.
+    /// Only the first call has an effect.
+    pub fn set_collector(&self, make_room: impl Fn(u64) + Send + Sync + 'static) {
+        self.shared.collector.set(Box::new(make_room));
+    }
+
+    /// The directory of all volumes.
+    #[must_use]
+    pub fn root(&self) -> &Path {
+        &self.shared.directory.root
     }
 
     pub(crate) fn report(&self, action: &str, volume: &Volume) {

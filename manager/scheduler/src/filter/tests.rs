@@ -198,9 +198,12 @@ fn first_rejecting_filter_is_returned() {
     let level_without_init = 1;
     unsuitable.description.as_mut().unwrap().feature_level = level_without_init;
     unsuitable.description.as_mut().unwrap().volume_drivers = vec!["local".into()];
+    spec.resources.limits.pids = 10;
+    unsuitable.description.as_mut().unwrap().missing_controllers = vec![CgroupController::Pids];
+    unsuitable.description.as_mut().unwrap().disk = DiskState::Full;
     let mut rejected_by = vec![];
-    // At first, all 8 filters reject the node. Each round removes the cause of one rejection.
-    for _ in 0..8 {
+    // At first, all 10 filters reject the node. Each round removes the cause of one rejection.
+    for _ in 0..10 {
         let filter = check_with_ports(&spec, &ports, &unsuitable, &tasks).unwrap_err();
         rejected_by.push(filter);
         match filter {
@@ -212,6 +215,10 @@ fn first_rejecting_filter_is_returned() {
             Filter::HostPort => ports.clear(),
             Filter::MaxReplicas => spec.placement.max_replicas = 0,
             Filter::Version => spec.container.init = false,
+            Filter::Controller(_) => spec.resources.limits.pids = 0,
+            Filter::FullDisk | Filter::ReadOnlyDisk | Filter::UnfitDisk => {
+                unsuitable.description.as_mut().unwrap().disk = DiskState::Usable;
+            }
         }
     }
     assert!(rejected_by.is_sorted_by(|earlier, later| earlier < later), "{rejected_by:?}");

@@ -69,6 +69,7 @@ fn check_paths_and_queries(node: &Node) {
     let nested_arrays = format!("GET /tasks?filters={}", "%5B".repeat(10_000));
     for (call, status, expected_text) in [
         ("GET /v1.24/info", 200, "Swarm"),
+        ("GET /info", 200, "Backing Filesystem"),
         ("GET /v1.55/info", 200, "Swarm"),
         ("GET /v1.23/info", 400, "too old"),
         ("GET /v1.56/info", 400, "too new"),

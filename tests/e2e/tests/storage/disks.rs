@@ -126,6 +126,26 @@ fn builds_and_pulls_make_room_with_the_oldest_images() {
 }
 
 #[test]
+fn a_volume_move_only_costs_images_if_it_can_fit() {
+    let Some(lab) = small_swarm(1) else { return };
+    let manager = lab.node(0);
+    let target = lab.node(1);
+    build(target, "old:1", 40 * MIB);
+    target.run("builder prune -af");
+    age_images(target);
+    fill_disk(target, 20 * MIB);
+    for (name, mib) in [("large", 70), ("small", 15)] {
+        let write = format!("/bin/busybox dd if=/dev/urandom of=/data/file bs=1M count={mib}");
+        manager.run(&format!("run --rm -v {name}:/data busybox:1 {write}"));
+        manager.wait_output("volume ls --all-nodes", name);
+    }
+    manager.refuses("volume move large --to n2", "MiB");
+    wait_for_images(target, "old:1");
+    manager.run("volume move small --to n2");
+    wait_for_images(target, "");
+}
+
+#[test]
 fn a_bad_disk_gets_no_new_tasks_but_keeps_its_database() {
     let Some(mut lab) = small_swarm(1) else { return };
     let wait_for_containers = |lab: &Lab, count: usize| {

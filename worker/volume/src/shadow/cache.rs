@@ -209,7 +209,12 @@ impl VolumeStore {
         Ok(self.give_way(|space| space.spare_bytes() > 0)?.spare_bytes())
     }
 
-    /// Removes shadows until this much is free, unless all of them would not be enough. Blocks.
+    /// Removes shadows for the node's collector, until it has enough space. Blocks.
+    pub fn remove_shadows_until(&self, is_enough: &dyn Fn() -> bool) -> Result<(), Error> {
+        self.give_way(|_space| is_enough()).map(drop)
+    }
+
+    /// Removes shadows until this much is free. If they are not enough, asks the collector. Blocks.
     pub(crate) fn make_room(&self, needed_bytes: u64) -> Result<(), Error> {
         const MIB: u64 = 1 << 20;
         let cached: u64 =
@@ -217,6 +222,10 @@ impl VolumeStore {
         let mut free_bytes = self.shared.directory.space()?.free_bytes;
         if free_bytes.saturating_add(cached) >= needed_bytes {
             free_bytes = self.give_way(|space| space.free_bytes >= needed_bytes)?.free_bytes;
+        }
+        if free_bytes < needed_bytes {
+            self.shared.collector.make_room(needed_bytes);
+            free_bytes = self.shared.directory.space()?.free_bytes;
         }
         if free_bytes < needed_bytes {
             let needed_mib = needed_bytes.div_ceil(MIB);

@@ -18,8 +18,15 @@ use super::faults::Injector;
 use crate::schedule::Schedule;
 
 const IMAGE: &str = "localhost/ledger:1";
-/// The time between two requests for a backup, so that faults meet one in each of its steps.
-const BACKUP_PERIOD: Duration = Duration::from_secs(5);
+/// The operator asks for backups with and without a second copy.
+const COMMANDS: [&str; 4] = [
+    "backup run -d ledger",
+    "service update -d --backup every=1m,failover=2m,copy=off,pause=30s ledger",
+    "backup run -d ledger",
+    "service update -d --backup every=1m,failover=2m ledger",
+];
+/// The time between two commands, so that faults meet a backup in each of its steps.
+const BACKUP_PERIOD: Duration = Duration::from_secs(3);
 /// Only longer faults must lead to a failover.
 const LONG_OUTAGE: Duration = Duration::from_secs(200);
 
@@ -31,13 +38,13 @@ pub(super) fn execute(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
     cluster.clock.start();
     std::thread::scope(|scope| {
         let operator = scope.spawn(|| {
-            while cluster.clock.now() < schedule.length && cluster.ensure_not_aborted().is_ok() {
+            let mut commands = COMMANDS.iter().cycle();
+            while let Some(line) = commands.next()
+                && cluster.clock.now() < schedule.length
+                && cluster.ensure_not_aborted().is_ok()
+            {
                 // A fault can make this fail.
-                drop(
-                    cluster
-                        .manager()
-                        .and_then(|manager| cluster.ctl(manager, "backup run -d ledger")),
-                );
+                drop(cluster.manager().and_then(|manager| cluster.ctl(manager, line)));
                 std::thread::sleep(BACKUP_PERIOD);
             }
         });

@@ -132,8 +132,11 @@ Next::Wait
             return Ok(Next::Wait);
         }
         self.restic.prune_in_place(self.repository).await?;
-        self.restic.prune(self.repository).await?;
-        Ok(if has_removed { Next::Save } else { Next::Wait })
+        match self.restic.prune(self.repository).await {
+            // The room may suffice for a backup, although it does not for new packs.
+            Ok(()) | Err(Error::Full(_)) if has_removed => Ok(Next::Save),
+            outcome => outcome.map(|()| Next::Wait),
+        }
     }
 
     /// Returns whether it has removed any snapshot.
@@ -235,7 +238,8 @@ Next::Wait
             self.clear(health);
             return Ok(Next::Wait);
         };
-        if health.is_append_only {
+        // There, each attempt adds data. So it takes `Health::retry`, which clears the due time.
+        if health.is_append_only && health.care_due_at.is_set() {
             return Err(Error::AppendOnly);
         }
         self.restic.salvage(self.repository, &damage).await.map(|()| Next::Save)

@@ -3,8 +3,11 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
+use std::os::unix::net::UnixStream;
 use std::path::Path;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -165,4 +168,33 @@ fn state_disk_has_fixed_size_and_survives_power_off() {
     lab.node_mut(0).power_on().unwrap();
     let dir = lab.node(0).state_dir();
     assert_eq!(std::fs::read_to_string(dir.join("kept")).unwrap(), "kept");
+}
+
+#[test]
+#[cfg_attr(not(target_arch = "x86_64"), ignore = "at-time needs x86-64")]
+fn at_time_sets_the_clock_of_running_and_later_programs() {
+    let Some(lab) = new_lab(HostOptions::default()) else { return };
+    let socket = lab.dir().join("clock.sock");
+    // Bash's `printf` reads the clock in the running process, whereas `date` is a new one.
+    let mut child = Command::new(lab.programs().node_init.with_file_name("at-time"))
+        .arg("--control")
+        .arg(&socket)
+        .args(["1000000000", "bash", "-c", "while read; do printf '%(%Y)T '; date +%Y; done"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    let mut read_years = || {
+        writeln!(child.stdin.as_ref().unwrap()).unwrap();
+        lines.next().unwrap().unwrap()
+    };
+    assert_eq!(read_years(), "2001 2001");
+    for (time, years) in [("2000000000", "2033 2033"), ("1500000000", "2017 2017")] {
+        let mut control = UnixStream::connect(&socket).unwrap();
+        writeln!(control, "{time}").unwrap();
+        assert_eq!(std::io::read_to_string(control).unwrap(), "ok");
+        assert_eq!(read_years(), years);
+    }
+    assert!(child.wait().unwrap().success());
 }

@@ -62,7 +62,7 @@ fn pass_day(
     let cluster = machines.cluster;
     let number = index + 1;
     // Each day makes a backup of the swarm due, which takes much longer than the rest of the day.
-    if plan.quiet_days().contains(&index) && plan.quiet_days().len() > 1 {
+    if plan.quiet_days().contains(&index) {
         shop.end_backups()?;
     } else {
         shop.begin_backups()?;

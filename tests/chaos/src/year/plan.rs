@@ -102,8 +102,8 @@ impl Plan {
 
     /// The indexes of the days between the two seasons of faults.
     pub fn quiet_days(&self) -> Range<usize> {
-        let season = SEASON_DAYS.min(self.days / 2);
-        season..self.days - season
+        let middle = self.days / 2;
+        SEASON_DAYS.min(middle)..self.days.saturating_sub(SEASON_DAYS).max(middle)
     }
 
     /// Whether disks and caches have the time to fill within the first half.

@@ -30,6 +30,8 @@ const CLOCK_AHEAD: u32 = 160;
 const CLOCK_BEHIND: u32 = 240;
 const TESTS_OFF: u32 = 280;
 const SECOND_DAMAGE: u32 = 300;
+/// The last seven snapshots always stay, so they must not include the extra one of a repair.
+const LAST_WEEK: u32 = 394;
 const LAST_DAY: u32 = 400;
 
 #[tokio::test]
@@ -62,8 +64,9 @@ async fn let_days_pass(mut slot: Slot) {
     let mut count = 0;
     for day in 0..=LAST_DAY {
         // The short form skips most of the quiet days, as if the node were off.
-        let is_quiet =
-            day > FIRST_DAMAGE && slot.record.state() == BackupState::Ok && damaged_on.is_none();
+        let is_quiet = (FIRST_DAMAGE + 1..LAST_WEEK).contains(&day)
+            && slot.record.state() == BackupState::Ok
+            && damaged_on.is_none();
         if is_quiet && day % harness::short_or_long(20, 1) != 0 {
             continue;
         }

@@ -29,7 +29,7 @@ pub(crate) use self::progress::{RunningSince, exceeds_ratio, has_failed, monitor
 use self::progress::{Turn, UpdateProgress};
 use crate::service_context::ServiceContext;
 use crate::service_plan::{ServicePlan, SlotKey, set_desired};
-use crate::slot::{Slot, Slots};
+use crate::slot::{Slot, Slots, has_ended_badly};
 use crate::supervise::{Replacement, supervise};
 
 /// Plans the filled slots of a service that is not paused, and the status of its update.
@@ -241,14 +241,24 @@ pub(crate) fn store_start(
 /// is still the best one to return to, unless it has failed.
 fn first_version_runs(context: &ServiceContext<'_>, filled: &Slots<'_>) -> bool {
     let service = context.service;
-    let has_running_task = |previous: &ServiceSpec| {
-        let mut tasks = filled.values().flat_map(Slot::live);
-        previous.needs_other_tasks(&service.spec)
-            && tasks.any(|task| context.runs(task) && task.spec == previous.task)
+    let is_unproven = service.rollout.is_some_and(|rollout| rollout.working == Working::Neither);
+    let Some(previous) = service.previous_spec.as_ref().filter(|_| is_unproven) else {
+        return false;
     };
-    service.rollout.is_some_and(|rollout| rollout.working == Working::Neither)
-        && service.present_deployment().replaced != Outcome::Failed
-        && service.previous_spec.as_ref().is_some_and(has_running_task)
+    let is_previous =
+        |task: &Task| task.spec == previous.task || task.spec.is_only_behind(&previous.task);
+    let deployment = service.present_deployment();
+    // A deployment also fails with that of a dependency, which says nothing about its own tasks.
+    let is_faulty = deployment.replaced == Outcome::Failed
+        && (deployment.rejects
+            || deployment.restores.is_some()
+            || context
+                .state
+                .tasks_of_service(service.id)
+                .any(|task| has_ended_badly(task) && is_previous(task)));
+    !is_faulty
+        && previous.needs_other_tasks(&service.spec)
+        && filled.values().flat_map(Slot::live).any(|task| context.runs(task) && is_previous(task))
 }
 
 /// Stores that the new version serves all traffic, so that a rollback of the next deployment

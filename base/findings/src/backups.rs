@@ -127,9 +127,12 @@ fn upkeep(view: &BackupView, now: Timestamp) -> Option<Finding> {
         (problem, format!("remove the cause, and run {}", command("run", view)))
     } else if health.repaired_at.is_set() && now.since(health.repaired_at) < 7 * DAY {
         let time = human::ago(now, health.repaired_at).to_lowercase();
-        let incomplete = human::count(health.incomplete_snapshots, "earlier snapshot");
+        let loss = match health.incomplete_snapshots {
+            0 => "without a loss".to_owned(),
+            count => format!("with a loss of files in {}", human::count(count, "earlier snapshot")),
+        };
         (
-            format!("its repository was repaired {time}, with a loss of files in {incomplete}"),
+            format!("its repository was repaired {time}, {loss}"),
             "examine the storage; this warning ends after a week".to_owned(),
         )
     } else if health.is_append_only {

@@ -18,7 +18,7 @@ pub use health::{Health, RestoreTest, TEST_PERIOD, TestFailure, TestOrder, TestR
 pub use repository::{IMAGE_DEFAULT, Repository, SWARM_REPOSITORY};
 pub use retention::Retention;
 pub use settings::BackupSettings;
-pub use snapshot::{Line, Snapshot, newest, rank, rival};
+pub use snapshot::{Line, Snapshot, later_branch, newest, rank, rival};
 
 use crate::{Labels, NodeId, ServiceId, TaskId, Timestamp};
 

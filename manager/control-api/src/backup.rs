@@ -18,7 +18,7 @@ use types::feature_level::{
 };
 use types::node::NodeState;
 use types::volume::{can_name, is_valid_volume_name};
-use types::{Service, ServiceSpec};
+use types::{Service, ServiceId, ServiceSpec};
 use volumes::{Volumes, is_data_bind, saved_mounts};
 
 use self::reports::store_result;
@@ -35,6 +35,8 @@ pub struct BackupSetup {
     pub result: BackupResult,
     /// Whether the storage lacks the last backup of the swarm, because it was emptied or replaced.
     pub is_new_storage: bool,
+    /// The services whose repositories are gone, although they have had backups.
+    pub emptied: BTreeSet<ServiceId>,
     pub skips_tests: bool,
 }
 
@@ -99,10 +101,13 @@ impl ControlApi {
             let backups = cluster.backups.get_or_insert_default();
             backups.is_drill = false;
             backups.skips_tests = setup.skips_tests;
-            if setup.is_new_storage || backups.address != destination.address {
-                backups.address.clone_from(&destination.address);
+            let is_new = setup.is_new_storage || backups.address != destination.address;
+            backups.address.clone_from(&destination.address);
+            if is_new || !setup.emptied.is_empty() {
                 backups.set_up_at = self.system.now();
-                for record in &mut backups.records {
+            }
+            for record in &mut backups.records {
+                if is_new || record.subject.service.is_some_and(|id| setup.emptied.contains(&id)) {
                     record.test = RestoreTest::default();
                     // A slot that waits for its volumes must not start without them now.
                     let BackupResult { volumes, node, generation, .. } =

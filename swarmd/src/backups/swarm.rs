@@ -4,6 +4,7 @@
 //! images that no registry has. The archive stays on the leader's disk until these change, so that
 //! restic does not read it again.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
@@ -17,7 +18,7 @@ use tokio::sync::MutexGuard;
 use types::backup::{
     BackupResult, BackupSettings, Repository, SWARM_REPOSITORY, Snapshot, Subject, rival,
 };
-use types::{System, Timestamp};
+use types::{ServiceId, System, Timestamp};
 use worker::backup::care::{Job, Next, Occasion};
 use worker::backup::restic::{self, Directories, Listing, Restic};
 use zeroize::Zeroizing;
@@ -115,7 +116,25 @@ impl<'a> SwarmBackup<'a> {
         if restored != std::fs::read(&path).map_err(file_error(&path))? {
             return Err("the repository has returned other data than it has received".to_owned());
         }
-        Ok(BackupSetup { destination, result, is_new_storage, skips_tests: false })
+        let emptied =
+            if is_new_storage { BTreeSet::new() } else { self.emptied(&state, &destination).await };
+        Ok(BackupSetup { destination, result, is_new_storage, emptied, skips_tests: false })
+    }
+
+    /// The services whose repositories are gone. Any other error leaves a record as it is.
+    async fn emptied(&self, state: &State, destination: &Repository) -> BTreeSet<ServiceId> {
+        let saved = state.present_backup_records().filter(|record| record.has_snapshot());
+        let ids: BTreeSet<ServiceId> = saved.filter_map(|record| record.subject.service).collect();
+        let mut emptied = BTreeSet::new();
+        for id in ids {
+            let Some(service) = state.service(id) else { continue };
+            let repository =
+                repository(destination, &Repository::name_of_service(&service.spec.name));
+            if let Err(restic::Error::Missing(_)) = self.job(&repository).snapshots().await {
+                emptied.insert(id);
+            }
+        }
+        emptied
     }
 
     fn job<'j>(&'j self, repository: &'j Repository) -> Job<'j> {

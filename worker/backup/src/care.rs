@@ -238,6 +238,10 @@ Next::Wait
             self.clear(health);
             return Ok(Next::Wait);
         };
+        // restic cannot remove a snapshot that it cannot read.
+        if let Some(problem) = self.snapshots().await?.unreadable {
+            return Err(Error::NewestUnreadable(problem));
+        }
         // There, each attempt adds data. So it takes `Health::retry`, which clears the due time.
         if health.is_append_only && health.care_due_at.is_set() {
             return Err(Error::AppendOnly);

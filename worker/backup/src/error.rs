@@ -6,6 +6,10 @@ use crate::restic;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
+    #[error(
+        "the repository {0} does not exist: bring it back, or repeat `swarmctl backup setup` to begin a new one"
+    )]
+    RepositoryGone(String),
     #[error("the task has ended")]
     TaskEnded,
     #[error("the command in swarm.backup-command has failed")]

@@ -43,8 +43,12 @@ pub enum Error {
     WrongKey(String),
     #[error("the repository has no snapshot of it")]
     NoSnapshot,
-    #[error("its snapshots are incomplete or from another line, so name one with --snapshot")]
+    #[error("its snapshots are incomplete or from another line, so a restore needs --snapshot")]
     NoOwnSnapshot,
+    #[error(
+        "another recovery of this swarm has saved later: restore with --snapshot {other}, or if that was a drill with --snapshot {own}"
+    )]
+    Branched { own: String, other: String },
     #[error("a restore would take snapshot {0}, which is older than the last backup")]
     Outdated(String),
     #[error("the storage refuses to remove files")]
@@ -55,7 +59,9 @@ pub enum Error {
     UnknownSnapshot(String),
     #[error("several snapshots start with {0}")]
     AmbiguousSnapshot(String),
-    #[error("the newest snapshot may be damaged, so name one with --snapshot: {0}")]
+    #[error(
+        "the newest snapshot may be damaged, so a restore needs --snapshot until you delete this file in the directory `snapshots`: {0}"
+    )]
     NewestUnreadable(String),
     /// restic or its container has failed for another reason.
     #[error("{0}")]

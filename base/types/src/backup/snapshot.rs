@@ -92,6 +92,23 @@ pub fn newest(ranked: &[Snapshot], slot: u64) -> Option<&Snapshot> {
         .find(|snapshot| snapshot.slot == slot && !snapshot.is_incomplete && !snapshot.is_foreign)
 }
 
+/// The last snapshot of another line that follows an inherited one. It can be from a drill, or from a
+/// recovery that the restored managers do not know, so only a user can choose between the two.
+#[must_use]
+pub fn later_branch<'a>(
+    ranked: &'a [Snapshot],
+    selected: &Snapshot,
+    lines: &[Line],
+) -> Option<&'a Snapshot> {
+    let is_inherited = selected.line_index(lines)? + 1 < lines.len();
+    let others = ranked
+        .iter()
+        .filter(|other| other.slot == selected.slot && other.is_foreign && !other.is_incomplete);
+    others
+        .max_by_key(|other| other.counter)
+        .filter(|other| is_inherited && other.counter > selected.counter)
+}
+
 /// The best snapshot of an earlier line that was still saved after the line of `selected` had begun.
 /// Two swarms have then run at once, and `selected` may be that of a drill.
 #[must_use]
@@ -152,6 +169,17 @@ mod tests {
         let mut snapshots = ranked(&[[0, 1, 1, 10], [50, 51, 2, 60]], &[0]);
         snapshots[0].is_incomplete = true;
         assert_eq!(newest(&snapshots, 0), None);
+    }
+
+    #[test]
+    fn only_an_inherited_snapshot_is_in_doubt_because_of_another_line() {
+        for (lines, counter, expected) in
+            [(&[0][..], 1, false), (&[0, 70], 1, true), (&[0, 70], 3, false)]
+        {
+            let snapshots = ranked(&[[0, 1, counter, 10], [50, 51, 2, 60]], lines);
+            let own: Vec<_> = lines.iter().copied().map(Line::from_secs).collect();
+            assert_eq!(later_branch(&snapshots, &snapshots[0], &own).is_some(), expected);
+        }
     }
 
     #[test]

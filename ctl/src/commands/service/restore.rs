@@ -14,6 +14,7 @@ use ctl_local::volume::mv;
 use proto::control::{ListTasksRequest, RestoreServiceRequest};
 use proto::convert::MoveView;
 use tokio::time::Instant;
+use types::backup::BackupView;
 use types::volume::old_copy_name;
 use types::volume_move::{MovePhase, VolumeMove};
 use types::{TaskState, Timestamp};
@@ -123,6 +124,7 @@ impl Restore {
         switched_off: &mut BTreeSet<String>,
     ) -> Result<VolumeMove, Error> {
         let control = connection.control();
+        let earlier = ls::list(connection).await?.backups;
         let mut response = control.restore_service(request.clone()).await?;
         if !response.absent_node.is_empty() {
             let node = response.absent_node;
@@ -158,6 +160,9 @@ impl Restore {
                 "\nThe restore continues.\nRepeat the command to wait for it, or use `swarmctl volume move VOLUME --cancel`.".to_owned()
             )),
         };
+        if self.snapshot.is_none() && self.from_service.is_none() {
+            output::warnings(fallback_warning(&earlier, &view).as_slice());
+        }
         self.describe(view)
     }
 
@@ -247,4 +252,20 @@ async fn is_starting(
 async fn lost_slots(connection: &Connection) -> Result<Vec<(String, u64)>, Error> {
     let lost = ls::list(connection).await?.backups.into_iter().filter(|view| view.is_lost);
     Ok(lost.map(|view| (view.service, view.record.subject.slot)).collect())
+}
+
+/// Names the last confirmed backup, if a restore has taken an earlier snapshot.
+fn fallback_warning(backups: &[BackupView], view: &MoveView) -> Option<String> {
+    let subject = view.volume_move.restore.as_ref()?.subject;
+    let last = &backups.iter().find(|backup| backup.record.subject == subject)?.record.result;
+    let report = &view.report;
+    let is_earlier =
+        !last.snapshot.starts_with(&report.snapshot) && report.snapshot_time < last.saved_at;
+    let age = human::ago(Timestamp::now(), last.saved_at).to_lowercase();
+    is_earlier.then(|| {
+        format!(
+            "snapshot {} is older than the last confirmed backup, {:.8} ({age})",
+            report.snapshot, last.snapshot
+        )
+    })
 }

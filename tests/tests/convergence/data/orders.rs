@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 
 use swarm_tests::scenario::World;
-use types::backup::{BackupOrder, BackupResult, Restore, SlotResult, Snapshot, newest, rank};
+use types::backup::{
+    BackupOrder, BackupResult, Restore, SlotResult, Snapshot, later_branch, newest, rank,
+};
 use types::volume::restored_name;
 use types::volume_move::{MoveOrder, MovePhase, MoveStep};
 use types::{NodeId, Timestamp};
@@ -54,7 +56,8 @@ impl Repositories {
         let mut snapshots = self.snapshots.get(&repository.name)?.clone();
         rank(&mut snapshots, &repository.lines, Timestamp::default());
         let snapshot = newest(&snapshots, restore.subject.slot)?;
-        (snapshot.volumes == order.volumes).then(|| &self.rows[&snapshot.id])
+        let is_clear = later_branch(&snapshots, snapshot, &repository.lines).is_none();
+        (is_clear && snapshot.volumes == order.volumes).then(|| &self.rows[&snapshot.id])
     }
 }
 

@@ -124,6 +124,9 @@ impl<'a> Slot<'a> {
             {
                 None
             }
+            Err(restic::Error::Missing(location)) if !self.result.snapshot.is_empty() => {
+                return self.lose_repository(location);
+            }
             Err(error) => return self.fail(&error.into()),
             Ok(listing) => Some(listing),
         };
@@ -145,6 +148,18 @@ impl<'a> Slot<'a> {
                 }
             }
         }
+    }
+
+    /// A repository that is gone counts as damaged, so one that returns is checked completely.
+    fn lose_repository(&mut self, location: String) {
+        let error = Error::RepositoryGone(location);
+        if self.order.may_prune {
+            let health = &mut self.result.health;
+            health.damage = Some("it was missing".to_owned());
+            health.error = Some(error.to_string());
+            health.revision += 1;
+        }
+        self.fail(&error);
     }
 
     fn fail(&mut self, error: &Error) {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use types::Timestamp;
-use types::backup::{Line, Snapshot, newest, rank};
+use types::backup::{Line, Snapshot, later_branch, newest, rank};
 
 use super::drafts::DRAFT_TAG;
 use super::{Error, VOLUMES_DIR};
@@ -29,6 +29,7 @@ pub struct Listing {
     pub(crate) unused_marks: Vec<String>,
     /// The IDs of the drafts of each slot.
     pub(crate) drafts: BTreeMap<u64, Vec<String>>,
+    pub(super) lines: Vec<Line>,
 }
 
 impl Listing {
@@ -62,6 +63,7 @@ impl Listing {
             drafts,
             snapshots,
             unreadable: None,
+            lines: lines.to_vec(),
             ids,
             replaced,
             unused_marks: marks.into_values().collect(),
@@ -76,11 +78,15 @@ pub fn select<'a>(listing: &'a Listing, slot: u64, prefix: &str) -> Result<&'a S
             return Err(Error::NewestUnreadable(problem.clone()));
         }
         let has_any = listing.snapshots.iter().any(|snapshot| snapshot.slot == slot);
-        return newest(&listing.snapshots, slot).ok_or(if has_any {
-            Error::NoOwnSnapshot
-        } else {
-            Error::NoSnapshot
-        });
+        let absence = if has_any { Error::NoOwnSnapshot } else { Error::NoSnapshot };
+        let own = newest(&listing.snapshots, slot).ok_or(absence)?;
+        return match later_branch(&listing.snapshots, own, &listing.lines) {
+            Some(other) => Err(Error::Branched {
+                own: own.short_id().to_owned(),
+                other: other.short_id().to_owned(),
+            }),
+            None => Ok(own),
+        };
     }
     let mut matching = listing.snapshots.iter().filter(|snapshot| snapshot.id.starts_with(prefix));
     match (matching.next(), matching.next()) {

@@ -64,6 +64,15 @@ fn backups_outlast_a_rollback_emptied_storage_a_slow_neighbor_and_a_stop() {
     let Some((lab, storage)) = saved_db() else { return };
     let manager = lab.node(0);
     assert!(manager.finish("service rollback -q db", "").errors.contains("keeps its backups"));
+    let last = back_up(manager);
+    find_files(&storage, &format!("-name {last}* -delete"));
+    assert!(
+        manager.finish("service restore --copy db", "").errors.contains("last confirmed backup")
+    );
+    find_files(&storage, "-path */services/* -delete");
+    manager.refuses("backup run db", "repeat `swarmctl backup setup`");
+    storage.set_up(&lab).unwrap();
+    back_up(manager);
     find_files(&storage, "-mindepth 1 -delete");
     storage.set_up(&lab).unwrap();
     back_up(manager);

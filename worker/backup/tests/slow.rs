@@ -1,4 +1,4 @@
-//! 400 days of backups, with a full repository, two damaged packs and a wrong clock.
+//! 400 days of backups, with append-only and full storage, two damaged packs and a wrong clock.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
@@ -22,6 +22,8 @@ const TABLE_BYTES: u64 = 256 << 10;
 const ARCHIVE_BYTES: u64 = 2 << 20;
 
 // The days of the events. The restore tests end before the second damage, so a check must find it.
+const APPEND_ONLY: u32 = 17;
+const REMOVABLE: u32 = 18;
 const FULL: u32 = 20;
 const KEEP_LOWERED: u32 = 23;
 const ENLARGED: u32 = 24;
@@ -93,6 +95,7 @@ async fn let_days_pass(mut slot: Slot) {
             continue;
         }
         assert!(slot.restore(noon(day)).await.unwrap() == slot.saved, "other data has returned");
+        assert_eq!(slot.record.result.health.is_append_only, day == APPEND_ONLY);
         let is_full = (FULL..KEEP_LOWERED).contains(&day);
         assert_eq!(
             slot.record.state(),
@@ -112,6 +115,8 @@ fn begin_day(slot: &mut Slot, day: u32) {
         _ => noon(day),
     });
     match day {
+        APPEND_ONLY => change_snapshot_files(&slot.storage, "+i"),
+        REMOVABLE => change_snapshot_files(&slot.storage, "-i"),
         FULL => resize(&slot.storage, used_bytes(&slot.storage).unwrap() + TABLE_BYTES),
         KEEP_LOWERED => slot.settings.keep = 2 * DAY,
         ENLARGED => {
@@ -127,6 +132,13 @@ fn begin_day(slot: &mut Slot, day: u32) {
 /// Day 0 is in January 2020.
 fn noon(day: u32) -> Timestamp {
     Timestamp::default().plus((18_270 + day) * DAY + DAY / 2)
+}
+
+/// Nobody can remove a file with the attribute `i`.
+fn change_snapshot_files(storage: &Path, attribute: &str) {
+    let files =
+        fs::read_dir(storage.join("swarm/snapshots")).unwrap().map(|entry| entry.unwrap().path());
+    harness::run(Command::new("chattr").arg(attribute).args(files)).unwrap();
 }
 
 fn resize(storage: &Path, bytes: u64) {

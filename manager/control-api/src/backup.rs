@@ -325,7 +325,8 @@ impl ControlApi {
     }
 }
 
-/// Whether `backup run` includes a slot: one that its service has, or had before a scale to 0.
+/// Whether `backup run` includes a slot: one that its service has, or had before a scale to 0, or
+/// has given up since its last backup.
 fn can_be_saved(state: &State, record: &BackupRecord) -> bool {
     let service = record.subject.service.and_then(|id| state.service(id));
     match service.filter(|service| service.spec.mode.replicas() == Some(0)) {
@@ -334,7 +335,8 @@ fn can_be_saved(state: &State, record: &BackupRecord) -> bool {
             state.tasks_in_slot(service.id, record.subject.slot).next().is_some()
                 || stopped_source(state, record.subject).is_some()
         }
-        None => record.expected_since.is_set(),
+        None if record.expected_since.is_set() => true,
+        None => !record.result.is_final && stopped_source(state, record.subject).is_some(),
     }
 }
 

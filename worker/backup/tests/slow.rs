@@ -134,7 +134,7 @@ fn noon(day: u32) -> Timestamp {
     Timestamp::default().plus((18_270 + day) * DAY + DAY / 2)
 }
 
-/// Nobody can remove a file with the attribute `i`.
+/// Not even root can remove a file with the attribute `i`.
 fn change_snapshot_files(storage: &Path, attribute: &str) {
     let files =
         fs::read_dir(storage.join("swarm/snapshots")).unwrap().map(|entry| entry.unwrap().path());

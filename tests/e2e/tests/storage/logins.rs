@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 use harness::docker_registry::{Account, DockerRegistry};
 use harness::image::{WEB_PORT, write_example_image};
-use harness::{Finished, Lab, applications, run, wait_ok, words};
+use harness::{Finished, HostOptions, Lab, applications, run, wait_ok, words};
 
 const CREATE: &str = "service create --name web --network host --constraint node.role==worker \
                       --update-monitor 0s --rollback-monitor 0s --restart-delay 0s";
@@ -25,7 +25,9 @@ impl Swarm {
         }
         let cache = Path::new(env!("CARGO_TARGET_TMPDIR"));
         let package = applications::download(cache, DockerRegistry::download)?;
-        let mut swarm = Self { lab: harness::lab()?, workers, registries: vec![] };
+        // Nodes download no spare copies to a disk that is mostly used, as that of this machine may be.
+        let host = HostOptions { state_disk_mib: Some(1024), ..HostOptions::default() };
+        let mut swarm = Self { lab: harness::lab_on(host, &[])?, workers, registries: vec![] };
         swarm.lab.form_swarm(1, workers).unwrap();
         for account in accounts {
             let registry = DockerRegistry::start_with(&mut swarm.lab, &package, *account).unwrap();

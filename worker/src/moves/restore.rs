@@ -59,7 +59,12 @@ impl VolumeMoves {
         let created = on_thread(move || {
             incoming.create_restored(&volumes, size_bytes).map(|paths| (incoming, paths))
         });
-        let (incoming, paths) = created.await.map_err(|error| chain(&error))?;
+        let (incoming, paths) = created.await.map_err(|error| match error {
+            volume::Error::NoSpace { .. } => {
+                format!("{error}: free some, or select another node with --to")
+            }
+            other => chain(&other),
+        })?;
 
         let mut report_at = Instant::now() + PROGRESS_PERIOD;
         let mut on_progress = |bytes| {

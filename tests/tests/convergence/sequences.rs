@@ -41,7 +41,7 @@ fn rare_sequences_of_longer_runs_keep_the_rules() {
     use types::update::{FailureAction, UpdateOrder::StartFirst};
 
     #[rustfmt::skip]
-    let sequences: [&[Command]; 14] = [
+    let sequences: [&[Command]; 15] = [
         // A failing version interrupts a rollback that keeps the image.
         &[DeployAgain, Wait(500), Deploy(Web, Slow), Command::Scale(Web, 1), DeployAgain, Command::RotateSecret, Wait(8000),
             Update(Database, Slow), Wait(0), StackRollback, Wait(300), UpdateWithoutRoute(CrashesLate)],
@@ -57,6 +57,9 @@ fn rare_sequences_of_longer_runs_keep_the_rules() {
         // The first deployment fails with that of the database, but its tasks work later.
         &[DeployAgain, Deploy(Database, Good), Rollback(Database), Wait(300), Deploy(Web, CrashesLate), Wait(20000),
             UpdateWithoutRoute(NeverListens), Wait(4000), Deploy(Web, Crashes), Rollback(Web)],
+        // The same with tasks that already run.
+        &[DeployAgain, Wait(500), Deploy(Database, Good), Rollback(Database), Wait(300),
+            UpdateWithoutRoute(NeverListens), Deploy(Web, Crashes), Rollback(Web)],
         // During a return to the working version, a slot of that version loses its machine.
         &[DeployAgain, Wait(300), Update(Web, OtherPort), MoveVolume(3), Wait(0), UpdateBack(Web, 1), Reboot(3)],
         // A stack is recreated between two checks of the rules, so its deployment numbers repeat.

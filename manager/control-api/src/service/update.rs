@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use store::{Action, Object, State};
 use types::container_spec::MountKind;
-use types::deployment::{Outcome, Rollout, Working};
+use types::deployment::{Outcome, Rollout, Stage, Working};
 use types::feature_level::required_level;
 use types::service::ServiceMode::Replicated;
 use types::service::labels::{AUTOSCALE, BACKUP};
@@ -264,6 +264,8 @@ fn with_proven_spec_marked(
     let is_job = stored.job_status.is_some();
     // How long a task must have run to show that the stored spec works; `None` if no time suffices.
     let required_run_time = match stored.fallback() {
+        // Only a dependency has made the deployment fail.
+        None if rollout.stage == Stage::Blocked && !is_job => Some(Duration::ZERO),
         _ if rollout.outcome != Outcome::Unfinished || is_job => None,
         // There is no fallback, so there is no better spec to return to.
         None => Some(Duration::ZERO),

@@ -114,7 +114,10 @@ pub(super) fn examine_disks(cluster: &Cluster, output_dir: &Path) -> Result<()> 
             let epoch = cluster.history().epoch;
             cluster.history().timeout_factors.extend(timeout_factor(line, epoch));
             // No fault corrupts data after an fsync, so a report of a damaged file is a bug.
-            if line.contains("panicked") || line.contains("is damaged") {
+            if ["panicked", "is damaged", "=== the daemon has exited"]
+                .iter()
+                .any(|text| line.contains(text))
+            {
                 cluster.history().end.crashes.push(format!("{name}: {line}"));
             }
         }

@@ -19,8 +19,8 @@ const LOAD_SECONDS: u32 = 20;
 const RESTORES: usize = 5;
 
 pub(crate) fn measure(programs: &Programs, results: &mut Results) -> Result<()> {
-    measure_postgres(programs, results)?;
-    clones::measure(programs, results)
+    clones::measure(programs, results)?;
+    measure_postgres(programs, results)
 }
 
 fn measure_postgres(programs: &Programs, results: &mut Results) -> Result<()> {

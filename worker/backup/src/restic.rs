@@ -49,7 +49,9 @@ pub enum Error {
         "another recovery of this swarm has saved later: restore with --snapshot {other}, or if that was a drill with --snapshot {own}"
     )]
     Branched { own: String, other: String },
-    #[error("a restore would take snapshot {0}, which is older than the last backup")]
+    #[error(
+        "a restore would take snapshot {0}, which is older than the last backup: `swarmctl backup run` makes a new one"
+    )]
     Outdated(String),
     #[error("the storage refuses to remove files")]
     AppendOnly,

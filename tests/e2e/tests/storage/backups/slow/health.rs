@@ -77,9 +77,11 @@ fn backups_outlast_a_rollback_emptied_storage_a_slow_neighbor_and_a_stop() {
     storage.set_up(&lab).unwrap();
     back_up(manager);
 
-    let create = "service create -q --name slow --constraint node.role==worker --volume slow:/slow --backup every=1h --backup-command";
-    let rest = vec!["touch /slow/begun; sleep 9999", "busybox:1", BUSYBOX, "sleep", "9999"];
-    manager.ctl(&[harness::words(create), rest].concat()).unwrap();
+    let flags = "--name slow --constraint node.role==worker --volume slow:/slow";
+    manager.run(&format!("service create -q {flags} busybox:1 {BUSYBOX} {IDLE}"));
+    manager.run(&format!("exec slow.1 {BUSYBOX} ln -s {BUSYBOX} /bin/sh"));
+    let update = harness::words("service update -q --backup every=1h slow --backup-command");
+    manager.ctl(&[update, vec!["touch /slow/begun; sleep 9999"]].concat()).unwrap();
     wait_ok("the command", || manager.try_run(&format!("exec slow.1 {BUSYBOX} ls /slow/begun")));
     shell(manager, "echo last > /first/row");
     manager.run("service scale -q db=0");

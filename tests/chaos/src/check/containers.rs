@@ -6,7 +6,9 @@
 //! is a time that the manual promises, and is displayed as the sentence with that promise.
 
 use super::Problems;
-use super::limits::{LINK_FAILURE, NOTICE_DELAY, RECONNECTION, REPLACEMENT, SLACK, WITHDRAWAL};
+use super::limits::{
+    DOUBT, LINK_FAILURE, NOTICE_DELAY, RECONNECTION, REPLACEMENT, SLACK, WITHDRAWAL,
+};
 use super::outages::{self, Effect};
 use crate::history::{Container, Fault, History, Outcome, Role, Span, Time, Work};
 use crate::schedule::{FaultKind, WorkKind};
@@ -157,6 +159,7 @@ pub(super) fn check_replacements(history: &History) -> Problems {
         if role == Role::Worker {
             obstacles.extend(unconfirmed_stops(history));
         }
+        obstacles.extend(cold_starts(history));
         // Each further failure can hit the replacement, and a bad version fails again and again.
         let faults = history.faults.iter().map(|fault| fault.span.start);
         let ends = outages::with_role(history, role).filter_map(|container| container.end);
@@ -186,7 +189,38 @@ fn unconfirmed_stops(history: &History) -> impl Iterator<Item = Span> {
         fault.kind == FaultKind::PowerLoss && history.work.iter().any(is_overlapping_update)
     };
     let faults = history.faults.iter().filter(overlaps_update);
-    faults.map(|fault| Span::new(fault.span.start, fault.span.start + LINK_FAILURE.time))
+    faults.map(|fault| {
+        let start = fault.span.start;
+        let usual_end = start + LINK_FAILURE.time;
+        let is_silent = |node: &usize| {
+            let periods = outages::fault_periods(history, *node, &[Effect::Unreachable]);
+            periods.iter().any(|span| span.overlaps(Span::new(usual_end, usual_end + SLACK)))
+        };
+        let nodes = history.schedule.nodes;
+        if (0..nodes).filter(is_silent).count() * 2 > nodes {
+            Span::new(start, fault.span.end.clamp(usual_end, start + DOUBT.time))
+        } else {
+            Span::new(start, usual_end)
+        }
+    })
+}
+
+/// The periods in which a leader waits for a node that has had no power since its own machine booted.
+fn cold_starts(history: &History) -> Vec<Span> {
+    let losses = || history.faults.iter().filter(|fault| fault.kind == FaultKind::PowerLoss);
+    let mut spans = Vec::new();
+    for awaited in losses() {
+        for booted in losses().filter(|fault| awaited.span.contains(fault.span.end)) {
+            let elected = history.leaders.iter().find(|sample| {
+                (booted.span.end..awaited.span.end).contains(&sample.at)
+                    && sample.leader.is_some_and(|leader| booted.nodes.contains(&leader))
+            });
+            if let Some(sample) = elected {
+                spans.push(Span::new(sample.at, awaited.span.end.min(sample.at + DOUBT.time)));
+            }
+        }
+    }
+    spans
 }
 
 /// A local container stays stopped after `stop`, and otherwise runs at the end.

@@ -48,6 +48,13 @@ pub(super) const LINK_FAILURE: Limit = Limit {
     sentence: "Link failures of up to 8 s stop no container of the node",
 };
 
+/// From the silence of a node until it is down, if most nodes are silent or the leader has booted.
+pub(super) const DOUBT: Limit = Limit {
+    time: Duration::from_secs(60),
+    page: "design/failure-detection.md",
+    sentence: "such a node is down after **60 s**",
+};
+
 /// From the loss of a node until its tasks are replaced.
 pub(super) const REPLACEMENT: Limit = Limit {
     time: Duration::from_secs(2),
@@ -75,7 +82,9 @@ mod tests {
 
     #[test]
     fn manual_contains_each_limit() {
-        for limit in [DETECTION, RECONNECTION, LINK_FAILURE, REPLACEMENT, WITHDRAWAL, ELECTION] {
+        for limit in
+            [DETECTION, RECONNECTION, LINK_FAILURE, DOUBT, REPLACEMENT, WITHDRAWAL, ELECTION]
+        {
             let path = format!("{}/../../docs/{}", env!("CARGO_MANIFEST_DIR"), limit.page);
             let page = std::fs::read_to_string(path).unwrap().replace('\n', " ");
             assert!(page.contains(limit.sentence), "{limit}");

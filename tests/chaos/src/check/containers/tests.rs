@@ -129,6 +129,34 @@ fn stop_first_update_waits_until_a_lost_node_is_down() {
 }
 
 #[test]
+fn stop_first_update_waits_longer_if_most_nodes_are_silent() {
+    for (lost_nodes, is_valid) in [(2..4, false), (2..5, true)] {
+        let is_accepted = accepts(check_replacements, |history| {
+            add_work(history, WorkKind::RotateSecret, 0, 9, 41);
+            for node in lost_nodes.clone() {
+                add_fault(history, FaultKind::PowerLoss, node, 10, 40);
+            }
+            stop_container(history, 2, 10);
+            start_container(history, Role::Worker, 2, 41);
+        });
+        assert_eq!(is_accepted, is_valid, "{lost_nodes:?}");
+    }
+}
+
+#[test]
+fn only_a_leader_that_has_booted_waits_for_a_node_without_power() {
+    for (booted, is_valid) in [(0, true), (4, false)] {
+        let is_accepted = accepts(check_replacements, |history| {
+            add_fault(history, FaultKind::PowerLoss, booted, 10, 12);
+            add_fault(history, FaultKind::PowerLoss, 1, 10, 40);
+            stop_container(history, 1, 10);
+            start_container(history, Role::Web, 1, 41);
+        });
+        assert_eq!(is_accepted, is_valid, "{booted}");
+    }
+}
+
+#[test]
 fn scaling_is_not_a_shortage() {
     assert!(accepts(check_replacements, |history| {
         history.web_replicas.extend([(secs(10), 4), (secs(40), 1)]);

@@ -137,6 +137,12 @@ impl<'a> Shop<'a> {
             let [runs, tasks] = [Role::Job, Role::Web].map(count);
             ensure!(runs == 1, "the job has run {runs} times");
             ensure!(tasks >= REPLICAS, "{tasks} web tasks have started");
+            // The managers skip the next run unless they know by then that this one has ended.
+            for job in started.iter().filter(|process| process.container.role == Role::Job) {
+                let (_slot, id) = job.container.name.rsplit_once('.').context("no task ID")?;
+                let task = self.cluster.get(FIRST_MANAGER, &format!("tasks/{id}"))?;
+                ensure!(task["Status"]["State"] == "complete", "the job is {}", task["Status"]);
+            }
             Ok(())
         })
     }

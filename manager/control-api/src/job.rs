@@ -40,8 +40,8 @@ impl ControlApi {
                 self.check_open_stack(&self.store.state(), stack)?;
             }
             if service.is_migration() {
-                let changed = service.repeated(self.system.now());
-                return Ok((vec![Action::Update(changed.into())], service.id));
+                let actions = crate::migration::repeat(&state, service, self.system.now());
+                return Ok((actions, service.id));
             }
             if service.job_status.is_none() {
                 return Err(Error::Precondition(format!("service {name} is not a job")));

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use store::{ObjectId, State};
+use store::{Action, ObjectId, State};
 use types::dependency::DependencyCondition;
-use types::deployment::Outcome;
+use types::deployment::{Outcome, Stage};
 use types::secret::SecretReference;
 use types::stack::STACK_LABEL;
-use types::{Service, ServiceId, TaskState};
+use types::{Service, ServiceId, Task, TaskState, Timestamp};
 
 /// The services for whose completion one of the `dependents` waits.
 pub(crate) fn awaited<'s>(
@@ -38,6 +38,19 @@ pub(crate) fn followers<'s>(state: &'s State, first: &Service) -> BTreeMap<&'s s
         }
     }
     found
+}
+
+/// The actions that start a new run. If a deployment has already queued one behind the present run,
+/// that one keeps waiting for its dependencies, because the database may be restarting.
+pub(crate) fn repeat(state: &State, service: &Service, now: Timestamp) -> Vec<Action> {
+    let repeated = service.repeated(now);
+    if service.stage() != Stage::Waiting || !state.has_earlier_run(service) {
+        return vec![Action::Update(repeated.into())];
+    }
+    let stops = state.migrating_tasks(service).into_iter().map(|task| {
+        Action::Update(Task { desired_state: TaskState::Shutdown, ..task.clone() }.into())
+    });
+    stops.chain([Action::Update(repeated.with_stage(Stage::Waiting).into())]).collect()
 }
 
 pub(crate) fn waiting_warning(service: &Service) -> String {

@@ -49,7 +49,7 @@ fn everyday_releases_with_migrations_keep_the_rules() {
     use command::User::{Deployer, Operator};
 
     #[rustfmt::skip]
-    let sequences: [&[Command]; 9] = [
+    let sequences: [&[Command]; 10] = [
         // One deployment restarts the database and migrates it.
         &[NewPassword, Edit(Good), Deploy(Operator), Wait(1), ChangeLeader],
         // The earlier migration would refuse the schema.
@@ -66,6 +66,8 @@ fn everyday_releases_with_migrations_keep_the_rules() {
         &[Edit(MigrationHangs), Deploy(Deployer), Settle, Edit(Good), Deploy(Deployer), RunMigration(Deployer)],
         // Endless attempts do not keep the deployment open.
         &[Retries, Edit(MigrationFails), Deploy(Operator), Wait(4), Deploy(Deployer)],
+        // A migration is replaced while a takeover restarts the database.
+        &[Retries, Edit(MigrationFails), Deploy(Operator), Wait(4), Deploy(Deployer), RunMigration(Deployer)],
         // The database restarts during a migration.
         &[Edit(Good), Deploy(Operator), Wait(1), Tune, Deploy(Operator)],
     ];

@@ -130,6 +130,13 @@ mod tests {
     }
 
     #[test]
+    fn node_that_is_cut_off_expires_no_snapshot_of_its_successor() {
+        let mut snapshots = made_at(0..2000);
+        snapshots[10].generation = 2;
+        assert!(kept_hours(&snapshots, retention(1, 2000)).contains(&10));
+    }
+
+    #[test]
     fn wrong_clock_or_outage_expires_nothing() {
         let daily = || (1..=20).map(|day| day * 24);
         let ahead = made_at(daily().chain(9000..9010));

@@ -168,6 +168,7 @@ impl Collector {
         for (garbage, goal) in STAGES {
             // A write that cannot fit anyway is not worth what is hard to get again.
             let is_in_vain = matches!(garbage, Garbage::Shadow | Garbage::OtherImage)
+                && wanted_bytes > 0
                 && !self.could_fit(wanted_bytes);
             let bytes = if is_in_vain { 0 } else { wanted_bytes };
             // Nothing is removed from a disk that cannot be measured.

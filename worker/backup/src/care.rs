@@ -113,9 +113,10 @@ impl Job<'_> {
             Occasion::Saved | Occasion::Failed | Occasion::Full => {
                 // The daily care reports an error that lasts.
                 self.follow_backup(&mut new, occasion).await.unwrap_or_else(|error| {
-tracing::warn!(repository = self.repository.name, %error, "failed to remove old snapshots");
-Next::Wait
-})
+                    let repository = self.repository.name.as_str();
+                    tracing::warn!(repository, %error, "failed to remove old snapshots");
+                    Next::Wait
+                })
             }
         };
         if self.is_caretaker && new != *health {

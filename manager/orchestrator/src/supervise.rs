@@ -106,26 +106,32 @@ pub(crate) fn supervise(
 }
 
 /// Selects the live task to keep. Tasks with the current spec have priority, then those that can
-/// continue to run, then the oldest running one, then the newest.
+/// continue to run, then one that runs the working version, then the oldest running one, then the
+/// newest.
 fn best<'s>(context: &ServiceContext<'_>, live: &[&'s Task]) -> Option<&'s Task> {
     // `live` is sorted oldest first, and `max_by_key` returns the last of equal tasks.
     let best = live.iter().enumerate().max_by_key(|(index, task)| {
         let running_rank = (task.status.state == TaskState::Running).then_some(Reverse(*index));
-        (!context.is_outdated(task), context.can_continue(task), running_rank)
+        let is_proven = context.runs(task) && has_working_version(context, task);
+        (!context.is_outdated(task), context.can_continue(task), is_proven, running_rank)
     });
     best.map(|(_, task)| *task)
+}
+
+/// Whether the task has the version to which an open deployment would return.
+fn has_working_version(context: &ServiceContext<'_>, task: &Task) -> bool {
+    context.service.fallback().is_some_and(|spec| task.spec.is_same_work(&spec.task))
 }
 
 /// Whether `old` has the version that works, and must serve the slot because its successor does not
 /// run yet.
 fn serves_until_successor_runs(context: &ServiceContext<'_>, old: &Task, successor: &Task) -> bool {
-    let working = context.service.fallback();
     context.starts_new_first()
         && context.is_outdated(old)
         && !context.is_outdated(successor)
         && context.can_continue(successor)
         && !context.runs(successor)
-        && working.is_some_and(|spec| old.spec.is_same_work(&spec.task))
+        && has_working_version(context, old)
 }
 
 /// The desired state of a superfluous task. A later one that is as current as `kept` only stood in
@@ -147,11 +153,14 @@ fn is_superfluous(context: &ServiceContext<'_>, other: &Task, kept: &Task) -> bo
         return true;
     }
     if context.is_outdated(kept) {
-        // Both tasks are outdated and wait for the update. Only a later running task of the same
-        // version is superfluous: it replaced `kept` while the node of `kept` was unreachable.
-        return other.spec_version == kept.spec_version
-            && other.meta.creation() > kept.meta.creation()
-            && other.status.state == TaskState::Running;
+        // Both tasks are outdated and wait for the update, which a migration can delay without end.
+        // A later running task is superfluous: it has stood in for `kept`, or belongs to an update
+        // that was replaced. An earlier one only gives way to the working version.
+        let gives_way = context.runs(kept)
+            && has_working_version(context, kept)
+            && !has_working_version(context, other);
+        let is_later = other.meta.creation() > kept.meta.creation();
+        return other.status.state == TaskState::Running && (is_later || gives_way);
     }
     context.runs(kept) || !context.awaits_successor(other)
 }

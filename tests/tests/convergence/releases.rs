@@ -49,7 +49,7 @@ fn everyday_releases_with_migrations_keep_the_rules() {
     use command::User::{Deployer, Operator};
 
     #[rustfmt::skip]
-    let sequences: [&[Command]; 10] = [
+    let sequences: [&[Command]; 11] = [
         // One deployment restarts the database and migrates it.
         &[NewPassword, Edit(Good), Deploy(Operator), Wait(1), ChangeLeader],
         // The earlier migration would refuse the schema.
@@ -68,6 +68,8 @@ fn everyday_releases_with_migrations_keep_the_rules() {
         &[Retries, Edit(MigrationFails), Deploy(Operator), Wait(4), Deploy(Deployer)],
         // A migration is replaced while a takeover restarts the database.
         &[Retries, Edit(MigrationFails), Deploy(Operator), Wait(4), Deploy(Deployer), RunMigration(Deployer)],
+        // A migration that never ends overtakes an update, which has overtaken a rollback.
+        &[Deploy(Deployer), Settle, Rollback(Deployer), Edit(Good), Deploy(Operator), Wait(12), Edit(MigrationHangs), Deploy(Operator)],
         // The database restarts during a migration.
         &[Edit(Good), Deploy(Operator), Wait(1), Tune, Deploy(Operator)],
     ];

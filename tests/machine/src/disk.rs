@@ -66,6 +66,13 @@ impl Disk {
     pub fn path(&self) -> &Path {
         &self.path
     }
+
+    /// Lets ext4 refuse all writes, as after an error of the device.
+    pub fn abort(&self) -> Result<()> {
+        let mut command = Command::new("nsenter");
+        command.args(["--mount", "--wd", "--target", &self.holder.id().to_string()]);
+        run(command.args(["mount", "-o", "remount,abort", "disk"])).map(drop)
+    }
 }
 
 impl Drop for Disk {

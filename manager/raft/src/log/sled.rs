@@ -8,6 +8,7 @@
 //!   starts: it is removed before opening.
 //! - Values or tree nodes larger than a quarter of a segment become separate files that are never
 //!   synced. [`VALUE_BYTES_MAX`] keeps both smaller.
+//! - Closing panics if the last sync fails, so a log on a failed disk is never closed.
 
 use std::fs::File;
 use std::io::{self, Seek as _, SeekFrom};
@@ -104,6 +105,17 @@ impl SledLog {
     }
 }
 
+impl Drop for SledLog {
+    fn drop(&mut self) {
+        // Linux reports a passing error only once. After a lasting one, such as that of a file
+        // system that has become read-only, the log cannot be opened again until the next mount.
+        let has_failed = || self.file.sync_data().is_err();
+        if has_failed() && has_failed() {
+            std::mem::forget(self.db.clone());
+        }
+    }
+}
+
 impl Backend for SledLog {
     fn commit(&mut self, ops: Vec<Op>, durability: Durability) -> io::Result<()> {
         let mut batch = sled::Batch::default();
@@ -189,7 +201,20 @@ fn restrict_files(dir: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use test_machine::disk::{Disk, FileSystem};
+
     use super::*;
+
+    #[test]
+    fn log_on_a_failed_disk_is_dropped_without_a_panic() {
+        let dir = tempfile::tempdir().unwrap();
+        let Some(disk) = Disk::mount(dir.path(), FileSystem::Ext4, 64).unwrap() else { return };
+        let mut log = SledLog::open(&disk.path().join("log")).unwrap();
+        log.commit_in_order(vec![Op::Put(vec![1], vec![1])]).unwrap();
+        disk.abort().unwrap();
+        assert!(log.sync().is_err());
+        drop(log);
+    }
 
     #[test]
     fn file_grows_by_segments_and_keeps_all_values() {

@@ -99,7 +99,8 @@ impl Schedule {
                 result.health.revision += 1;
             }
         } else if is_due {
-            tracing::warn!(error = result.error, "backup of the swarm failed");
+            let error = if is_stored { &result.error } else { "its result could not be stored" };
+            tracing::warn!(error, "backup of the swarm failed");
             let delay = self
                 .retry
                 .map_or(RETRY_PAUSE, |(delay, _)| delay * 2)

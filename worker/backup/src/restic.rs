@@ -6,6 +6,7 @@
 mod container;
 mod drafts;
 mod listing;
+mod locks;
 mod output;
 mod restore;
 mod upkeep;
@@ -155,7 +156,7 @@ impl Restic {
         self.output(repository, line, None, patience).await?.checked(repository)
     }
 
-    /// Removes the locks of processes that have ended.
+    /// Removes the locks that are older than 30 minutes, and those that this machine has left.
     pub(crate) async fn unlock(&self, repository: &Repository) -> Result<(), Error> {
         let call =
             Call { args: vec!["unlock".to_owned()], volumes: None, patience: Patience::Short };

@@ -1,9 +1,12 @@
-//! 400 days of backups, with append-only and full storage, two damaged packs and a wrong clock.
+//! 400 days of backups, with a power cut, append-only and full storage, two damaged packs and a
+//! wrong clock.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use harness::clients::Client;
 use harness::disk::used_bytes;
@@ -22,6 +25,7 @@ const TABLE_BYTES: u64 = 256 << 10;
 const ARCHIVE_BYTES: u64 = 2 << 20;
 
 // The days of the events. The restore tests end before the second damage, so a check must find it.
+const POWER_CUT: u32 = 3;
 const APPEND_ONLY: u32 = 17;
 const REMOVABLE: u32 = 18;
 const FULL: u32 = 20;
@@ -73,7 +77,12 @@ async fn let_days_pass(mut slot: Slot) {
             continue;
         }
         begin_day(&mut slot, day);
-        slot.work().await;
+        if day == POWER_CUT {
+            work_and_leave_locks(&mut slot).await;
+        } else {
+            slot.work().await;
+            assert_eq!(fs::read_dir(slot.storage.join("swarm/locks")).unwrap().count(), 0);
+        }
         if damaged_on.is_some_and(|since| slot.record.result.health.repaired_at > noon(since)) {
             damaged_on = None;
         }
@@ -106,6 +115,29 @@ async fn let_days_pass(mut slot: Slot) {
     assert_eq!(count, KEPT_DAYS as usize + 1);
     let needed_bytes = ARCHIVE_BYTES + count as u64 * TABLE_BYTES;
     assert!(used_bytes(&slot.storage).unwrap() < needed_bytes * 3 / 2, "it is not pruned");
+}
+
+/// Afterwards, the repository has the locks of all commands of the day, as if each had been killed.
+async fn work_and_leave_locks(slot: &mut Slot) {
+    let dir = slot.storage.join("swarm/locks");
+    let mut locks = BTreeMap::new();
+    let copy_locks = async {
+        // restic holds a lock for at least 200 ms, and writes it under a temporary name.
+        let mut ticks = tokio::time::interval(Duration::from_millis(10));
+        loop {
+            ticks.tick().await;
+            let paths = fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path());
+            for path in paths.filter(|path| path.file_name().unwrap().len() == 64) {
+                locks.extend(fs::read(&path).ok().map(|content| (path, content)));
+            }
+        }
+    };
+    tokio::select! {
+        () = Box::pin(slot.work()) => {}
+        () = copy_locks => {}
+    }
+    assert!(locks.len() >= 2, "the backup and the check have not locked the repository");
+    locks.iter().for_each(|(path, content)| fs::write(path, content).unwrap());
 }
 
 fn begin_day(slot: &mut Slot, day: u32) {

@@ -14,7 +14,7 @@ use image_transfer::ImagePuller;
 use runtime::secrets::ContainerSecrets;
 use runtime::spec::{
     CapabilityChanges, LogOptions, MountSource, Namespace, Propagation, Relabel, Resources,
-    RuntimeMount, Seccomp,
+    RuntimeMount,
 };
 use runtime::{Container, ProgramSource, Runtime, RuntimeOptions, RuntimeSpec};
 use tokio::sync::OnceCell;
@@ -25,6 +25,7 @@ use types::id::OsRandom;
 use types::image::Reference;
 use zeroize::Zeroizing;
 
+use super::locks::{self, Use, Users};
 use super::output::{self, Output, Patience};
 use super::{Directories, Error, VOLUMES_DIR};
 
@@ -69,8 +70,11 @@ pub(super) struct Containers {
     options: RuntimeOptions,
     /// It is opened when the first container starts.
     runtime: OnceCell<Runtime>,
-    /// Has restic's cache for each repository, whose files are encrypted.
-    cache_dir: PathBuf,
+    /// Has the ID of the machine, and restic's encrypted cache for each repository.
+    dir: PathBuf,
+    /// The ID in the hostname of the containers, which is read when the first one starts.
+    machine: OnceCell<TaskId>,
+    users: Users,
     /// On a tmpfs. Has the key and the certificates for each container.
     files_dir: PathBuf,
     images: ImageStore,
@@ -82,6 +86,7 @@ pub(super) struct Containers {
 /// Removes a container and its files when it is dropped.
 struct Guard {
     container: Option<Container>,
+    repository_use: Option<Use>,
     files_dir: PathBuf,
     background_tasks: TaskTracker,
 }
@@ -91,12 +96,14 @@ impl Drop for Guard {
         // The directory is missing if the command has no files.
         drop(std::fs::remove_dir_all(&self.files_dir));
         let Some(container) = self.container.take() else { return };
+        let repository_use = self.repository_use.take();
         self.background_tasks.spawn(async move {
             // Usually, it has already exited.
             drop(container.stop(rustix::process::Signal::INT.as_raw(), STOP_GRACE).await);
             if let Err(error) = container.remove().await {
                 tracing::warn!(%error, "failed to remove a container of restic");
             }
+            drop(repository_use);
         });
     }
 }
@@ -122,7 +129,9 @@ impl Containers {
         Self {
             options: runtime_options,
             runtime: OnceCell::new(),
-            cache_dir: dir.join("cache"),
+            dir,
+            machine: OnceCell::new(),
+            users: Users::default(),
             files_dir: options.run_dir,
             images: options.images,
             puller: options.puller,
@@ -196,25 +205,29 @@ impl Containers {
         call: Call<'_>,
         on_progress: &mut (dyn FnMut(u64) + Send),
     ) -> Result<Output, Error> {
+        let command = call.args.first().cloned().unwrap_or_default();
         if repository.is_directory() {
             let repository = repository.clone();
-            let command = call.args.first().cloned().unwrap_or_default();
+            let command = command.clone();
             blocking(move || prepare_directory(&repository, &command)).await?;
         }
         let runtime = self.runtime().await?.clone();
         let (_name, image) = self.image(&repository.image).await?;
         let config = self.images.config(&image).map_err(failed)?;
+        let dir = self.dir.clone();
+        let machine = self.machine.get_or_init(|| blocking(move || locks::machine_id(&dir))).await;
+        let (repository_use, hostname, seccomp) =
+            self.users.enter(&repository.name, &command, *machine).await;
         let id = TaskId::generate(&mut OsRandom);
         let background_tasks = self.background_tasks.clone();
         let mut guard = Guard {
             container: None,
+            repository_use: Some(repository_use),
             files_dir: self.files_dir.join(id.as_str()),
             background_tasks,
         };
 
-        let mut spec = base_spec(&call);
-        // restic takes the lock of a process for stale if it has its own hostname and an unknown PID.
-        spec.hostname = format!("restic-{id}");
+        let mut spec = RuntimeSpec { hostname, seccomp, ..base_spec(&call) };
         spec.layers = self.images.layers(&image).map_err(failed)?;
         spec.env = config.env.into_iter().chain(spec.env).collect();
         spec.args = if config.entrypoint.is_empty() {
@@ -233,7 +246,7 @@ impl Containers {
             (guard, created)
         });
         let stopping = || Error::Failed("the daemon is stopping".to_owned());
-        let (guard, created) = background::joined(creating.await).ok_or_else(stopping)?;
+        let (mut guard, created) = background::joined(creating.await).ok_or_else(stopping)?;
         let container = created.map_err(failed)?;
         let process = container.attach(false).await.map_err(failed)?;
         container.start().await.map_err(failed)?;
@@ -242,6 +255,8 @@ impl Containers {
             // The caller is about to change or remove the directories that restic reads.
             drop(container.stop(rustix::process::Signal::INT.as_raw(), STOP_GRACE).await);
         }
+        // restic has ended, so the next `unlock` is alone before the container is removed.
+        guard.repository_use = None;
         drop(guard);
         Ok(output)
     }
@@ -255,7 +270,7 @@ impl Containers {
     ) -> Result<(), files::FileError> {
         let create =
             |dir: &Path| files::create_private_dir(dir).map_err(files::failed_to("create", dir));
-        let cache = self.cache_dir.join(&repository.name);
+        let cache = self.dir.join("cache").join(&repository.name);
         create(&cache)?;
         spec.mounts.push(bind(&cache, CACHE_DIR, Access::Write));
         let mut location = repository.location();
@@ -342,7 +357,6 @@ fn base_spec(call: &Call<'_>) -> RuntimeSpec {
         readonly_rootfs: true,
         mounts,
         capabilities: CapabilityChanges { add, drop: vec!["ALL".to_owned()] },
-        seccomp: Seccomp::Unprivileged,
         no_new_privileges: true,
         network: Namespace::Host,
         resources: Resources {

@@ -19,6 +19,11 @@ use crate::{EventStream, Follower};
 const EVENTS_MAX: usize = 5_000;
 /// Maximum size of the texts of all events. With their structures, they take three times as much.
 const BYTES_MAX: usize = 2 << 20;
+/// Only this many events stay regardless of their age. The limits above are for bursts: a quiet
+/// machine would take a year to reach them, and its memory would grow all that time.
+const EVENTS_KEPT: usize = 500;
+/// Further events stay if they have happened within this time before those.
+const AGE_MAX: Duration = Duration::from_hours(7 * 24);
 
 /// An event in a journal, which all followers share.
 #[derive(Debug)]
@@ -205,12 +210,23 @@ impl Recent {
         self.last_index = event.index;
         self.text_bytes += event.bytes();
         self.events.push_back(Arc::new(Recorded::new(event)));
-        while self.events.len() > EVENTS_MAX || self.text_bytes > BYTES_MAX {
+        while self.events.len() > EVENTS_MAX || self.text_bytes > BYTES_MAX || self.has_old_event()
+        {
             let Some(event) = self.events.pop_front() else { return };
             self.text_bytes -= event.bytes();
             self.dropped += 1;
             self.last_dropped_index = event.index;
         }
+    }
+
+    /// Compares the first event with both ends of the kept ones, because one may have a wrong time.
+    fn has_old_event(&self) -> bool {
+        let count = self.events.len();
+        let is_distant = |position: usize| {
+            let [first, later] = [0, position].map(|position| self.events[position].time);
+            later.since(first).max(first.since(later)) > AGE_MAX
+        };
+        count > EVENTS_KEPT && is_distant(count - EVENTS_KEPT) && is_distant(count - 1)
     }
 }
 
@@ -238,6 +254,20 @@ mod tests {
         let recent = journal.shared.lock_recent();
         assert_eq!((recent.events.len(), recent.count()), (3, (EVENTS_MAX + 2 * extra) as u64));
         assert!(recent.text_bytes <= BYTES_MAX);
+    }
+
+    #[test]
+    fn quiet_machine_keeps_few_events_and_a_wrong_clock_drops_none() {
+        const DAY: u64 = 24 * 3600;
+        let count_after = |times: &mut dyn Iterator<Item = u64>| {
+            let journal = Journal::default();
+            for seconds in times {
+                journal.report(Event { time: Timestamp::from_secs(seconds), ..event(1) });
+            }
+            journal.shared.lock_recent().events.len()
+        };
+        assert_eq!(count_after(&mut (0..3000).map(|day| day * DAY)), EVENTS_KEPT + 7);
+        assert_eq!(count_after(&mut (0..1000).chain([400 * DAY]).chain(1000..2000)), 2001);
     }
 
     #[test]

@@ -166,6 +166,7 @@ impl ControlApi {
             history::rolled_back(state, stored, earlier, self.system.now())?;
         if changed.is_migration() {
             warnings.push(migration::skipping_warning(state, &changed));
+            warnings.extend(migration::withdrawal_warning(state, &changed));
         } else if migration::stops_tasks(stored, &changed) {
             warnings.extend(migration::interruptions(state, state.service(stored.id)));
         }

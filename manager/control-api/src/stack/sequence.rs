@@ -31,6 +31,7 @@ pub(super) fn queue(draft: &mut Draft<'_>) {
     let now = draft.now;
     revise(draft, |member, warnings| {
         let service = queued(member, now)?;
+        warnings.extend(migration::withdrawal_warning(member.state, &service));
         if member.state.has_earlier_run(&service) {
             warnings.push(migration::waiting_warning(&service));
             return Some(service.with_stage(Stage::Waiting));
@@ -53,6 +54,7 @@ pub(super) fn skip(draft: &mut Draft<'_>) {
         }
         let service = planned.clone().skipped(member.stored.unwrap_or(planned).job_status);
         warnings.push(migration::skipping_warning(member.state, &service));
+        warnings.extend(migration::withdrawal_warning(member.state, &service));
         Some(service)
     });
     for service in

@@ -166,6 +166,23 @@ async fn running_migration_ends_before_the_next_run() {
 }
 
 #[tokio::test]
+async fn change_warns_of_a_migration_whose_start_may_not_be_reported_yet() {
+    for is_rollback in [false, true] {
+        let fixture = with_second_migration_running().await;
+        let state = fixture.store.state();
+        let mut task = state.migrating_tasks(&stored_service(&fixture, "shop_migrate"))[0].clone();
+        task.status.state = TaskState::Ready;
+        fixture.commit(Action::Update(task.into())).await;
+        let plan = if is_rollback {
+            roll_back(&fixture, Some(1)).await.unwrap()
+        } else {
+            try_deploy(&fixture, release(1, 3), Unlisted::Keep).await.unwrap()
+        };
+        assert!(plan.warnings.iter().any(|text| text.contains("is about to start")), "{plan:?}");
+    }
+}
+
+#[tokio::test]
 async fn rollback_runs_no_migration_and_waits_for_nothing() {
     let fixture = with_second_migration_running().await;
     assert_eq!(end_migration(&fixture, TaskState::Complete).await, ["web2"]);

@@ -149,8 +149,8 @@ impl BuildResources {
                 });
                 if let Some(what) = remaining_shortage.await {
                     return Error::Refused(format!(
-                        "the node's disk is nearly full: {what}: remove unused images, or build on \
-                         another node"
+                        "the node's disk is nearly full: {what}: build on another node, or remove \
+                         images with `swarmctl image rm`, because prunes keep those for rollbacks"
                     ));
                 }
             }

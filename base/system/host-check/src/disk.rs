@@ -100,7 +100,8 @@ pub fn check(state_dir: &Path) -> Option<Finding> {
     Some(Finding::error(
         Check::Disk,
         format!("{shortage} in {}: the node accepts no new tasks", dir.display()),
-        "run `swarmctl system prune --all`, remove unused services or enlarge the disk",
+        "on that node, run `swarmctl system prune --all`, find large volumes with `swarmctl system \
+         df -v`, or enlarge the disk",
     ))
 }
 

@@ -94,6 +94,7 @@ pub(super) fn without_node(after: &State, old: &Service, new: &Service) -> Optio
         .find_map(|task| Some((task.name(), successors.obstacle(task)?)))?;
     let problem =
         format!("the update waits, and {task} keeps running, because of its successor: {obstacle}");
-    let remedy = "change the constraints or reservations, or provide such a node";
+    let remedy = "change the constraints or reservations, free space on a full disk, or provide \
+                  such a node and move the task's volumes there";
     Some(risk(RiskKind::NoNode, new, &task, problem, remedy))
 }

@@ -55,7 +55,10 @@ fn run_swarmctl() -> Result<(), Error> {
         trace::finish().await;
         match result {
             Ok(()) => Ok(()),
-            Err(error) => Err(Box::pin(names::with_suggestions(error, &command, &selection)).await),
+            Err(mut error) => {
+                error.name_refused_command(&command);
+                Err(Box::pin(names::with_suggestions(error, &command, &selection)).await)
+            }
         }
     })
 }

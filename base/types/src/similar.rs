@@ -1,6 +1,6 @@
 //! Suggestions for misspelled names ("did you mean").
 
-/// Maximum Levenshtein distance of a suggestion.
+/// Maximum number of edits between a name and a suggestion. A swap of two neighbors is one edit.
 const DISTANCE_MAX: usize = 2;
 
 /// The most similar of the known names, if any is similar enough.
@@ -12,7 +12,7 @@ pub fn similar<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Opti
         if candidate.chars().count().abs_diff(length) > DISTANCE_MAX {
             return None;
         }
-        let distance = strsim::levenshtein(&name, &candidate.to_lowercase());
+        let distance = strsim::osa_distance(&name, &candidate.to_lowercase());
         // Short names are not similar if all of their characters differ, unless they have only one.
         let differs_entirely = distance > 1 && distance >= name.len().max(candidate.len());
         (distance <= DISTANCE_MAX && !differs_entirely).then_some((distance, candidate))
@@ -36,6 +36,7 @@ mod tests {
             ("frm", &["from", "link"][..], Some("from")),
             ("cash", &["bind", "cache"], Some("cache")),
             ("RUNN", &["RUN", "ENV"], Some("RUN")),
+            ("store_wbe", &["store_db", "store_web"], Some("store_web")),
             ("nope", &["base"], None),
             ("nope", &[], None),
         ] {

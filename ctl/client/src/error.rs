@@ -83,6 +83,25 @@ impl Error {
         }
     }
 
+    /// If the role of the user may not make a call, names the `command` instead of that call.
+    pub fn name_refused_command(&mut self, command: &str) {
+        match self {
+            Self::Several(errors) => {
+                for error in errors {
+                    error.name_refused_command(command);
+                }
+            }
+            Self::NotExecuted(error) => error.name_refused_command(command),
+            // A daemon also refuses the calls that it does not know. That has another message.
+            Self::Refused(status) if proto::legacy::unknown_rpc(status).is_none() => {
+                if let Some(refusal) = texts::refusal_without_rpc(status) {
+                    *status = tonic::Status::new(status.code(), format!("{refusal}`{command}`"));
+                }
+            }
+            _ => {}
+        }
+    }
+
     /// Prints the error, with one line for each failed operation.
     pub fn print(&self) {
         match self {
@@ -248,6 +267,23 @@ mod tests {
         assert!(message(&denied).contains("/a.B/C: use a client with the role operator"));
         let local = tonic::Status::permission_denied("a remote operator may not call /a.B/C");
         assert!(message(&local).contains("SSH context"));
+    }
+
+    #[test]
+    fn refusal_names_the_command() {
+        for (text, expected) in [
+            (
+                "a remote deployer may not call /a.B/C",
+                "a remote deployer may not call `swarmctl node ls`: use a client with the role",
+            ),
+            ("a remote operator may not call /a.B/C", "may not call `swarmctl node ls`: run it on"),
+            ("a remote operator may not call /swarm.local.v1.B/C", "an earlier version"),
+            ("the stack is not yours", "the stack is not yours"),
+        ] {
+            let mut error = Error::Several(vec![tonic::Status::permission_denied(text).into()]);
+            error.name_refused_command("swarmctl node ls");
+            assert!(error.to_string().contains(expected), "{error}");
+        }
     }
 
     #[test]

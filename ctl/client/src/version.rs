@@ -1,6 +1,6 @@
 //! The versions of this program and of the daemon to which it is connected.
 
-use proto::control::{GetClusterRequest, GetNodeRequest};
+use proto::control::{GetClusterRequest, GetNodeRequest, ListNodesRequest};
 use proto::daemon::get_status_response::State;
 use proto::daemon::{GetStatusRequest, GetStatusResponse};
 use proto::objects::NodeRole;
@@ -14,7 +14,14 @@ pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
 /// Version of the daemon, or of a remote manager.
 pub async fn of_server(connection: &Connection) -> Result<String, Error> {
     if connection.is_remote() {
-        return Ok(remote_status(connection).await?.version);
+        // Of all calls that have the version, deployers may only make this one.
+        let list = connection.control().list_nodes(ListNodesRequest::default()).await?;
+        let own = list
+            .nodes
+            .into_iter()
+            .filter_map(|view| view.node)
+            .find(|node| node.id == list.self_id);
+        return Ok(own.and_then(|node| node.description).unwrap_or_default().engine_version);
     }
     let status = connection.daemon()?.get_status(GetStatusRequest {}).await?;
     Ok(status.version)

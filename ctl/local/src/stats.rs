@@ -53,7 +53,7 @@ impl Stats {
         if self.all && self.keys.is_empty() {
             table.add_stopped(sources.stopped().await?);
         }
-        sources.open_new_streams().await?;
+        self.search(&mut sources, &mut table).await?;
         // The error of each node whose stream has failed. The other nodes continue.
         let mut problems = BTreeMap::new();
         let mut screen = Screen::default();
@@ -88,9 +88,17 @@ impl Stats {
                     let warnings = problems.values().map(|problem| format!("warning: {problem}"));
                     screen.show(&self.text(&table)?, warnings)?;
                 }
-                _ = searches.tick(), if !self.no_stream => sources.open_new_streams().await?,
+                _ = searches.tick(), if !self.no_stream => self.search(&mut sources, &mut table).await?,
             }
         }
+    }
+
+    async fn search(&self, sources: &mut Sources, table: &mut Table) -> Result<(), Error> {
+        // Only the table on a terminal names the candidates of a canary, as in `service ps`.
+        if self.format.is_none() && output::terminal_width().is_some() {
+            table.candidates = sources.candidates().await?;
+        }
+        sources.open_new_streams().await
     }
 
     fn text(&self, table: &Table) -> Result<String, Error> {

@@ -9,17 +9,28 @@ use crate::changes::image_change;
 use crate::tasks::is_candidate;
 use crate::without_digest;
 
-/// The image of a service: `web:2`, or `web:1 → web:2` while tasks of both can run.
+/// The image of a service: `web:2`, or `web:1 → 2` while tasks of both can run.
 #[must_use]
 pub fn image(service: &Service) -> String {
     let new = &service.spec.task.container.image;
     let previous = service.previous_spec.as_ref().filter(|_| release(service).is_some());
     match previous.map(|spec| &spec.task.container.image).filter(|old| *old != new) {
-        Some(old) => {
-            let [old, new] = image_change(old, new);
-            format!("{old} → {new}")
-        }
+        Some(old) => short_change(old, new),
         None => without_digest(new).to_owned(),
+    }
+}
+
+/// Two images without what they have in common: the registry, and the name if only the tags differ.
+fn short_change(old: &str, new: &str) -> String {
+    let [old, new] = image_change(old, new);
+    let [(old_path, old_name), (new_path, new_name)] =
+        [&old, &new].map(|image| image.rsplit_once('/').unwrap_or(("", image)));
+    if old_path != new_path {
+        return format!("{old} → {new}");
+    }
+    match (old_name.split_once(':'), new_name.split_once(':')) {
+        (Some((name, _)), Some((other, tag))) if name == other => format!("{old_name} → {tag}"),
+        _ => format!("{old_name} → {new_name}"),
     }
 }
 
@@ -118,6 +129,20 @@ impl Traffic {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn change_of_an_image_omits_what_stays() {
+        for (old, new, expected) in [
+            ("web:1", "web:2", "web:1 → 2"),
+            ("a.example:5000/shop/web:1@sha256:0", "a.example:5000/shop/web:2", "web:1 → 2"),
+            ("a.example/web:1", "a.example/site:1", "web:1 → site:1"),
+            ("a.example/web:1", "b.example/web:1", "a.example/web:1 → b.example/web:1"),
+            ("web:1@sha256:aa", "web:1@sha256:bb", "web:1 (aa) → 1 (bb)"),
+            ("web", "web:2", "web → web:2"),
+        ] {
+            assert_eq!(short_change(old, new), expected);
+        }
+    }
 
     #[test]
     fn traffic_is_divided_between_the_versions() {

@@ -86,7 +86,10 @@ impl EventFilter {
         let filters = Filters::of_valid(&self.0);
         let matches_object = |key, kind: EventKind| {
             filters.any(key, |value| {
-                event.kind == kind
+                // An entry of the audit log has the kind of its object in an attribute.
+                let is_audit_of_kind =
+                    event.kind == EventKind::Audit && event.attribute("type") == kind.name();
+                (event.kind == kind || is_audit_of_kind)
                     && (event.id.starts_with(value) || event.attribute("name").starts_with(value))
             })
         };
@@ -127,6 +130,9 @@ fn has_image(event: &Event, image: &str) -> bool {
 fn is_of_node(event: &Event, node: &str) -> bool {
     let (id, name) = match event.kind {
         EventKind::Node => (event.id.as_str(), event.attribute("name")),
+        EventKind::Audit if event.attribute("type") == EventKind::Node.name() => {
+            (event.id.as_str(), event.attribute("name"))
+        }
         _ => (event.node.as_ref().map_or("", |node| node.as_str()), event.attribute("node.name")),
     };
     id.starts_with(node) || name.starts_with(node)
@@ -181,6 +187,25 @@ mod tests {
             assert_eq!([&start, &update].map(|event| filter.matches(event)), expected, "{texts:?}");
         }
         assert!(filter(&[&format!("node={node}")]).unwrap().matches(&start));
+    }
+
+    #[test]
+    fn entries_of_the_audit_log_match_the_filters_of_their_objects() {
+        let entries =
+            [("service", "web"), ("secret", "web"), ("node", "n3")].map(|(kind, name)| {
+                let entry = Event::of_cluster(Timestamp(1), EventKind::Audit, "update", "5a6b");
+                entry.with("type", kind).with("name", name)
+            });
+        for (text, expected) in [
+            ("service=web", [true, false, false]),
+            ("service=5a", [true, false, false]),
+            ("service=db", [false; 3]),
+            ("secret=web", [false, true, false]),
+            ("node=n3", [false, false, true]),
+        ] {
+            let filter = filter(&["type=audit", text]).unwrap();
+            assert_eq!(entries.each_ref().map(|entry| filter.matches(entry)), expected, "{text}");
+        }
     }
 
     #[test]

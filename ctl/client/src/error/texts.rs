@@ -14,6 +14,12 @@ pub(super) fn is_denied_to_operator(status: &Status) -> bool {
     status.message().starts_with("a remote operator may not call ")
 }
 
+/// The start of the message, before the path of the RPC, if that was denied to a remote client.
+pub(super) fn refusal_without_rpc(status: &Status) -> Option<&str> {
+    let is_denied = is_denied_to_role(status) || is_denied_to_operator(status);
+    status.message().split_once('/').map(|(refusal, _path)| refusal).filter(|_| is_denied)
+}
+
 /// Whether tonic reports that the connection ended during the request.
 pub(super) fn is_lost_connection(status: &Status) -> bool {
     status.message().starts_with("h2 protocol error") || status.message() == "transport error"

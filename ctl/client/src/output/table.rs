@@ -2,7 +2,8 @@
 //!
 //! 1. Empty columns are left out, and an error gets lines of its own below its row.
 //! 2. If the table is still too wide, the columns in `DISPENSABLE` are left out, one by one.
-//! 3. Then the longest cells move below their rows, so no text is ever cut.
+//! 3. Then images lose their registries, which `…` marks.
+//! 4. Then the longest cells move below their rows, so no other text is ever cut.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -84,6 +85,12 @@ pub(crate) fn fitted(rows: &[Vec<String>], width: usize) -> String {
             columns.retain(|column| column.title != title);
         }
     }
+    if !KEEPS_COLUMNS.load(Relaxed)
+        && total(&columns, NARROW_PADDING) > width
+        && let Some(shortened) = without_registries(rows)
+    {
+        return fitted(&shortened, width);
+    }
     while total(&columns, NARROW_PADDING) > width {
         let movable = columns.iter_mut().filter(|column| column.is_in_row && !column.is_name());
         let Some(widest) =
@@ -97,7 +104,7 @@ pub(crate) fn fitted(rows: &[Vec<String>], width: usize) -> String {
     let mut out = String::new();
     for (number, row) in rows.iter().enumerate() {
         let mut line = String::new();
-        let mut below = String::new();
+        let mut below = vec![];
         for column in &columns {
             let cell = row.get(column.index).map_or("", String::as_str);
             let fits = column.is_in_row && cell.chars().count() <= column.width();
@@ -106,20 +113,53 @@ pub(crate) fn fitted(rows: &[Vec<String>], width: usize) -> String {
                 line += &format!("{shown:<width$}", width = column.width() + padding);
             }
             if !fits && number > 0 && !cell.is_empty() {
-                below += &wrap(&format!("    {}: {cell}", column.title.to_lowercase()), width);
+                below.push((column.title, cell));
             }
         }
         // At the end of a row, the line below follows the cell's place anyway.
-        out += &(wrap(line.trim_end_matches([' ', '↓']), width) + &below);
+        out += &(wrap(line.trim_end_matches([' ', '↓']), width) + &lines_below(&below, width));
     }
     out
+}
+
+/// The cells that have moved below a row, with their titles. Short ones share a line.
+fn lines_below(cells: &[(&str, &str)], width: usize) -> String {
+    let mut lines: Vec<String> = vec![];
+    let mut may_join = false;
+    for (title, cell) in cells {
+        let text = format!("    {}: {cell}", title.to_lowercase());
+        let is_sentence = SENTENCES.contains(title);
+        match lines.last_mut().filter(|_| may_join && !is_sentence) {
+            Some(line) if line.chars().count() + text.chars().count() <= width => *line += &text,
+            _ => lines.push(text),
+        }
+        may_join = !is_sentence;
+    }
+    lines.iter().map(|line| wrap(line, width)).collect()
+}
+
+/// The rows with `…/web:1` for `registry.example.com/team/web:1`; `None` if no image has a registry.
+fn without_registries(rows: &[Vec<String>]) -> Option<Vec<Vec<String>>> {
+    let index = rows.first()?.iter().position(|title| title == "IMAGE")?;
+    let shorten = |word: &str| match (word.split_once('/'), word.rsplit_once('/')) {
+        (Some((host, _)), Some((_, name))) if host.contains(['.', ':']) => format!("…/{name}"),
+        _ => word.to_owned(),
+    };
+    let mut shortened = rows.to_vec();
+    for cell in shortened.iter_mut().filter_map(|row| row.get_mut(index)) {
+        // During an update, a cell has two images.
+        *cell = cell.split(' ').map(shorten).collect::<Vec<_>>().join(" ");
+    }
+    (shortened != rows).then_some(shortened)
 }
 
 struct Column<'a> {
     title: &'a str,
     index: usize,
-    /// The different lengths of the cells that stay in their rows, in ascending order, without 0.
+    /// The lengths of the cells that stay in their rows, in ascending order, without 0.
     lengths: Vec<usize>,
+    /// The number of cells that are not empty.
+    cell_count: usize,
     /// Otherwise all of its cells are below their rows.
     is_in_row: bool,
 }
@@ -130,8 +170,13 @@ impl<'a> Column<'a> {
         let mut lengths: Vec<usize> = cells.map(|cell| cell.chars().count()).collect();
         lengths.retain(|length| *length > 0);
         lengths.sort_unstable();
-        lengths.dedup();
-        Self { title, index, lengths, is_in_row: !SENTENCES.contains(&title) }
+        Self {
+            title,
+            index,
+            cell_count: lengths.len(),
+            lengths,
+            is_in_row: !SENTENCES.contains(&title),
+        }
     }
 
     fn is_name(&self) -> bool {
@@ -142,11 +187,13 @@ impl<'a> Column<'a> {
         self.lengths.last().copied().unwrap_or_default().max(self.title.chars().count())
     }
 
-    /// Moves the longest cells below their rows, or all if that would not narrow the column.
+    /// Moves the longest cells below their rows, or all if that would not narrow the column, or
+    /// would leave more arrows than cells in it.
     fn shrink(&mut self) {
         let before = self.width();
-        self.lengths.pop();
-        self.is_in_row = !self.lengths.is_empty() && self.width() < before;
+        let longest = self.lengths.last().copied();
+        self.lengths.retain(|length| Some(*length) != longest);
+        self.is_in_row = 2 * self.lengths.len() >= self.cell_count && self.width() < before;
     }
 }
 
@@ -187,6 +234,30 @@ mod tests {
             std::fs::write(path, &shown).unwrap();
         }
         assert_eq!(std::fs::read_to_string(path).unwrap(), shown);
+    }
+
+    #[test]
+    fn long_names_and_schedules_fit_into_80_columns() {
+        let fit = |lines: &[&str]| {
+            let split = |line: &&str| line.split('|').map(str::to_owned).collect();
+            fitted(&lines.iter().map(split).collect::<Vec<_>>(), 80)
+        };
+        let tasks = |image: &str| {
+            let row = format!("storefront_web.1|{image}|machine-1|Running about a minute ago");
+            let short = "storefront_db.1|db:1|machine-2|Running 2 minutes ago";
+            fit(&["NAME|IMAGE|NODE|CURRENT STATE", &row, &row, short])
+        };
+        let with_registry = tasks("registry.example.com/storefront:12");
+        assert!(with_registry.contains("…/storefront:12"), "{with_registry}");
+        assert_eq!(with_registry.lines().count(), 4, "{with_registry}");
+        let without_registry = tasks("example-corporation/storefront:1.2");
+        assert!(!without_registry.contains('↓'), "{without_registry}");
+        let jobs = fit(&[
+            "NAME|SCHEDULE|LAST RUN|NEXT RUN|STATUS",
+            "storefront_cleanup|*/5 * * * * Europe/Berlin|About a minute ago|in 3 minutes|\
+             running (0/1 completed), last time skipped",
+        ]);
+        assert_eq!(jobs.lines().count(), 3, "{jobs}");
     }
 
     #[test]

@@ -8,7 +8,7 @@ use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use proto::containers::containers_client::ContainersClient;
 use proto::containers::{ContainerStatistics, WatchStatisticsRequest};
-use proto::control::{GetTaskRequest, ListNodesRequest, ListTasksRequest};
+use proto::control::{GetTaskRequest, ListNodesRequest, ListServicesRequest, ListTasksRequest};
 use proto::daemon::{GetStatusRequest, get_status_response::State};
 use proto::local::State::{Created, Dead, Exited};
 use proto::local::{self, ListRequest};
@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::Code;
 use types::node::NodeState;
-use types::{Task, TaskState};
+use types::{Task, TaskId, TaskState};
 
 use super::UPDATE_PERIOD;
 
@@ -107,6 +107,22 @@ impl Sources {
                 ..ContainerStatistics::default()
             });
         Ok(stopped.collect())
+    }
+
+    /// The tasks with the new version in a canary or blue-green update.
+    pub(super) async fn candidates(&self) -> Result<BTreeSet<TaskId>, Error> {
+        if !self.is_manager {
+            return Ok(BTreeSet::new());
+        }
+        let control = self.connection.control();
+        let views = control.list_services(ListServicesRequest::default()).await?.into_views()?;
+        let mut candidates = BTreeSet::new();
+        for view in views.iter().filter(|view| view.service.open_trial().is_some()) {
+            let tasks = self.tasks(view.service.id.as_str()).await?.into_iter().flatten();
+            let new = tasks.filter(|task| report::tasks::is_candidate(&view.service, task));
+            candidates.extend(new.map(|task| task.id));
+        }
+        Ok(candidates)
     }
 
     /// Searches the nodes of the selected containers, and opens streams to those that have none.

@@ -1,7 +1,7 @@
 //! The usage of containers between two measurements, as a table.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ctl_client::output::format::{Column, Row, hidden, row, shown};
 use ctl_client::output::human::{memory, size};
@@ -9,6 +9,7 @@ use ctl_client::output::natural;
 use proto::containers::ContainerStatistics;
 use types::TaskId;
 use types::id::short_id;
+use types::task_key::CANDIDATE_SUFFIX;
 
 const COLUMNS: [Column; 10] = [
     shown("ID", "CONTAINER ID"),
@@ -28,6 +29,8 @@ pub(super) struct Table {
     nodes: BTreeMap<String, Vec<Usage>>,
     /// Containers of this node that do not run.
     stopped: Vec<Usage>,
+    /// The tasks whose names end with [`CANDIDATE_SUFFIX`].
+    pub(super) candidates: BTreeSet<TaskId>,
     no_trunc: bool,
 }
 
@@ -39,7 +42,7 @@ struct Usage {
 
 impl Table {
     pub(super) fn new(no_trunc: bool) -> Self {
-        Self { nodes: BTreeMap::new(), stopped: vec![], no_trunc }
+        Self { nodes: BTreeMap::new(), stopped: vec![], candidates: BTreeSet::new(), no_trunc }
     }
 
     pub(super) fn add_stopped(&mut self, containers: Vec<ContainerStatistics>) {
@@ -103,10 +106,20 @@ impl Table {
         usages.into_iter().map(|(node, usage)| self.row(node, usage)).collect()
     }
 
+    /// The name of a task's container ends with the ID of the task.
+    fn name(&self, container: &str) -> String {
+        if self.no_trunc {
+            return container.to_owned();
+        }
+        let task = container.rsplit('.').next().and_then(|id| id.parse().ok());
+        let is_candidate = task.is_some_and(|task| self.candidates.contains(&task));
+        short_name(container).to_owned() + if is_candidate { CANDIDATE_SUFFIX } else { "" }
+    }
+
     fn row(&self, node: &str, usage: &Usage) -> Row {
         let latest = &usage.latest;
         let id = if self.no_trunc { latest.id.as_str() } else { short_id(&latest.id) };
-        let name = if self.no_trunc { latest.name.as_str() } else { short_name(&latest.name) };
+        let name = &*self.name(&latest.name);
         let memory_hundredths =
             hundredths_of_percent(latest.memory_bytes, latest.memory_limit_bytes);
         let pair = |first: String, second: String| format!("{first} / {second}");
@@ -163,6 +176,15 @@ mod tests {
             processes: 2,
             ..ContainerStatistics::default()
         }
+    }
+
+    #[test]
+    fn candidate_has_a_name_of_its_own() {
+        let [stable, candidate] = [1, 2].map(TaskId::from_number);
+        let no_trunc = false;
+        let table = Table { candidates: [candidate].into(), ..Table::new(no_trunc) };
+        let names = [stable, candidate].map(|task| table.name(&format!("web.1.{task}")));
+        assert_eq!(names, ["web.1", "web.1.candidate"]);
     }
 
     #[test]

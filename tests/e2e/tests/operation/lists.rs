@@ -119,13 +119,13 @@ fn lists_fit_the_terminal_and_explain_a_canary_a_crash_and_a_lost_node() {
 }
 
 fn check_canary(manager: &Node) {
-    assert_shows(manager, "service ls", &["web:1 → web:2", "2 stable, 1 candidate"]);
+    assert_shows(manager, "service ls", &["web:1 → 2", "2 stable, 1 candidate"]);
     assert_shows(manager, "service ps shop_web", &["  shop_web.1  ", "  shop_web.1.candidate  "]);
     assert_shows(manager, "service history shop_web", &["root", "image: web:1 → web:2"]);
     assert_shows(
         manager,
         "overview",
-        &["Release of shop_web: web:1 → web:2", "service promote", "candidate: 0 requests in"],
+        &["Release of shop_web: web:1 → 2", "service promote", "candidate: 0 requests in"],
     );
     assert_shows(
         manager,

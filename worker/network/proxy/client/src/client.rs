@@ -93,7 +93,8 @@ impl Proxy {
         let _ = self.call(|desired| desired.unreachable_nodes = Arc::new(nodes)).await;
     }
 
-    /// `None` if no proxy is wanted. If the status has an error, its counts may be outdated.
+    /// `None` if no proxy is wanted. If the status has an error, its counts may be outdated. It has
+    /// none if the process is late, because the previous ones would look like a pause of all traffic.
     pub async fn status(&self) -> Option<Status> {
         let is_wanted = self.desired.borrow().table.is_some();
         if !is_wanted {
@@ -102,6 +103,9 @@ impl Proxy {
         let result = self.call(|desired| desired.status_call_number = desired.call_number).await;
         let mut status = self.outcome.borrow().status.clone();
         if let Err(error) = result {
+            if matches!(error, Error::Timeout) {
+                status.routes.clear();
+            }
             status.error = error.to_string();
         }
         Some(status)
@@ -131,5 +135,22 @@ impl Proxy {
             Ok(Err(_)) => Err(Error::Ended),
             Err(_) => Err(Error::Timeout),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::RouteCounts;
+
+    #[tokio::test(start_paused = true)]
+    async fn late_process_has_no_counts_instead_of_its_previous_ones() {
+        let status = Status { routes: vec![RouteCounts::default()], ..Status::default() };
+        let (_service, outcome) = watch::channel(Outcome { call_number: 0, status });
+        let desired = Desired { table: Some(Arc::default()), ..Desired::default() };
+        let log_reads = mpsc::channel(1).0;
+        let proxy = Proxy { desired: watch::Sender::new(desired), outcome, log_reads };
+        let status = proxy.status().await.unwrap();
+        assert_eq!((status.routes, status.error), (vec![], Error::Timeout.to_string()));
     }
 }

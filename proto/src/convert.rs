@@ -22,6 +22,7 @@ mod service;
 mod stack;
 mod status;
 mod task;
+mod usage;
 mod view;
 mod volume_move;
 mod volume_owner;

@@ -178,6 +178,7 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         session(containers::WRITE_FILES, WRITE_OR_FORWARDED),
         unrecorded(containers::LIST_CHANGES, READ_OR_FORWARDED),
         unrecorded(containers::WATCH_STATISTICS, READ_OR_FORWARDED),
+        unrecorded(containers::LIST_USAGE, READ_OR_FORWARDED),
         // Readers are excluded: the access log has the addresses of visitors.
         unrecorded(containers::WATCH_REQUESTS, WRITE_OR_FORWARDED),
         unrecorded(containers::LIST_PROCESSES, READ_IN_STACK),

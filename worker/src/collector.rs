@@ -1,4 +1,4 @@
-//! The collector: the part of a node that removes images and caches to free disk space.
+//! The collector: the part of a node that removes images, caches and old logs to free disk space.
 //!
 //! It is one task, which measures the disk every two seconds, and serves writers that need room
 //! (see [`image::Room`]). A *round* goes through [`policy::STAGES`], from what is cheapest to get
@@ -8,7 +8,7 @@
 //! ```text
 //! 79 % used                      nothing happens
 //! 81 %                           old caches and replaceable images go, until 70 % are used
-//! 90 %, and a pull needs 8 %     the whole cache goes, and then old builds, until the pull fits
+//! 90 %, and a pull needs 8 %     logs of removed tasks, the cache and old builds go, until it fits
 //! 97 %, and nothing is left      the node reports a full disk
 //! ```
 
@@ -18,7 +18,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use background::{TaskGroup, blocking};
 use builder::Builder;
@@ -53,6 +53,9 @@ pub(crate) struct Collector {
     executor: ContainerExecutor,
     /// `None` if the volumes have a file system of their own.
     volumes: Option<VolumeStore>,
+    /// Whether the containers, and so the kept logs and the history of usage, are on another file
+    /// system than the images.
+    has_separate_containers: bool,
 }
 
 impl Collector {
@@ -86,6 +89,7 @@ impl Collector {
         }
         let collector = Arc::new(Self {
             volumes: is_shared.then(|| executor.volumes().clone()),
+            has_separate_containers: device(executor.disk().dir()) != device(&images.dir),
             dir: images.dir.clone(),
             images: images.store.clone(),
             puller: images.puller.clone(),
@@ -102,7 +106,7 @@ impl Collector {
             let bytes = waiting.iter().map(|request| request.bytes).fold(0, u64::saturating_add);
             let is_due =
                 |now: Measurement| !waiting.is_empty() || now.needs_round(after_last_round);
-            let (measurement, mut state) = self.blocking(Self::measure).await;
+            let (measurement, mut state) = self.blocking(Self::tidy_and_measure).await;
             if state != DiskState::ReadOnly && measurement.is_some_and(is_due) {
                 self.round(bytes).await;
                 (after_last_round, state) = self.blocking(Self::measure).await;
@@ -122,6 +126,17 @@ impl Collector {
     ) -> T {
         let collector = Arc::clone(self);
         blocking(move || work(&collector)).await
+    }
+
+    /// Does the work that needs no round first.
+    fn tidy_and_measure(&self) -> (Option<Measurement>, DiskState) {
+        self.executor.kept_logs().tidy(Instant::now());
+        let has_room = || shortage(self.executor.disk().dir()).is_none();
+        if self.has_separate_containers && !has_room() {
+            self.executor.kept_logs().remove_until(&has_room);
+            self.executor.usage_history().remove_until(&has_room);
+        }
+        self.measure()
     }
 
     fn measure(&self) -> (Option<Measurement>, DiskState) {
@@ -167,17 +182,25 @@ impl Collector {
         self.images.remove_abandoned_layers();
         for (garbage, goal) in STAGES {
             // A write that cannot fit anyway is not worth what is hard to get again.
-            let is_in_vain = matches!(garbage, Garbage::Shadow | Garbage::OtherImage)
-                && wanted_bytes > 0
-                && !self.could_fit(wanted_bytes);
+            let is_in_vain =
+                garbage.is_hard_to_get() && wanted_bytes > 0 && !self.could_fit(wanted_bytes);
             let bytes = if is_in_vain { 0 } else { wanted_bytes };
             // Nothing is removed from a disk that cannot be measured.
             let is_needed = || Space::of(&self.dir).is_ok_and(|space| !goal.is_met(space, bytes));
+            let is_enough = || {
+                if is_needed() {
+                    self.complete_removals();
+                }
+                !is_needed()
+            };
             match garbage {
                 Garbage::OldCache => self.shrink_cache(&|used_at| {
                     policy::is_recent(used_at, Timestamp::now()) || !is_needed()
                 }),
                 Garbage::RecentCache => self.shrink_cache(&|_used_at| !is_needed()),
+                Garbage::KeptLog | Garbage::UsageHistory if self.has_separate_containers => {}
+                Garbage::KeptLog => self.executor.kept_logs().remove_until(&is_enough),
+                Garbage::UsageHistory => self.executor.usage_history().remove_until(&is_enough),
                 Garbage::Shadow => self.remove_shadows(&|| !is_needed()),
                 Garbage::ReplaceableImage | Garbage::UsefulImage | Garbage::OtherImage => {
                     for (_, usage) in images.iter().filter(|(kind, _)| *kind == garbage) {
@@ -196,7 +219,8 @@ impl Collector {
     fn could_fit(&self, bytes: u64) -> bool {
         let (_total, unused) = self.images.disk_usage(&|id| self.executor.image_in_use(id));
         let shadows: u64 = self.volumes.iter().flat_map(VolumeStore::shadow_sizes).sum();
-        Space::of(&self.dir).is_ok_and(|space| bytes <= space.free_bytes + unused + shadows)
+        let logs = if self.has_separate_containers { 0 } else { self.executor.kept_logs().bytes() };
+        Space::of(&self.dir).is_ok_and(|space| bytes <= space.free_bytes + unused + shadows + logs)
     }
 
     /// Btrfs and ZFS count deleted files as free only after their next transaction. Without waiting

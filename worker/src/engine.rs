@@ -140,6 +140,7 @@ impl Engine {
         let local = LocalContainers::open(&local_dir, executor.clone(), tasks)?;
         local.resume();
         Collector::start(images, &builder, &executor, tasks);
+        record_usage(executor.clone(), tasks);
         Ok(Self {
             executor: Arc::new(executor.clone()),
             networks: networks.clone(),
@@ -214,8 +215,8 @@ impl Engine {
         }
     }
 
-    /// Removes all containers and networks of the swarm that the node has left. The volumes stay,
-    /// and prunes keep those that services have owned.
+    /// Removes all containers, logs and networks of the swarm that the node has left. The volumes
+    /// stay, and prunes keep those that services have owned.
     ///
     /// # Errors
     /// If a container cannot be removed. The other containers are still removed.
@@ -234,8 +235,21 @@ impl Engine {
         }
         // No image and no task needs to be kept.
         self.executor.keep_images(vec![]);
-        self.executor.retain(&BTreeSet::new()).await
+        let removed = self.executor.retain(&BTreeSet::new()).await;
+        if let Some(parts) = &self.containers {
+            let executor = parts.executor.clone();
+            background::blocking(move || executor.kept_logs().clear()).await;
+        }
+        removed
     }
+}
+
+fn record_usage(executor: ContainerExecutor, tasks: &TaskGroup) {
+    let stop = tasks.stopping();
+    tasks.spawn("recording the usage", async move {
+        executor.record_usage(stop).await;
+        Ok(())
+    });
 }
 
 fn open_restic(options: &EngineOptions, images: &Images) -> Restic {

@@ -47,6 +47,8 @@ pub(crate) fn options(query: &Query) -> Result<LogOptions, Error> {
         details: query.flag("details"),
         stdout: query.flag("stdout"),
         stderr: query.flag("stderr"),
+        // Docker's client inspects the task of each line, and fails if that is removed.
+        with_removed_tasks: false,
     };
     if options.stdout || options.stderr {
         Ok(options)
@@ -167,7 +169,7 @@ async fn stream_task_logs(request: &Request, has_terminal: bool) -> Answer {
 /// the stream can have one. A client that follows learns of missing logs on standard error.
 fn format_batch(format: Format, batch: LogBatch, options: LogOptions) -> Bytes {
     let mut output = Vec::new();
-    for TaskLogLine { service_id, task_id, node_id, line } in batch.lines {
+    for TaskLogLine { service_id, task_id, node_id, line, .. } in batch.lines {
         let stream = stream_of(&line);
         let details = || {
             let mut details = line.details.clone();

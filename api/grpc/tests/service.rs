@@ -62,6 +62,7 @@ impl LeaderRequests for FakeLeader {
             service_id: *selector.services.first().unwrap(),
             task_id: TaskId::from_number(7),
             node_id: NodeId::from_number(1),
+            slot: None,
             line: LogLine {
                 timestamp: Timestamp(5),
                 stream: LogStreamName::Stderr,

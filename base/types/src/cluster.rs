@@ -147,6 +147,11 @@ pub struct ClusterSpec {
     /// The name of the secret with the URL that receives notifications; empty for none. In a
     /// request, `None` keeps the stored value.
     pub notify_secret: Option<String>,
+    /// How long nodes keep the logs of removed tasks; `None` means the default. In a request, `None`
+    /// keeps the stored value.
+    #[serde(with = "crate::container_spec::optional_nanos")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub log_retention: Option<Duration>,
 }
 
 impl ClusterSpec {
@@ -181,6 +186,7 @@ impl Default for ClusterSpec {
             verify_local_images: None,
             notify_secret: None,
             routes: None,
+            log_retention: None,
         }
     }
 }

@@ -60,6 +60,14 @@ pub fn parse(text: &str) -> Result<Duration, String> {
     Ok(Duration::from_nanos(nanos.round() as u64))
 }
 
+/// Like [`parse`], but also accepts whole days, such as `30d`.
+pub fn parse_with_days(text: &str) -> Result<Duration, String> {
+    match text.strip_suffix('d').and_then(|number| number.parse::<u32>().ok()) {
+        Some(days) => Ok(Duration::from_hours(u64::from(days) * 24)),
+        None => parse(text),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -50,7 +50,7 @@ use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 /// | 10 | the mesh between nodes, upgrades and reboots by a client |
 /// | 11 | scheduled backups, restores and leases |
 /// | 12 | deployers, notifications |
-/// | 13 | the firewall for the containers of deployers, stacks with Compose's rules, one-off jobs; on nodes also the origins of tags, spare copies, and loads and saves for clients |
+/// | 13 | the firewall for the containers of deployers, stacks with Compose's rules, one-off jobs, the retention of logs; on nodes also the logs of removed tasks, the history of usage, the origins of tags, spare copies, and loads and saves for clients |
 pub const FEATURE_LEVEL: u32 = 13;
 
 /// The feature level that managers and nodes need to [block destinations](crate::blocked).
@@ -65,6 +65,13 @@ pub const ONE_OFF_LEVEL: u32 = 13;
 /// The feature level that managers and nodes need for restore tests, drills, and the backups of
 /// stopped volumes.
 pub const RESTORE_TEST_LEVEL: u32 = 13;
+
+/// The feature level that managers need to store [`ClusterSpec::log_retention`], and nodes to keep
+/// the logs of removed tasks.
+pub const KEPT_LOGS_LEVEL: u32 = 13;
+
+/// The feature level of nodes that record their [usage](crate::usage).
+pub const USAGE_HISTORY_LEVEL: u32 = 13;
 
 /// The feature level of nodes that remove all volumes of a stack on request.
 pub const STACK_VOLUMES_LEVEL: u32 = 13;
@@ -210,6 +217,7 @@ pub fn cluster_level(spec: &ClusterSpec) -> u32 {
         (REPLACE_AFTER_LEVEL, has_custom_replace_after),
         (ROUTE_LEVEL, spec.routes.is_some()),
         (LOCAL_TRUST_LEVEL, spec.verifies_local_images()),
+        (KEPT_LOGS_LEVEL, spec.log_retention.is_some()),
         (MESH_LEVEL, spec.network.mesh),
         (NOTIFICATION_LEVEL, spec.notifies_through().is_some()),
     ])

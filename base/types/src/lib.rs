@@ -71,6 +71,7 @@ pub mod trace;
 pub mod trial;
 pub mod trust;
 pub mod update;
+pub mod usage;
 pub mod volume;
 pub mod volume_layout;
 pub mod volume_move;

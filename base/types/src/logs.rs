@@ -1,8 +1,13 @@
 //! Container logs: the selection of tasks and lines, and the lines.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use crate::{Labels, NodeId, ServiceId, Task, TaskId, Timestamp};
+
+/// How long nodes keep the logs of removed tasks, unless the swarm has another setting.
+pub const RETENTION_DEFAULT: Duration = Duration::from_hours(7 * 24);
+pub const RETENTION_MAX: Duration = Duration::from_hours(365 * 24);
 
 /// Selected tasks: all that match any of the lists.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,6 +24,11 @@ impl LogSelector {
         self.tasks.contains(&task.id)
             || self.services.contains(&task.service_id)
             || task.node_id.is_some_and(|node| self.nodes.contains(&node))
+    }
+
+    /// Whether it selects a task of which only the IDs are left.
+    pub fn selects_removed(&self, service: ServiceId, task: TaskId) -> bool {
+        self.tasks.contains(&task) || self.services.contains(&service)
     }
 }
 
@@ -37,6 +47,8 @@ pub struct LogOptions {
     pub details: bool,
     pub stdout: bool,
     pub stderr: bool,
+    /// Include the lines that nodes have kept of removed tasks.
+    pub with_removed_tasks: bool,
 }
 
 impl Default for LogOptions {
@@ -49,6 +61,7 @@ impl Default for LogOptions {
             details: false,
             stdout: true,
             stderr: true,
+            with_removed_tasks: false,
         }
     }
 }
@@ -80,6 +93,8 @@ pub struct TaskLogLine {
     pub service_id: ServiceId,
     pub task_id: TaskId,
     pub node_id: NodeId,
+    /// The slot of the task. Readers only receive it if the managers no longer know the task.
+    pub slot: Option<u64>,
     pub line: LogLine,
 }
 

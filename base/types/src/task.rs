@@ -27,7 +27,7 @@ use crate::{
 pub const RESTART_DELAY_DEFAULT: Duration = Duration::from_secs(5);
 
 /// The slot of all tasks of a global service, which differ in their node instead.
-const GLOBAL_SLOT: u64 = 0;
+pub const GLOBAL_SLOT: u64 = 0;
 
 /// A single attempt to run a container. A restart creates a new task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -21,7 +21,9 @@ use crate::output;
 #[command(after_help = "Examples:
   swarmctl service logs web
   swarmctl service logs -f --tail 10 --timestamps web
-  swarmctl service logs --since 10m --raw web.1")]
+  swarmctl service logs --since 10m --raw web.1
+
+With --since or --until, the logs include the lines of removed tasks.")]
 pub struct Logs {
     /// Name, ID or unique ID prefix
     #[arg(required = true, value_name = "SERVICE|TASK")]
@@ -114,6 +116,7 @@ impl Logs {
             no_stderr: false,
             until,
             details: self.details,
+            with_removed_tasks: self.since.is_some() || self.until.is_some(),
         })
     }
 
@@ -186,9 +189,10 @@ impl Logs {
         let short = |id: &str| {
             if self.no_trunc { id.to_owned() } else { short_id(id).to_owned() }
         };
-        let task_name = if self.no_resolve { None } else { names.tasks.get(&line.task_id) };
-        let mut name = task_name.cloned().unwrap_or_else(|| short(&line.service_id));
-        if !self.no_task_ids || task_name.is_none() {
+        let task_name = if self.no_resolve { None } else { names.of_task(line) };
+        let has_name = task_name.is_some();
+        let mut name = task_name.unwrap_or_else(|| short(&line.service_id));
+        if !self.no_task_ids || !has_name {
             name = format!("{name}.{}", short(&line.task_id));
         }
         let node = match names.nodes.get(&line.node_id) {
@@ -222,12 +226,22 @@ pub fn fixed_width(at: Timestamp) -> String {
 #[derive(Debug, Default)]
 struct Names {
     tasks: BTreeMap<String, String>,
+    /// The services of removed tasks.
+    services: BTreeMap<String, String>,
     nodes: BTreeMap<String, String>,
     /// The width to which origins are padded: the length of the longest one so far.
     width: usize,
 }
 
 impl Names {
+    fn of_task(&self, line: &LogLine) -> Option<String> {
+        // A task that is removed while its lines arrive keeps its name.
+        self.tasks
+            .get(&line.task_id)
+            .cloned()
+            .or_else(|| report::tasks::name_of_removed(self.services.get(&line.service_id)?, line))
+    }
+
     async fn look_up(&mut self, connection: &Connection, line: &LogLine) -> Result<(), Error> {
         let control = connection.control();
         if !self.nodes.contains_key(&line.node_id) {
@@ -237,7 +251,17 @@ impl Names {
             // A removed node is shown by its ID. The entry also prevents further lookups.
             self.nodes.entry(line.node_id.clone()).or_insert_with(|| line.node_id.clone());
         }
-        if !self.tasks.contains_key(&line.task_id) {
+        if line.slot.is_some() {
+            if !self.services.contains_key(&line.service_id) {
+                let request = GetServiceRequest { key: line.service_id.clone() };
+                let response = control.get_service(request).await.ok();
+                let name = match response.and_then(|response| response.into_view().ok()) {
+                    Some(view) => view.service.spec.name.clone(),
+                    None => short_id(&line.service_id).to_owned(),
+                };
+                self.services.insert(line.service_id.clone(), name);
+            }
+        } else if !self.tasks.contains_key(&line.task_id) {
             let service_request = GetServiceRequest { key: line.service_id.clone() };
             // The tasks of a removed or unreadable service get the fallback name below.
             if let Ok(response) = control.get_service(service_request).await {
@@ -297,6 +321,24 @@ mod tests {
         }
         names.width = 15;
         assert_eq!(parse(&["--no-task-ids"]).task_and_node(&mut names, &line), "web.1@alpha    ");
+    }
+
+    #[test]
+    fn period_includes_removed_tasks_under_their_names() {
+        let with_removed = |flags: &[&str]| parse(flags).options().unwrap().with_removed_tasks;
+        assert!(with_removed(&["--since", "1h"]) && with_removed(&["--until", "1h"]));
+        assert!(!with_removed(&["--tail", "5"]));
+        let mut names = Names::default();
+        names.services.insert("s".into(), "web".into());
+        for (slot, expected) in [(2, "web.2"), (0, "web.n")] {
+            let line = LogLine {
+                service_id: "s".into(),
+                node_id: "n".into(),
+                slot: Some(slot),
+                ..LogLine::default()
+            };
+            assert_eq!(names.of_task(&line).as_deref(), Some(expected));
+        }
     }
 
     #[test]

@@ -3,12 +3,15 @@
 const find = (selector) => document.querySelector(selector);
 const dialog = find('dialog');
 const clock = new Intl.DateTimeFormat([], { timeStyle: 'medium', hourCycle: 'h23' });
+const day = new Intl.DateTimeFormat([], { month: 'short', day: 'numeric' });
 
 function parse(html) {
   const template = document.createElement('template');
   template.innerHTML = html;
   for (const time of template.content.querySelectorAll('time[datetime]')) {
-    time.textContent = clock.format(new Date(time.dateTime));
+    const date = new Date(time.dateTime);
+    const isToday = date.toDateString() === new Date().toDateString();
+    time.textContent = (isToday ? '' : day.format(date) + ' ') + clock.format(date);
   }
   // On a phone, rows are stacked, and each cell shows the title of its column.
   for (const table of template.content.querySelectorAll('table')) {

@@ -11,7 +11,8 @@ use proto::logs::{LogLine, LogOptions};
 use report::{Findings, Snapshot};
 use tokio::sync::mpsc;
 use types::deployment::DeploymentView;
-use types::{ChangePlan, Event, NodeId};
+use types::usage::UsageSample;
+use types::{ChangePlan, Event, NodeId, ServiceId, Timestamp};
 
 use crate::action::Action;
 
@@ -52,6 +53,13 @@ pub trait Backend {
         node: Option<NodeId>,
         period: Duration,
     ) -> Call<'_, Feed<WatchStatisticsResponse>>;
+    /// What a machine has recorded since this time, with the sum of these services, or of all.
+    fn usage(
+        &self,
+        node: Option<NodeId>,
+        services: Vec<ServiceId>,
+        since: Timestamp,
+    ) -> Call<'_, Vec<UsageSample>>;
     fn logs(&self, source: LogSource, options: LogOptions) -> Call<'_, Feed<Vec<LogLine>>>;
     /// The events of the last day and all that follow; with `is_audit`, those of the audit log.
     fn events(&self, is_audit: bool) -> Call<'_, Feed<Vec<Event>>>;
@@ -78,8 +86,9 @@ pub struct Pulse {
 
 #[derive(Clone, PartialEq, Eq)]
 pub enum LogSource {
-    /// The IDs of services or tasks.
+    /// The IDs of services. Their removed tasks count too.
     Services(Vec<String>),
+    Task(types::TaskId),
     /// A name or ID.
     Container(String),
     /// The host of a route, whose requests become the lines.

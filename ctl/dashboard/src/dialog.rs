@@ -7,7 +7,7 @@ use types::change_plan::TaskEffect;
 
 use crate::action::{Action, Verb};
 use crate::address::parameter;
-use crate::parts::{Tone, badge, command, differences, prose, table};
+use crate::parts::{Tone, Variables, badge, command, differences, prose, table};
 
 const SHOWN_TASKS_MAX: usize = 50;
 
@@ -95,7 +95,7 @@ fn render_plan(plan: &ChangePlan) -> Markup {
         html! { tr { td { (task.name) } td { (effect) } td.wide { (details) } } }
     });
     html! {
-        (differences(&plan.objects))
+        (differences(&plan.objects, Variables::Shown))
         @if let Some(target) = &plan.target { p { (target) } }
         @for warning in &plan.warnings {
             p { @if risks.contains(warning) { (badge(Tone::Warning, "risk")) " " } (prose(warning)) }

@@ -12,9 +12,11 @@ use proto::logs::{LogLine, LogOptions};
 use report::events::{Weight, sentence};
 use tokio::time::sleep;
 use types::deployment::DeploymentView;
-use types::{Event, NodeId, Timestamp};
+use types::{Event, NodeId, ServiceId, Timestamp};
 
+use crate::address::parameter;
 use crate::backend::{LogSource, Machine, RETRY_PAUSE, with_timeout};
+use crate::past::{self, PERIODS, Past, Subject};
 use crate::source::Source;
 
 /// Maximum number of log lines, and of events, that a page keeps.
@@ -38,6 +40,8 @@ pub(crate) enum Need {
     /// The number is the sum of the subject's service versions, so a change restarts the feed.
     History(HistorySubject, u64),
     Logs(LogSource),
+    /// What a node has recorded about these services, or without any about its machine.
+    Usage(Option<NodeId>, Vec<ServiceId>),
     Events {
         is_audit: bool,
     },
@@ -66,6 +70,8 @@ pub(crate) struct Feeds {
     /// The bytes in each volume, by its name.
     pub(crate) volume_sizes: BTreeMap<Option<NodeId>, BTreeMap<String, u64>>,
     pub(crate) history: Option<Vec<DeploymentView>>,
+    /// `None` if the charts show the present.
+    pub(crate) past: Option<Past>,
     /// Log lines, oldest first, each with a unique number for the ID of its HTML element.
     pub(crate) lines: VecDeque<(u64, LogLine)>,
     last_line_number: u64,
@@ -77,8 +83,15 @@ pub(crate) struct Feeds {
 }
 
 impl Feeds {
-    pub(crate) fn new(filter: &str) -> Self {
+    fn new(filter: &str) -> Self {
         Self { filter: filter.trim().to_lowercase(), ..Self::default() }
+    }
+
+    /// The feeds of a page with this query. An unknown period selects the present.
+    pub(crate) fn of_query(query: &str) -> Self {
+        let name = parameter(query, "period");
+        let period = PERIODS.into_iter().find(|period| period.name == name);
+        Self { past: period.map(Past::new), ..Self::new(&parameter(query, "q")) }
     }
 
     pub(crate) fn matches<'a>(&self, texts: impl IntoIterator<Item = &'a str>) -> bool {
@@ -134,6 +147,7 @@ impl Feeds {
             Need::Machine(node) => drop(self.machines.remove(node)),
             Need::VolumeSizes(node) => drop(self.volume_sizes.remove(node)),
             Need::Images(node) => drop(self.images.remove(node)),
+            Need::Usage(node, _) => self.past.iter_mut().for_each(|past| past.forget(*node)),
             _ => {}
         }
     }
@@ -183,6 +197,18 @@ impl Need {
                 let machine = with_timeout(backend.machine(*node)).await?;
                 mark_changed().machines.insert(*node, machine);
                 return Ok(if node.is_some() { OTHER_MACHINE_PERIOD } else { OWN_MACHINE_PERIOD });
+            }
+            Self::Usage(node, services) => {
+                let now = Timestamp::now();
+                let since =
+                    feeds.borrow().past.as_ref().map_or(now, |past| past.needed_since(*node, now));
+                let samples = with_timeout(backend.usage(*node, services.clone(), since)).await?;
+                let subject =
+                    if services.is_empty() { Subject::Machine } else { Subject::Services };
+                if let Some(past) = &mut mark_changed().past {
+                    past.add(*node, subject, &samples, now);
+                }
+                return Ok(past::READ_PERIOD);
             }
             Self::History(subject, _) => {
                 let history = with_timeout(backend.history(subject.clone())).await?;

@@ -15,6 +15,7 @@ mod live;
 mod meter;
 mod pages;
 mod parts;
+mod past;
 mod sampler;
 mod server;
 mod source;

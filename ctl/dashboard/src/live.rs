@@ -61,13 +61,14 @@ pub(crate) fn with_view<T>(
 }
 
 /// Keeps `html` up to date, and never returns. A slow browser only receives the newest version.
-pub(crate) async fn run(source: &Source, page: Page, filter: &str, html: watch::Sender<String>) {
-    let feeds = RefCell::new(Feeds::new(filter));
+pub(crate) async fn run(source: &Source, page: Page, feeds: Feeds, html: watch::Sender<String>) {
+    let earlier_lines = if feeds.filter.is_empty() { UNFILTERED_LINES } else { FILTERED_LINES };
+    let feeds = RefCell::new(feeds);
     let mut open_page = OpenPage {
         source,
         page,
         feeds: &feeds,
-        earlier_lines: if filter.is_empty() { UNFILTERED_LINES } else { FILTERED_LINES },
+        earlier_lines,
         feed_futures: FuturesUnordered::new(),
         running: Vec::new(),
     };

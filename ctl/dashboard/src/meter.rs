@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use proto::containers::WatchStatisticsResponse;
+use proto::containers::{RoutedRequests, WatchStatisticsResponse};
 use report::trials::TrialCounters;
 use report::{ServiceView, Snapshot};
+use types::usage::{MachineCounters, MachineUsage};
 use types::{NodeId, Timestamp};
 
 use crate::address::{Page, Tab};
@@ -26,15 +27,28 @@ const POINTS_MAX: usize = 300;
 pub(crate) struct Load {
     pub(crate) cpus: f64,
     pub(crate) memory_bytes: f64,
+    /// Only machines have a disk.
+    pub(crate) disk_bytes: f64,
     pub(crate) requests_per_second: f64,
     pub(crate) errors_per_second: f64,
 }
 
 impl Load {
-    fn combine_with(self, other: Self, combine: fn(f64, f64) -> f64) -> Self {
+    /// Takes the processors, the memory and the disk from a whole machine.
+    pub(crate) fn with_machine(self, machine: &MachineUsage) -> Self {
+        Self {
+            cpus: machine.milli_cpus as f64 / 1000.0,
+            memory_bytes: machine.memory.used_bytes as f64,
+            disk_bytes: machine.disk.used_bytes as f64,
+            ..self
+        }
+    }
+
+    pub(crate) fn combine_with(self, other: Self, combine: fn(f64, f64) -> f64) -> Self {
         Self {
             cpus: combine(self.cpus, other.cpus),
             memory_bytes: combine(self.memory_bytes, other.memory_bytes),
+            disk_bytes: combine(self.disk_bytes, other.disk_bytes),
             requests_per_second: combine(self.requests_per_second, other.requests_per_second),
             errors_per_second: combine(self.errors_per_second, other.errors_per_second),
         }
@@ -54,8 +68,38 @@ pub(crate) struct Meter {
 struct Measurement {
     at: Timestamp,
     counters: WatchStatisticsResponse,
-    /// By name of the container, or ID of the routed service. `None` until the second measurement.
+    /// By the name of the container. `None` until the second measurement.
     rates: Option<Vec<(String, Load)>>,
+    requests: Requests,
+    /// Also `None` for a node of an earlier release.
+    machine: Option<MachineUsage>,
+}
+
+/// The last counts of a node's proxy. A measurement lacks them if the proxy has answered too late.
+#[derive(Default)]
+struct Requests {
+    at: Timestamp,
+    /// By the ID of the service, like `rates`.
+    counts: BTreeMap<String, RoutedRequests>,
+    rates: Vec<(String, Load)>,
+}
+
+impl Requests {
+    fn followed_by(self, counts: BTreeMap<String, RoutedRequests>, at: Timestamp) -> Self {
+        if counts.is_empty() && at.since(self.at) < AGE_MAX {
+            return self;
+        }
+        // Delayed measurements can arrive together, although they were taken `PERIOD` apart.
+        let elapsed = at.since(self.at).max(PERIOD);
+        let per_second = |increase: u64| increase as f64 / elapsed.as_secs_f64();
+        let rates = counts.iter().map(|(id, after)| {
+            let before = self.counts.get(id).unwrap_or(after);
+            let requests_per_second = per_second(after.total.saturating_sub(before.total));
+            let errors_per_second = per_second(after.errors.saturating_sub(before.errors));
+            (id.clone(), Load { requests_per_second, errors_per_second, ..Load::default() })
+        });
+        Self { at, rates: rates.collect(), counts }
+    }
 }
 
 #[derive(Default)]
@@ -99,15 +143,22 @@ impl Meter {
     pub(crate) fn add(
         &mut self,
         node: Option<NodeId>,
-        counters: WatchStatisticsResponse,
+        mut counters: WatchStatisticsResponse,
         at: Timestamp,
     ) {
         self.problems.remove(&node);
-        let old = self.nodes.get(&node);
         self.trials.add(node, &counters, at);
-        // Delayed measurements can arrive together, although they were taken `PERIOD` apart.
-        let rates = old.map(|old| rates(&old.counters, &counters, at.since(old.at).max(PERIOD)));
-        self.nodes.insert(node, Measurement { at, counters, rates });
+        let old = self.nodes.remove(&node);
+        let rates = old.as_ref().map(|old| container_rates(&old.counters, &counters));
+        let machine = old.as_ref().and_then(|old| machine_usage(&old.counters, &counters));
+        let old_requests = old.map_or_else(Requests::default, |old| old.requests);
+        let requests = old_requests.followed_by(std::mem::take(&mut counters.requests), at);
+        self.nodes.insert(node, Measurement { at, counters, rates, requests, machine });
+    }
+
+    /// The present use of a whole machine, if it is known.
+    pub(crate) fn machine(&self, node: Option<NodeId>) -> Option<MachineUsage> {
+        self.nodes.get(&node)?.machine
     }
 
     /// Adds a sample to the history of each page that `is_measured` selects.
@@ -120,7 +171,9 @@ impl Meter {
         self.nodes.retain(|_, last| now.since(last.at) < AGE_MAX);
         self.histories.retain(|_, history| now.since(history.last_sample.0) < HISTORY_AGE_MAX);
         self.trials.follow(swarm, now);
-        if self.nodes.values().any(|last| last.rates.is_some()) {
+        // After the start, and after each interruption, a node has no rates for one period. Its
+        // load is then unknown, and a sum without it would look like a drop.
+        if !self.nodes.is_empty() && self.nodes.values().all(|last| last.rates.is_some()) {
             for (page, load) in self.sums(swarm).into_iter().filter(|(page, _)| is_measured(page)) {
                 self.histories.entry(page).or_default().add(load, now);
             }
@@ -140,12 +193,10 @@ impl Meter {
         // A service without a running task has the load 0.
         let mut sums: HashMap<_, _> =
             swarm.services.iter().flat_map(pages_of).map(|page| (page, Load::default())).collect();
-        for (node, rates) in
-            self.nodes.iter().filter_map(|(node, last)| Some((*node, last.rates.as_ref()?)))
-        {
+        for (&node, last) in &self.nodes {
             let machine = node.map_or(Page::Overview, Page::Node);
             sums.entry(machine.clone()).or_default();
-            for (key, load) in rates {
+            for (key, load) in last.rates.iter().flatten().chain(&last.requests.rates) {
                 // The name of a task's container ends with the ID of the task.
                 let task_service = key.rsplit('.').next().and_then(|id| by_task.get(id)).copied();
                 let service = by_id.get(task_service.unwrap_or(key));
@@ -158,16 +209,26 @@ impl Meter {
                     *sum = sum.combine_with(*load, std::ops::Add::add);
                 }
             }
+            if let (Some(usage), Some(sum)) = (last.machine, sums.get_mut(&machine)) {
+                *sum = sum.with_machine(&usage);
+            }
         }
         sums
     }
 }
 
-/// A container or service that is only in `new` is compared with itself, and so has the rate 0.
-fn rates(
+fn machine_usage(
     old: &WatchStatisticsResponse,
     new: &WatchStatisticsResponse,
-    elapsed: Duration,
+) -> Option<MachineUsage> {
+    let [old, new] = [old, new].map(|response| MachineCounters::try_from(response.machine?).ok());
+    Some(new?.usage_since(&old?))
+}
+
+/// A container that is only in `new` is compared with itself, and so has the rate 0.
+fn container_rates(
+    old: &WatchStatisticsResponse,
+    new: &WatchStatisticsResponse,
 ) -> Vec<(String, Load)> {
     let old_containers: HashMap<_, _> =
         old.containers.iter().map(|container| (&container.id, container)).collect();
@@ -178,21 +239,72 @@ fn rates(
         let load = Load { cpus, memory_bytes: after.memory_bytes as f64, ..Load::default() };
         (after.name.trim_start_matches('/').to_owned(), load)
     });
-    let per_second = |increase: u64| increase as f64 / elapsed.as_secs_f64();
-    let services = new.requests.iter().map(|(id, after)| {
-        let before = old.requests.get(id).unwrap_or(after);
-        let requests_per_second = per_second(after.total.saturating_sub(before.total));
-        let errors_per_second = per_second(after.errors.saturating_sub(before.errors));
-        (id.clone(), Load { requests_per_second, errors_per_second, ..Load::default() })
-    });
-    containers.chain(services).collect()
+    containers.collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use proto::containers::{ContainerStatistics, RoutedRequests};
+    use proto::containers::ContainerStatistics;
 
     use super::*;
+
+    #[test]
+    fn steady_requests_never_drop_to_zero() {
+        let mut meter = Meter::default();
+        // The proxy is late twice in a minute. Once, nothing arrives for 10 seconds.
+        for second in (0..120).step_by(2).filter(|second| !(70..80).contains(second)) {
+            let now = Timestamp::from_secs(second);
+            let mut response = WatchStatisticsResponse::default();
+            if second % 30 != 28 {
+                response.requests.entry("service".into()).or_default().total = 10 * second;
+            }
+            meter.sample(&Snapshot::default(), |_| true, now);
+            meter.add(None, response, now);
+        }
+        let points = &meter.histories[&Page::Overview].points;
+        let rates: Vec<_> = points.iter().map(|(_, load)| load.requests_per_second).collect();
+        assert!(rates.len() > 40 && rates.iter().all(|rate| *rate == 10.0), "{rates:?}");
+    }
+
+    #[test]
+    fn sample_waits_for_the_first_rates_of_every_node() {
+        let mut meter = Meter::default();
+        let other = Some(NodeId::from_number(1));
+        for (second, node, is_sampled) in
+            [(0, other, false), (1, None, false), (2, other, false), (3, None, true)]
+        {
+            let now = Timestamp::from_secs(second);
+            meter.add(node, WatchStatisticsResponse::default(), now);
+            meter.sample(&Snapshot::default(), |_| true, now);
+            assert_eq!(!meter.histories.is_empty(), is_sampled, "{second}");
+        }
+    }
+
+    #[test]
+    fn machine_counts_also_what_runs_outside_of_containers() {
+        let mut meter = Meter::default();
+        let fill = |used_bytes| types::usage::Fill { used_bytes, total_bytes: 1000 };
+        for second in [2, 4] {
+            let now = Timestamp::from_secs(second);
+            let counters = MachineCounters {
+                cpus: 2,
+                busy_ticks: 150 * second,
+                total_ticks: 200 * second,
+                memory: fill(600),
+                disk: fill(900),
+            };
+            let response = WatchStatisticsResponse {
+                containers: vec![ContainerStatistics { memory_bytes: 3, ..Default::default() }],
+                machine: Some((&counters).into()),
+                ..WatchStatisticsResponse::default()
+            };
+            meter.add(None, response, now);
+            meter.sample(&Snapshot::default(), |_| true, now);
+        }
+        let expected =
+            Load { cpus: 1.5, memory_bytes: 600.0, disk_bytes: 900.0, ..Load::default() };
+        assert_eq!(meter.histories[&Page::Overview].points[0].1, expected);
+    }
 
     #[test]
     fn day_of_measurements_keeps_start_and_peak_in_few_points_and_expires() {
@@ -214,13 +326,14 @@ mod tests {
                 RoutedRequests { total: 10 * second, errors: second, ..RoutedRequests::default() };
             let containers = ["web", "db"].map(container).into();
             let requests = [("service".into(), counts)].into();
-            meter.add(None, WatchStatisticsResponse { containers, requests }, now);
+            meter.add(None, WatchStatisticsResponse { containers, requests, machine: None }, now);
             meter.sample(&Snapshot::default(), |page| *page == Page::Overview, now);
         }
         // The first rate needs two measurements, so the history starts at the second one.
         let load = Load {
             cpus: 1.0,
             memory_bytes: 0.0,
+            disk_bytes: 0.0,
             requests_per_second: 10.0,
             errors_per_second: 1.0,
         };

@@ -1,6 +1,7 @@
 //! Reusable HTML components of the pages, such as badges, links, buttons and tables.
 
 use maud::{Markup, PreEscaped, Render, html};
+use report::changes::Change;
 use report::{NodeView, Snapshot};
 use syntax::human;
 use types::change_plan::{ObjectEffect, ObjectPlan};
@@ -11,6 +12,8 @@ use crate::action::{Action, Verb};
 use crate::address::object_url;
 
 const SHOWN_ROWS_MAX: usize = 200;
+/// Stands for the value of a variable, and does not show its length.
+pub(crate) const MASK: &str = "••••••••";
 
 /// How a state is judged: `Busy` is still in progress, and `Quiet` needs no attention, like an
 /// ended task. The style sheet gives each a symbol and a color.
@@ -53,7 +56,8 @@ pub(crate) fn ago(now: Timestamp, then: Timestamp) -> Markup {
     html! { @if then.is_set() { time title=(then) { (human::ago(now, then)) } } }
 }
 
-/// An empty element, which `script.js` fills with the time of day in the user's time zone.
+/// An empty element, which `script.js` fills with the time in the user's time zone, and with the
+/// date unless that is today.
 pub(crate) fn clock(at: Timestamp) -> Markup {
     html! { time datetime=(at) {} }
 }
@@ -174,8 +178,17 @@ pub(crate) fn labels(labels: &Labels) -> Markup {
     html! { @for (key, value) in own { code.label { (key) "=" (value) } " " } }
 }
 
+/// How the values of environment variables appear, which may be passwords.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Variables {
+    /// For a change that the user is about to confirm.
+    Shown,
+    /// Until the user opens them.
+    Masked,
+}
+
 /// The old and new values of the fields that a change sets, for each object.
-pub(crate) fn differences(objects: &[ObjectPlan]) -> Markup {
+pub(crate) fn differences(objects: &[ObjectPlan], variables: Variables) -> Markup {
     html! {
         @for object in objects {
             .diff {
@@ -189,13 +202,49 @@ pub(crate) fn differences(objects: &[ObjectPlan]) -> Markup {
                     }
                 }
                 @for change in report::changes::of_object(object) {
-                    @match (&change.old, &change.new) {
-                        (Some(_), Some(_)) => p.changed { "~ " (change.text()) },
-                        (Some(_), None) => del { "− " (change.text()) },
-                        (None, _) => ins { "+ " (change.text()) },
+                    @if variables == Variables::Masked && change.is_of_environment() {
+                        details.variable {
+                            summary { (difference(&change, &format!("{}: {MASK}", change.key))) }
+                            (difference(&change, &change.text()))
+                        }
+                    } @else {
+                        (difference(&change, &change.text()))
                     }
                 }
             }
         }
+    }
+}
+
+fn difference(change: &Change, text: &str) -> Markup {
+    html! {
+        @match (&change.old, &change.new) {
+            (Some(_), Some(_)) => span.changed { "~ " (text) },
+            (Some(_), None) => del { "− " (text) },
+            (None, _) => ins { "+ " (text) },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::change_plan::differences as changed_fields;
+
+    use super::*;
+
+    #[test]
+    fn masked_variables_are_only_visible_once_they_are_opened() {
+        let spec = |variables: &[&str]| serde_json::json!({ "TaskTemplate": { "ContainerSpec": { "Env": variables } } });
+        let fields =
+            changed_fields(&spec(&["A=hunter1", "B=hunter2"]), &spec(&["A=hunter3", "C=hunter4"]));
+        let objects = [ObjectPlan { kind: "service".to_owned(), fields, ..ObjectPlan::default() }];
+        let masked = differences(&objects, Variables::Masked).into_string();
+        let visible: String = masked
+            .split("</details>")
+            .map(|part| part.split("</summary>").next().unwrap_or_default())
+            .collect();
+        assert!(visible.contains("environment.A: ••") && !visible.contains("hunter"), "{visible}");
+        assert!(masked.contains("hunter1 → hunter3"), "{masked}");
+        assert!(!differences(&objects, Variables::Shown).into_string().contains(MASK));
     }
 }

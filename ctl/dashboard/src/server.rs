@@ -132,7 +132,6 @@ impl Server {
         };
         let refuse = |error: String| text(StatusCode::BAD_REQUEST, &error);
         let done = || text(StatusCode::OK, "Done");
-        let filter = parameter(query, "q");
         match (&request.method, path) {
             (&Method::GET, _) => {
                 if let Some((_, kind, content)) = FILES.iter().find(|(name, ..)| *name == path) {
@@ -140,9 +139,9 @@ impl Server {
                 } else if let Some(container) = path.strip_prefix("terminal/") {
                     self.terminal_page(&decode_segment(container)).await
                 } else if let Some(path) = path.strip_prefix("live/") {
-                    self.stream(Page::parse(path), filter)
+                    self.stream(Page::parse(path), Feeds::of_query(query))
                 } else {
-                    self.page(&Page::parse(path), &filter).await
+                    self.page(&Page::parse(path), &Feeds::of_query(query)).await
                 }
             }
             (&Method::POST, "terminal/open") => {
@@ -195,9 +194,9 @@ impl Server {
         self.source.subscribe().await.borrow().clone()
     }
 
-    async fn page(&self, page: &Page, filter: &str) -> Response {
+    async fn page(&self, page: &Page, feeds: &Feeds) -> Response {
         let state = self.fresh_state().await;
-        let document = live::with_view(&self.source, &state, page, &Feeds::new(filter), |view| {
+        let document = live::with_view(&self.source, &state, page, feeds, |view| {
             pages::document(view, &self.access.base_path)
         });
         let status = if *page == Page::NotFound { StatusCode::NOT_FOUND } else { StatusCode::OK };
@@ -244,7 +243,7 @@ impl Server {
     }
 
     /// The server-sent events of an open page. They end with `pause` when newer pages displace it.
-    fn stream(&self, page: Page, filter: String) -> Response {
+    fn stream(&self, page: Page, feeds: Feeds) -> Response {
         let (slot, displaced) = oneshot::channel();
         self.streams.borrow_mut().push_back(slot);
         self.limit_streams();
@@ -258,7 +257,7 @@ impl Server {
         });
         let running = async move {
             tokio::select! {
-                () = live::run(&source, page, &filter, sender) => {}
+                () = live::run(&source, page, feeds, sender) => {}
                 _ = displaced => {}
             }
         };

@@ -4,12 +4,14 @@ use std::collections::{BTreeSet, HashSet};
 
 use proto::control::list_deployments_request::Of;
 use report::{ServiceView, Snapshot};
+use types::feature_level::{USAGE_HISTORY_LEVEL, supports};
 use types::{Labels, NodeId, Task, Timestamp};
 
 use crate::address::{Page, Tab};
 use crate::backend::LogSource;
 use crate::feeds::{Feeds, Need};
 use crate::meter::Meter;
+use crate::past::Past;
 use crate::sampler::NODES_MAX;
 use crate::source::Examination;
 
@@ -92,6 +94,47 @@ impl<'a> View<'a> {
         nodes.iter().map(|node| Some(node.node.id)).collect()
     }
 
+    /// The recorded samples, if the charts of the page show the past.
+    pub(crate) fn past(&self) -> Option<&'a Past> {
+        let has_charts = match self.page {
+            Page::Service(_, tab) | Page::Stack(_, tab) => {
+                *tab == Tab::Tasks && !self.services().is_empty()
+            }
+            Page::Node(_) => true,
+            Page::Overview => !self.swarm.is_swarm(),
+            _ => false,
+        };
+        self.feeds.past.as_ref().filter(|_| has_charts)
+    }
+
+    /// The nodes whose recorded samples the page reads. Any node can have run a service yesterday,
+    /// but a large swarm has too many to ask them all.
+    pub(crate) fn recording_nodes(&self) -> Vec<Option<NodeId>> {
+        let candidates = match self.page {
+            _ if self.past().is_none() => return vec![],
+            Page::Overview => return vec![None],
+            Page::Service(..) | Page::Stack(..) if !self.has_many_nodes() => {
+                self.swarm.nodes.keys().copied().map(Some).collect()
+            }
+            _ => self.measured_nodes(),
+        };
+        let records = |id: &Option<NodeId>| {
+            let node = id.and_then(|id| self.swarm.nodes.get(&id));
+            node.is_some_and(|view| view.is_ready() && supports(&view.node, USAGE_HISTORY_LEVEL))
+        };
+        candidates.into_iter().filter(records).take(NODES_MAX).collect()
+    }
+
+    fn usage_needs(&self) -> impl Iterator<Item = Need> {
+        let services = match self.page {
+            Page::Service(..) | Page::Stack(..) => {
+                self.services().iter().map(|view| view.service.id).collect()
+            }
+            _ => vec![],
+        };
+        self.recording_nodes().into_iter().map(move |node| Need::Usage(node, services.clone()))
+    }
+
     pub(crate) fn has_many_nodes(&self) -> bool {
         self.swarm.nodes.len() > NODES_MAX
     }
@@ -141,11 +184,11 @@ impl<'a> View<'a> {
                     self.services().iter().map(|service| service.service.id.to_string()).collect(),
                 ))]
             }
-            _ => Vec::from_iter(
-                self.failed_task()
-                    .map(|task| Need::Logs(LogSource::Services(vec![task.id.to_string()]))),
-            ),
+            _ => {
+                Vec::from_iter(self.failed_task().map(|task| Need::Logs(LogSource::Task(task.id))))
+            }
         };
+        needs.extend(self.usage_needs());
         // Users with the read-only role may not make these calls, and each refusal is audited.
         if swarm.is_reader {
             needs.retain(|need| {

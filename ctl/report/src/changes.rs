@@ -86,6 +86,12 @@ impl Change {
     pub fn variable(&self) -> Option<&str> {
         self.key.strip_prefix("environment.")
     }
+
+    /// Whether its values are those of one or more environment variables.
+    #[must_use]
+    pub fn is_of_environment(&self) -> bool {
+        self.key == "environment" || self.variable().is_some()
+    }
 }
 
 /// The changes of an object in a plan or a history.

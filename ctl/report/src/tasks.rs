@@ -3,6 +3,8 @@
 use std::collections::{HashMap, HashSet};
 
 pub use findings::tasks::{ending, problem, update_failure, update_message};
+use proto::logs::LogLine;
+use types::task::GLOBAL_SLOT;
 use types::task_key::CANDIDATE_SUFFIX;
 use types::trial::Side;
 use types::{Service, Task, TaskId, TaskState};
@@ -18,6 +20,15 @@ pub fn is_candidate(service: &Service, task: &Task) -> bool {
 pub fn name(service: Option<&Service>, task: &Task) -> String {
     let is_candidate = service.is_some_and(|service| is_candidate(service, task));
     task.name() + if is_candidate { CANDIDATE_SUFFIX } else { "" }
+}
+
+/// The name that the task of a line had; `None` unless that task is removed.
+#[must_use]
+pub fn name_of_removed(service_name: &str, line: &LogLine) -> Option<String> {
+    Some(match line.slot? {
+        GLOBAL_SLOT => format!("{service_name}.{}", line.node_id),
+        slot => format!("{service_name}.{slot}"),
+    })
 }
 
 /// The tasks that have not started yet, and directly follow a failed task in their slot.

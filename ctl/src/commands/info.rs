@@ -38,6 +38,8 @@ struct ClusterSummary {
     nodes: usize,
     managers: usize,
     task_history_limit: i64,
+    /// `None` if the swarm has the default.
+    log_retention: Option<Duration>,
     heartbeat_period: Duration,
     /// Time without contact to a node after which its tasks get replacements.
     replace_after: Duration,
@@ -90,6 +92,7 @@ async fn read_summary(connection: &Connection) -> Result<ClusterSummary, Error> 
         nodes: nodes.len(),
         managers: nodes.iter().filter(is_manager).count(),
         task_history_limit: spec.task_history_limit,
+        log_retention: spec.log_retention.map(Duration::from_nanos),
         heartbeat_period: Duration::from_nanos(spec.heartbeat_period),
         // The tasks of a node are replaced at the latest when it is marked down.
         replace_after: Duration::from_nanos(spec.replace_after.unwrap_or(grace).min(grace)),
@@ -162,6 +165,9 @@ fn cluster_lines(summary: &ClusterSummary) -> Vec<String> {
         " Orchestration:".to_owned(),
         format!("  Task History Retention Limit: {}", summary.task_history_limit),
     ];
+    if let Some(retention) = summary.log_retention {
+        lines.push(format!("  Log Retention: {}", output::human::go_duration(retention)));
+    }
     lines.extend(summary.route_settings.iter().flat_map(super::route::settings));
     lines.push(" Raft:".to_owned());
     lines.push(format!("  Timeout Factor: {}", summary.timeout_factor));

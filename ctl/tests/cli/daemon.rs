@@ -310,6 +310,7 @@ impl LeaderRequests for FakeLeader {
             service_id: task.service_id,
             task_id: task.id,
             node_id: NodeId::from_number(1),
+            slot: None,
             line: LogLine {
                 timestamp: Timestamp(1_700_000_000_500_000_000), // 2023-11-14T22:13:20.5Z
                 stream,

@@ -10,7 +10,9 @@ use crate::{ControlApi, Error, LogStream, key};
 
 impl ControlApi {
     /// Returns the logs of services or tasks. A key is a name, an ID or an ID prefix. It selects a
-    /// service if one matches, and otherwise a task.
+    /// service if one matches, and otherwise a task. With `options.with_removed_tasks`, a full ID
+    /// can also be that of a removed service or task, except for a deployer: nothing shows anymore
+    /// whose it was.
     ///
     /// # Errors
     /// Fails if a key matches nothing, there is no key, both streams are excluded, the log driver
@@ -27,8 +29,15 @@ impl ControlApi {
         }
         let state = self.state();
         let mut selector = LogSelector::default();
+        let may_be_removed = options.with_removed_tasks && self.deployer.is_none();
         for key in keys {
-            add_to_selector(&state, key, &mut selector)?;
+            match (add_to_selector(&state, key, &mut selector), key.parse(), key.parse()) {
+                (Err(Error::NoServiceOrTask(_)), Ok(service), Ok(task)) if may_be_removed => {
+                    selector.services.insert(service);
+                    selector.tasks.insert(task);
+                }
+                (added, ..) => added?,
+            }
         }
         self.leader.logs(selector, options).await
     }

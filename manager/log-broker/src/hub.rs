@@ -25,9 +25,10 @@ use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::Status;
 use types::logs::{LogBatch, LogOptions, LogSelector, TaskLogLine};
+use types::node::NodeState;
 use types::{NodeId, Task, TaskState, Timestamp};
 
-use crate::locate::locate;
+use crate::locate::{keeping_nodes, locate};
 use crate::subscriber::{Source, Subscriber};
 
 /// Maximum number of unread bytes that a node can send for a subscription.
@@ -166,7 +167,7 @@ impl HubState {
         }
         self.last_id += 1;
         let id = self.last_id;
-        let (nodes, unscheduled) = locate(&selector, state);
+        let (mut nodes, unscheduled) = locate(&selector, state);
         let mut subscriber = Subscriber {
             selector,
             options,
@@ -178,6 +179,16 @@ impl HubState {
         if !options.follow {
             let not_scheduled = |task| format!("task {task} has not been scheduled");
             subscriber.incomplete_reasons.extend(unscheduled.into_iter().map(not_scheduled));
+        }
+        for node in keeping_nodes(state).filter(|_| options.with_removed_tasks) {
+            if node.status.state != NodeState::Down {
+                nodes.insert(node.id);
+            } else if !nodes.contains(&node.id) {
+                // Waiting for it would delay every reader for as long as the node is away.
+                let name = node.hostname();
+                let reason = format!("node {name} is down, and may have lines of removed tasks");
+                subscriber.incomplete_reasons.push(reason);
+            }
         }
         for node in nodes {
             let source = subscriber.sources.entry(node).or_default();
@@ -245,7 +256,8 @@ impl HubState {
     }
 
     /// Handles the lines of a node for a subscription. Nodes are not trusted: anything invalid or
-    /// not requested is dropped, as are the lines of other nodes' tasks.
+    /// not requested is dropped, as are the lines of other nodes' tasks. Nothing shows on which node
+    /// a removed task ran, so its lines are accepted from any, under the ID of that node.
     pub(crate) fn receive(
         &mut self,
         state: &State,
@@ -265,13 +277,19 @@ impl HubState {
         for mut line in message.lines {
             // The ID from the node's certificate replaces the one that it claims.
             line.node_id.clone_from(&node_id);
-            let Ok(line) = TaskLogLine::try_from(line) else { continue };
-            let task = state.task(line.task_id);
-            let is_own = task.is_some_and(|task| {
-                task.node_id == Some(node)
-                    && task.service_id == line.service_id
-                    && subscriber.selector.selects(task)
-            });
+            let Ok(mut line) = TaskLogLine::try_from(line) else { continue };
+            let is_own = match state.task(line.task_id) {
+                Some(task) => {
+                    line.slot = None;
+                    task.node_id == Some(node)
+                        && task.service_id == line.service_id
+                        && subscriber.selector.selects(task)
+                }
+                None => {
+                    subscriber.options.with_removed_tasks
+                        && subscriber.selector.selects_removed(line.service_id, line.task_id)
+                }
+            };
             if is_own {
                 source.latest = source.latest.max(Some(line.line.timestamp));
                 lines.push_back(line);

@@ -1,10 +1,12 @@
 //! Finds the nodes that have the logs of the selected tasks.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use store::State;
+use types::feature_level::{KEPT_LOGS_LEVEL, supports};
 use types::logs::LogSelector;
-use types::{NodeId, TaskId, TaskState};
+use types::{Node, NodeId, TaskId, TaskState};
 
 /// Returns the nodes with selected tasks, and the selected tasks that still wait for a node.
 pub(crate) fn locate(selector: &LogSelector, state: &State) -> (BTreeSet<NodeId>, Vec<TaskId>) {
@@ -24,4 +26,10 @@ pub(crate) fn locate(selector: &LogSelector, state: &State) -> (BTreeSet<NodeId>
         }
     }
     (nodes, unscheduled)
+}
+
+/// The nodes that can have kept the logs of removed tasks. The managers no longer know where such
+/// tasks ran.
+pub(crate) fn keeping_nodes(state: &State) -> impl Iterator<Item = &Arc<Node>> {
+    state.nodes().filter(|node| supports(node, KEPT_LOGS_LEVEL))
 }

@@ -15,6 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 use types::logs::{LogOptions, LogSelector, TaskLogLine};
+use types::node::NodeState;
 use types::{NodeId, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp};
 
 use crate::hub::CREDIT;
@@ -185,6 +186,43 @@ fn task(number: u128, node: Option<u128>) -> Task {
         status: TaskStatus { state, ..TaskStatus::default() },
         ..types::testing::task(number)
     }
+}
+
+#[tokio::test]
+async fn removed_tasks_are_requested_from_all_nodes_that_can_answer() {
+    let mut fixture = Fixture::new(&[task(1, Some(1))]).await;
+    // Only the first node has a task. The third is lost, and the fourth has an earlier release.
+    let [ready, down] = [NodeState::Ready, NodeState::Down];
+    for (number, state, level) in [(1, ready, 13), (2, ready, 13), (3, down, 13), (4, ready, 12)] {
+        let mut node = types::testing::node(number);
+        node.status.state = state;
+        let description = node.description.get_or_insert_default();
+        description.feature_level = level;
+        description.hostname = format!("n{number}");
+        fixture.proposer.propose(vec![Action::Create(node.into())]).await.unwrap();
+    }
+    let mut nodes = [fixture.connect_node(1).await, fixture.connect_node(2).await];
+    let subscription =
+        fixture.subscribe(LogOptions { with_removed_tasks: true, ..LogOptions::default() });
+    for node in &mut nodes {
+        let id = node.expect_open().await.id;
+        node.send(&id, 1, &["running"]).await;
+        node.send_at(&id, 9, &[(200, "removed")]).await;
+        let other_service = wire::LogLine {
+            service_id: ServiceId::from_number(2).to_string(),
+            task_id: TaskId::from_number(8).to_string(),
+            ..wire::LogLine::default()
+        };
+        let lines = vec![other_service];
+        let last =
+            wire::PublishMessage { subscription_id: id, lines, done: true, ..Default::default() };
+        node.outgoing.send(last).await.unwrap();
+    }
+    let expected = Output {
+        lines: lines(&[(1, "running"), (1, "removed"), (2, "removed")]),
+        incomplete: vec!["node n3 is down, and may have lines of removed tasks".to_owned()],
+    };
+    assert_eq!(read_all(subscription).await, expected);
 }
 
 #[tokio::test]

@@ -25,6 +25,7 @@ messages! {
         labels, task_history_limit, heartbeat_period, disconnect_grace, snapshot_interval,
         node_cert_expiry, autolock_managers, network, external_cas, trusted_keys, replace_after,
         routes, verify_local_images, notify_secret,
+        log_retention,
     }
     default TrustedKey = objects::TrustedKey { scope, public_key }
     default Signature = objects::Signature { message, value }

@@ -49,6 +49,7 @@ impl From<LogOptions> for logs::LogOptions {
             no_stderr: !options.stderr,
             until: options.until.0,
             details: options.details,
+            with_removed_tasks: options.with_removed_tasks,
         }
     }
 }
@@ -63,17 +64,19 @@ impl From<logs::LogOptions> for LogOptions {
             stderr: !options.no_stderr,
             until: Timestamp(options.until),
             details: options.details,
+            with_removed_tasks: options.with_removed_tasks,
         }
     }
 }
 
 impl From<TaskLogLine> for logs::LogLine {
     fn from(task_line: TaskLogLine) -> Self {
-        let TaskLogLine { service_id, task_id, node_id, line } = task_line;
+        let TaskLogLine { service_id, task_id, node_id, slot, line } = task_line;
         Self {
             service_id: service_id.to_string(),
             task_id: task_id.to_string(),
             node_id: node_id.to_string(),
+            slot,
             timestamp: line.timestamp.0,
             stream: logs::LogStream::from(line.stream).into(),
             line: line.text,
@@ -93,6 +96,7 @@ impl TryFrom<logs::LogLine> for TaskLogLine {
             service_id: decode("service_id", message.service_id)?,
             task_id: decode("task_id", message.task_id)?,
             node_id: decode("node_id", message.node_id)?,
+            slot: message.slot,
             line: LogLine {
                 timestamp: Timestamp(message.timestamp),
                 stream,

@@ -12,6 +12,7 @@
     ("/swarm.containers.v1.Containers/WriteFiles", is_valid::<packages::swarm::containers::v1::WriteFilesRequest>),
     ("/swarm.containers.v1.Containers/ListChanges", is_valid::<packages::swarm::containers::v1::ListChangesRequest>),
     ("/swarm.containers.v1.Containers/WatchStatistics", is_valid::<packages::swarm::containers::v1::WatchStatisticsRequest>),
+    ("/swarm.containers.v1.Containers/ListUsage", is_valid::<packages::swarm::containers::v1::ListUsageRequest>),
     ("/swarm.containers.v1.Containers/WatchRequests", is_valid::<packages::swarm::containers::v1::WatchRequestsRequest>),
     ("/swarm.containers.v1.Containers/ListProcesses", is_valid::<packages::swarm::containers::v1::ListProcessesRequest>),
     ("/swarm.containers.v1.Containers/Inspect", is_valid::<packages::swarm::containers::v1::InspectRequest>),

@@ -19,6 +19,7 @@ pub mod containers {
     pub const WRITE_FILES: Rpc<swarm::containers::v1::WriteFilesRequest> = Rpc::new("/swarm.containers.v1.Containers/WriteFiles");
     pub const LIST_CHANGES: Rpc<swarm::containers::v1::ListChangesRequest> = Rpc::new("/swarm.containers.v1.Containers/ListChanges");
     pub const WATCH_STATISTICS: Rpc<swarm::containers::v1::WatchStatisticsRequest> = Rpc::new("/swarm.containers.v1.Containers/WatchStatistics");
+    pub const LIST_USAGE: Rpc<swarm::containers::v1::ListUsageRequest> = Rpc::new("/swarm.containers.v1.Containers/ListUsage");
     pub const WATCH_REQUESTS: Rpc<swarm::containers::v1::WatchRequestsRequest> = Rpc::new("/swarm.containers.v1.Containers/WatchRequests");
     pub const LIST_PROCESSES: Rpc<swarm::containers::v1::ListProcessesRequest> = Rpc::new("/swarm.containers.v1.Containers/ListProcesses");
     pub const INSPECT: Rpc<swarm::containers::v1::InspectRequest> = Rpc::new("/swarm.containers.v1.Containers/Inspect");

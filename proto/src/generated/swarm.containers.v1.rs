@@ -284,6 +284,78 @@ pub struct WatchStatisticsResponse {
         ::prost::alloc::string::String,
         RoutedRequests,
     >,
+    /// Present if the request selects all containers. Earlier versions omit it.
+    #[prost(message, optional, tag = "3")]
+    pub machine: ::core::option::Option<MachineCounters>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListUsageRequest {
+    /// Only samples since this time, in nanoseconds since the epoch.
+    #[prost(uint64, tag = "1")]
+    pub since: u64,
+    /// The services whose usage is summed; empty for all.
+    #[prost(string, repeated, tag = "2")]
+    pub service_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListUsageResponse {
+    /// Oldest first, and at most one for each minute.
+    #[prost(message, repeated, tag = "1")]
+    pub samples: ::prost::alloc::vec::Vec<UsageSample>,
+}
+/// This message and the next four mirror `base/types/src/usage.rs`, which describes their fields.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UsageSample {
+    #[prost(uint64, tag = "1")]
+    pub time: u64,
+    #[prost(uint64, tag = "2")]
+    pub elapsed: u64,
+    #[prost(message, optional, tag = "3")]
+    pub machine: ::core::option::Option<MachineUsage>,
+    #[prost(message, optional, tag = "4")]
+    pub services: ::core::option::Option<ServiceUsage>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MachineUsage {
+    #[prost(uint64, tag = "1")]
+    pub milli_cpus: u64,
+    #[prost(uint64, tag = "2")]
+    pub total_milli_cpus: u64,
+    #[prost(message, optional, tag = "3")]
+    pub memory: ::core::option::Option<Fill>,
+    #[prost(message, optional, tag = "4")]
+    pub disk: ::core::option::Option<Fill>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ServiceUsage {
+    #[prost(uint64, tag = "1")]
+    pub cpu_millis: u64,
+    #[prost(uint64, tag = "2")]
+    pub memory_bytes: u64,
+    #[prost(uint64, tag = "3")]
+    pub requests: u64,
+    #[prost(uint64, tag = "4")]
+    pub errors: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MachineCounters {
+    #[prost(uint64, tag = "1")]
+    pub cpus: u64,
+    #[prost(uint64, tag = "2")]
+    pub busy_ticks: u64,
+    #[prost(uint64, tag = "3")]
+    pub total_ticks: u64,
+    #[prost(message, optional, tag = "4")]
+    pub memory: ::core::option::Option<Fill>,
+    #[prost(message, optional, tag = "5")]
+    pub disk: ::core::option::Option<Fill>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Fill {
+    #[prost(uint64, tag = "1")]
+    pub used_bytes: u64,
+    #[prost(uint64, tag = "2")]
+    pub total_bytes: u64,
 }
 /// Counted since the start of the proxy. Errors have the status 5xx, or no response.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -618,6 +690,13 @@ pub mod containers_client {
                     Requests::single(Box::new(request)),
                 )
         }
+        pub fn list_usage(&self, request: ListUsageRequest) -> Call<ListUsageResponse> {
+            self.0
+                .call(
+                    "/swarm.containers.v1.Containers/ListUsage",
+                    Requests::single(Box::new(request)),
+                )
+        }
         pub fn watch_requests(
             &self,
             request: WatchRequestsRequest,
@@ -731,6 +810,11 @@ pub mod containers_server {
             &self,
             request: Request<WatchStatisticsRequest>,
         ) -> Result<Response<Responses<WatchStatisticsResponse>>, Status>;
+        /// Returns what the machine and its services have used in each minute of the last two days.
+        async fn list_usage(
+            &self,
+            request: Request<ListUsageRequest>,
+        ) -> Result<Response<ListUsageResponse>, Status>;
         /// Returns the latest requests that the node's proxy has answered, and optionally all later ones.
         async fn watch_requests(
             &self,
@@ -798,6 +882,9 @@ pub mod containers_server {
                 }
                 "/swarm.containers.v1.Containers/WatchStatistics" => {
                     call.single(self, Self::watch_statistics, many)
+                }
+                "/swarm.containers.v1.Containers/ListUsage" => {
+                    call.single(self, Self::list_usage, one)
                 }
                 "/swarm.containers.v1.Containers/WatchRequests" => {
                     call.single(self, Self::watch_requests, many)

@@ -692,6 +692,9 @@ pub struct NodeNotice {
     /// Absent if the leader is of a release that does not know owners.
     #[prost(message, optional, tag = "240")]
     pub volume_owners: ::core::option::Option<OwnerList>,
+    /// How long the node keeps the logs of removed tasks, in nanoseconds. Absent means the default.
+    #[prost(uint64, optional, tag = "246")]
+    pub log_retention: ::core::option::Option<u64>,
 }
 /// Mirrors `base/types/src/volume_owner.rs`, which describes the fields.
 #[derive(Clone, PartialEq, ::prost::Message)]

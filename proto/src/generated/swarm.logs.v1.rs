@@ -54,6 +54,9 @@ pub struct LogOptions {
     pub until: u64,
     #[prost(bool, tag = "7")]
     pub details: bool,
+    /// Also the lines that nodes have kept of removed tasks. Only for the logs of services and tasks.
+    #[prost(bool, tag = "8")]
+    pub with_removed_tasks: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Subscription {
@@ -109,6 +112,9 @@ pub struct LogLine {
     /// The program wrote no line break after it: it is a part of a long line, or the last output.
     #[prost(bool, tag = "8")]
     pub is_partial: bool,
+    /// The slot of the task; 0 in a global service. Readers only receive it for a removed task.
+    #[prost(uint64, optional, tag = "9")]
+    pub slot: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

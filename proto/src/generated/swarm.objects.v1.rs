@@ -1328,6 +1328,9 @@ pub struct ClusterSpec {
     /// The secret with the URL that receives notifications; empty for none. In a request, absent keeps it.
     #[prost(string, optional, tag = "230")]
     pub notify_secret: ::core::option::Option<::prost::alloc::string::String>,
+    /// How long nodes keep the logs of removed tasks. Absent means 7 days, and in a request the stored value.
+    #[prost(uint64, optional, tag = "236")]
+    pub log_retention: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TrustedKey {

@@ -125,6 +125,7 @@ fn cluster_roundtrips() {
             }],
             verify_local_images: Some(true),
             notify_secret: Some("alerts".to_owned()),
+            log_retention: Some(Duration::ZERO),
             trusted_keys: vec![TrustedKey {
                 scope: "example.com/team".into(),
                 public_key: "key".into(),

@@ -135,6 +135,7 @@ fn log_selector_and_options_roundtrip() {
         details: true,
         stdout: false,
         stderr: true,
+        with_removed_tasks: true,
     };
     assert_eq!(LogOptions::from(logs::LogOptions::from(options)), options);
     // An empty message must mean the default options.
@@ -147,6 +148,7 @@ fn log_batch_roundtrips() {
         service_id: ServiceId::from_number(1),
         task_id: TaskId::from_number(2),
         node_id: NodeId::from_number(3),
+        slot: Some(0),
         line: LogLine {
             timestamp: Timestamp(6),
             stream,

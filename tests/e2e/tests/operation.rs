@@ -31,3 +31,4 @@ mod teams;
 mod terminal;
 mod traces;
 mod waiting;
+mod yesterday;

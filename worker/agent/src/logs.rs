@@ -126,11 +126,18 @@ impl Publication {
         // The signal for new tasks is reset before the tasks are listed, so that none is missed.
         let mut added = tasks.added();
         added.mark_unchanged();
-        let sources = tasks.log_sources(&selector, self.node_id);
-        let mut seen: BTreeSet<_> = sources.iter().map(|source| source.task.id).collect();
+        let mut sources = tasks.log_sources(&selector, self.node_id);
+        let mut seen: BTreeSet<_> = sources.iter().map(|source| source.id).collect();
+        if options.with_removed_tasks {
+            // A task that is being removed can be in both lists.
+            let removed = tasks.removed_log_sources(&selector).await;
+            sources.extend(removed.into_iter().filter(|source| seen.insert(source.id)));
+        }
         // With `follow`, tasks that have not started, and so have no logs yet, are read later.
-        let is_read_now =
-            |source: &LogSource| !options.follow || has_started(&source.observed.borrow());
+        let is_read_now = |source: &LogSource| {
+            let observed = source.observed.as_ref();
+            !options.follow || observed.is_none_or(|status| has_started(&status.borrow()))
+        };
         let (read_now, unstarted): (Vec<_>, Vec<_>) = sources.into_iter().partition(is_read_now);
         let (logs, problems) = self.publish_history(read_now, options, tasks.now()).await;
         let mut error = problems.into_iter().collect::<Vec<_>>().join("; ");
@@ -154,7 +161,7 @@ impl Publication {
                     Some(ended) = readers.join_next() => drop(joined(ended)),
                 }
                 new_sources = tasks.log_sources(&selector, self.node_id);
-                new_sources.retain(|source| seen.insert(source.task.id));
+                new_sources.retain(|source| seen.insert(source.id));
             }
         }
         // With `follow`, the broker closes before this point.
@@ -186,9 +193,11 @@ impl Publication {
     /// Publishes the logs of a task that had not started yet.
     async fn follow_new(&self, mut source: LogSource, options: LogOptions) {
         // The wait fails if the task was removed. Its log is then empty, and ends at once.
-        drop(source.observed.wait_for(has_started).await);
+        if let Some(observed) = &mut source.observed {
+            drop(observed.wait_for(has_started).await);
+        }
         // All its lines are new, so the tail does not limit them.
-        let stream = source.controller.logs(LogOptions { tail: None, ..options });
+        let stream = (source.logs)(LogOptions { tail: None, ..options });
         self.follow(TaskLog { source, stream: Some(stream), lines: VecDeque::new() }).await;
     }
 
@@ -204,7 +213,7 @@ impl Publication {
             let batch = match result {
                 Ok(batch) => batch,
                 Err(cause) => {
-                    let error = format!("task {}: {cause}", log.source.task.id);
+                    let error = format!("task {}: {cause}", log.source.id);
                     return self.send(wire::PublishMessage { error, ..self.empty_message() }).await;
                 }
             };
@@ -253,9 +262,10 @@ impl<'a> LineBuffer<'a> {
             self.flush().await;
         }
         let line = TaskLogLine {
-            service_id: source.task.service_id,
-            task_id: source.task.id,
+            service_id: source.service,
+            task_id: source.id,
             node_id: self.publication.node_id,
+            slot: Some(source.slot),
             line,
         };
         self.message.lines.push(line.into());

@@ -31,6 +31,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use types::certificate::RouteKeys;
 use types::host_check::HostCheckOrder;
+use types::logs::RETENTION_DEFAULT;
 use types::node::{NodeDescription, TlsInfo};
 use types::{Activity, FEATURE_LEVEL, NodeId, System, Timestamp};
 
@@ -394,6 +395,8 @@ impl Session<'_> {
 
     fn apply_notice(&mut self, notice: wire::NodeNotice) {
         self.context.executor.keep_images(images::decode_copies(&notice.image_copies));
+        let retention = notice.log_retention.map_or(RETENTION_DEFAULT, Duration::from_nanos);
+        self.context.executor.set_log_retention(retention);
         let verifies_local_images = notice.verify_local_images;
         let notice = match NodeNotice::try_from(notice) {
             Ok(notice) => notice,

@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use background::{TaskGroup, caught};
-use executor::{Contents, Controller, Executor, RETRY_DELAY};
+use executor::{Contents, Controller, Executor, LogReader, RETRY_DELAY, RemovedTask};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use types::endpoint_table::EndpointTable;
 use types::logs::LogSelector;
-use types::{Meta, NodeId, System, Task, TaskId, TaskState, TaskStatus, Timestamp, TraceContext};
+use types::{
+    Meta, NodeId, ServiceId, System, Task, TaskId, TaskState, TaskStatus, Timestamp, TraceContext,
+};
 
 use crate::assignments::{ApplyMode, Changes};
 use crate::outbox::Outbox;
@@ -47,11 +49,17 @@ struct Entry {
     controller: Arc<dyn Controller>,
 }
 
+/// A task with a log.
 #[derive(Clone)]
 pub(crate) struct LogSource {
-    pub(crate) task: Arc<Task>,
-    pub(crate) observed: watch::Receiver<TaskStatus>,
-    pub(crate) controller: Arc<dyn Controller>,
+    pub(crate) id: TaskId,
+    pub(crate) service: ServiceId,
+    pub(crate) slot: u64,
+    /// It has no earlier lines, if all clocks are right.
+    pub(crate) created_at: Timestamp,
+    /// `None` for a removed task.
+    pub(crate) observed: Option<watch::Receiver<TaskStatus>>,
+    pub(crate) logs: LogReader,
 }
 
 impl Shared {
@@ -212,12 +220,32 @@ impl Tasks {
                 || selector.services.contains(&task.service_id)
                 || selector.nodes.contains(&node_id)
             {
-                let observed = entry.observed.clone();
                 let controller = entry.controller.clone();
-                sources.push(LogSource { task, observed, controller });
+                sources.push(LogSource {
+                    id: *id,
+                    service: task.service_id,
+                    slot: task.slot,
+                    created_at: task.meta.created_at,
+                    observed: Some(entry.observed.clone()),
+                    logs: Arc::new(move |options| controller.logs(options)),
+                });
             }
         }
         sources
+    }
+
+    /// The removed tasks that the selector matches, and whose logs this node has kept.
+    pub(crate) async fn removed_log_sources(&self, selector: &LogSelector) -> Vec<LogSource> {
+        let source = |RemovedTask { id, service, slot, first_line_at, logs }| LogSource {
+            id,
+            service,
+            slot,
+            created_at: first_line_at,
+            observed: None,
+            logs,
+        };
+        let removed = self.shared.executor.removed_tasks(selector.clone()).await;
+        removed.into_iter().map(source).collect()
     }
 
     pub(crate) fn now(&self) -> Timestamp {

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use background::blocking;
-use executor::{ContainerStatistics, Contents, Controller, Executor, ImageSources, LogStream};
+use executor::{
+    ContainerStatistics, Contents, Controller, Executor, ImageSources, LogStream, RemovedTask,
+};
 use files::failed_to;
 use futures::{StreamExt as _, stream};
 use image::{ImageConfig, ImageId, ImageStore};
@@ -19,7 +21,7 @@ use tokio_util::task::TaskTracker;
 use types::container_spec::ContainerSpec;
 use types::host_check::{Check, Finding};
 use types::image_copies::ImageCopy;
-use types::logs::LogOptions;
+use types::logs::{LogOptions, LogSelector};
 use types::memory::NodeMemory;
 use types::node::{NODE_IMAGES_MAX, NodeDescription, NodeImage};
 use types::{Event, NodeId, Task, TaskId, Timestamp};
@@ -32,11 +34,13 @@ use crate::disk::Disk;
 use crate::health::Probe;
 use crate::health_log::HealthLogs;
 use crate::inspect::ContainerDocument;
+use crate::kept_logs::KeptLogs;
 use crate::local_keys::LocalKeys;
 use crate::records::Records;
 use crate::resources::RESOURCES;
 use crate::shared::Shared;
 use crate::turns::Turns;
+use crate::usage::UsageHistory;
 use crate::volume_tasks::VolumeTasks;
 use crate::{Error, Options, machine};
 
@@ -90,6 +94,8 @@ impl ContainerExecutor {
         inform_stores(&records, &volumes, &images);
         let shared = Shared {
             disk: Disk::examine(&state_dir),
+            kept_logs: KeptLogs::open(&state_dir),
+            usage_history: UsageHistory::new(&state_dir),
             state_dir,
             runtime: runtime.map_err(|error| Error::Runtime(Box::new(error)))?,
             image_changes: Mutex::new(images.watch()),
@@ -132,6 +138,10 @@ impl ContainerExecutor {
 
     pub fn disk(&self) -> &Disk {
         &self.shared.disk
+    }
+
+    pub fn kept_logs(&self) -> &KeptLogs {
+        &self.shared.kept_logs
     }
 
     /// Notes that the machine is in no swarm, so that no service can need its images.
@@ -353,6 +363,16 @@ impl Executor for ContainerExecutor {
         }
     }
 
+    fn set_log_retention(&self, retention: Duration) {
+        self.shared.kept_logs.set_retention(retention);
+    }
+
+    async fn removed_tasks(&self, selector: LogSelector) -> Vec<RemovedTask> {
+        let shared = Arc::clone(&self.shared);
+        let is_selected = move |service, task| selector.selects_removed(service, task);
+        blocking(move || shared.kept_logs.tasks(is_selected)).await
+    }
+
     async fn statistics(&self) -> Vec<ContainerStatistics> {
         self.shared.statistics().await
     }
@@ -391,7 +411,7 @@ impl Executor for ContainerExecutor {
             tracing::info!(containers = unknown.len(), "removing containers of unknown tasks");
         }
         let mut removals = stream::iter(unknown)
-            .map(|id| remove_container(&self.shared.runtime, id))
+            .map(|id| remove_container(&self.shared, id))
             .buffer_unordered(REMOVALS_MAX);
         let mut all_removed = Ok(());
         while let Some(removed) = removals.next().await {
@@ -470,10 +490,14 @@ fn node_images(store: &ImageStore) -> Vec<NodeImage> {
     described.collect()
 }
 
-/// Opens the container `id` and removes it, unless it is already gone.
-async fn remove_container(runtime: &Runtime, id: String) -> Result<(), runtime::Error> {
-    match runtime.attach(&id).await? {
-        Some(container) => container.remove().await,
-        None => Ok(()),
+/// Opens the container `id` and removes it, unless it is already gone. Its log is kept, because
+/// after a reboot the containers of all tasks are unknown.
+async fn remove_container(shared: &Arc<Shared>, id: String) -> Result<(), runtime::Error> {
+    let Some(container) = shared.runtime.attach(&id).await? else { return Ok(()) };
+    if let Ok(task) = id.parse() {
+        let shared = Arc::clone(shared);
+        let log_dir = container.log_dir();
+        blocking(move || shared.kept_logs.keep(task, &log_dir)).await;
     }
+    container.remove().await
 }

@@ -308,14 +308,17 @@ impl Controller for ContainerController {
 
     fn logs(&self, options: LogOptions) -> LogStream {
         let inner = Arc::clone(&self.inner);
+        // The agent selects the last lines itself, across all tasks of a request.
+        let options = LogOptions { tail: None, ..options };
         let found = stream::once(async move {
             match inner.find().await {
-                Ok(Some(container)) => {
-                    // The agent selects the last lines itself, across all tasks of a request.
-                    let options = LogOptions { tail: None, ..options };
-                    inner.shared.logs(inner.id, container, options).await
+                Ok(Some(container)) => inner.shared.logs(inner.id, container, options).await,
+                // The task can outlast its container, as in a reboot.
+                Ok(None) => {
+                    let own = move || inner.shared.kept_logs.tasks(|_, task| task == inner.id);
+                    let kept = stream::iter(blocking(own).await);
+                    kept.flat_map(move |task| (task.logs)(options)).boxed()
                 }
-                Ok(None) => stream::empty().boxed(),
                 Err(error) => stream::iter([Err(error)]).boxed(),
             }
         });

@@ -9,6 +9,7 @@
 //! exits, a second `Reading` returns the rest.
 
 use std::collections::VecDeque;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use background::blocking;
@@ -64,7 +65,16 @@ impl Shared {
 /// Returns the selected logs of `container`. With `options.details`, each line carries `details`:
 /// the labels and variables that the log driver selects.
 fn log_stream(container: Container, options: LogOptions, details: Labels) -> LogStream {
-    Box::pin(stream::try_unfold(StreamState::Opening(container, options, details), next_batch))
+    let opening = StreamState::Opening(Source::Container(container), options, details);
+    Box::pin(stream::try_unfold(opening, next_batch))
+}
+
+/// Returns the selected lines of a log whose container is removed. They have no details, because
+/// those can be the values of variables, which are not stored on the disk.
+pub(crate) fn ended_log_stream(dir: PathBuf, options: LogOptions) -> LogStream {
+    let options = LogOptions { tail: None, ..options };
+    let opening = StreamState::Opening(Source::Ended(dir), options, Labels::new());
+    Box::pin(stream::try_unfold(opening, next_batch))
 }
 
 /// Returns the next batch of a stream with the state after it; `None` at the end.
@@ -96,8 +106,14 @@ fn unreadable_notice(driver: &str) -> LogLine {
     }
 }
 
+enum Source {
+    Container(Container),
+    /// The directory of a log to which nothing is written anymore.
+    Ended(PathBuf),
+}
+
 enum StreamState {
-    Opening(Container, LogOptions, Labels),
+    Opening(Source, LogOptions, Labels),
     Reading(Box<Reading>),
     /// Waiting for new output.
     Following(Box<Following>),
@@ -105,18 +121,16 @@ enum StreamState {
 }
 
 struct Reading {
-    container: Container,
+    /// `None` if the container had exited before the log was read to its end.
+    running: Option<Container>,
     options: LogOptions,
     reader: Reader,
     joiner: LineJoiner,
     /// Batches that were read in advance. The last one is empty if the log has no more lines.
     batches: VecDeque<Result<Vec<LogLine>, Error>>,
-    /// Whether the container had exited before the log was read to its end.
-    has_exited: bool,
 }
 
 struct Following {
-    container: Container,
     options: LogOptions,
     follower: Follower,
     joiner: LineJoiner,
@@ -126,8 +140,8 @@ struct Following {
 impl StreamState {
     async fn step(self) -> Result<(Self, Vec<LogLine>), Error> {
         match self {
-            Self::Opening(container, options, details) => {
-                let reading = blocking(move || Reading::open(container, options, details)).await;
+            Self::Opening(source, options, details) => {
+                let reading = blocking(move || Reading::open(source, options, details)).await;
                 Ok((Self::Reading(Box::new(reading?)), Vec::new()))
             }
             Self::Reading(mut reading) => {
@@ -148,14 +162,18 @@ impl StreamState {
 
 impl Reading {
     /// Opens the log at the first selected line. Blocks.
-    fn open(container: Container, options: LogOptions, details: Labels) -> Result<Self, Error> {
-        let has_exited = has_exited(&container)?;
+    fn open(source: Source, options: LogOptions, details: Labels) -> Result<Self, Error> {
+        let (dir, running) = match source {
+            Source::Container(container) if has_exited(&container)? => (container.log_dir(), None),
+            Source::Container(container) => (container.log_dir(), Some(container)),
+            Source::Ended(dir) => (dir, None),
+        };
         let now = Timestamp::now();
         let start = options.tail.map_or(Start::Oldest, |lines| {
             Start::Tail(usize::try_from(lines).unwrap_or(usize::MAX))
         });
-        let reader = Reader::open(&container.log_dir(), start, options.since.0)
-            .map_err(|error| Error::fatal(&error))?;
+        let reader =
+            Reader::open(&dir, start, options.since.0).map_err(|error| Error::fatal(&error))?;
         // An `until` of zero is unset. Without `follow`, reading then stops at the present time,
         // because it might never end if the container writes faster than its log is read.
         let until_ns = match options.until.0 {
@@ -165,11 +183,10 @@ impl Reading {
         };
         Ok(Self {
             reader: reader.until(until_ns),
-            container,
+            running,
             options,
             joiner: LineJoiner::new(options, details),
             batches: VecDeque::new(),
-            has_exited,
         })
     }
 
@@ -208,22 +225,20 @@ impl Reading {
     }
 
     /// Determines the state after all existing output was read.
-    fn at_end(mut self: Box<Self>) -> Result<(StreamState, Vec<LogLine>), Error> {
-        if self.has_exited || !self.options.follow {
-            return Ok((StreamState::Done, self.joiner.finish()));
-        }
-        let Self { container, options, reader, mut joiner, .. } = *self;
+    fn at_end(self) -> Result<(StreamState, Vec<LogLine>), Error> {
+        let Self { running, options, reader, mut joiner, .. } = self;
+        let Some(container) = running.filter(|_| options.follow) else {
+            return Ok((StreamState::Done, joiner.finish()));
+        };
         let opened = Follower::new(&container.log_dir(), reader).map(Some);
         let Some(follower) = unless_removed(opened)? else {
             return Ok((StreamState::Done, joiner.finish()));
         };
-        let awaited_container = container.clone();
         let following = Following {
-            container,
             options,
             follower,
             joiner,
-            exit: Box::pin(async move { awaited_container.wait().await }),
+            exit: Box::pin(async move { container.wait().await }),
         };
         Ok((StreamState::Following(Box::new(following)), Vec::new()))
     }
@@ -256,15 +271,14 @@ impl Following {
         Ok((StreamState::Following(self), batch))
     }
 
-    fn read_rest(self: Box<Self>) -> StreamState {
-        let Self { container, options, follower, joiner, .. } = *self;
+    fn read_rest(self) -> StreamState {
+        let Self { options, follower, joiner, .. } = self;
         StreamState::Reading(Box::new(Reading {
-            container,
+            running: None,
             options,
             reader: follower.into_reader(),
             joiner,
             batches: VecDeque::new(),
-            has_exited: true,
         }))
     }
 }

@@ -11,9 +11,9 @@ use image::ImageId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use types::container_spec::DnsConfig;
-use types::docker_names::{NODE_ID_LABEL, SERVICE_NAME_LABEL, TASK_NAME_LABEL};
+use types::docker_names::{NODE_ID_LABEL, SERVICE_ID_LABEL, SERVICE_NAME_LABEL, TASK_NAME_LABEL};
 use types::resources::GenericResources;
-use types::{Labels, TaskId, Timestamp};
+use types::{Labels, ServiceId, TaskId, Timestamp};
 
 use crate::node_resources::ReservedNames;
 use crate::{Error, NodeResources};
@@ -106,6 +106,7 @@ struct Claim {
 pub(crate) struct ServiceSlot {
     pub(crate) service: String,
     pub(crate) slot: u64,
+    pub(crate) service_id: Option<ServiceId>,
 }
 
 impl ServiceSlot {
@@ -123,6 +124,7 @@ impl ServiceSlot {
         Self {
             service: service.to_owned(),
             slot: slot.and_then(|slot| slot.parse().ok()).unwrap_or(0),
+            service_id: label(SERVICE_ID_LABEL).parse().ok(),
         }
     }
 }

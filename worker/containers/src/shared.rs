@@ -23,15 +23,19 @@ use crate::attended::Attended;
 use crate::container_event::{container_event, container_id};
 use crate::disk::Disk;
 use crate::health_log::HealthLogs;
+use crate::kept_logs::KeptLogs;
 use crate::local_keys::LocalKeys;
 use crate::records::Records;
 use crate::turns::Turns;
+use crate::usage::UsageHistory;
 use crate::volume_tasks::VolumeTasks;
 
 pub(crate) struct Shared {
     /// Directory of the containers' writable layers.
     pub(crate) state_dir: PathBuf,
     pub(crate) disk: Disk,
+    pub(crate) kept_logs: KeptLogs,
+    pub(crate) usage_history: UsageHistory,
     /// The keys that must have signed the images of local containers.
     pub(crate) local_keys: LocalKeys,
     pub(crate) runtime: Runtime,

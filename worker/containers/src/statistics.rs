@@ -42,7 +42,7 @@ impl Shared {
     }
 
     /// Resource usage by the name of the container. Callers skip names that are not task IDs.
-    async fn usages(self: &Arc<Self>) -> BTreeMap<String, Usage> {
+    pub(crate) async fn usages(self: &Arc<Self>) -> BTreeMap<String, Usage> {
         let shared = Arc::clone(self);
         let usage = blocking(move || shared.runtime.usage()).await;
         usage.unwrap_or_else(|error| {
@@ -57,13 +57,13 @@ fn sum_by_slot(
     usages: &BTreeMap<String, Usage>,
     slots: &BTreeMap<TaskId, ServiceSlot>,
 ) -> Vec<ContainerStatistics> {
-    let mut sums = BTreeMap::<&ServiceSlot, ContainerStatistics>::new();
+    let mut sums = BTreeMap::<(&str, u64), ContainerStatistics>::new();
     for (id, usage) in usages {
         // A container that is missing from `slots` is being removed.
         let known_slot = id.parse().ok().and_then(|task: TaskId| slots.get(&task));
         // Local containers have no service name, and belong to no series.
         let Some(slot) = known_slot.filter(|slot| !slot.service.is_empty()) else { continue };
-        let sum = sums.entry(slot).or_default();
+        let sum = sums.entry((&slot.service, slot.slot)).or_default();
         sum.containers += 1;
         sum.cpu += usage.cpu;
         sum.memory_bytes += usage.memory_bytes;
@@ -73,10 +73,8 @@ fn sum_by_slot(
             sum.written_bytes += disk.written_bytes;
         }
     }
-    let with_slot = |(slot, sum): (&ServiceSlot, ContainerStatistics)| ContainerStatistics {
-        service: slot.service.clone(),
-        slot: slot.slot,
-        ..sum
+    let with_slot = |((service, slot), sum): ((&str, u64), ContainerStatistics)| {
+        ContainerStatistics { service: service.to_owned(), slot, ..sum }
     };
     sums.into_iter().map(with_slot).collect()
 }
@@ -87,7 +85,11 @@ mod tests {
 
     #[test]
     fn containers_of_a_slot_are_added() {
-        let slot = |service: &str, slot| ServiceSlot { service: service.to_owned(), slot };
+        let slot = |service: &str, slot| ServiceSlot {
+            service: service.to_owned(),
+            slot,
+            service_id: None,
+        };
         let tasks = [1, 2, 3, 4, 5].map(TaskId::from_number);
         // Task 4 has no service, task 5 has no slot, and `other` is no task: none of them counts.
         let task_slots = [slot("web", 1), slot("web", 1), slot("db", 1), ServiceSlot::default()];

@@ -5,14 +5,27 @@ use std::sync::Arc;
 
 use futures::Stream;
 use tokio::sync::watch;
-use types::Task;
 use types::logs::{LogLine, LogOptions};
 use types::task::ContainerStatus;
+use types::{ServiceId, Task, TaskId, Timestamp};
 
 use crate::Error;
 
 /// Batches of log lines in order.
 pub type LogStream = Pin<Box<dyn Stream<Item = Result<Vec<LogLine>, Error>> + Send>>;
+
+/// Reads the log of one task, like [`Controller::logs`].
+pub type LogReader = Arc<dyn Fn(LogOptions) -> LogStream + Send + Sync>;
+
+/// A task whose container is removed, and whose log the node has kept.
+#[derive(Clone)]
+pub struct RemovedTask {
+    pub id: TaskId,
+    pub service: ServiceId,
+    pub slot: u64,
+    pub first_line_at: Timestamp,
+    pub logs: LogReader,
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Exit {
@@ -58,7 +71,8 @@ pub trait Controller: Send + Sync + 'static {
     /// failing health check. The text is empty if there is none.
     fn problem(&self) -> watch::Receiver<String>;
 
-    /// Logs of the container, ignoring `options.tail`, which the caller applies. Empty without a
-    /// container. With `options.follow`, an empty batch marks the end of the existing lines.
+    /// Logs of the container, ignoring `options.tail`, which the caller applies. Without a
+    /// container, they are the lines that the node has kept. With `options.follow`, an empty batch
+    /// marks the end of the existing lines.
     fn logs(&self, options: LogOptions) -> LogStream;
 }

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use types::host_check::Finding;
 use types::image_copies::ImageCopy;
+use types::logs::LogSelector;
 use types::memory::NodeMemory;
 use types::node::NodeDescription;
 use types::trust::TrustedKey;
 use types::{NodeId, Task, TaskId};
 
-use crate::{ContainerStatistics, Contents, Controller, Error, ImageSources};
+use crate::{ContainerStatistics, Contents, Controller, Error, ImageSources, RemovedTask};
 
 /// Creates controllers, describes the machine and cleans up.
 ///
@@ -46,6 +47,12 @@ pub trait Executor: Send + Sync + 'static {
     /// Sets the trusted keys, one of which must have signed the images of builds and of local
     /// containers. They are stored, so they also apply after a restart without managers.
     fn set_local_keys(&self, keys: Vec<TrustedKey>);
+
+    /// Sets how long the node keeps the logs of removed tasks.
+    fn set_log_retention(&self, retention: Duration);
+
+    /// The selected tasks whose logs the node has kept.
+    async fn removed_tasks(&self, selector: LogSelector) -> Vec<RemovedTask>;
 
     /// Resource usage of the containers, with one entry for each replica (slot) of a service.
     async fn statistics(&self) -> Vec<ContainerStatistics>;

@@ -15,7 +15,7 @@ mod step;
 pub mod testing;
 
 pub use content::{Content, ContentError, Contents, Data, Opened};
-pub use controller::{Controller, Exit, LogStream};
+pub use controller::{Controller, Exit, LogReader, LogStream, RemovedTask};
 pub use error::Error;
 pub use executor::Executor;
 pub use images::{ImageSource, ImageSources, RemovableImage, SignatureSources, WantedImage};

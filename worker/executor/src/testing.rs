@@ -12,7 +12,7 @@ use types::endpoint_table::EndpointTable;
 use types::host_check::{Finding, HostCheck, HostCheckOrder};
 use types::image_copies::ImageCopy;
 use types::local::ContainerAttachments;
-use types::logs::LogOptions;
+use types::logs::{LogOptions, LogSelector};
 use types::memory::NodeMemory;
 use types::network_check::NetworkCheck;
 use types::node::{NodeDescription, NodeNetwork};
@@ -21,7 +21,7 @@ use types::{NodeId, Task, TaskId};
 
 use crate::{
     ConnectedContainers, ContainerStatistics, Contents, Controller, DeadPeers, Error, Executor,
-    Exit, ImageSources, LogStream, NetworkStatistics, NodeNetworks,
+    Exit, ImageSources, LogStream, NetworkStatistics, NodeNetworks, RemovedTask,
 };
 
 const SIGTERM_EXIT_CODE: i32 = 128 + 15;
@@ -86,6 +86,11 @@ pub trait SimulatedExecutor: Clone + Send + Sync + 'static {
         Ok(())
     }
 
+    /// The tasks whose logs the machine has kept.
+    fn kept_logs(&self) -> Vec<RemovedTask> {
+        vec![]
+    }
+
     fn hangs_in_prepare(&self) -> bool {
         false
     }
@@ -119,6 +124,14 @@ impl<T: SimulatedExecutor> Executor for T {
     fn keep_images(&self, _: Vec<ImageCopy>) {}
 
     fn set_local_keys(&self, _: Vec<types::trust::TrustedKey>) {}
+
+    fn set_log_retention(&self, _: Duration) {}
+
+    async fn removed_tasks(&self, selector: LogSelector) -> Vec<RemovedTask> {
+        let mut tasks = self.kept_logs();
+        tasks.retain(|task| selector.selects_removed(task.service, task.id));
+        tasks
+    }
 
     async fn statistics(&self) -> Vec<ContainerStatistics> {
         vec![]

@@ -38,6 +38,8 @@
 //! 0000000003   "swlog 1\n"  notice: size of files 1 and 2  stdout "GET /a" ...
 //! ```
 //!
+//! Files with other names are ignored. The daemon adds one, which names the service of a task.
+//!
 //! # Other destinations
 //!
 //! Records for log servers are also sent by the shim, so sending continues while the daemon
@@ -71,6 +73,18 @@ const MAGIC: &[u8; 8] = b"swlog 1\n";
 /// Number of digits in the name of a file.
 const NAME_DIGITS: usize = 10;
 const COMPRESSED_SUFFIX: &str = ".gz";
+
+/// The content of a log file with these times and lines of standard output, for the tests of other
+/// crates.
+#[doc(hidden)]
+#[must_use]
+pub fn file_with_lines(lines: &[(u64, &str)]) -> Vec<u8> {
+    let mut records = Records::default();
+    for (timestamp_ns, text) in lines {
+        records.add(*timestamp_ns, Stream::Stdout, LineEnd::Newline, &[text.as_bytes()]);
+    }
+    [&MAGIC[..], records.as_bytes()].concat()
+}
 
 fn file_name(number: u64) -> String {
     format!("{number:0NAME_DIGITS$}")

@@ -19,6 +19,10 @@ pub(super) enum Garbage {
     OldCache,
     /// An old download, or an old version of a service.
     ReplaceableImage,
+    /// The log of a removed task.
+    KeptLog,
+    /// The oldest hours of the history of usage.
+    UsageHistory,
     /// A spare copy, or a version that a service has recently had.
     UsefulImage,
     RecentCache,
@@ -26,6 +30,12 @@ pub(super) enum Garbage {
     Shadow,
     /// An old image that a user has built or loaded. This may be its only copy.
     OtherImage,
+}
+
+impl Garbage {
+    pub(super) fn is_hard_to_get(self) -> bool {
+        matches!(self, Self::KeptLog | Self::UsageHistory | Self::Shadow | Self::OtherImage)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,12 +48,14 @@ pub(super) enum Goal {
 
 /// Each kind of garbage is removed until its goal is met. The cache precedes images of the same age,
 /// because it would keep their layers on the disk.
-pub(super) const STAGES: [(Garbage, Goal); 6] = [
+pub(super) const STAGES: [(Garbage, Goal); 8] = [
     (Garbage::OldCache, Goal::Headroom),
     (Garbage::ReplaceableImage, Goal::Headroom),
+    (Garbage::KeptLog, Goal::Room),
     (Garbage::RecentCache, Goal::Room),
     (Garbage::UsefulImage, Goal::Room),
     (Garbage::Shadow, Goal::Room),
+    (Garbage::UsageHistory, Goal::Room),
     (Garbage::OtherImage, Goal::Room),
 ];
 
@@ -145,6 +157,13 @@ mod tests {
             };
             assert_eq!(disks.map(is_removed), expected, "{candidate:?}");
         }
+    }
+
+    #[test]
+    fn logs_stay_on_a_crowded_disk_and_go_first_from_a_full_one() {
+        let mut on_full_disk = STAGES.into_iter().filter(|(_, goal)| goal.is_met(used(90), 0));
+        assert_eq!(on_full_disk.next(), Some((Garbage::KeptLog, Goal::Room)));
+        assert!(on_full_disk.any(|(garbage, _)| garbage == Garbage::UsageHistory));
     }
 
     #[test]

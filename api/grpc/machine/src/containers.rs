@@ -1,6 +1,5 @@
 //! The gRPC service for single containers of this node, both local ones and those of tasks.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -11,10 +10,9 @@ use proto::logs::{LogLine, LogStream};
 use proto::rpc::{Responses, Streaming};
 use tokio::time::{MissedTickBehavior, interval};
 use tonic::{Request, Response, Status};
+use types::Timestamp;
 use types::container_spec::Signal;
-use worker_api::containers::{
-    Containers, RequestCounts, StatisticsQuery, StopOptions, Usage, WaitCondition,
-};
+use worker_api::containers::{Containers, StatisticsQuery, StopOptions, Usage, WaitCondition};
 
 use crate::service::{Reply, service};
 use crate::status;
@@ -55,6 +53,7 @@ service! {
         write_files(Streaming<wire::WriteFilesRequest>) -> wire::WriteFilesResponse;
         list_changes(wire::ListChangesRequest) -> Responses<wire::ListChangesResponse>;
         watch_statistics(wire::WatchStatisticsRequest) -> Responses<wire::WatchStatisticsResponse>;
+        list_usage(wire::ListUsageRequest) -> wire::ListUsageResponse;
         watch_requests(wire::WatchRequestsRequest) -> Responses<wire::WatchRequestsResponse>;
         list_processes(wire::ListProcessesRequest) -> wire::ListProcessesResponse;
         inspect(wire::InspectRequest) -> wire::InspectResponse;
@@ -164,18 +163,33 @@ async fn watch_statistics(
     Ok(streams.responder.respond(|responses| async move {
         if query.interval.is_zero() {
             // Without an interval, the client wants a single measurement as the only response.
-            return Ok(Some(statistics_response(first_usage, api.routed_requests(&query).await)));
+            return Ok(Some(statistics_response(&api, &query, first_usage).await));
         }
         let mut ticks = interval(query.effective_interval());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
             let usage = api.measure(&query).await.map_err(status::of)?;
-            let response = statistics_response(usage, api.routed_requests(&query).await);
+            let response = statistics_response(&api, &query, usage).await;
             // If the client has disconnected, the responder ends this loop.
             drop(responses.send(Ok(response)).await);
         }
     }))
+}
+
+async fn list_usage(
+    streams: &Streams,
+    request: Request<wire::ListUsageRequest>,
+) -> Reply<wire::ListUsageResponse> {
+    let request = request.into_inner();
+    let parse = |id: &String| {
+        id.parse().map_err(|_| {
+            Status::invalid_argument(format!("service_ids: {id:?} is not the full ID of a service"))
+        })
+    };
+    let services = request.service_ids.iter().map(parse).collect::<Result<_, _>>()?;
+    let samples = streams.api.usage_history(Timestamp(request.since), services).await;
+    Ok(wire::ListUsageResponse { samples: samples.iter().map(Into::into).collect() })
 }
 
 async fn list_processes(
@@ -314,11 +328,14 @@ fn container_statistics(measured: Usage) -> wire::ContainerStatistics {
     }
 }
 
-/// `requests` counts the HTTP requests through this node's proxy.
-fn statistics_response(
+/// Adds the counters of this node's proxy and of its machine to those of the containers.
+async fn statistics_response(
+    api: &Containers,
+    query: &StatisticsQuery,
     usages: Vec<Usage>,
-    requests: BTreeMap<types::ServiceId, [RequestCounts; 2]>,
 ) -> wire::WatchStatisticsResponse {
+    let requests = api.routed_requests(query).await;
+    let machine = api.measure_machine(query).await.map(|counters| (&counters).into());
     let containers = usages.into_iter().map(container_statistics);
     let routed = requests.into_iter().map(|(id, [stable, candidate])| {
         let counts = wire::RoutedRequests {
@@ -331,5 +348,9 @@ fn statistics_response(
         };
         (id.to_string(), counts)
     });
-    wire::WatchStatisticsResponse { containers: containers.collect(), requests: routed.collect() }
+    wire::WatchStatisticsResponse {
+        containers: containers.collect(),
+        requests: routed.collect(),
+        machine,
+    }
 }

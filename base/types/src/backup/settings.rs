@@ -81,11 +81,7 @@ impl BackupSettings {
 
 /// Also accepts whole days, such as `30d`.
 fn parse_within(text: &str, min: Duration, max: Duration) -> Result<Duration, String> {
-    let days = text.strip_suffix('d').and_then(|number| number.parse::<u32>().ok());
-    let duration = match days {
-        Some(days) => Duration::from_hours(u64::from(days) * 24),
-        None => crate::duration::parse(text)?,
-    };
+    let duration = crate::duration::parse_with_days(text)?;
     if duration < min {
         return Err(format!("it must be at least {min:?}"));
     }

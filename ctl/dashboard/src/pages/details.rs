@@ -5,14 +5,15 @@ use report::{NodeView, ServiceView};
 use syntax::human;
 use types::deployment::Outcome;
 use types::node::Availability;
+use types::usage::MachineUsage;
 
 use super::overview::findings;
 use super::{charts, lists, machine, releases, settings, states, streams};
 use crate::action::{Action, Verb};
 use crate::address::{Tab, object_url};
 use crate::parts::{
-    Tone, action_button, ago, badge, button, button_with_number, clock, differences, facts, labels,
-    link, section,
+    Tone, Variables, action_button, ago, badge, button, button_with_number, clock, differences,
+    facts, labels, link, section,
 };
 use crate::view::View;
 
@@ -136,7 +137,7 @@ fn history(view: &View<'_>, name: &str, rollback: Verb) -> Markup {
                     (ago(view.now, record.created_at))
                 }
                 @for warning in &record.changes.warnings { p.note { (warning) } }
-                (differences(&record.changes.objects))
+                (differences(&record.changes.objects, Variables::Masked))
                 @if newer_count > 0 {
                     (button_with_number(view.swarm, rollback, name, Some(record.number)))
                 }
@@ -162,6 +163,12 @@ pub(super) fn node(view: &View<'_>, node_view: &NodeView) -> Markup {
         ("Address", html! { @if let Some(address) = node.status.addr { (address) } }),
         ("CPUs", html! { (types::cpus::decimal(description.resources.nano_cpus)) }),
         ("Memory", html! { (human::memory(description.resources.memory_bytes)) }),
+        (
+            "Free disk space",
+            html! { @if let Some(MachineUsage { disk, .. }) = view.meter.machine(Some(node.id)) {
+                (human::memory(disk.total_bytes.saturating_sub(disk.used_bytes)))
+            } },
+        ),
         ("Version", html! { (description.engine_version) }),
         ("ID", html! { (node.id) }),
         ("Labels", labels(&node.spec.labels)),

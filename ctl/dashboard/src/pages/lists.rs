@@ -66,8 +66,8 @@ pub(super) fn services(view: &View<'_>) -> Option<Markup> {
     table(&["Name", "Tasks", "Image", "Reached at", "Changed"], services, |entry| {
         html! { tr #(entry.service.id) {
             td { (link("services", entry.name())) }
-            td { (states::service(view.swarm, entry)) " " (states::update(entry).unwrap_or_default()) }
-            td { (report::services::image(&entry.service)) }
+            td.wide { (states::service(view.swarm, entry)) " " (states::update(entry).unwrap_or_default()) }
+            td.wide { (report::services::image(&entry.service)) }
             td.wide.list { (endpoints(view.swarm, entry)) }
             td { (ago(view.now, entry.service.meta.updated_at)) }
         } }

@@ -7,6 +7,7 @@ use report::{NodeView, Problem, Subject};
 use syntax::human;
 use types::Task;
 use types::host_check::{Check, Finding};
+use types::usage::MachineUsage;
 
 use super::{charts, machine, releases, states};
 use crate::address::{Page, object_url};
@@ -196,8 +197,16 @@ fn card(view: &View<'_>, node: &NodeView, tasks: &[&Task]) -> Markup {
     };
     let (nano_cpus, bytes) = load.unwrap_or_default();
     // The totals of a node without a description are 0.
-    let cpu = 100.0 * nano_cpus / total.nano_cpus.max(1) as f64;
-    let memory = 100.0 * bytes / total.memory_bytes.max(1) as f64;
+    let machine = view.meter.machine(Some(node.node.id)).filter(|_| !view.has_many_nodes());
+    let total_nano_cpus = machine
+        .map_or(total.nano_cpus, |machine| machine.total_milli_cpus.saturating_mul(1_000_000));
+    let total_bytes = machine.map_or(total.memory_bytes, |machine| machine.memory.total_bytes);
+    let cpu = 100.0 * nano_cpus / total_nano_cpus.max(1) as f64;
+    let memory = 100.0 * bytes / total_bytes.max(1) as f64;
+    let disk = machine.map(|MachineUsage { disk, .. }| {
+        let share = disk.used_bytes as f64 / disk.total_bytes.max(1) as f64;
+        ("Disk", 100.0 * share, human::percent(share))
+    });
     let meters = [
         ("CPU", cpu, human::percent(cpu / 100.0)),
         ("Memory", memory, human::memory(bytes as u64)),
@@ -206,7 +215,7 @@ fn card(view: &View<'_>, node: &NodeView, tasks: &[&Task]) -> Markup {
         article.card.down[!node.is_ready()] #(node.node.id) {
             @let role = node.role();
             header { h3 { (node_link(Some(node))) } span.note { (role) } (states::node(node)) }
-            @for (name, percent, text) in meters {
+            @for (name, percent, text) in meters.into_iter().chain(disk) {
                 label.load {
                     span { (name) (label_suffix) }
                     progress max="100" value=(percent.ceil()) {}

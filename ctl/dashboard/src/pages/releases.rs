@@ -36,9 +36,11 @@ fn card(view: &View<'_>, service_view: &ServiceView) -> Option<Markup> {
                         "The new version waits for your decision."
                     } @else { (prose(&report::tasks::update_message(status, &view.swarm.tasks))) }
                 }
-                @if service.is_paused() { (action_button(view.swarm, &retry, "Try again")) }
-                @else if trial.is_some() { (button(view.swarm, Verb::Promote, name)) }
-                @if service.previous_spec.is_some() { (button(view.swarm, Verb::RollBack, name)) }
+                span.buttons {
+                    @if service.is_paused() { (action_button(view.swarm, &retry, "Try again")) }
+                    @else if trial.is_some() { (button(view.swarm, Verb::Promote, name)) }
+                    @if service.previous_spec.is_some() { (button(view.swarm, Verb::RollBack, name)) }
+                }
             }
             @if let Some(trial) = trial {
                 (steps(service_view, trial))

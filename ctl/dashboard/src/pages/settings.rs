@@ -5,7 +5,7 @@ use report::ServiceView;
 use report::changes::Change;
 
 use crate::action::{Action, Verb};
-use crate::parts::{action_button, table};
+use crate::parts::{MASK, action_button, table};
 use crate::view::View;
 
 pub(super) fn page(view: &View<'_>, service: &ServiceView) -> Markup {
@@ -30,7 +30,7 @@ pub(super) fn page(view: &View<'_>, service: &ServiceView) -> Markup {
         html! { tr {
             td { code { (name) } }
             td.wide.main { details #{ "variable-" (name) } {
-                summary aria-label={ "Show the value of " (name) } { "••••••••" }
+                summary aria-label={ "Show the value of " (name) } { (MASK) }
                 code { (setting.new.as_deref().unwrap_or_default()) }
             } }
             td.end {

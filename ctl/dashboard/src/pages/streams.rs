@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use maud::{Markup, html};
+use proto::logs::LogLine;
 use report::events::Weight;
 use types::{TaskId, Timestamp};
 
@@ -39,13 +40,22 @@ pub(super) fn logs(view: &View<'_>) -> Markup {
                     @if let Some(task) = task_id.and_then(|id| tasks.get(&id)) {
                         @let hostname = view.swarm.node_of(task).map(|host| host.node.hostname());
                         b { (states::task_name(view.swarm, task)) @if let Some(name) = hostname { "@" (name) } }
-                    }
+                    } @else if let Some(origin) = removed_origin(view, line) { b { (origin) } }
                     (without_colors(&String::from_utf8_lossy(&line.line)))
                 }
             }
             @if view.feeds.lines.is_empty() { p.note { (empty_note) } }
         }
     }
+}
+
+/// The task and the node of a line, if the task is removed.
+fn removed_origin(view: &View<'_>, line: &LogLine) -> Option<String> {
+    let mut services = view.swarm.services.iter();
+    let service = services.find(|entry| entry.service.id.as_str() == line.service_id)?;
+    let task = report::tasks::name_of_removed(service.name(), line)?;
+    let node = line.node_id.parse().ok().and_then(|id| view.swarm.nodes.get(&id));
+    Some(node.map_or_else(|| task.clone(), |entry| format!("{task}@{}", entry.node.hostname())))
 }
 
 /// The page of a route; `None` if the host has none.

@@ -8,8 +8,10 @@ use ctl_client::connection::stale;
 use ctl_client::error::Error;
 use dashboard::{Action, Backend, Call, Feed, LogSource, Machine, Pulse};
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _};
+use proto::containers::containers_client::ContainersClient;
 use proto::containers::{
-    ExecRequest, ExecResponse, ReadLogsRequest, WatchStatisticsRequest, WatchStatisticsResponse,
+    ExecRequest, ExecResponse, ListUsageRequest, ReadLogsRequest, WatchStatisticsRequest,
+    WatchStatisticsResponse,
 };
 use proto::control::list_deployments_request::Of;
 use proto::control::{GetClusterRequest, ServiceLogsRequest};
@@ -25,7 +27,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::Code;
 use types::deployment::DeploymentView;
-use types::{ChangePlan, Event, NodeId, Timestamp};
+use types::usage::UsageSample;
+use types::{ChangePlan, Event, NodeId, ServiceId, Timestamp};
 
 use super::{actions, snapshot};
 use crate::commands::route::logs::{Entry, Reading};
@@ -106,6 +109,13 @@ impl Client {
             futures::stream::iter([Ok(earlier)]).chain(later.map_ok(|batch| batch.entries));
         let lines = batches.map_ok(to_lines).map_err(|error| error.to_string());
         Ok(self.until_reconnect(lines.boxed_local()))
+    }
+}
+
+fn containers_of(connection: &Connection, node: Option<NodeId>) -> Result<ContainersClient, Error> {
+    match node {
+        Some(node) => connection.containers_of(node.as_str()),
+        None => Ok(connection.containers_here()),
     }
 }
 
@@ -215,10 +225,7 @@ impl Backend for Client {
         period: Duration,
     ) -> Call<'_, Feed<WatchStatisticsResponse>> {
         self.call(async move |connection| {
-            let client = match node {
-                Some(node) => connection.containers_of(&node.to_string())?,
-                None => connection.containers_here(),
-            };
+            let client = containers_of(&connection, node)?;
             let request = WatchStatisticsRequest {
                 containers: vec![],
                 interval: period.as_nanos().try_into().unwrap_or(u64::MAX),
@@ -227,15 +234,33 @@ impl Backend for Client {
         })
     }
 
+    fn usage(
+        &self,
+        node: Option<NodeId>,
+        services: Vec<ServiceId>,
+        since: Timestamp,
+    ) -> Call<'_, Vec<UsageSample>> {
+        self.call(async move |connection| {
+            let service_ids = services.iter().map(ToString::to_string).collect();
+            let request = ListUsageRequest { since: since.0, service_ids };
+            let samples = containers_of(&connection, node)?.list_usage(request).await?.samples;
+            Ok(samples.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?)
+        })
+    }
+
     fn logs(&self, source: LogSource, options: LogOptions) -> Call<'_, Feed<Vec<LogLine>>> {
         let since = options.since;
-        let options = Some(options);
+        let with_removed_tasks = matches!(source, LogSource::Services(_));
+        let options = Some(LogOptions { with_removed_tasks, ..options });
         self.call(async move |connection| {
+            let of_tasks = async |keys| {
+                let request = ServiceLogsRequest { keys, options };
+                let batches = connection.control().service_logs(request).await?;
+                Ok::<_, Error>(self.feed(batches, |batch| batch.lines))
+            };
             Ok(match source {
-                LogSource::Services(keys) => self.feed(
-                    connection.control().service_logs(ServiceLogsRequest { keys, options }).await?,
-                    |batch| batch.lines,
-                ),
+                LogSource::Services(keys) => of_tasks(keys).await?,
+                LogSource::Task(id) => of_tasks(vec![id.to_string()]).await?,
                 LogSource::Container(key) => self.feed(
                     connection.container(&key)?.read_logs(ReadLogsRequest { options }).await?,
                     |batch| batch.lines,

@@ -13,6 +13,7 @@ use proto::control::{GetClusterRequest, GetUnlockKeyRequest, UpdateClusterReques
 use types::ClusterSpec;
 use types::cluster::ExternalCa;
 use types::duration;
+use types::logs::RETENTION_MAX;
 
 use super::routes::RouteFlags;
 use super::trusted_keys::TrustedKeyFlags;
@@ -25,6 +26,7 @@ use crate::commands::route;
   swarmctl update --cert-expiry 720h         Applies at the next renewal
   swarmctl update --acme letsencrypt         Get certificates for routes
   swarmctl update --autolock=true            Print the new unlock key
+  swarmctl update --log-retention 30d        Keep the logs of removed tasks
   swarmctl update --rotate-data-keys         Re-encrypt the Raft logs
   swarmctl update --trusted-key cosign.pub   Run only signed images
   swarmctl update --trusted-key registry.example.com/team=team.pub
@@ -52,6 +54,9 @@ pub(crate) struct Update {
     /// Task history limit per slot, including the running task; negative keeps all
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     task_history_limit: Option<i64>,
+    /// Time for which nodes keep the logs of removed tasks, from 0 to 365d. It is 7d in a new swarm
+    #[arg(long, value_name = "DURATION", value_parser = parse_log_retention)]
+    log_retention: Option<Duration>,
     /// Change the manager autolocking setting
     #[arg(long, value_name = "true|false", hide_possible_values = true)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -153,6 +158,8 @@ impl Update {
             "--verify-local-images"
         } else if spec.notifies_through().is_some() && updated.notify_secret.is_none() {
             "--notify-secret"
+        } else if self.log_retention.is_some() && updated.log_retention.is_none() {
+            "--log-retention"
         } else {
             return Ok(());
         };
@@ -168,12 +175,18 @@ impl Update {
         spec.replace_after = self.replace_after.or(spec.replace_after);
         set(&mut spec.snapshot_interval, self.snapshot_interval);
         set(&mut spec.task_history_limit, self.task_history_limit);
+        spec.log_retention = self.log_retention.or(spec.log_retention);
         self.routes.apply(&mut spec.routes);
         spec.verify_local_images = self.verify_local_images.or(spec.verify_local_images);
         spec.notify_secret = self.notify_secret.clone().or(spec.notify_secret);
         set(&mut spec.autolock_managers, self.autolock);
         spec
     }
+}
+
+fn parse_log_retention(text: &str) -> Result<Duration, String> {
+    let retention = duration::parse_with_days(text).ok().filter(|time| *time <= RETENTION_MAX);
+    retention.ok_or_else(|| "it must be a duration from 0 to 365d, such as 12h or 7d".to_owned())
 }
 
 /// Binds the external CAs that have no root certificate to the current root CA. Otherwise they
@@ -209,6 +222,16 @@ mod tests {
             with_root(vec![external(""), external("next")], "current"),
             [external("current"), external("next")]
         );
+    }
+
+    #[test]
+    fn log_retention_has_days_and_a_limit() {
+        for (text, hours) in [("0", 0), ("12h", 12), ("7d", 168), ("365d", 8760)] {
+            assert_eq!(parse_log_retention(text), Ok(Duration::from_hours(hours)), "{text}");
+        }
+        for text in ["", "7", "-1d", "1.5d", "366d"] {
+            assert!(parse_log_retention(text).unwrap_err().contains("0 to 365d"), "{text}");
+        }
     }
 
     #[test]

@@ -152,6 +152,7 @@ fn updated_cluster(
         cluster.spec = ClusterSpec {
             // Older clients do not send these settings, so missing ones keep their values.
             replace_after: spec.replace_after.or(cluster.spec.replace_after),
+            log_retention: spec.log_retention.or(cluster.spec.log_retention),
             verify_local_images: spec.verify_local_images.or(cluster.spec.verify_local_images),
             routes: spec.routes.clone().or(cluster.spec.routes),
             // An empty name is not stored, so that it needs no feature level.
@@ -237,6 +238,20 @@ mod tests {
         let update = ClusterUpdate { rotate_unlock_key: true, ..ClusterUpdate::default() };
         let error = updated_cluster(&cluster(NO_AUTOLOCK, ""), &update, "new_key").unwrap_err();
         assert!(error.to_string().contains("not turned on"), "{error}");
+    }
+
+    #[test]
+    fn log_retention_needs_its_level_and_survives_older_clients() {
+        let update = |before: &Cluster, log_retention| {
+            let spec = ClusterSpec { log_retention, ..before.spec.clone() };
+            let spec = Some((spec, before.meta.version));
+            updated_cluster(before, &ClusterUpdate { spec, ..ClusterUpdate::default() }, "")
+                .unwrap()
+        };
+        let zero = Some(std::time::Duration::ZERO);
+        let set = update(&cluster(NO_AUTOLOCK, ""), zero);
+        assert_eq!(set.feature_level, types::feature_level::KEPT_LOGS_LEVEL);
+        assert_eq!(update(&set, None).spec.log_retention, zero);
     }
 
     #[test]

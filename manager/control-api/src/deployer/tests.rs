@@ -192,6 +192,8 @@ async fn other_stacks_are_neither_changed_nor_seen() {
         assert_refused(api.list_tasks(&keys, &[], &[]), "not found");
         assert_refused(api.get_task(key), "not found");
         assert_refused(api.logs(&keys, options).await, "not found");
+        let with_removed = LogOptions { with_removed_tasks: true, ..options };
+        assert_refused(api.logs(&keys, with_removed).await, "not found");
         assert_refused(api.find_own_container(key), "not found");
     }
     let mut taken_name = stack("shop");

@@ -331,6 +331,11 @@ async fn logs_need_a_readable_driver_an_existing_key_and_a_stream() {
     assert_eq!(unreadable, "the log driver none of silent does not support reading");
     let missing = error_of("nope", LogOptions::default()).await;
     assert_eq!(missing, "service or task nope not found");
+    let removed_id = types::ServiceId::from_number(99).to_string();
+    assert!(error_of(&removed_id, LogOptions::default()).await.contains("not found"));
+    let with_removed = LogOptions { with_removed_tasks: true, ..LogOptions::default() };
+    assert!(fixture.api.logs(&[removed_id], with_removed).await.is_ok());
+    assert_eq!(error_of("nope", with_removed).await, missing);
     let neither = LogOptions { stdout: false, stderr: false, ..LogOptions::default() };
     assert!(error_of("silent", neither).await.contains("choose at least one stream"));
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use signature::PublicKey;
 use types::ClusterSpec;
+use types::logs::RETENTION_MAX;
 use types::trust::TrustedKey;
 
 use super::{Checked, Invalid, cluster_network, labels, valid};
@@ -56,6 +57,12 @@ pub fn cluster_spec(spec: &ClusterSpec, cert_expiry_min: Duration) -> Checked {
     if let Some(delay) = spec.replace_after.filter(|delay| *delay > REPLACE_AFTER_MAX) {
         let problem = format!("{delay:?} is too long: the maximum is {REPLACE_AFTER_MAX:?}");
         return Err(Invalid::new("ReplaceAfter", problem));
+    }
+    if let Some(retention) = spec.log_retention.filter(|time| *time > RETENTION_MAX) {
+        let days = |time: Duration| time.as_secs().div_ceil(24 * 3600);
+        let problem =
+            format!("{}d is too long: it must be 0 to {}d", days(retention), days(RETENTION_MAX));
+        return Err(Invalid::new("LogRetention", problem));
     }
     if spec.snapshot_interval == 0 {
         let problem = "0 is not a valid snapshot interval: it must be 1 or more";

@@ -37,7 +37,7 @@ configs: {settings: {content: a}}
 ";
 
 /// Starts the manager `n1` and the worker `n2`, with the stack `shop` and the job `backup`.
-fn start_shop(start_browser: fn(&Lab) -> Option<Browser>) -> Option<(Lab, Browser)> {
+pub(super) fn start_shop(start_browser: fn(&Lab) -> Option<Browser>) -> Option<(Lab, Browser)> {
     if !Browser::is_installed() || !harness::has_containers() {
         return None;
     }
@@ -56,7 +56,7 @@ fn start_shop(start_browser: fn(&Lab) -> Option<Browser>) -> Option<(Lab, Browse
     Some((lab, browser))
 }
 
-fn chromium(lab: &Lab) -> Option<Browser> {
+pub(super) fn chromium(lab: &Lab) -> Option<Browser> {
     Browser::start(lab, None).map(Some).unwrap()
 }
 
@@ -66,7 +66,7 @@ fn firefox(lab: &Lab) -> Option<Browser> {
 
 /// Like [`check_page`], and axe-core must find no serious obstacle for users with disabilities.
 #[track_caller]
-fn audit_page(browser: &Browser, name: &str, text: &str) {
+pub(super) fn audit_page(browser: &Browser, name: &str, text: &str) {
     check_page(browser, name, text);
     let Some(axe) = Client::Axe.install() else { return };
     let script = std::fs::read_to_string(axe).unwrap();

@@ -49,7 +49,7 @@ impl History {
         options: LogOptions,
         opened_at: Timestamp,
     ) -> Self {
-        sources.sort_by_key(|source| source.task.meta.created_at);
+        sources.sort_by_key(|source| source.created_at);
         let until = match options.until {
             // Zero means that the caller has set no end.
             Timestamp(0) => opened_at,
@@ -104,10 +104,10 @@ impl History {
         loop {
             let earliest = self.heads.peek().map(|Reverse((at, _))| *at);
             let may_be_earlier = |source: &mut LogSource| {
-                earliest.is_none_or(|at| source.task.meta.created_at <= at.plus(CLOCK_SKEW_MAX))
+                earliest.is_none_or(|at| source.created_at <= at.plus(CLOCK_SKEW_MAX))
             };
             let Some(source) = self.unopened.pop_front_if(may_be_earlier) else { return };
-            let stream = Some(source.controller.logs(self.options));
+            let stream = Some((source.logs)(self.options));
             self.logs.push(TaskLog { source, stream, lines: VecDeque::new() });
             self.read_ahead(self.logs.len() - 1).await;
         }
@@ -124,7 +124,7 @@ impl History {
                 Some(Ok(lines)) if lines.is_empty() => return,
                 Some(Ok(lines)) => log.lines = lines.into(),
                 Some(Err(error)) => {
-                    let problem = format!("task {}: {error}", log.source.task.id);
+                    let problem = format!("task {}: {error}", log.source.id);
                     self.problems.insert(problem);
                     log.stream = None;
                 }

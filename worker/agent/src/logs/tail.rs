@@ -36,7 +36,7 @@ impl Tail {
         };
         // The lines of the newest task raise `since`, so that less of the other logs is read.
         for source in sources.iter().rev() {
-            let mut batches = source.controller.logs(LogOptions {
+            let mut batches = (source.logs)(LogOptions {
                 follow: false,
                 details: false,
                 tail: None,

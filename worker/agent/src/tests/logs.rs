@@ -1,10 +1,13 @@
 //! Publishing logs. All tasks belong to service 1, and `machine` gives each ten 1000-byte lines.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use executor::RemovedTask;
 use proto::logs as wire;
 use proto::logs::broker_message::Message;
-use types::{ServiceId, TaskId, TaskState};
+use types::logs::{LogLine, LogStreamName};
+use types::{ServiceId, TaskId, TaskState, Timestamp};
 
 use super::manager::{Publisher, start_in_session};
 use super::task;
@@ -65,6 +68,40 @@ async fn logs_are_published_within_credit() {
     publisher.send(Message::Credit(more)).await;
     let batch = publisher.next().await;
     assert_eq!((batch.subscription_id.as_str(), batch.lines.len()), ("b", 10));
+}
+
+#[tokio::test]
+async fn removed_tasks_are_merged_on_request_and_only_once() {
+    let (mut manager, node, mut session) = start_in_session().await;
+    let mut publisher = manager.accept_publisher().await;
+    session.assign_all(&[task(1)]).await;
+    session.wait_for_state(1, TaskState::Running).await;
+    let removed = |(number, service)| RemovedTask {
+        id: TaskId::from_number(number),
+        service: ServiceId::from_number(service),
+        slot: 7,
+        first_line_at: Timestamp(150),
+        logs: Arc::new(|_| {
+            let line = LogLine {
+                timestamp: Timestamp(150),
+                stream: LogStreamName::Stdout,
+                text: b"kept".to_vec(),
+                is_partial: false,
+                details: Default::default(),
+            };
+            Box::pin(futures::stream::iter([Ok(vec![line])]))
+        }),
+    };
+    // Task 1 is just being removed, and task 3 belongs to another service.
+    *node.machine.kept_logs.lock() = [(1, 1), (2, 1), (3, 2)].map(removed).into();
+    for (with_removed_tasks, expected) in [(false, vec![]), (true, vec![(4, Some(7))])] {
+        let options = wire::LogOptions { with_removed_tasks, ..Default::default() };
+        publisher.subscribe(&with_removed_tasks.to_string(), AMPLE_CREDIT, options).await;
+        let lines = publisher.next().await.lines.into_iter().enumerate();
+        let kept = lines.filter(|(_, line)| line.line == b"kept");
+        assert_eq!(kept.map(|(index, line)| (index, line.slot)).collect::<Vec<_>>(), expected);
+        assert!(publisher.next().await.done);
+    }
 }
 
 #[tokio::test]

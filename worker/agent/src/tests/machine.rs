@@ -23,6 +23,7 @@ pub(super) struct Machine {
     pub(super) description: Mutex<NodeDescription>,
     /// The problem that every task reports while it continues to run; empty for none.
     pub(super) problem: watch::Sender<String>,
+    pub(super) kept_logs: Mutex<Vec<executor::RemovedTask>>,
 }
 
 impl Machine {
@@ -83,6 +84,10 @@ impl SimulatedExecutor for MachineExecutor {
             Some(index) => Err(errors.remove(index).1),
             None => Ok(()),
         }
+    }
+
+    fn kept_logs(&self) -> Vec<executor::RemovedTask> {
+        self.0.kept_logs.lock().clone()
     }
 
     fn hangs_in_prepare(&self) -> bool {

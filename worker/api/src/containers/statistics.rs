@@ -10,6 +10,7 @@ use network_services::AccessLog;
 use runtime::{ContainerStatistics, Limits};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
+use types::usage::{MachineCounters, UsageSample};
 use types::{ServiceId, Timestamp};
 
 use super::Containers;
@@ -120,6 +121,25 @@ impl Containers {
             }
         }
         sums
+    }
+
+    /// The counters of the whole machine; `None` if the query selects containers, or if the machine
+    /// cannot be measured.
+    pub async fn measure_machine(&self, query: &StatisticsQuery) -> Option<MachineCounters> {
+        let executor = self.parts.as_ref().filter(|_| query.keys.is_empty())?.executor.clone();
+        blocking(move || executor.measure_machine()).await
+    }
+
+    /// What the machine has used in each minute since this time, with the sum of these services, or
+    /// of all if the set is empty.
+    pub async fn usage_history(
+        &self,
+        since: Timestamp,
+        services: BTreeSet<ServiceId>,
+    ) -> Vec<UsageSample> {
+        let Some(parts) = &self.parts else { return vec![] };
+        let executor = parts.executor.clone();
+        blocking(move || executor.usage_history().read(since, Timestamp::now(), &services)).await
     }
 
     /// The first measurement of a client. Each of its keys must select a running container.

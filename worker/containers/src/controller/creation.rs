@@ -10,6 +10,7 @@ use trace::Span;
 use types::Timestamp;
 
 use super::{Inner, Observed, temporary};
+use crate::kept_logs::write_origin;
 use crate::records::Record;
 use crate::resources::Preparation;
 
@@ -164,6 +165,7 @@ impl Inner {
     /// returns the first error.
     pub(super) async fn remove(&self, container: Option<Container>) -> Result<(), Error> {
         if let Some(container) = container {
+            self.keep_log(&container).await;
             container.remove().await.map_err(temporary)?;
             self.observed.lock().container = None;
             self.report("destroy");
@@ -173,6 +175,18 @@ impl Inner {
             released = released.and(resource.release(&self.shared, self.id).await);
         }
         released
+    }
+
+    async fn keep_log(&self, container: &Container) {
+        let shared = Arc::clone(&self.shared);
+        let task = self.task();
+        let log_dir = container.log_dir();
+        blocking(move || {
+            // The mark is missing if an earlier release has created the container.
+            write_origin(&task, &log_dir);
+            shared.kept_logs.keep(task.id, &log_dir);
+        })
+        .await;
     }
 }
 

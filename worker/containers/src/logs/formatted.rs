@@ -10,7 +10,7 @@ use runtime::Container;
 use types::TaskId;
 use types::logs::{LogLine, LogOptions};
 
-use super::{Reading, unreadable_notice};
+use super::{Reading, Source, unreadable_notice};
 use crate::shared::Shared;
 
 /// Size in bytes at which a chunk is complete. Each one costs two switches between threads.
@@ -45,7 +45,8 @@ impl Shared {
                 format(chunk, &unreadable_notice(&driver));
                 return Ok(Next::End);
             }
-            fill_chunk(Reading::open(container, options, settings.details)?, format, chunk)
+            let reading = Reading::open(Source::Container(container), options, settings.details)?;
+            fill_chunk(reading, format, chunk)
         }))
     }
 }

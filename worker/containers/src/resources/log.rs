@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use background::blocking;
 use executor::Error;
+use runtime::Container;
 
 use super::{Preparation, Resource};
+use crate::kept_logs::write_origin;
 use crate::plan::plan_log;
 
-/// Adds the log driver to the settings of a container.
+/// Adds the log driver to the settings of a container, and marks its log as that of the task.
 pub(super) struct Log;
 
 #[boxed::future]
@@ -26,6 +28,17 @@ impl Resource for Log {
         .await?;
         preparation.plan = plan_with_log;
         preparation.record.log = log_settings;
+        Ok(())
+    }
+
+    async fn connect(
+        &self,
+        preparation: &mut Preparation,
+        container: &Container,
+    ) -> Result<(), Error> {
+        let task = Arc::clone(&preparation.task);
+        let log_dir = container.log_dir();
+        blocking(move || write_origin(&task, &log_dir)).await;
         Ok(())
     }
 }

@@ -244,8 +244,9 @@ mod tests {
     fn minutes_without_samples_are_gaps_and_not_zeros() {
         let points =
             [0, 1, 2, 9, 10].map(|minute| (Timestamp::from_secs(60 * minute), Load::default()));
+        let last_hour = Past::new(PERIODS[0]);
         let lengths = |past| runs(&points, past).map(<[_]>::len).collect::<Vec<_>>();
-        assert_eq!(lengths(Some(&Past::new(PERIODS[0]))), [3, 2]);
+        assert_eq!(lengths(Some(&last_hour)), [3, 2]);
         assert_eq!(lengths(None), [5]);
     }
 }

@@ -12,6 +12,7 @@ mod releases;
 mod requests;
 #[cfg(test)]
 pub(crate) mod testing;
+pub(crate) mod truth;
 mod wiki;
 mod work;
 mod year;
@@ -50,6 +51,8 @@ const CHECKERS: &[(&str, Checker)] = &[
     ("requests", requests::check),
     ("releases", releases::check),
     ("notifications", notifications::check),
+    ("silence", truth::check_silence),
+    ("false alarms", truth::check_false_alarms),
     ("migrations", books::check),
     ("wiki", wiki::check),
     ("work", work::check),

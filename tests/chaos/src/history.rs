@@ -60,6 +60,8 @@ pub struct History {
     pub wiki: Wiki,
     #[serde(default)]
     pub books: Books,
+    #[serde(default)]
+    pub truth: crate::truth::Truth,
     /// The audit log of each manager at the end.
     pub audit: BTreeMap<usize, Vec<AuditEntry>>,
     pub end: FinalObservations,

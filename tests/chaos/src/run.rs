@@ -18,6 +18,7 @@ mod machine;
 mod notifications;
 mod operator;
 mod resources;
+mod truth;
 mod wiki;
 mod witness;
 mod year;
@@ -27,6 +28,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
+use harness::clients::Client;
 
 use self::books::Team;
 use self::cluster::Cluster;
@@ -35,6 +37,7 @@ use self::operator::{Duty, Operator};
 use self::wiki::Author;
 use crate::history::History;
 use crate::schedule::Schedule;
+use crate::truth::Subject;
 
 pub use self::year::run_year;
 
@@ -47,6 +50,10 @@ pub use self::year::run_year;
 pub fn run(schedule: &Schedule, dir: &Path) -> Result<History> {
     std::fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
     println!("Starting {} nodes", schedule.nodes);
+    if is_long(schedule) {
+        // This may download restic, which is impossible in the namespace of the hub.
+        Client::DebianRestic.install().context("restic is missing")?;
+    }
     let cluster = Cluster::start(schedule)?;
     let execute = if schedule.tests_failover() { failover::execute } else { execute };
     let executed = cluster.hub.inside(|| execute(&cluster, schedule));
@@ -81,12 +88,16 @@ fn execute(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
         let _stop_receiver = StopClientsOnDrop(&is_over);
         notifications::start(scope, cluster, &is_over)?;
         run_application(cluster, schedule)?;
-        // The pause after a failed message would double the time of the shortest run.
-        if schedule.length > Duration::from_mins(1) {
+        if is_long(schedule) {
             cluster.record_error("notifications", notifications::wait_for_news(cluster));
         }
         Ok(())
     })
+}
+
+/// Only such a run waits for findings and messages, which would multiply the time of the shortest.
+fn is_long(schedule: &Schedule) -> bool {
+    schedule.length > Duration::from_mins(1)
 }
 
 fn run_application(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
@@ -101,42 +112,75 @@ fn run_application(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
         let installed = author.join().expect("the author does not panic")?;
         anyhow::Ok((installed, team.join().expect("the team does not panic")?))
     })?;
+    if is_long(schedule) {
+        truth::install(cluster)?;
+    }
     cluster.retry(harness::TIMEOUT, || convergence::check(cluster))?;
     let mut injector = Injector::new(cluster)?;
     cluster.history().epoch = UNIX_EPOCH.elapsed()?; // The Unix time at which the clock starts.
     cluster.clock.start();
 
+    run_users(cluster, schedule, &mut injector, &mut author, &mut team)?;
+    cluster.ensure_not_aborted()?;
+    end::record_final_state(cluster);
+    injector.restore_nodes()?;
+
+    cluster.print("removing the application");
+    if is_long(schedule) {
+        cluster.record_error("removal", truth::remove(cluster));
+    }
+    cluster.record_error("removal", application::remove(cluster));
+    resources::record_final_counts(cluster, &baseline);
+    if is_long(schedule) {
+        cluster.record_error("planned work", truth::work_calmly(cluster, &mut injector));
+    }
+    cluster.ensure_not_aborted()
+}
+
+/// Runs the faults with all clients and users, and waits until the swarm has recovered.
+fn run_users(
+    cluster: &Cluster,
+    schedule: &Schedule,
+    injector: &mut Injector<'_>,
+    author: &mut Author<'_>,
+    team: &mut Team<'_>,
+) -> Result<()> {
     let is_over = AtomicBool::new(false);
+    let is_healed = AtomicBool::new(false);
+    let nodes = Vec::from_iter(cluster.nodes());
     std::thread::scope(|scope| {
         clients::start(scope, cluster, &is_over);
         scope.spawn(|| deployer::run(cluster, &is_over));
         let _stop_clients = StopClientsOnDrop(&is_over);
+        if is_long(schedule) {
+            scope.spawn(|| truth::watch(cluster, &is_over));
+            scope.spawn(|| truth::visit(cluster, Subject::Kiosk, &nodes, &is_over));
+        }
         // These users stop before the clients, because the swarm cannot converge during updates.
-        let is_healed = AtomicBool::new(false);
         std::thread::scope(|scope| {
             scope.spawn(|| author.run(&is_healed));
             scope.spawn(|| team.run(&is_healed));
+            if is_long(schedule) {
+                scope.spawn(|| truth::break_until_told(cluster, Subject::Kiosk, &is_healed));
+                scope.spawn(|| truth::break_until_told(cluster, Subject::Report, &is_healed));
+            }
             let _stop_users = StopClientsOnDrop(&is_healed);
-            run_steps(cluster, schedule, &mut injector)
+            run_steps(cluster, schedule, injector)?;
+            cluster.history().healed = cluster.clock.now();
+            cluster.print("faults and work have ended");
+            anyhow::Ok(())
         })?;
-        cluster.history().healed = cluster.clock.now();
-        cluster.print("faults and work have ended");
         std::thread::scope(|scope| {
             scope.spawn(|| cluster.record_error("the last edition of the wiki", author.finish()));
             cluster.record_error("the last releases of books", team.finish());
         });
         convergence::wait(cluster);
         clients::wait_for_success(cluster);
-        anyhow::Ok(())
-    })?;
-    cluster.ensure_not_aborted()?;
-    end::record_final_state(cluster);
-    injector.restore_nodes()?;
-
-    cluster.print("removing the application");
-    cluster.record_error("removal", application::remove(cluster));
-    resources::record_final_counts(cluster, &baseline);
-    cluster.ensure_not_aborted()
+        if is_long(schedule) {
+            truth::wait_until_well(cluster);
+        }
+        Ok(())
+    })
 }
 
 /// Runs all steps, and reverts what would keep the swarm from converging, such as a drained node.

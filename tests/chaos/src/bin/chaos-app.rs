@@ -13,6 +13,7 @@
 //!
 //! The role `Wiki` is a database that has no witness, and also answers the request `files`. The roles
 //! `Books`, `BooksDatabase` and `Migration` have no witness either: `run/books.rs` describes them.
+//! Nor have `Kiosk` and `Report`, which `run/truth.rs` breaks.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -54,7 +55,13 @@ fn main() -> io::Result<()> {
             LazyLock::force(&FILES_AT_START);
             return serve_until_killed(wiki);
         }
-        "Books" => return serve_until_killed(web),
+        "Report" => {
+            while std::fs::exists("/witness/broken-Report")? {
+                std::thread::sleep(Duration::from_millis(500));
+            }
+            return Ok(());
+        }
+        "Books" | "Kiosk" => return serve_until_killed(web),
         "BooksDatabase" => return serve_until_killed(database),
         "Command" => return std::fs::write("/data/result", "done"),
         "Migration" => return migrate(),
@@ -117,9 +124,15 @@ fn respond(mut client: TcpStream, handler: Handler) -> io::Result<()> {
     if request.starts_with("GET ") {
         // Skips the headers, up to the empty line.
         while reader.read_line(&mut String::new())? > "\r\n".len() {}
+        let defect = std::fs::read_to_string(format!("/witness/broken-{}", env_or_empty("ROLE")));
+        let status = match defect.as_deref() {
+            Ok("close") => return Ok(()),
+            Ok(_) => "500 Internal Server Error",
+            Err(_) => "200 OK",
+        };
         let page = handler("page")?;
         let head = format!(
-            "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
+            "HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
             page.len()
         );
         return client.write_all((head + &page).as_bytes());

@@ -76,20 +76,27 @@ pub(super) const ELECTION: Limit = Limit {
     sentence: "another member starts an election within 0.8 s",
 };
 
+/// From the last crash of a task until its finding is no longer an error. No error lasts longer.
+pub(super) const CRASH_ERROR: Limit = Limit {
+    time: Duration::from_mins(5),
+    page: "reference/findings.md",
+    sentence: "The finding is an error for 5 minutes after the last crash",
+};
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn manual_contains_each_limit() {
-        for limit in
-            [DETECTION, RECONNECTION, LINK_FAILURE, DOUBT, REPLACEMENT, WITHDRAWAL, ELECTION]
-        {
+        let limits = [DETECTION, RECONNECTION, LINK_FAILURE, DOUBT, REPLACEMENT, WITHDRAWAL];
+        for limit in limits.into_iter().chain([ELECTION, CRASH_ERROR]) {
             let path = format!("{}/../../docs/{}", env!("CARGO_MANIFEST_DIR"), limit.page);
             let page = std::fs::read_to_string(path).unwrap().replace('\n', " ");
             assert!(page.contains(limit.sentence), "{limit}");
             let seconds = limit.time.as_secs_f64().to_string();
-            assert!(limit.sentence.contains(&seconds), "{limit}");
+            let minutes = format!("{} minutes", limit.time.as_secs_f64() / 60.0);
+            assert!([seconds, minutes].iter().any(|time| limit.sentence.contains(time)), "{limit}");
         }
     }
 }

@@ -20,6 +20,7 @@ use super::cluster::{Cluster, items, text};
 use crate::history::{
     Call, JobRun, LeaderSample, Operation, Outcome, Request, RequestKind, Span, node_name,
 };
+use crate::truth::{Subject, Visit};
 
 const STORE_CLIENTS: usize = 2;
 /// The pauses leave the processors to the daemons, also if several runs share a small machine.
@@ -76,7 +77,7 @@ fn prune_volumes(cluster: &Cluster, is_over: &AtomicBool) {
 }
 
 /// Calls `action` with the number of each turn, from 1, until `is_over` is set.
-fn repeat(is_over: &AtomicBool, pause: Duration, mut action: impl FnMut(u64)) {
+pub(super) fn repeat(is_over: &AtomicBool, pause: Duration, mut action: impl FnMut(u64)) {
     let mut turn = 0;
     while !is_over.load(Ordering::Relaxed) {
         turn += 1;
@@ -111,7 +112,7 @@ fn use_application(cluster: &Cluster, node: usize, turn: u64) {
     let (kind, response) = match turn % 3 {
         0 => (RequestKind::Write(row), request(cluster, node, &format!("write {row}"))),
         1 => (RequestKind::Page, request(cluster, node, "page")),
-        _ => (RequestKind::Routed, cluster.site.get(cluster.addresses[node], "/", &[])),
+        _ => (RequestKind::Routed, visit(cluster, node)),
     };
     // A page has the form `ROLE VERSION ok`.
     let outcome = match response {
@@ -132,6 +133,17 @@ fn use_application(cluster: &Cluster, node: usize, turn: u64) {
     };
     let span = Span::new(start, cluster.clock.now());
     cluster.history().requests.push(Request { node, kind, span, outcome });
+}
+
+/// Requests the page through the proxy of a node, and records the status of the response.
+fn visit(cluster: &Cluster, node: usize) -> Result<String> {
+    let at = cluster.clock.now();
+    let result = cluster.site.request(cluster.addresses[node], "GET /", &[]);
+    let status = result.as_ref().ok().map(|response| response.status);
+    cluster.history().truth.visits.push(Visit { site: Subject::Shop, at, status });
+    let response = result?;
+    ensure!(response.status == 200, "{} {}", response.status, response.text());
+    Ok(response.text())
 }
 
 fn page_version(page: &str) -> Option<usize> {

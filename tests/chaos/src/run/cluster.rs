@@ -22,9 +22,10 @@ use super::installation;
 use super::witness::{Clock, Witness, node_index};
 use crate::history::{History, node_name};
 use crate::schedule::Schedule;
+use crate::truth::Subject;
 
 const MANAGERS: usize = 3;
-const ROUTE_HOST: &str = "shop.example.com";
+const ROUTE_HOST: &str = Subject::Shop.keyword();
 pub(super) const STATE_DISK_MIB: u32 = 512;
 /// Timeout of a read through Docker's API.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);

@@ -11,6 +11,7 @@ use super::application::{self, WORK_TIMEOUT};
 use super::clients;
 use super::cluster::{Cluster, ListedNode, Membership, items, text};
 use crate::history::{Role, node_name};
+use crate::truth::Subject;
 
 /// A running task as Docker's API shows it, with the name of its service.
 struct Task<'a> {
@@ -140,7 +141,9 @@ fn check_containers(cluster: &Cluster, nodes: &[ListedNode], tasks: &[Task<'_>])
 }
 
 fn has_no_witness(service: &str) -> bool {
-    service.starts_with("wiki_") || service.starts_with("books_")
+    service.starts_with("wiki_")
+        || service.starts_with("books_")
+        || service == Subject::Kiosk.service()
 }
 
 /// Each task resolves the addresses of exactly the running tasks of the web service.

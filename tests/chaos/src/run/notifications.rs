@@ -52,6 +52,7 @@ pub(super) fn start<'scope>(
     // The command sends a greeting for each of its attempts, without a pause.
     let greeting = cluster.history().notifications.pop().context("no greeting has arrived")?;
     cluster.history().notifications = vec![greeting];
+    cluster.history().truth.has_receiver = true;
     Ok(())
 }
 

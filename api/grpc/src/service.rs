@@ -102,6 +102,14 @@ pub(crate) async fn list_routes(
     Ok((&routes).into())
 }
 
+pub(crate) async fn list_failing_routes(
+    api: &ControlApi,
+    _: wire::ListFailingRoutesRequest,
+) -> Result<wire::ListFailingRoutesResponse, Error> {
+    let routes = api.failing_routes().await.ok_or(Error::NotReady)?;
+    Ok(wire::ListFailingRoutesResponse { routes: routes.iter().map(Into::into).collect() })
+}
+
 pub(crate) async fn retry_certificate(
     api: &ControlApi,
     request: wire::RetryCertificateRequest,
@@ -222,11 +230,8 @@ fn view_to_wire(view: &ServiceView) -> wire::ServiceView {
         running_tasks: view.running_tasks,
         desired_tasks: view.desired_tasks,
         completed_tasks: view.completed_tasks,
-        job: view.job.map(|job| wire::JobView {
-            active_runs: job.active_runs,
-            has_failed: job.has_failed,
-            next_run: job.next_run.map(|time| time.0),
-        }),
+        job: view.job.map(Into::into),
+        crashes: view.crashes,
     }
 }
 

@@ -4,5 +4,5 @@
 mod schedule;
 mod webhook;
 
-pub use schedule::{Message, Schedule, Source};
+pub use schedule::{Message, Observation, Patience, Schedule, Source};
 pub use webhook::Webhook;

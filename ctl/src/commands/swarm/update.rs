@@ -11,7 +11,7 @@ use ctl_client::output;
 use ctl_client::output::human::go_duration;
 use proto::control::{GetClusterRequest, GetUnlockKeyRequest, UpdateClusterRequest};
 use types::ClusterSpec;
-use types::cluster::ExternalCa;
+use types::cluster::{ExternalCa, NAME_LABEL};
 use types::duration;
 use types::logs::RETENTION_MAX;
 
@@ -19,6 +19,8 @@ use super::routes::RouteFlags;
 use super::trusted_keys::TrustedKeyFlags;
 use super::unlock_instructions;
 use crate::commands::route;
+
+const NAME_LETTERS_MAX: usize = 64;
 
 /// Update the swarm
 #[derive(Args, Debug)]
@@ -73,6 +75,12 @@ pub(crate) struct Update {
     /// Secret with the URL of a webhook that receives problems and releases, or "" for none
     #[arg(long, value_name = "SECRET")]
     notify_secret: Option<String>,
+    /// Secret with a URL that the leader requests each minute while it can notify, or "" for none
+    #[arg(long, value_name = "SECRET")]
+    heartbeat_secret: Option<String>,
+    /// Name of the swarm in notifications, or "" for none
+    #[arg(long, value_parser = parse_name)]
+    name: Option<String>,
     #[command(flatten)]
     routes: RouteFlags,
 }
@@ -160,6 +168,8 @@ impl Update {
             "--notify-secret"
         } else if self.log_retention.is_some() && updated.log_retention.is_none() {
             "--log-retention"
+        } else if spec.beats_through().is_some() && updated.heartbeat_secret.is_none() {
+            "--heartbeat-secret"
         } else {
             return Ok(());
         };
@@ -179,6 +189,12 @@ impl Update {
         self.routes.apply(&mut spec.routes);
         spec.verify_local_images = self.verify_local_images.or(spec.verify_local_images);
         spec.notify_secret = self.notify_secret.clone().or(spec.notify_secret);
+        spec.heartbeat_secret = self.heartbeat_secret.clone().or(spec.heartbeat_secret);
+        match self.name.as_deref() {
+            Some("") => drop(spec.labels.remove(NAME_LABEL)),
+            Some(name) => drop(spec.labels.insert(NAME_LABEL.to_owned(), name.to_owned())),
+            None => {}
+        }
         set(&mut spec.autolock_managers, self.autolock);
         spec
     }
@@ -187,6 +203,16 @@ impl Update {
 fn parse_log_retention(text: &str) -> Result<Duration, String> {
     let retention = duration::parse_with_days(text).ok().filter(|time| *time <= RETENTION_MAX);
     retention.ok_or_else(|| "it must be a duration from 0 to 365d, such as 12h or 7d".to_owned())
+}
+
+fn parse_name(text: &str) -> Result<String, String> {
+    let is_allowed = |letter: char| letter.is_alphanumeric() || " ._-".contains(letter);
+    if text.chars().count() > NAME_LETTERS_MAX || !text.chars().all(is_allowed) {
+        return Err(format!(
+            "a name has at most {NAME_LETTERS_MAX} letters, digits, spaces, dots, hyphens and underscores"
+        ));
+    }
+    Ok(text.trim().to_owned())
 }
 
 /// Binds the external CAs that have no root certificate to the current root CA. Otherwise they
@@ -232,6 +258,16 @@ mod tests {
         for text in ["", "7", "-1d", "1.5d", "366d"] {
             assert!(parse_log_retention(text).unwrap_err().contains("0 to 365d"), "{text}");
         }
+    }
+
+    #[test]
+    fn name_is_one_short_line_without_markup() {
+        for (name, is_valid) in
+            [("Büro 2.prod", true), ("", true), ("a\nb", false), ("@all", false)]
+        {
+            assert_eq!(parse_name(name).is_ok(), is_valid, "{name}");
+        }
+        assert!(parse_name(&"a".repeat(65)).unwrap_err().contains("at most 64"));
     }
 
     #[test]

@@ -230,7 +230,12 @@ fn view_to_wire(view: &ServiceView) -> wire::ServiceView {
         running_tasks: view.running_tasks,
         desired_tasks: view.desired_tasks,
         completed_tasks: view.completed_tasks,
-        job: view.job.map(Into::into),
+        job: view.job.map(|job| wire::JobView {
+            active_runs: job.active_runs,
+            has_failed: job.has_failed,
+            next_run: job.next_run.map(|time| time.0),
+            overdue_since: job.overdue_since.map(|time| time.0),
+        }),
         crashes: view.crashes,
     }
 }

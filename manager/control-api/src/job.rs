@@ -21,18 +21,6 @@ pub struct JobView {
     pub overdue_since: Option<Timestamp>,
 }
 
-impl From<JobView> for proto::control::JobView {
-    fn from(JobView { active_runs, has_failed, next_run, overdue_since }: JobView) -> Self {
-        let nanos = |time: Timestamp| time.0;
-        Self {
-            active_runs,
-            has_failed,
-            next_run: next_run.map(nanos),
-            overdue_since: overdue_since.map(nanos),
-        }
-    }
-}
-
 impl ControlApi {
     /// Starts the next run of a job or a migration now.
     ///

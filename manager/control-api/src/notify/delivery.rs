@@ -1,14 +1,9 @@
 //! Requests the URLs in the secrets for notifications and for the heartbeat.
 
-use std::collections::BTreeSet;
-use std::io;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use acme::Internet;
-use bytes::Bytes;
-use http::{Request, Response};
-use notifier::Webhook;
+use notifier::{ThroughProxies, Webhook};
 use store::Kind;
 use types::cluster::Notifications;
 use types::id::short_id;
@@ -82,26 +77,5 @@ impl ControlApi {
             Some(client) => Arc::new(ThroughProxies(client.clone())),
             None => self.internet.clone(),
         }
-    }
-}
-
-/// Sends requests as pulls and `backup setup --ping` do, so that `HTTPS_PROXY` applies. Its
-/// responses only have a status.
-struct ThroughProxies(registry::Client);
-
-#[boxed::future]
-impl Internet for ThroughProxies {
-    async fn request(
-        &self,
-        request: Request<Bytes>,
-        _: Option<String>,
-    ) -> io::Result<Response<Bytes>> {
-        let mut response = Response::default();
-        *response.status_mut() = self.0.status_of(request).await.map_err(io::Error::other)?;
-        Ok(response)
-    }
-
-    async fn resolve(&self, host: String) -> BTreeSet<IpAddr> {
-        acme::HostInternet.resolve(host).await
     }
 }

@@ -49,7 +49,12 @@ impl ControlApi {
                 running_tasks: view.running_tasks,
                 desired_tasks: view.desired_tasks,
                 completed_tasks: view.completed_tasks,
-                job: view.job.map(JobView::from),
+                job: view.job.map(|job| JobView {
+                    active_runs: job.active_runs,
+                    has_failed: job.has_failed,
+                    next_run: job.next_run.map(|time| time.0),
+                    overdue_since: job.overdue_since.map(|time| time.0),
+                }),
                 crashes: view.crashes,
             }
         });

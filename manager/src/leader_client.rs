@@ -9,7 +9,7 @@ use failure::chain;
 use futures::StreamExt as _;
 use log_broker::{LogBroker, Subscription};
 use proto::control::control_client::ControlClient;
-use proto::control::{ServiceLogsRequest, VerifyNetworksRequest};
+use proto::control::{ListFailingRoutesRequest, ServiceLogsRequest, VerifyNetworksRequest};
 use proto::dispatcher::PermitContainerRequest;
 use proto::dispatcher::dispatcher_client::DispatcherClient;
 use raft::{Dialer, Raft};
@@ -18,12 +18,15 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 use types::logs::{LogBatch, LogOptions, LogSelector};
 use types::network_check::NodeCheck;
+use types::route::FailingRoute;
 use types::{ContainerRequest, NodeId};
 
 /// Access to a container on another node, as for `exec`, needs a permission of the leader. A
 /// request waits this long for a leader to be elected, and for that node to connect to it.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 const PERMIT_RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// A leader that has just been lost must not hold up a view of the swarm.
+const FAILING_ROUTES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// This manager's own services, which answer while it leads, and the means to reach another leader.
 pub(crate) struct LeaderClient {
@@ -100,6 +103,17 @@ impl LeaderRequests for LeaderClient {
             self.forward(send).await.map_err(|status| Error::Checks(message_of(status)))?;
         let checks = response.nodes.into_iter().map(NodeCheck::try_from);
         checks.collect::<Result<_, _>>().map_err(|error| Error::Checks(error.to_string()))
+    }
+
+    async fn failing_routes(&self) -> Option<Vec<FailingRoute>> {
+        if let Some(routes) = self.dispatcher.failing_routes() {
+            return Some(routes);
+        }
+        let send = |channel: Channel| async move {
+            ControlClient::new(channel).list_failing_routes(ListFailingRoutesRequest {}).await
+        };
+        let response = tokio::time::timeout(FAILING_ROUTES_TIMEOUT, self.forward(send)).await;
+        response.ok()?.ok()?.into_routes().ok()
     }
 
     async fn permit_container(

@@ -119,6 +119,7 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         in_raft_log(control::PROMOTE, WRITE_STACK),
         in_raft_log(control::REBALANCE, WRITE),
         unrecorded(control::LIST_ROUTES, READ_STACK),
+        unrecorded(control::LIST_FAILING_ROUTES, READ_OR_FORWARDED),
         in_raft_log(control::RETRY_CERTIFICATE, WRITE),
         unrecorded(control::PLAN_SERVICE, WRITE),
         unrecorded(control::WATCH_SERVICE, READ_STACK),

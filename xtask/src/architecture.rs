@@ -34,7 +34,7 @@ const ALLOWED_INTERNAL: &[(&str, &[&str])] = &[
     ("swarm-trace", &["swarm-types"]),
     ("swarm-syntax", &["swarm-types"]),
     ("swarm-findings", &["swarm-types", "swarm-proto", "swarm-syntax", "swarm-template"]),
-    ("swarm-notifier", &["swarm-types", "swarm-acme"]),
+    ("swarm-notifier", &["swarm-types", "swarm-acme", "swarm-registry"]),
     ("swarm-compose", &["swarm-types", "swarm-syntax"]),
     ("swarm-docker-wire", &["swarm-types", "swarm-syntax"]),
     ("swarm-selection", &["swarm-types", "swarm-syntax", "swarm-dockerfile"]),

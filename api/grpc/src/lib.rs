@@ -180,6 +180,7 @@ control_service! {
         promote(PromoteRequest) -> PromoteResponse = service::promote;
         rebalance(RebalanceRequest) -> RebalanceResponse = service::rebalance;
         list_routes(ListRoutesRequest) -> ListRoutesResponse = service::list_routes;
+        list_failing_routes(ListFailingRoutesRequest) -> ListFailingRoutesResponse = service::list_failing_routes;
         retry_certificate(RetryCertificateRequest) -> RetryCertificateResponse = service::retry_certificate;
         plan_service(PlanServiceRequest) -> PlanServiceResponse = service::plan;
         remove_service(RemoveServiceRequest) -> RemoveServiceResponse = service::remove;

@@ -102,6 +102,14 @@ pub(crate) async fn list_routes(
     Ok((&routes).into())
 }
 
+pub(crate) async fn list_failing_routes(
+    api: &ControlApi,
+    _: wire::ListFailingRoutesRequest,
+) -> Result<wire::ListFailingRoutesResponse, Error> {
+    let routes = api.failing_routes().await.ok_or(Error::NotReady)?;
+    Ok(wire::ListFailingRoutesResponse { routes: routes.iter().map(Into::into).collect() })
+}
+
 pub(crate) async fn retry_certificate(
     api: &ControlApi,
     request: wire::RetryCertificateRequest,
@@ -226,7 +234,9 @@ fn view_to_wire(view: &ServiceView) -> wire::ServiceView {
             active_runs: job.active_runs,
             has_failed: job.has_failed,
             next_run: job.next_run.map(|time| time.0),
+            overdue_since: job.overdue_since.map(|time| time.0),
         }),
+        crashes: view.crashes,
     }
 }
 

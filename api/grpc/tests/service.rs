@@ -53,6 +53,10 @@ impl LeaderRequests for FakeLeader {
         Err(Error::Container("no nodes are connected here".to_owned()))
     }
 
+    async fn failing_routes(&self) -> Option<Vec<types::route::FailingRoute>> {
+        None
+    }
+
     async fn check_networks(&self, _with_hosts: bool) -> Result<Vec<NodeCheck>, Error> {
         Ok(vec![])
     }

@@ -235,6 +235,7 @@ mod tests {
             desired_tasks: 1,
             completed_tasks: 0,
             job: None,
+            crashes: 0,
         };
         let [_, (_, in_stack)] = findings(&list, &[member], &[], now).try_into().unwrap();
         assert!(unsaved.remedy.contains("--backup") && in_stack.remedy.contains("deploy.labels"));

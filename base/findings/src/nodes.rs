@@ -142,6 +142,11 @@ fn is_of_disk(finding: &Finding) -> bool {
 /// The problem of a ready node's disk, as its description shows it.
 fn disk_problem(node: &Node) -> Option<Finding> {
     let finding = match node.disk() {
+        DiskState::Usable if node.description.as_ref()?.is_disk_filling => Finding::warning(
+            Check::Disk,
+            "its disk has reached 85 %: when it is nearly full, the node accepts no new tasks",
+            "see `swarmctl system df` there, remove unused volumes and images, or enlarge the disk",
+        ),
         DiskState::Usable => return None,
         DiskState::Full => Finding::error(
             Check::Disk,
@@ -301,6 +306,17 @@ mod tests {
             vec![check(1, HostCheck { findings: vec![detailed.clone()], ..HostCheck::default() })];
         assert_eq!(findings(&checks, &nodes), [(Subject::Node("n1".to_owned()), detailed)]);
         assert!(of_machines(checks, &nodes).is_empty());
+    }
+
+    #[test]
+    fn filling_disk_is_a_warning_until_it_is_full() {
+        for (disk, is_error) in [(DiskState::Usable, false), (DiskState::Full, true)] {
+            let mut node = types::testing::node(1);
+            node.description =
+                Some(NodeDescription { disk, is_disk_filling: true, ..NodeDescription::default() });
+            let [(_, finding)] = findings(&[], &[view(node)]).try_into().unwrap();
+            assert_eq!((finding.check, finding.is_error), (Check::Disk, is_error));
+        }
     }
 
     /// Packets of this size, or all for 0, are lost between the nodes with these numbers.

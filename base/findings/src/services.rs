@@ -1,4 +1,4 @@
-//! Problems of services and jobs.
+//! Problems of services.
 
 use std::collections::BTreeMap;
 
@@ -14,15 +14,19 @@ use types::stack::STACK_LABEL;
 use types::trial::TrialState;
 use types::update::UpdateState;
 use types::volume::can_name;
-use types::{Node, NodeId, Service, Task, TaskState, TaskStatus};
+use types::{Node, NodeId, Service, Task, TaskState, TaskStatus, Timestamp};
 
-use crate::tasks::{ending, repeated_ending, update_message};
-use crate::{NamedFinding, Subject, images};
+use crate::tasks::{failure, memory_limit, remedy, repeated_ending, restarting};
+use crate::{NamedFinding, Subject, crashes, deployments, images, jobs};
 
 /// Whether the findings of a service depend on its tasks.
 #[must_use]
 pub fn needs_tasks(view: &ServiceView) -> bool {
-    lacks_tasks(view) || view.service.is_paused()
+    lacks_tasks(view)
+        || view.service.is_paused()
+        || view.service.update_status.as_ref().is_some_and(|status| status.cause.is_some())
+        || view.crashes >= crashes::COUNT_MIN
+        || view.job.is_some_and(|job| job.has_failed || job.active_runs > 0)
 }
 
 fn lacks_tasks(view: &ServiceView) -> bool {
@@ -30,7 +34,12 @@ fn lacks_tasks(view: &ServiceView) -> bool {
 }
 
 /// Returns the problems of services, sorted by name.
-pub(crate) fn findings(views: &[ServiceView], tasks: &[Task], nodes: &[Node]) -> Vec<NamedFinding> {
+pub(crate) fn findings(
+    views: &[ServiceView],
+    tasks: &[Task],
+    nodes: &[Node],
+    now: Timestamp,
+) -> Vec<NamedFinding> {
     let mut tasks_by_service: BTreeMap<_, Vec<Task>> = views
         .iter()
         .filter(|view| needs_tasks(view))
@@ -46,15 +55,20 @@ pub(crate) fn findings(views: &[ServiceView], tasks: &[Task], nodes: &[Node]) ->
         let service = &view.service;
         let tasks = tasks_by_service.remove(&service.id).unwrap_or_default();
         let missing = lacks_tasks(view).then(|| {
+            let causes = [awaited_nodes(&tasks, &absent_nodes), lost_nodes(&tasks, &absent_nodes)];
             missing_tasks(service, view.running_tasks, view.desired_tasks, &tasks)
-                .caused_by(awaited_nodes(&tasks, &absent_nodes))
+                .caused_by(causes.concat())
         });
-        // The user of a one-off job has already seen its result.
-        let unattended_job = view.job.as_ref().filter(|_| !service.spec.task.is_one_off());
-        let service_findings = missing
+        // A service that keeps crashing has one finding, whether its tasks run at the moment or not.
+        let of_tasks = match missing {
+            Some(finding) if finding.is_error => Some(finding),
+            _ => crashes::finding(service, &tasks, now).or(missing),
+        };
+        let service_findings = of_tasks
             .into_iter()
-            .chain(unattended_job.and_then(|job| failed_job(service, job)))
-            .chain(paused_update(service, &tasks))
+            .chain(view.job.and_then(|job| jobs::finding(service, &job, &tasks, now)))
+            .chain(paused_update(service, &tasks, views))
+            .chain(deployments::rolled_back(service, &tasks, now))
             .chain(scaling_problem(service))
             .chain(ignored_share(service, nodes));
         findings.extend(service_findings.map(|finding| (Subject::of_service(service), finding)));
@@ -69,25 +83,18 @@ pub(crate) fn findings(views: &[ServiceView], tasks: &[Task], nodes: &[Node]) ->
 /// was rolled back. The name of the check contains the deployment and its step, so that the next
 /// release is news again.
 #[must_use]
-pub fn release(service: &Service) -> Option<Finding> {
-    let name = &service.spec.name;
+pub fn release(service: &Service, tasks: &[Task], views: &[ServiceView]) -> Option<Finding> {
     let deployment = service.present_deployment();
-    // Scaling removes the status of an update that has ended.
-    let status = service.update_status.as_ref();
-    let message = status.map_or("an update has failed", |status| &status.message);
-    let position = service.trial_position().unwrap_or_default();
     let check = |state: &str| Check::Other(format!("deployment {} {state}", deployment.number));
-    if service.is_paused() {
-        let remedy = format!("see `swarmctl service ps {name}`");
-        Some(Finding::error(check("is paused"), message, remedy))
+    if let Some(paused) = paused_update(service, tasks, views) {
+        Some(Finding { check: check("is paused"), ..paused })
     } else if service.open_trial().is_some_and(|trial| trial.state == TrialState::Waiting) {
-        let remedy = format!("run `swarmctl service promote {name}`");
+        let position = service.trial_position().unwrap_or_default();
+        let remedy = format!("run `swarmctl service promote {}`", service.spec.name);
         Some(Finding::warning(check(&format!("at {position}")), "it waits for a promotion", remedy))
-    } else if deployment.is_automatic {
-        let remedy = format!("see `swarmctl service history {name}`");
-        Some(Finding::error(check("is an automatic rollback"), message, remedy))
     } else {
-        None
+        let finding = deployments::automatic_rollback(service, tasks)?;
+        Some(Finding { check: check("is an automatic rollback"), ..finding })
     }
 }
 
@@ -110,12 +117,12 @@ fn missing_tasks(service: &Service, running: u64, desired: u64, tasks: &[Task]) 
         let is_repeated =
             tasks.iter().any(|other| other.id != task.id && other.status.err == *error);
         let problem = if is_repeated {
-            format!("{summary}: {name} {}", repeated_ending(task.status.cause, error))
+            let ending = repeated_ending(task.status.cause, error);
+            format!("{summary}: {name} {ending}{}", memory_limit(task))
         } else {
-            format!("{summary}: {} {}", task.name(), ending(task.status.cause, error))
+            format!("{summary}: {} {}", task.name(), failure(task))
         };
-        let remedy = format!("see `swarmctl service logs --tail 20 {name}`");
-        return Finding::error(Check::Tasks, problem, remedy);
+        return Finding::error(Check::Tasks, problem, remedy(service, task));
     }
     let newest_tasks = slots.iter().filter_map(|slot| slot.last());
     // A task that is still meant to run is preferred to one that has been shut down.
@@ -146,6 +153,18 @@ fn awaited_nodes(tasks: &[Task], absent_nodes: &[&Node]) -> Vec<NodeId> {
     absent_nodes.iter().filter(|node| has_data(node)).map(|node| node.id).collect()
 }
 
+/// The nodes that are down with a task of the service, unless its tasks also fail elsewhere.
+fn lost_nodes(tasks: &[Task], absent_nodes: &[&Node]) -> Vec<NodeId> {
+    if !restarting(tasks).is_empty() {
+        return vec![];
+    }
+    let has_task = |node: &Node| {
+        tasks.iter().any(|task| task.node_id == Some(node.id) && !task.status.state.is_terminal())
+    };
+    let down = absent_nodes.iter().filter(|node| node.status.state == NodeState::Down);
+    down.filter(|node| has_task(node)).map(|node| node.id).collect()
+}
+
 /// The tasks of each slot in which none runs, from the oldest to the newest.
 fn slots_without_running_task(tasks: &[Task]) -> Vec<Vec<&Task>> {
     let mut tasks_by_slot: BTreeMap<_, Vec<&Task>> = BTreeMap::new();
@@ -164,7 +183,7 @@ fn slots_without_running_task(tasks: &[Task]) -> Vec<Vec<&Task>> {
     slots
 }
 
-fn paused_update(service: &Service, tasks: &[Task]) -> Option<Finding> {
+fn paused_update(service: &Service, tasks: &[Task], views: &[ServiceView]) -> Option<Finding> {
     let name = &service.spec.name;
     let status = service.update_status.as_ref()?;
     let (operation, command) = match status.state {
@@ -180,7 +199,8 @@ fn paused_update(service: &Service, tasks: &[Task]) -> Option<Finding> {
         "repair the cause and run `swarmctl service {retry} {name}`, or return to earlier settings \
          with `swarmctl service {command}`"
     ));
-    let problem = format!("the {operation} is paused: {}", update_message(status, tasks));
+    let problem =
+        format!("the {operation} is paused: {}", deployments::cause(status, tasks, views));
     Some(Finding::error(Check::Update, problem, remedy))
 }
 
@@ -217,22 +237,10 @@ fn ignored_share(service: &Service, nodes: &[Node]) -> Option<Finding> {
     Some(Finding::error(Check::Update, problem, remedy))
 }
 
-/// Reports a failed job only if it has a schedule: a user who starts a job sees its result anyway.
-fn failed_job(service: &Service, job: &JobView) -> Option<Finding> {
-    let name = &service.spec.name;
-    (job.has_failed && service.spec.schedule.is_some()).then(|| {
-        let remedy = format!(
-            "see `swarmctl service logs --tail 20 {name}`, then repeat it with `swarmctl job run {name}`"
-        );
-        Finding::error(Check::Job, "the last run has failed", remedy)
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use types::testing::{service, task};
     use types::update::UpdateStatus;
-    use types::{Schedule, Timestamp};
 
     use super::*;
 
@@ -308,7 +316,7 @@ mod tests {
         ] {
             let mut web = service(1);
             web.update_status = Some(UpdateStatus { state, ..UpdateStatus::default() });
-            match (paused_update(&web, &[]), expected) {
+            match (paused_update(&web, &[], &[]), expected) {
                 (Some(found), Some(command)) => {
                     assert!(found.remedy.ends_with(command), "{found:?}");
                 }
@@ -319,14 +327,14 @@ mod tests {
     }
 
     #[test]
-    fn only_failed_jobs_with_a_schedule_are_reported() {
-        for (has_failed, has_schedule, expected) in
-            [(true, true, true), (true, false, false), (false, true, false)]
-        {
-            let mut job = service(1);
-            job.spec.schedule = has_schedule.then(Schedule::default);
-            let view = JobView { has_failed, ..JobView::default() };
-            assert_eq!(failed_job(&job, &view).is_some(), expected, "{has_failed} {has_schedule}");
-        }
+    fn lost_node_only_explains_missing_tasks_that_do_not_fail() {
+        let mut node = types::testing::node(1);
+        node.status.state = NodeState::Down;
+        let mut tasks = [1, 2, 3].map(task);
+        tasks[0] = Task { slot: 2, node_id: Some(node.id), ..task(1) };
+        assert_eq!(lost_nodes(&tasks, &[&node]), [node.id]);
+        tasks[1].status.state = TaskState::Failed;
+        tasks[2].meta.created_at = Timestamp(1);
+        assert_eq!(lost_nodes(&tasks, &[&node]), []);
     }
 }

@@ -215,6 +215,7 @@ mod tests {
             desired_tasks: 0,
             completed_tasks: 0,
             job: None,
+            crashes: 0,
         }];
         for (first, second, expected) in [
             ("used", "", ""),

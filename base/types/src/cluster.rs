@@ -60,6 +60,9 @@ pub struct Cluster {
 pub struct Notifications {
     /// The keys of the findings that the receiver knows.
     pub announced: BTreeSet<String>,
+    /// Those that it knows as errors, with the time of the last message about each. Older managers
+    /// may lose this, which only repeats a message.
+    pub errors: BTreeMap<String, Timestamp>,
     /// The times of the messages of the last hour.
     pub sent_at: Vec<Timestamp>,
     /// The reason why the last message has not arrived; empty if it has.
@@ -105,6 +108,9 @@ pub fn missing_volume_remedy(node: &crate::Node, volume: &str) -> String {
 /// [`ClusterSpec::replace_after`] in a new cluster. Its first manager sets it, and not `Default`.
 pub const REPLACE_AFTER_DEFAULT: Duration = Duration::from_secs(2);
 
+/// The label of the swarm with its name, which begins each notification.
+pub const NAME_LABEL: &str = "swarm.name";
+
 /// Settings that users can change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -147,9 +153,25 @@ pub struct ClusterSpec {
     /// The name of the secret with the URL that receives notifications; empty for none. In a
     /// request, `None` keeps the stored value.
     pub notify_secret: Option<String>,
+    /// The name of the secret with the URL that the leader requests each minute; empty for none. In
+    /// a request, `None` keeps the stored value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub heartbeat_secret: Option<String>,
 }
 
 impl ClusterSpec {
+    /// The name that a user has given the swarm.
+    #[must_use]
+    pub fn name(&self) -> Option<&str> {
+        self.labels.get(NAME_LABEL).map(String::as_str).filter(|name| !name.is_empty())
+    }
+
+    /// The name of the secret with the URL of the heartbeat, if that is enabled.
+    #[must_use]
+    pub fn beats_through(&self) -> Option<&str> {
+        self.heartbeat_secret.as_deref().filter(|name| !name.is_empty())
+    }
+
     /// The name of the secret with the URL for notifications, if they are enabled.
     #[must_use]
     pub fn notifies_through(&self) -> Option<&str> {
@@ -180,6 +202,7 @@ impl Default for ClusterSpec {
             trusted_keys: vec![],
             verify_local_images: None,
             notify_secret: None,
+            heartbeat_secret: None,
             routes: None,
         }
     }

@@ -50,7 +50,7 @@ use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 /// | 10 | the mesh between nodes, upgrades and reboots by a client |
 /// | 11 | scheduled backups, restores and leases |
 /// | 12 | deployers, notifications |
-/// | 13 | the firewall for the containers of deployers, stacks with Compose's rules, one-off jobs; on nodes also the origins of tags, spare copies, and loads and saves for clients |
+/// | 13 | the firewall for the containers of deployers, stacks with Compose's rules, one-off jobs, the heartbeat; on nodes also the origins of tags, spare copies, and loads and saves for clients |
 pub const FEATURE_LEVEL: u32 = 13;
 
 /// The feature level that managers and nodes need to [block destinations](crate::blocked).
@@ -75,6 +75,9 @@ pub const DEPLOYER_LEVEL: u32 = 12;
 
 /// The feature level that managers need to store the settings and the state of notifications.
 pub const NOTIFICATION_LEVEL: u32 = 12;
+
+/// The feature level that managers need to store the secret of the heartbeat.
+pub const HEARTBEAT_LEVEL: u32 = 13;
 
 /// The feature level that managers need to store backups, and nodes to save and restore volumes.
 pub const BACKUP_LEVEL: u32 = 11;
@@ -212,6 +215,7 @@ pub fn cluster_level(spec: &ClusterSpec) -> u32 {
         (LOCAL_TRUST_LEVEL, spec.verifies_local_images()),
         (MESH_LEVEL, spec.network.mesh),
         (NOTIFICATION_LEVEL, spec.notifies_through().is_some()),
+        (HEARTBEAT_LEVEL, spec.beats_through().is_some()),
     ])
 }
 

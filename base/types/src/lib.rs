@@ -46,6 +46,7 @@ pub mod node;
 pub mod one_off;
 pub mod platform;
 pub mod preference;
+pub mod program_output;
 pub mod rebalance;
 pub mod reboot;
 pub mod resources;

@@ -239,6 +239,10 @@ pub struct NodeDescription {
     pub has_unreadable_logs: bool,
     #[serde(skip)]
     pub disk: DiskState,
+    /// Whether its disk will soon be nearly full. This only informs users, so older managers may
+    /// lose it.
+    #[serde(skip)]
+    pub is_disk_filling: bool,
     /// The controllers that its kernel lacks or has disabled. Older daemons report none.
     #[serde(skip)]
     pub missing_controllers: Vec<CgroupController>,

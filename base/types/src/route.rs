@@ -10,7 +10,8 @@ use std::time::Duration;
 
 pub use settings::{ProxySettings, RouteSettings};
 pub use status::{
-    LoggedRequest, ProxyStatus, RequestCounts, RequestReport, RouteList, RouteStatus,
+    FailingRoute, LoggedRequest, ProxyStatus, RequestCounts, RequestFailure, RequestReport,
+    RouteList, RouteStatus,
 };
 
 use crate::duration;

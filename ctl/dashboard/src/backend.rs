@@ -70,7 +70,8 @@ pub struct Machine {
 
 #[derive(Default)]
 pub struct Pulse {
-    /// Differs after each change of the swarm. It is 0 if the daemon does not manage a swarm.
+    /// Differs after each change of the swarm, also when a route starts or stops failing. It is 0 if
+    /// the daemon does not manage a swarm.
     pub version: u64,
     /// The reason why the data may be outdated, such as a lost quorum.
     pub warning: Option<String>,

@@ -4,15 +4,13 @@
 pub mod changes;
 pub mod events;
 pub mod nodes;
-mod problems;
 pub mod services;
 mod snapshot;
 pub mod tasks;
 pub mod trials;
 pub mod volumes;
 
-pub use findings::Subject;
-pub use problems::Problem;
+pub use findings::{Problem, Subject, problems};
 pub use snapshot::{Findings, Job, NodeView, RouteView, ServiceView, Snapshot};
 
 /// Quotes a word for a POSIX shell, if it needs that.

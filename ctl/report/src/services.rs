@@ -35,6 +35,13 @@ pub fn release(service: &Service) -> Option<String> {
     })
 }
 
+/// The numbers of tasks, followed by that of recent restarts if there were any. The history of a
+/// slot is short, so there can have been more.
+#[must_use]
+pub fn with_restarts(counts: String, crashes: u64) -> String {
+    if crashes == 0 { counts } else { format!("{counts} ({})", human::count(crashes, "restart")) }
+}
+
 /// The running tasks of a canary or blue-green update, such as `4 stable, 1 candidate`.
 pub fn trial_counts<'a>(
     service: &Service,
@@ -118,6 +125,12 @@ impl Traffic {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn restarts_follow_the_numbers_of_tasks() {
+        let shown = [0, 1, 3].map(|crashes| with_restarts("1/1".to_owned(), crashes));
+        assert_eq!(shown, ["1/1", "1/1 (1 restart)", "1/1 (3 restarts)"]);
+    }
 
     #[test]
     fn traffic_is_divided_between_the_versions() {

@@ -58,6 +58,8 @@ pub struct ServiceView {
     pub desired: u64,
     /// Running tasks with the present spec, during an update.
     pub updated: u64,
+    /// The number of stored tasks that have crashed within the last hour.
+    pub crashes: u64,
     pub job: Option<Job>,
 }
 

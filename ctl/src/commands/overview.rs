@@ -127,7 +127,7 @@ fn omitted(total: usize, command: &str) -> Option<String> {
 }
 
 fn problem_lines(swarm: &Snapshot) -> Vec<String> {
-    let problems = swarm.problems(swarm.findings.iter().collect());
+    let problems = report::problems(swarm.findings.iter().collect());
     let mut lines = vec![];
     for problem in problems.iter().take(ROWS_MAX) {
         let finding = problem.finding;
@@ -185,7 +185,10 @@ fn stacks(swarm: &Snapshot) -> String {
         [
             name.to_owned(),
             kind,
-            format!("{running}/{desired}"),
+            report::services::with_restarts(
+                format!("{running}/{desired}"),
+                views.iter().map(|view| view.crashes).sum(),
+            ),
             addresses.collect::<Vec<_>>().join(", "),
         ]
     });

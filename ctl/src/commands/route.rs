@@ -11,7 +11,9 @@ use ctl_client::error::Error;
 use ctl_client::output;
 use ctl_client::output::format::{Column, Format, hidden, print_list, row, shown};
 use findings::routes::{addresses, certificate, of_proxies};
-use proto::control::{ListRoutesRequest, ListRoutesResponse, RetryCertificateRequest};
+use proto::control::{
+    ListFailingRoutesRequest, ListRoutesRequest, ListRoutesResponse, RetryCertificateRequest,
+};
 use tonic::{Code, Status};
 use types::route::{RouteList, RouteSettings, RouteStatus, Tls};
 use types::{ServiceSpec, Timestamp};
@@ -114,6 +116,13 @@ pub(crate) async fn list(connection: &Connection) -> Result<RouteList, Error> {
 /// Like [`list`], but the manager also checks the DNS records of the hosts.
 pub(crate) async fn list_with_dns(connection: &Connection) -> Result<RouteList, Error> {
     routes_or_empty(connection.control().list_routes(ListRoutesRequest { checks_dns: true }).await)
+}
+
+/// The routes whose visitors get errors. There are none if the managers are too old to tell, or have
+/// no leader, of which other requests warn.
+pub(crate) async fn failing(connection: &Connection) -> Vec<types::route::FailingRoute> {
+    let response = connection.control().list_failing_routes(ListFailingRoutesRequest {}).await;
+    response.ok().and_then(|list| list.into_routes().ok()).unwrap_or_default()
 }
 
 /// Managers from before routes existed deny the RPC as unknown, which means that there are none.

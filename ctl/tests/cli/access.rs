@@ -111,6 +111,19 @@ fn renewed_key_is_one_word_that_survives_wrapping() {
 }
 
 #[test]
+fn key_that_expires_soon_warns_its_user() {
+    let daemon = Daemon::start();
+    let dir = tempfile::tempdir().unwrap();
+    let home = dir.path();
+    // Nothing listens at this address, but the warning precedes the connection.
+    let create = "client create ci --role operator --expiry 100h --manager 127.0.0.1:1 --output -";
+    std::fs::write(home.join("ci.context"), ok(&daemon, create)).unwrap();
+    ok_with_home(home, "context import prod ci.context");
+    let errors = stderr_of(&run_with_home(home, "-c prod node ls"));
+    assert!(errors.starts_with("warning: the key of context prod expires in 4 days"), "{errors}");
+}
+
+#[test]
 fn context_flag_overrides_environment_and_current_context() {
     let daemon = Daemon::start();
     let dir = tempfile::tempdir().unwrap();

@@ -5,6 +5,7 @@ use std::pin::Pin;
 use futures::Stream;
 use types::logs::{LogBatch, LogOptions, LogSelector};
 use types::network_check::NodeCheck;
+use types::route::FailingRoute;
 use types::{ContainerRequest, NodeId};
 
 use crate::Error;
@@ -22,6 +23,9 @@ pub trait LeaderRequests: Send + Sync + 'static {
     /// Requests a check and repair of the networks from each node, and waits for the responses.
     /// `with_hosts` also checks the machines, their subnets and their connections to each other.
     async fn check_networks(&self, with_hosts: bool) -> Result<Vec<NodeCheck>, Error>;
+
+    /// The routes whose visitors get errors. `None` if there is no leader that can tell.
+    async fn failing_routes(&self) -> Option<Vec<FailingRoute>>;
 
     /// Allows this manager to send a request, such as `exec`, to the containers of a node. Records
     /// the user, and returns the ID of the permission, which the manager presents to the node.

@@ -1,21 +1,22 @@
-//! Notifications: the leader posts the findings of `swarmctl doctor` to the URL in a secret.
+//! Notifications: the leader posts the findings of `swarmctl doctor` to the URL in a secret. It also
+//! sends the heartbeat, by whose absence an outside monitor notices that no message can come.
+
+mod delivery;
+mod observations;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use findings::{NamedFinding, Objects, Subject};
-use notifier::{Message, Schedule, Source, Webhook};
-use proto::convert::{NodeView, ServiceView};
-use store::{Kind, Propose};
-use types::cluster::Notifications;
-use types::host_check::Check;
-use types::secret::ContentKey;
-use types::stack::STACK_LABEL;
-use types::{Node, Service, Task, Timestamp};
+use findings::NamedFinding;
+use notifier::{Message, Schedule};
+use proto::convert::NodeView;
+use store::Propose;
+use types::{Cluster, Node, Timestamp};
 
-use crate::{ControlApi, Error, key, route_list};
+use crate::{ControlApi, Error};
 
+const HEARTBEAT_PERIOD: Duration = Duration::from_mins(1);
 /// The checks of machines cause load on all nodes.
 const MACHINE_CHECK_PERIOD: Duration = Duration::from_mins(15);
 /// A new finding of a machine is checked again before it is announced. Otherwise, an outage of a few
@@ -35,6 +36,7 @@ pub struct Notifier {
     next_check_at: Timestamp,
     /// After a failure, the last delay and the time of the next attempt.
     retry: Option<(Duration, Timestamp)>,
+    last_beat_at: Timestamp,
 }
 
 impl Notifier {
@@ -50,26 +52,52 @@ impl Notifier {
             machine_findings: None,
             next_check_at: Timestamp::default(),
             retry: None,
+            last_beat_at: Timestamp::default(),
         }
     }
 
-    /// Looks for findings, and sends a message if one is due.
+    /// Sends the heartbeat and a message, if they are due.
     pub async fn step(&mut self, now: Timestamp) -> Result<(), Error> {
         let cluster = self.api.stored_cluster()?;
+        let beaten = self.beat(&cluster, now).await;
+        self.announce(&cluster, now).await.and(beaten)
+    }
+
+    /// The heartbeat promises that a problem would be announced. So it stops if the receiver fails,
+    /// and if this manager has lost the quorum without having noticed yet.
+    async fn beat(&mut self, cluster: &Cluster, now: Timestamp) -> Result<(), Error> {
+        let Some(secret) = cluster.spec.beats_through() else { return Ok(()) };
+        let is_due = now < self.last_beat_at || now.since(self.last_beat_at) >= HEARTBEAT_PERIOD;
+        if !is_due
+            || !cluster.notifications.failure.is_empty()
+            || self.api.proposer.read_barrier().await.is_err()
+        {
+            return Ok(());
+        }
+        // After a failure, the next step tries again.
+        self.api.send_heartbeat(secret).await?;
+        self.last_beat_at = now;
+        Ok(())
+    }
+
+    fn forget_findings(&mut self) {
+        let fresh = Self::new(&self.api, self.api.proposer.clone());
+        *self = Self { last_beat_at: self.last_beat_at, ..fresh };
+    }
+
+    async fn announce(&mut self, cluster: &Cluster, now: Timestamp) -> Result<(), Error> {
         let Some(secret) = cluster.spec.notifies_through() else {
-            *self = Self::new(&self.api, self.api.proposer.clone());
+            self.forget_findings();
             return Ok(());
         };
         if self.next_check_at.is_ahead_of(now.plus(MACHINE_CHECK_PERIOD)) {
             // The clock was set back, so all remembered times would delay messages.
-            *self = Self::new(&self.api, self.api.proposer.clone());
+            self.forget_findings();
         }
         let nodes = self.api.node_views()?;
         if self.next_check_at <= now {
             self.next_check_at = now.plus(MACHINE_CHECK_PERIOD);
-            let with_hosts = true;
-            let checks = self.api.leader.check_networks(with_hosts).await?;
-            let found = findings::nodes::of_machines(checks, &nodes);
+            let found = self.api.machine_findings(&nodes).await?;
             let known = titles(self.machine_findings.iter().flatten());
             if !titles(found.iter()).is_subset(&known) {
                 self.next_check_at = now.plus(CONFIRMATION_DELAY);
@@ -77,13 +105,14 @@ impl Notifier {
             self.machine_findings = Some(found);
         }
         let schedule = self.schedule.get_or_insert_with(|| Schedule::new(now));
-        let (problems, releases) = self.api.stored_findings(&nodes, now)?;
-        schedule.observe(Source::Store, &problems, now);
-        schedule.observe(Source::Release, &releases, now);
-        if let Some(found) = &self.machine_findings {
-            schedule.observe(Source::Machine, found, now);
+        if self.machine_findings.is_some() {
+            schedule.note_machine_check(now);
         }
-        let message = schedule.next(&self.api.heading()?, &cluster.notifications, now);
+        let present = self.api.present_findings(&nodes, now).await?;
+        let of_machines = self.machine_findings.as_deref().unwrap_or_default();
+        schedule.observe(&present.observations(of_machines, &nodes), now);
+        let message =
+            schedule.next(&self.api.heading(cluster.spec.name())?, &cluster.notifications, now);
         match message {
             Some(message) if self.retry.is_none_or(|(_, at)| at <= now) => {
                 self.deliver(secret, message, now).await
@@ -126,36 +155,6 @@ fn titles<'a>(found: impl Iterator<Item = &'a NamedFinding>) -> BTreeSet<String>
 }
 
 impl ControlApi {
-    /// Sends the first message to a new receiver, so that a wrong URL fails the user's request.
-    pub(crate) async fn greet_receiver(&self, secret: &str) -> Result<Notifications, Error> {
-        let text = format!("{} Problems and releases are announced here.", self.heading()?);
-        self.send_notification(secret, &text).await?;
-        Ok(Notifications { sent_at: vec![self.system.now()], ..Notifications::default() })
-    }
-
-    /// Several swarms can share a receiver.
-    fn heading(&self) -> Result<String, Error> {
-        Ok(format!("Swarm {}:", types::id::short_id(self.stored_cluster()?.id.as_str())))
-    }
-
-    async fn send_notification(&self, name: &str, text: &str) -> Result<(), Error> {
-        let refused = |problem: &str| {
-            Error::Precondition(format!("cannot notify through secret {name}: {problem}"))
-        };
-        let state = self.store.state();
-        let secret =
-            state.secret_by_name(name).ok_or_else(|| key::not_found(Kind::Secret, name))?;
-        // Otherwise, a deployer could let the managers send requests to any address.
-        if secret.spec.labels.contains_key(STACK_LABEL) {
-            return Err(refused("it belongs to a stack: use `swarmctl secret create`"));
-        }
-        let newest = secret.versions.last().ok_or_else(|| refused("it has a driver"))?;
-        let key = ContentKey { id: secret.id.into(), version: newest.number, task: None };
-        let url = self.store_key().await?.open(&key.context(), newest.data.bytes());
-        let webhook = Webhook::parse(&url.map_err(Error::Seal)?).map_err(refused)?;
-        webhook.send(&*self.internet, text).await.map_err(|problem| refused(&problem))
-    }
-
     fn node_views(&self) -> Result<Vec<NodeView>, Error> {
         let views = self.list_nodes(&[])?.nodes.into_iter().map(|view| NodeView {
             node: Node::clone(&view.node),
@@ -163,50 +162,6 @@ impl ControlApi {
             is_reachable: view.reachable,
         });
         Ok(views.collect())
-    }
-
-    /// The problems that the store shows, and the news of releases.
-    fn stored_findings(
-        &self,
-        nodes: &[NodeView],
-        now: Timestamp,
-    ) -> Result<(Vec<NamedFinding>, Vec<NamedFinding>), Error> {
-        let state = self.state();
-        let views = self.list_services(&[])?.into_iter().map(|view| ServiceView {
-            service: Service::clone(&view.service),
-            running_tasks: view.running_tasks,
-            desired_tasks: view.desired_tasks,
-            completed_tasks: view.completed_tasks,
-            job: view.job.map(|job| findings::services::JobView {
-                has_failed: job.has_failed,
-                ..Default::default()
-            }),
-        });
-        let services: Vec<_> = views.collect();
-        let examined = services.iter().filter(|view| findings::services::needs_tasks(view));
-        let tasks = examined.flat_map(|view| state.tasks_of_service(view.service.id));
-        let volumes = self.list_volumes();
-        let objects = Objects {
-            nodes,
-            services: &services,
-            tasks: &Vec::from_iter(tasks.map(|task| Task::clone(task))),
-            routes: &route_list(&state),
-            backups: &self.list_backups(),
-            volumes: Some(&volumes),
-            // The receiver cannot be informed that it is unreachable.
-            notify_failure: "",
-        };
-        let mut problems = objects.findings(now);
-        // A paused update is announced as a release.
-        let is_paused =
-            |name: &str| state.service_by_name(name).is_some_and(|found| found.is_paused());
-        problems.retain(|(subject, finding)| {
-            finding.check != Check::Update || !is_paused(subject.name())
-        });
-        let releases = services.iter().filter_map(|view| {
-            Some((Subject::of_service(&view.service), findings::services::release(&view.service)?))
-        });
-        Ok((problems, releases.collect()))
     }
 }
 

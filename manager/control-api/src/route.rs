@@ -12,8 +12,10 @@ use acme::schedule;
 use futures::StreamExt as _;
 use store::{Action, State};
 use types::node::NodeState;
-use types::route::{ProxySettings, ProxyStatus, Route, RouteList, RouteStatus, Tls, host_and_path};
-use types::{Certificate, Timestamp};
+use types::route::{
+    FailingRoute, ProxySettings, ProxyStatus, Route, RouteList, RouteStatus, Tls, host_and_path,
+};
+use types::{Certificate, Node, Timestamp};
 
 use crate::{ControlApi, Error, Invalid, ServiceView};
 
@@ -21,22 +23,35 @@ use crate::{ControlApi, Error, Invalid, ServiceView};
 const LOOKUPS_MAX: usize = 16;
 /// Hosts that are not resolved in this time stay unchecked.
 const DNS_TIMEOUT: Duration = Duration::from_secs(15);
+/// The same for a caller that has not asked for the check.
+const SHORT_DNS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ControlApi {
-    /// Lists the routes. With `checks_dns`, also reports hosts whose DNS records miss the proxies.
+    /// Lists the routes, and reports hosts whose DNS records miss the proxies. Without `checks_dns`,
+    /// it only resolves the hosts that have led to a node which has lost its proxy since.
     pub async fn list_routes(&self, checks_dns: bool) -> RouteList {
         let state = self.state();
         let mut list = route_list(&state);
-        if !checks_dns {
-            return list;
-        }
+        let is_suspect = |host: &str| {
+            let mut last_addresses =
+                state.certificate(host).into_iter().flat_map(|found| &found.addresses);
+            last_addresses.any(|address| node_without_proxy(&state, *address).is_some())
+        };
         // Public DNS cannot know wildcards, IP addresses and local names.
         let public = list.routes.iter().filter(|status| status.route.is_in_dns());
-        let hosts: BTreeSet<String> = public.map(|status| status.route.host.clone()).collect();
+        let mut hosts: BTreeSet<String> = public.map(|status| status.route.host.clone()).collect();
+        hosts.retain(|host| checks_dns || is_suspect(host));
+        if hosts.is_empty() {
+            return list;
+        }
         let addresses_by_host: BTreeMap<_, _> = futures::stream::iter(hosts)
             .map(|host| async { (host.clone(), self.internet.resolve(host).await) })
             .buffer_unordered(LOOKUPS_MAX)
-            .take_until(tokio::time::sleep(DNS_TIMEOUT))
+            .take_until(tokio::time::sleep(if checks_dns {
+                DNS_TIMEOUT
+            } else {
+                SHORT_DNS_TIMEOUT
+            }))
             .collect()
             .await;
         for status in &mut list.routes {
@@ -45,6 +60,11 @@ impl ControlApi {
             status.dns_problem = dns_problem(&state, host, addresses).unwrap_or_default();
         }
         list
+    }
+
+    /// The routes whose visitors get errors. `None` if there is no leader that can tell.
+    pub async fn failing_routes(&self) -> Option<Vec<FailingRoute>> {
+        self.leader.failing_routes().await
     }
 
     /// Repeats the failed certificate order of a host now, instead of after its delay.
@@ -150,6 +170,13 @@ fn describe_ordered_certificate(state: &State, status: &mut RouteStatus) {
     }
 }
 
+/// The node with this address, unless a proxy has the address too, as behind a common NAT gateway.
+fn node_without_proxy(state: &State, address: IpAddr) -> Option<&Node> {
+    let owners = || state.nodes().filter(|node| node.addresses().any(|own| own == address));
+    let node = owners().next()?;
+    (!owners().any(|node| state.has_proxy(node))).then_some(&**node)
+}
+
 /// The problem if an address `found` in DNS does not lead to a proxy. The address of a NAT gateway
 /// or outside load balancer counts if the ACME authority has reached a proxy through it. If the
 /// setting `trusted_proxies` names load balancers, an unknown address may be one, and is accepted.
@@ -159,6 +186,13 @@ fn dns_problem(state: &State, host: &str, found: &BTreeSet<IpAddr>) -> Option<St
     }
     if !state.cluster()?.proxy_settings().trusted_proxies.is_empty() {
         return None;
+    }
+    // The authority can have reached a proxy there before the node was demoted.
+    for address in found {
+        if let Some(node) = node_without_proxy(state, *address) {
+            let name = node.hostname();
+            return Some(format!("{host} points to {address}, but node {name} has no proxy"));
+        }
     }
     let validated = state
         .certificates()

@@ -95,11 +95,16 @@ impl ControlApi {
     pub async fn remove_secret(&self, key: &str) -> Result<String, Error> {
         let state = self.state();
         let name = &crate::key::secret(&state, key)?.spec.name;
-        let receiver = state.cluster().and_then(|cluster| cluster.spec.notifies_through());
-        if receiver.is_some_and(|receiver| receiver.eq_ignore_ascii_case(name)) {
-            return Err(Error::Precondition(format!(
-                "secret {name} is in use by notifications: run `swarmctl update --notify-secret ''`"
-            )));
+        let spec = state.cluster().map(|cluster| &cluster.spec);
+        for (user, flag, used) in [
+            ("notifications", "notify", spec.and_then(|spec| spec.notifies_through())),
+            ("the heartbeat", "heartbeat", spec.and_then(|spec| spec.beats_through())),
+        ] {
+            if used.is_some_and(|used| used.eq_ignore_ascii_case(name)) {
+                return Err(Error::Precondition(format!(
+                    "secret {name} is in use by {user}: run `swarmctl update --{flag}-secret ''`"
+                )));
+            }
         }
         self.remove_content::<SecretId>(key).await
     }

@@ -48,6 +48,8 @@ pub struct ServiceView {
     pub completed_tasks: u64,
     /// The runs of a job. `None` for other services, and in the reports of a [`ServiceWatch`].
     pub job: Option<JobView>,
+    /// The stored tasks that have crashed within the last hour; 0 in the reports of a watch.
+    pub crashes: u64,
 }
 
 /// Result of a service creation or update.
@@ -181,7 +183,7 @@ impl ControlApi {
         let services =
             state.services().filter(|service| crate::filter::service_matches(&filters, service));
         let now = self.system.now();
-        let views = services.map(|service| ServiceView::with_job_runs(&state, service, now));
+        let views = services.map(|service| ServiceView::at(&state, service, now));
         Ok(views.collect())
     }
 
@@ -189,7 +191,7 @@ impl ControlApi {
     pub fn get_service(&self, key: &str) -> Result<ServiceView, Error> {
         let state = self.state();
         let service = key::service(&state, key)?;
-        Ok(ServiceView::with_job_runs(&state, service, self.system.now()))
+        Ok(ServiceView::at(&state, service, self.system.now()))
     }
 
     /// The warnings for the running migrations that the removal of a service interrupts.
@@ -268,12 +270,16 @@ impl ServiceView {
             desired_tasks,
             completed_tasks,
             job: None,
+            crashes: 0,
         }
     }
 
-    /// Like [`Self::new`], and also describes the runs of a job, which depend on the time.
-    fn with_job_runs(state: &State, service: &Arc<Service>, now: Timestamp) -> Self {
-        Self { job: JobView::new(state, service, now), ..Self::new(state, service) }
+    /// Like [`Self::new`], with the runs of a job and the crashes, which depend on the time.
+    pub(crate) fn at(state: &State, service: &Arc<Service>, now: Timestamp) -> Self {
+        let tasks = state.tasks_of_service(service.id);
+        let crashes =
+            tasks.filter(|task| findings::crashes::is_recent(service, task, now)).count() as u64;
+        Self { job: JobView::new(state, service, now), crashes, ..Self::new(state, service) }
     }
 }
 

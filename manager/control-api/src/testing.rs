@@ -13,6 +13,7 @@ use transport::authorize::Caller;
 use types::logs::{LogBatch, LogOptions, LogSelector};
 use types::network_check::NodeCheck;
 use types::node::{Availability, ManagerStatus, NodeDescription, NodeState, NodeStatus};
+use types::route::FailingRoute;
 use types::secret::{FileTarget, ReferenceTarget};
 use types::{
     Cluster, ContainerRequest, Node, NodeId, NodeRole, NodeSpec, Service, ServiceSpec, Task,
@@ -70,12 +71,17 @@ impl MembershipStatus for FakeMembership {
 #[derive(Debug, Default)]
 pub(crate) struct FakeLeader {
     pub(crate) checks: Mutex<Vec<NodeCheck>>,
+    pub(crate) failing_routes: Mutex<Vec<FailingRoute>>,
 }
 
 #[boxed::future]
 impl LeaderRequests for FakeLeader {
     async fn permit_container(&self, _: NodeId, _: ContainerRequest) -> Result<String, Error> {
         Err(Error::Container("no nodes are connected here".to_owned()))
+    }
+
+    async fn failing_routes(&self) -> Option<Vec<FailingRoute>> {
+        Some(self.failing_routes.lock().clone())
     }
 
     async fn check_networks(&self, _with_hosts: bool) -> Result<Vec<NodeCheck>, Error> {

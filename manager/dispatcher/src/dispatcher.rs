@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use types::NodeId;
 use types::autoscale::TaskLoad;
 use types::memory::MemoryReports;
-use types::route::RequestReport;
+use types::route::{FailingRoute, RequestReport};
 
 use crate::Options;
 use crate::image_copies::CopyPlanner;
@@ -126,6 +126,12 @@ impl Dispatcher {
     /// The counts of requests that proxies have reported since the last call.
     pub fn take_requests(&self) -> Vec<(NodeId, RequestReport)> {
         self.leadership().map_or(vec![], |leadership| leadership.loads.take_requests())
+    }
+
+    /// The routes whose visitors get errors. `None` unless this manager is the leader.
+    pub fn failing_routes(&self) -> Option<Vec<FailingRoute>> {
+        let leadership = self.leadership()?;
+        Some(leadership.failing_routes.current(&leadership.store.state()))
     }
 
     pub(crate) fn leadership(&self) -> Option<Arc<Leadership>> {

@@ -22,6 +22,7 @@ use crate::absences::Absences;
 use crate::audiences::Audiences;
 use crate::copy_plan::CopyPlan;
 use crate::endpoints::{self, DirtyRecord, Recipients, SharedRecords};
+use crate::failing_routes::FailingRoutes;
 use crate::failure_detector::{FailureDetector, NodeLookup};
 use crate::image_sources::ImageSources;
 use crate::liveness::{Doubt, Limits, Liveness, Loss};
@@ -56,6 +57,7 @@ pub(crate) struct Leadership {
     pub(crate) secret_drivers: Arc<SecretDrivers>,
     pub(crate) system: System,
     pub(crate) loads: Loads,
+    pub(crate) failing_routes: FailingRoutes,
     /// Nodes that have just lost their session.
     pub(crate) absences: Arc<Absences>,
     /// A callback that returns whether the machine of a node answers gossip.
@@ -88,6 +90,7 @@ impl Leadership {
             secret_drivers: options.secret_drivers.clone(),
             system: options.system.clone(),
             loads: Loads::default(),
+            failing_routes: FailingRoutes::default(),
             absences: Arc::new(Absences::new(options.store.clone(), options.answers.clone())),
             answers_gossip: options.answers.clone(),
             own_node: options.own_node,

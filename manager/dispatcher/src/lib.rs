@@ -26,6 +26,7 @@ mod copy_plan;
 mod description;
 mod dispatcher;
 mod endpoints;
+mod failing_routes;
 mod failure_detector;
 mod fetch;
 mod image_copies;

@@ -452,6 +452,11 @@ impl Session {
                 self.leadership.loads.add_requests(&state, self.node, reports);
                 Ok(())
             }
+            Some(FromAgent::FailingRoutes(routes)) => {
+                let state = self.leadership.store.state();
+                self.leadership.failing_routes.record(&state, self.node, routes);
+                Ok(())
+            }
             Some(FromAgent::Register(_)) => {
                 Err(Status::invalid_argument("the session is already registered").into())
             }

@@ -2,7 +2,9 @@
 //! the messages. The control API supplies the findings, and stores what the receiver knows.
 
 mod schedule;
+mod through_proxies;
 mod webhook;
 
-pub use schedule::{Message, Schedule, Source};
+pub use schedule::{Message, Observation, Patience, Schedule, Source};
+pub use through_proxies::ThroughProxies;
 pub use webhook::Webhook;

@@ -1,14 +1,16 @@
-//! Sends messages as `{"text": "…"}`, which Slack and Mattermost accept. Discord and ntfy do too, with
-//! a suffix in their URL.
+//! Sends messages as `{"text": "…"}`, which Slack and Mattermost accept. Discord, Telegram and ntfy do
+//! too, with a suffix in their URL. The heartbeat is a request without a body.
 
 use std::time::Duration;
 
 use acme::Internet;
 use bytes::Bytes;
-use http::header::CONTENT_TYPE;
-use http::{Request, Uri};
+use http::header::{CONTENT_TYPE, USER_AGENT};
+use http::{HeaderValue, Request, Uri};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// Some receivers, such as Discord, may block requests without this header.
+const AGENT: &str = concat!("swarm/", env!("CARGO_PKG_VERSION"));
 
 /// The URL of a receiver. Everyone who knows it can post there, so errors show only its host.
 pub struct Webhook(Uri);
@@ -32,11 +34,26 @@ impl Webhook {
     }
 
     pub async fn send(&self, internet: &dyn Internet, text: &str) -> Result<(), String> {
-        let host = self.0.host().unwrap_or_default();
         let body = Bytes::from(serde_json::json!({ "text": text }).to_string());
         let request = Request::post(&self.0).header(CONTENT_TYPE, "application/json").body(body);
+        self.request(internet, request.expect("all parts are valid")).await
+    }
+
+    /// Tells a monitor that the swarm is alive.
+    pub async fn beat(&self, internet: &dyn Internet) -> Result<(), String> {
+        let request = Request::get(&self.0).body(Bytes::new());
+        self.request(internet, request.expect("all parts are valid")).await
+    }
+
+    async fn request(
+        &self,
+        internet: &dyn Internet,
+        mut request: Request<Bytes>,
+    ) -> Result<(), String> {
+        let host = self.0.host().unwrap_or_default();
+        request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(AGENT));
         let system_roots = None;
-        let sending = internet.request(request.expect("all parts are valid"), system_roots);
+        let sending = internet.request(request, system_roots);
         match tokio::time::timeout(TIMEOUT, sending).await {
             Ok(Ok(response)) if response.status().is_success() => Ok(()),
             // The body of the response could repeat the URL.

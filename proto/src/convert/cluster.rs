@@ -18,13 +18,13 @@ messages! {
         feature_level, timeout_factor, lost_volumes, lost_images, volume_moves, acme_account,
         backups, notifications,
     }
-    omitted Notifications = objects::Notifications { announced, sent_at, failure }
+    omitted Notifications = objects::Notifications { announced, errors, sent_at, failure }
     required LostImage = objects::LostImage { digest, hostname }
     required LostVolume = objects::LostVolume { name, node, hostname }
     required ClusterSpec = objects::ClusterSpec {
         labels, task_history_limit, heartbeat_period, disconnect_grace, snapshot_interval,
         node_cert_expiry, autolock_managers, network, external_cas, trusted_keys, replace_after,
-        routes, verify_local_images, notify_secret,
+        routes, verify_local_images, notify_secret, heartbeat_secret,
     }
     default TrustedKey = objects::TrustedKey { scope, public_key }
     default Signature = objects::Signature { message, value }

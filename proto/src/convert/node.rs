@@ -35,7 +35,7 @@ messages! {
         hostname, platform, resources, engine_version, engine_labels, network, tls, images, volumes,
         used_paths,
         feature_level, has_unreadable_logs, volume_moves, removed_volumes, missing_volumes, volume_drivers,
-        unlisted_volumes, disk, missing_controllers,
+        unlisted_volumes, disk, is_disk_filling, missing_controllers,
     }
     default NodeStatus = objects::NodeStatus { state, message, addr, is_unreachable, is_awaited }
     default NodeCertificate = objects::NodeCertificate { keys, renew_now }

@@ -2,11 +2,14 @@
 
 use types::certificate::{AcmeAccount, Certificate, Failures, Issued, OpenOrder};
 use types::route::{
-    LoggedRequest, ProxySettings, ProxyStatus, RequestCounts, RequestReport, RouteList,
-    RouteSettings, RouteStatus,
+    FailingRoute, LoggedRequest, ProxySettings, ProxyStatus, RequestCounts, RequestFailure,
+    RequestReport, RouteList, RouteSettings, RouteStatus,
 };
 
+use super::ConvertError;
+use super::field::Field;
 use super::message::messages;
+use crate::objects::request_failure::Kind;
 use crate::{control, dispatcher, objects};
 
 // `Domain = Message { fields }` generates the conversions in both directions; see `message.rs`.
@@ -22,6 +25,10 @@ messages! {
     }
     required RequestReport = dispatcher::RequestReport {
         counted_since, elapsed, counts;
+        service = service_id
+    }
+    required FailingRoute = objects::FailingRoute {
+        route, period, requests, failed, failure;
         service = service_id
     }
     required AcmeAccount = objects::AcmeAccount { key, thumbprint }
@@ -44,4 +51,35 @@ messages! {
         certificate_problem, dns_problem,
     }
     required ProxyStatus = control::ProxyStatus { hostname, addr, is_down, problem }
+}
+
+/// A reason that only a later release knows decodes as `Unknown`.
+impl Field<Option<objects::RequestFailure>> for RequestFailure {
+    fn encode(&self) -> Option<objects::RequestFailure> {
+        let (kind, status) = match *self {
+            Self::Unknown => (Kind::Unknown, 0),
+            Self::Status(status) => (Kind::Status, status),
+            Self::NoResponse => (Kind::NoResponse, 0),
+            Self::Unreachable => (Kind::Unreachable, 0),
+            Self::NoTask => (Kind::NoTask, 0),
+            Self::Overloaded => (Kind::Overloaded, 0),
+            Self::Timeout => (Kind::Timeout, 0),
+            Self::Abandoned => (Kind::Abandoned, 0),
+        };
+        Some(objects::RequestFailure { kind: kind.into(), status: status.into() })
+    }
+
+    fn decode(message: Option<objects::RequestFailure>) -> Result<Self, ConvertError> {
+        let failure = message.unwrap_or_default();
+        Ok(match failure.kind() {
+            Kind::Unknown => Self::Unknown,
+            Kind::Status => Self::Status(super::decode("status", failure.status)?),
+            Kind::NoResponse => Self::NoResponse,
+            Kind::Unreachable => Self::Unreachable,
+            Kind::NoTask => Self::NoTask,
+            Kind::Overloaded => Self::Overloaded,
+            Kind::Timeout => Self::Timeout,
+            Kind::Abandoned => Self::Abandoned,
+        })
+    }
 }

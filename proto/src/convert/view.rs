@@ -1,6 +1,7 @@
 //! The responses of the control API as domain types, for its clients. A view is an object together
 //! with data that the manager derives for it.
 
+use types::route::FailingRoute;
 use types::volume_move::{MoveReport, VolumeMove};
 use types::{ChangePlan, Config, Network, Node, Secret, Service, Task};
 
@@ -37,6 +38,8 @@ pub struct ServiceView {
     pub completed_tasks: u64,
     /// `None` unless the service is a job.
     pub job: Option<control::JobView>,
+    /// The number of stored tasks that have crashed within the last hour.
+    pub crashes: u64,
 }
 
 impl TryFrom<control::ServiceView> for ServiceView {
@@ -49,6 +52,7 @@ impl TryFrom<control::ServiceView> for ServiceView {
             desired_tasks: view.desired_tasks,
             completed_tasks: view.completed_tasks,
             job: view.job,
+            crashes: view.crashes,
         })
     }
 }
@@ -115,6 +119,7 @@ responses! {
     UpdateServiceResponse::into_service -> Service = decode_single(service);
     RunJobResponse::into_service -> Service = decode_single(service);
     PromoteResponse::into_services -> Vec<Service> = decode_list(services);
+    ListFailingRoutesResponse::into_routes -> Vec<FailingRoute> = decode_list(routes);
     GetTaskResponse::into_task -> Task = decode_single(task);
     ListTasksResponse::into_tasks -> Vec<Task> = decode_list(tasks);
     GetSecretResponse::into_secret -> Secret = decode_single(secret);

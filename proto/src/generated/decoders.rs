@@ -62,6 +62,7 @@
     ("/swarm.control.v1.Control/Promote", is_valid::<packages::swarm::control::v1::PromoteRequest>),
     ("/swarm.control.v1.Control/Rebalance", is_valid::<packages::swarm::control::v1::RebalanceRequest>),
     ("/swarm.control.v1.Control/ListRoutes", is_valid::<packages::swarm::control::v1::ListRoutesRequest>),
+    ("/swarm.control.v1.Control/ListFailingRoutes", is_valid::<packages::swarm::control::v1::ListFailingRoutesRequest>),
     ("/swarm.control.v1.Control/RetryCertificate", is_valid::<packages::swarm::control::v1::RetryCertificateRequest>),
     ("/swarm.control.v1.Control/PlanService", is_valid::<packages::swarm::control::v1::PlanServiceRequest>),
     ("/swarm.control.v1.Control/WatchService", is_valid::<packages::swarm::control::v1::WatchServiceRequest>),

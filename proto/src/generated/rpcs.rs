@@ -78,6 +78,7 @@ pub mod control {
     pub const PROMOTE: Rpc<swarm::control::v1::PromoteRequest> = Rpc::new("/swarm.control.v1.Control/Promote");
     pub const REBALANCE: Rpc<swarm::control::v1::RebalanceRequest> = Rpc::new("/swarm.control.v1.Control/Rebalance");
     pub const LIST_ROUTES: Rpc<swarm::control::v1::ListRoutesRequest> = Rpc::new("/swarm.control.v1.Control/ListRoutes");
+    pub const LIST_FAILING_ROUTES: Rpc<swarm::control::v1::ListFailingRoutesRequest> = Rpc::new("/swarm.control.v1.Control/ListFailingRoutes");
     pub const RETRY_CERTIFICATE: Rpc<swarm::control::v1::RetryCertificateRequest> = Rpc::new("/swarm.control.v1.Control/RetryCertificate");
     pub const PLAN_SERVICE: Rpc<swarm::control::v1::PlanServiceRequest> = Rpc::new("/swarm.control.v1.Control/PlanService");
     pub const WATCH_SERVICE: Rpc<swarm::control::v1::WatchServiceRequest> = Rpc::new("/swarm.control.v1.Control/WatchService");

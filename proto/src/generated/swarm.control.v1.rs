@@ -565,6 +565,9 @@ pub struct ServiceView {
     /// The runs of a job. Absent in progress reports.
     #[prost(message, optional, tag = "5")]
     pub job: ::core::option::Option<JobView>,
+    /// The stored tasks that have crashed within the last hour. Zero in progress reports.
+    #[prost(uint64, tag = "6")]
+    pub crashes: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct JobView {
@@ -576,6 +579,9 @@ pub struct JobView {
     /// The next time of the schedule; absent without one.
     #[prost(uint64, optional, tag = "3")]
     pub next_run: ::core::option::Option<u64>,
+    /// The start of a run that has not completed, although two further times of the schedule have passed.
+    #[prost(uint64, optional, tag = "4")]
+    pub overdue_since: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateServiceRequest {
@@ -1499,6 +1505,13 @@ pub struct ListRoutesResponse {
     #[prost(message, optional, tag = "3")]
     pub settings: ::core::option::Option<super::super::objects::v1::ProxySettings>,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListFailingRoutesRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListFailingRoutesResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub routes: ::prost::alloc::vec::Vec<super::super::objects::v1::FailingRoute>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RouteStatus {
     /// As in the label `swarm.route`.
@@ -2052,6 +2065,16 @@ pub mod control_client {
                     Requests::single(Box::new(request)),
                 )
         }
+        pub fn list_failing_routes(
+            &self,
+            request: ListFailingRoutesRequest,
+        ) -> Call<ListFailingRoutesResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListFailingRoutes",
+                    Requests::single(Box::new(request)),
+                )
+        }
         pub fn retry_certificate(
             &self,
             request: RetryCertificateRequest,
@@ -2539,6 +2562,11 @@ pub mod control_server {
             &self,
             request: Request<ListRoutesRequest>,
         ) -> Result<Response<ListRoutesResponse>, Status>;
+        /// The routes whose visitors get errors. Only the leader knows them, so other managers forward the request.
+        async fn list_failing_routes(
+            &self,
+            request: Request<ListFailingRoutesRequest>,
+        ) -> Result<Response<ListFailingRoutesResponse>, Status>;
         /// Advances the next order of a certificate that has failed.
         async fn retry_certificate(
             &self,
@@ -2798,6 +2826,9 @@ pub mod control_server {
                 }
                 "/swarm.control.v1.Control/ListRoutes" => {
                     call.single(self, Self::list_routes, one)
+                }
+                "/swarm.control.v1.Control/ListFailingRoutes" => {
+                    call.single(self, Self::list_failing_routes, one)
                 }
                 "/swarm.control.v1.Control/RetryCertificate" => {
                     call.single(self, Self::retry_certificate, one)

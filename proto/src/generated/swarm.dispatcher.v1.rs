@@ -41,7 +41,7 @@ pub struct ContainerRequest {
 pub struct AgentMessage {
     #[prost(
         oneof = "agent_message::Message",
-        tags = "1, 2, 3, 4, 5, 110, 120, 130, 140, 150, 160, 170, 180"
+        tags = "1, 2, 3, 4, 5, 110, 120, 130, 140, 150, 160, 170, 180, 181"
     )]
     pub message: ::core::option::Option<agent_message::Message>,
 }
@@ -78,6 +78,8 @@ pub mod agent_message {
         Load(super::LoadReport),
         #[prost(message, tag = "180")]
         Requests(super::RequestReports),
+        #[prost(message, tag = "181")]
+        FailingRoutes(super::FailingRoutes),
     }
 }
 /// All tasks whose load the node must report, every two seconds. A session starts without any.
@@ -810,6 +812,12 @@ pub struct Routing {
     /// Present if proxies must report the requests of the service, every second.
     #[prost(uint64, optional, tag = "4")]
     pub counted_since: ::core::option::Option<u64>,
+}
+/// All routes whose requests fail at the proxy of the node. It is repeated every ten seconds while there are any.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FailingRoutes {
+    #[prost(message, repeated, tag = "1")]
+    pub routes: ::prost::alloc::vec::Vec<super::super::objects::v1::FailingRoute>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RequestReports {

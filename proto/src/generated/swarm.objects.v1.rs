@@ -899,6 +899,9 @@ pub struct NodeDescription {
     pub disk: i32,
     #[prost(enumeration = "CgroupController", repeated, tag = "211")]
     pub missing_controllers: ::prost::alloc::vec::Vec<i32>,
+    /// Whether the disk will soon be nearly full.
+    #[prost(bool, tag = "212")]
+    pub is_disk_filling: bool,
 }
 /// A path of a node to which a service has written through a bind mount.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1282,7 +1285,7 @@ pub struct Confinement {
     pub is_firewalled: bool,
 }
 /// What the receiver of notifications knows.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Notifications {
     #[prost(string, repeated, tag = "1")]
     pub announced: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -1290,6 +1293,12 @@ pub struct Notifications {
     pub sent_at: ::prost::alloc::vec::Vec<u64>,
     #[prost(string, tag = "3")]
     pub failure: ::prost::alloc::string::String,
+    /// The announced keys that were errors, with the time of the last message about each.
+    #[prost(btree_map = "string, uint64", tag = "4")]
+    pub errors: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClusterSpec {
@@ -1328,6 +1337,9 @@ pub struct ClusterSpec {
     /// The secret with the URL that receives notifications; empty for none. In a request, absent keeps it.
     #[prost(string, optional, tag = "230")]
     pub notify_secret: ::core::option::Option<::prost::alloc::string::String>,
+    /// The secret with the URL that the leader requests each minute; empty for none. In a request, absent keeps it.
+    #[prost(string, optional, tag = "231")]
+    pub heartbeat_secret: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TrustedKey {
@@ -1773,6 +1785,87 @@ pub struct HostCheck {
     pub unreached: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "7")]
     pub relayed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// This message and the next one mirror `base/types/src/route/status.rs`, which describes their fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FailingRoute {
+    #[prost(string, tag = "1")]
+    pub service_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub route: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub period: u64,
+    #[prost(uint64, tag = "4")]
+    pub requests: u64,
+    #[prost(uint64, tag = "5")]
+    pub failed: u64,
+    #[prost(message, optional, tag = "6")]
+    pub failure: ::core::option::Option<RequestFailure>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RequestFailure {
+    #[prost(enumeration = "request_failure::Kind", tag = "1")]
+    pub kind: i32,
+    /// Only for KIND_STATUS.
+    #[prost(uint32, tag = "2")]
+    pub status: u32,
+}
+/// Nested message and enum types in `RequestFailure`.
+pub mod request_failure {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        Unknown = 0,
+        Status = 1,
+        NoResponse = 2,
+        Unreachable = 3,
+        NoTask = 4,
+        Overloaded = 5,
+        Timeout = 6,
+        Abandoned = 7,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unknown => "KIND_UNKNOWN",
+                Self::Status => "KIND_STATUS",
+                Self::NoResponse => "KIND_NO_RESPONSE",
+                Self::Unreachable => "KIND_UNREACHABLE",
+                Self::NoTask => "KIND_NO_TASK",
+                Self::Overloaded => "KIND_OVERLOADED",
+                Self::Timeout => "KIND_TIMEOUT",
+                Self::Abandoned => "KIND_ABANDONED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "KIND_UNKNOWN" => Some(Self::Unknown),
+                "KIND_STATUS" => Some(Self::Status),
+                "KIND_NO_RESPONSE" => Some(Self::NoResponse),
+                "KIND_UNREACHABLE" => Some(Self::Unreachable),
+                "KIND_NO_TASK" => Some(Self::NoTask),
+                "KIND_OVERLOADED" => Some(Self::Overloaded),
+                "KIND_TIMEOUT" => Some(Self::Timeout),
+                "KIND_ABANDONED" => Some(Self::Abandoned),
+                _ => None,
+            }
+        }
+    }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Finding {

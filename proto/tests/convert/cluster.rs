@@ -109,6 +109,7 @@ fn cluster_roundtrips() {
         acme_account: None,
         notifications: types::cluster::Notifications {
             announced: ["s n1: node".to_owned()].into(),
+            errors: [("s n1: node".to_owned(), Timestamp(7))].into(),
             sent_at: vec![Timestamp(7)],
             failure: "500".to_owned(),
         },
@@ -125,6 +126,7 @@ fn cluster_roundtrips() {
             }],
             verify_local_images: Some(true),
             notify_secret: Some("alerts".to_owned()),
+            heartbeat_secret: Some("beat".to_owned()),
             trusted_keys: vec![TrustedKey {
                 scope: "example.com/team".into(),
                 public_key: "key".into(),

@@ -95,6 +95,10 @@ impl LeaderRequests for Manager {
         Err(Error::NotReady)
     }
 
+    async fn failing_routes(&self) -> Option<Vec<types::route::FailingRoute>> {
+        None
+    }
+
     async fn check_networks(&self, _with_hosts: bool) -> Result<Vec<NodeCheck>, Error> {
         Ok(vec![])
     }

@@ -78,6 +78,9 @@ impl Agent {
         let (sources, requests) =
             images::channel(tasks.shared.contents.clone(), notices.subscribe());
         executor.set_image_sources(Arc::new(sources));
+        let (failing, failing_receiver) = watch::channel(vec![]);
+        let find_failing =
+            crate::failing_routes::find(endpoints.watch(), networks.clone(), failing);
         let mut context = Context {
             node_id,
             tasks,
@@ -95,10 +98,15 @@ impl Agent {
             activity,
             description,
             describing: JoinSet::new(),
+            failing_routes: failing_receiver,
             tls,
             system,
         };
-        keep_session(&mut context, &dialer, &connected, &shutdown).await;
+        tokio::select! {
+            biased;
+            () = keep_session(&mut context, &dialer, &connected, &shutdown) => {}
+            never = find_failing => match never {},
+        }
         context.tasks.stop().await;
         context.endpoints.close().await;
         tracing::info!(node = %node_id, "agent stopped, containers keep running");

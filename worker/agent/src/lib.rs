@@ -23,6 +23,7 @@ mod audit_backlog;
 mod content;
 mod endpoint_store;
 mod event_outbox;
+mod failing_routes;
 mod files;
 mod images;
 mod leader_discovery;

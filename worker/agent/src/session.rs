@@ -32,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 use types::certificate::RouteKeys;
 use types::host_check::HostCheckOrder;
 use types::node::{NodeDescription, TlsInfo};
+use types::route::FailingRoute;
 use types::{Activity, FEATURE_LEVEL, NodeId, System, Timestamp};
 
 use crate::announcement::wait_for_later_recovery;
@@ -46,7 +47,7 @@ use crate::managers::Managers;
 use crate::memory::MemoryMeter;
 use crate::outbox::Batch;
 use crate::tasks::Tasks;
-use crate::{Announcement, ContainerPermissions, NodeNotice, logs, routes};
+use crate::{Announcement, ContainerPermissions, NodeNotice, failing_routes, logs, routes};
 
 /// Number of heartbeat periods without a message after which the manager counts as gone. It answers
 /// every heartbeat.
@@ -86,6 +87,7 @@ pub(crate) struct Context {
     /// Trusted root CA and certificate issuer.
     pub(crate) tls: watch::Receiver<TlsInfo>,
     pub(crate) images: ImageRequests,
+    pub(crate) failing_routes: watch::Receiver<Vec<FailingRoute>>,
     /// Peers that gossip considers dead; `None` while the node does not run gossip.
     pub(crate) dead_peers: watch::Receiver<DeadPeers>,
     pub(crate) system: System,
@@ -118,6 +120,8 @@ pub(crate) async fn run(
         context.networks.clone(),
         established.outgoing.clone(),
     );
+    let report_failures =
+        failing_routes::report(context.failing_routes.clone(), established.outgoing.clone());
     let mut session = Session {
         context,
         outgoing: established.outgoing,
@@ -147,6 +151,7 @@ pub(crate) async fn run(
         ended = session.serve(established.incoming, shutdown) => ended,
         never = publish_logs => match never {},
         never = report_requests => match never {},
+        never = report_failures => match never {},
     }
 }
 

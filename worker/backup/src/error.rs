@@ -45,7 +45,7 @@ pub enum CommandError {
     TaskEnded,
     #[error("it has not ended within {0:?}")]
     Timeout(Duration),
-    #[error("exit code {code}: {output}")]
+    #[error("{}", types::program_output::failure(*code, output))]
     Exit { code: i32, output: String },
     #[error(transparent)]
     Runtime(#[from] runtime::Error),

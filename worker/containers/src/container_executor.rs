@@ -244,6 +244,7 @@ impl Executor for ContainerExecutor {
                 shared.resources.counts(),
             )?;
             description.disk = disk;
+            description.is_disk_filling = shared.disk.is_filling();
             description.images = node_images(&shared.images);
             description.volume_moves = shared.volumes.describe_moves();
             description.volumes = shared.volumes.describe();

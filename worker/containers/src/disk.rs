@@ -2,8 +2,9 @@
 //! of the node carries it to the scheduler, which decides what a nearly full node still runs.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use host_check::disk::{file_system, shortage};
+use host_check::disk::{Space, file_system, shortage};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use types::fitness::DiskState;
@@ -16,6 +17,7 @@ pub struct Disk {
     /// Why overlayfs does not work on it, if so.
     unfitness: Option<Finding>,
     state: watch::Sender<DiskState>,
+    is_filling: AtomicBool,
     /// Shows whether the state has changed since the last description of the node.
     pub(crate) changes: Mutex<watch::Receiver<DiskState>>,
 }
@@ -39,7 +41,13 @@ impl Disk {
         });
         let (state, changes) =
             watch::channel(if unfitness.is_some() { DiskState::Unfit } else { DiskState::Usable });
-        Self { dir: dir.to_owned(), unfitness, state, changes: Mutex::new(changes) }
+        Self {
+            dir: dir.to_owned(),
+            unfitness,
+            state,
+            is_filling: false.into(),
+            changes: Mutex::new(changes),
+        }
     }
 
     pub fn dir(&self) -> &Path {
@@ -57,6 +65,14 @@ impl Disk {
             tracing::warn!(state = ?measured, "the state of the disk has changed");
             self.state.send_replace(measured);
         }
+    }
+
+    /// Measures whether it will soon be nearly full. Blocks.
+    pub(crate) fn is_filling(&self) -> bool {
+        let before = self.is_filling.load(Relaxed);
+        let is_filling = Space::of(&self.dir).is_ok_and(|space| space.is_filling(before));
+        self.is_filling.store(is_filling, Relaxed);
+        is_filling
     }
 
     /// Why no container at all can start on this file system, if so.

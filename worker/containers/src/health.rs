@@ -7,8 +7,8 @@ use docker_wire::health::{HealthResult, HealthStatus};
 use image::ImageConfig;
 use runtime::Container;
 use tokio::time::Instant;
-use types::Timestamp;
 use types::container_spec::Healthcheck;
+use types::{Timestamp, program_output};
 
 use crate::health_log::HealthLog;
 use crate::problem::Problem;
@@ -175,7 +175,7 @@ impl Probe {
                 }
                 Ok(exit) if exit.code == 0 => (CheckResult::Passed, exit.code, exit.output),
                 Ok(exit) => {
-                    let reason = with_output(format!("exit code {}", exit.code), &exit.output);
+                    let reason = program_output::failure(exit.code, &exit.output);
                     (CheckResult::Failed(reason), exit.code, exit.output)
                 }
                 Err(error) => {
@@ -196,14 +196,6 @@ impl Probe {
 fn timeout_output(timeout: Duration, output: &str) -> String {
     let separator = if output.is_empty() { "" } else { ": " };
     format!("Health check exceeded timeout ({timeout:?}){separator}{output}")
-}
-
-/// The reason of a failure with the output of the check, if it has any.
-fn with_output(reason: String, output: &str) -> String {
-    match output.trim() {
-        "" => reason,
-        output => format!("{reason}: {output}"),
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -299,7 +291,7 @@ mod tests {
     #[test]
     fn failures_show_output_if_there_is_any() {
         for (output, expected) in [(" \n", "exit code 1"), ("no\n", "exit code 1: no")] {
-            assert_eq!(with_output("exit code 1".to_owned(), output), expected);
+            assert_eq!(program_output::failure(1, output), expected);
         }
     }
 

@@ -57,6 +57,10 @@ pub struct RouteStatistics {
     /// Requests that failed without a 5xx status: they were left unanswered, were interrupted or
     /// ended with a gRPC error.
     pub other_errors: u64,
+    /// Those of `other_errors` whose visitor has waited for long.
+    pub unanswered: u64,
+    /// The reason of the last request that was counted as 5xx or as unanswered.
+    pub last_failure: types::route::RequestFailure,
     /// Histogram of durations: the upper bound of each bucket in seconds, and the number of
     /// requests in that bucket alone.
     pub durations: Vec<(f64, u64)>,

@@ -10,6 +10,9 @@ const MIB: u64 = 1 << 20;
 const THRESHOLD_DIVISOR: u64 = 20;
 const THRESHOLD_BYTES_MAX: u64 = 1024 * MIB;
 const THRESHOLD_INODES_MAX: u64 = 10_000;
+/// A file system is filling up from this share on, unless it is so large that much space is left.
+const FILLING_PERCENT: u64 = 85;
+const FILLING_BYTES_MAX: u64 = 20 * 1024 * MIB;
 
 /// The use of a file system at one moment. As in `df`, the reserve of root does not count as free.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,6 +46,16 @@ impl Space {
             |used: u64, free: u64| used.saturating_mul(100) / used.saturating_add(free).max(1);
         let used_inodes = self.total_inodes.saturating_sub(self.free_inodes);
         percent(self.used_bytes, self.free_bytes).max(percent(used_inodes, self.free_inodes))
+    }
+
+    /// Whether it will soon be nearly full. `before` is the previous answer, which only changes back
+    /// with a margin, because each change is stored on all managers.
+    #[must_use]
+    pub fn is_filling(self, before: bool) -> bool {
+        let percent = FILLING_PERCENT - if before { 2 } else { 0 };
+        let bytes = FILLING_BYTES_MAX + if before { 1024 * MIB } else { 0 };
+        let of_inodes = Self { used_bytes: 0, ..self }.used_percent();
+        of_inodes >= percent || (self.used_percent() >= percent && self.free_bytes < bytes)
     }
 
     /// Whether it is not nearly full after a write of `bytes`.
@@ -114,6 +127,27 @@ mod tests {
         assert_eq!(space.used_percent(), 20);
         assert_eq!(Space { total_inodes: 10, free_inodes: 1, ..space }.used_percent(), 90);
         assert!(space.has_room_for(30) && !space.has_room_for(31));
+    }
+
+    #[test]
+    fn disk_is_filling_from_85_percent_until_it_is_below_83() {
+        for (used_gib, free_gib, before, expected) in [
+            (84, 16, false, false),
+            (85, 15, false, true),
+            (83, 17, true, true),
+            (82, 18, true, false),
+            (900, 100, false, false),
+        ] {
+            let space = Space {
+                used_bytes: used_gib << 30,
+                free_bytes: free_gib << 30,
+                ..Space::default()
+            };
+            assert_eq!(space.is_filling(before), expected, "{used_gib} {before}");
+        }
+        let few_inodes =
+            Space { free_bytes: 1 << 40, total_inodes: 100, free_inodes: 15, ..Space::default() };
+        assert!(few_inodes.is_filling(false));
     }
 
     #[test]

@@ -90,6 +90,41 @@ pub struct RequestReport {
     pub counts: RequestCounts,
 }
 
+/// A route whose visitors get errors, as one proxy sees it, or the sum of all proxies that do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FailingRoute {
+    pub service: ServiceId,
+    /// Host and path.
+    pub route: String,
+    /// The time up to now in which the requests were counted.
+    pub period: Duration,
+    pub requests: u64,
+    pub failed: u64,
+    /// The reason of the last failure.
+    pub failure: RequestFailure,
+}
+
+/// The reason why a visitor has not received a proper response.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RequestFailure {
+    /// A proxy of another release has counted the failure.
+    #[default]
+    Unknown,
+    /// A task has answered with this status, which is 500 or higher.
+    Status(u16),
+    /// The tasks have refused or closed the connection, or have not spoken HTTP.
+    NoResponse,
+    /// The tasks have not accepted the connection, or their nodes are lost.
+    Unreachable,
+    NoTask,
+    /// The proxy had too many open requests.
+    Overloaded,
+    /// The time limit of the route has passed.
+    Timeout,
+    /// The visitor has waited for long, and has given up.
+    Abandoned,
+}
+
 /// An entry of the access log: a request that a proxy has answered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LoggedRequest {

@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
@@ -27,15 +27,16 @@ use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
-use types::NodeId;
 use types::access::ClientRole;
 use types::feature_level::MACHINE_REQUESTS_LEVEL;
+use types::{NodeId, Timestamp};
 
 use crate::connection::context::{self, Document};
 use crate::connection::daemon_address::{DaemonAddress, HOST_DEFAULT};
 use crate::connection::ssh::SshStream;
 use crate::connection::stale::ControlChannel;
 use crate::error::Error;
+use crate::output;
 
 /// Maximum size of a response, in bytes. A list of 100 000 tasks fits.
 const RESPONSE_BYTES_MAX: usize = 512 << 20;
@@ -200,6 +201,7 @@ impl Connection {
         let Some(credential) = document.endpoint.credential()? else {
             return Err(Error::Failed("the context has no certificate".to_owned()));
         };
+        warn_of_expiry(&document.name, credential.identity().cert_not_after);
         let mut problems = vec![];
         for addr in managers {
             match transport::tls::client_channel(addr, &credential).await {
@@ -408,6 +410,20 @@ impl Connection {
                  run it on that node, or use --context default"
             ))),
         }
+    }
+}
+
+/// Warns once per command, so that the log of a pipeline shows it before the key stops working.
+fn warn_of_expiry(context: &str, expires_at: Timestamp) {
+    static WARNED: Once = Once::new();
+    let now = Timestamp::now();
+    if let Some(expiry) = findings::keys::expiry(expires_at, now).filter(|_| expires_at > now) {
+        WARNED.call_once(|| {
+            output::note(format!(
+                "warning: the key of context {context} {expiry}: run `swarmctl client renew NAME` \
+                 on a manager"
+            ));
+        });
     }
 }
 

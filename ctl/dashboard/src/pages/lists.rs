@@ -38,6 +38,8 @@ pub(super) fn stacks(view: &View<'_>) -> Option<Markup> {
         let non_jobs = || services.iter().filter(|service| service.job.is_none());
         // Surplus tasks of one service must not hide those that another one lacks.
         let tasks = states::replicas(
+            view.swarm,
+            services.iter().map(|service| service.name()),
             non_jobs().map(|service| service.running.min(service.desired)).sum(),
             non_jobs().map(|service| service.desired).sum(),
         );
@@ -190,7 +192,7 @@ pub(super) fn routes(view: &View<'_>) -> Option<Markup> {
         html! { tr {
             td { (site_link(view.swarm, &status.route)) }
             td { (link("services", &status.service)) ":" (status.route.port) }
-            td { (states::replicas(status.running_tasks, status.desired_tasks)) }
+            td { (states::replicas(view.swarm, [status.service.as_str()], status.running_tasks, status.desired_tasks)) }
             td.wide { (badge(certificate_tone(status, view.now), &route.certificate)) }
             td.end { @if !view.swarm.is_reader {
                 a.button href=(crate::address::object_url("routes", &status.route.host)) { "Requests" }

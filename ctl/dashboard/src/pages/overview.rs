@@ -83,7 +83,7 @@ fn all_findings<'a>(view: &View<'a>) -> impl Iterator<Item = &'a (Subject, Findi
 /// The problems of the objects with the selected names, with one card for each cause.
 pub(super) fn findings(view: &View<'_>, is_selected: impl Fn(&Subject) -> bool) -> Markup {
     let found = all_findings(view).filter(|(name, _)| is_selected(name));
-    let problems = view.swarm.problems(found.collect());
+    let problems = report::problems(found.collect());
     html! {
         section aria-label="Problems" {
             @for problem in problems.iter().take(FINDINGS_MAX) { (problem_card(view, problem)) }
@@ -225,7 +225,7 @@ fn tiles(view: &View<'_>, tasks: &[&Task]) -> Markup {
     html! {
         .tiles {
             @for task in tasks.iter().take(TILES_MAX) {
-                @let (tone, state) = states::task(view.swarm, task);
+                @let (tone, state) = states::tile(view.swarm, task);
                 @let name = states::task_name(view.swarm, task);
                 a.(tone) href={ "services/" (task.service_name) } title={ (name) ": " (state) }
                     tabindex="-1" {

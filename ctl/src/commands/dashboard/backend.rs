@@ -21,6 +21,7 @@ use proto::logs::{LogLine, LogOptions};
 use proto::rpc::Streaming;
 use report::{Findings, Snapshot};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::Code;
@@ -34,6 +35,8 @@ use crate::commands::{doctor, history, route};
 /// Time limit of a pulse, the periodic request for the state version. If it expires, the next pulse
 /// replaces the connection.
 const PULSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Routes start to fail without a change of the state, so a pulse also asks for them this often.
+const FAILING_ROUTES_PERIOD: Duration = Duration::from_secs(5);
 /// How far back a feed of events begins: one day.
 const EVENT_HISTORY_NANOS: u64 = 24 * 3600 * 1_000_000_000;
 
@@ -46,6 +49,14 @@ pub(crate) struct Client {
     is_broken: Cell<bool>,
     /// Whether the daemon was a manager at the last successful pulse.
     is_manager: Cell<bool>,
+    failing_routes: RefCell<FailingRoutes>,
+}
+
+/// The routes that were failing when a pulse last asked.
+struct FailingRoutes {
+    asked_at: Instant,
+    names: Vec<String>,
+    changes: u64,
 }
 
 impl Client {
@@ -56,7 +67,21 @@ impl Client {
             stream_guard: CancellationToken::new().drop_guard().into(),
             is_broken: false.into(),
             is_manager: false.into(),
+            failing_routes: FailingRoutes { asked_at: Instant::now(), names: vec![], changes: 0 }
+                .into(),
         })
+    }
+
+    /// The number of times that the failing routes have changed.
+    async fn route_changes(&self, connection: &Connection) -> u64 {
+        if self.failing_routes.borrow().asked_at.elapsed() >= FAILING_ROUTES_PERIOD {
+            let failing = route::failing(&connection.clone().with_stale()).await;
+            let names = Vec::from_iter(failing.into_iter().map(|failing| failing.route));
+            let mut known = self.failing_routes.borrow_mut();
+            let changes = known.changes + u64::from(names != known.names);
+            *known = FailingRoutes { asked_at: Instant::now(), names, changes };
+        }
+        self.failing_routes.borrow().changes
     }
 
     /// Runs `request` on the current connection, and converts its error to text.
@@ -137,8 +162,13 @@ impl Backend for Client {
             let leaderless_ms = response.as_ref().and_then(|response| {
                 response.metadata().get(proto::AGE_KEY)?.to_str().ok()?.parse().ok()
             });
+            let version = match response.map(|response| response.get_ref().state_version) {
+                // Both numbers only grow, so their sum changes with either.
+                Some(version @ 1..) => version + self.route_changes(&connection).await,
+                Some(0) | None => 0,
+            };
             Ok(Pulse {
-                version: response.map_or(0, |response| response.get_ref().state_version),
+                version,
                 warning: leaderless_ms.map(|millis| stale::warning(Duration::from_millis(millis))),
             })
         })

@@ -12,7 +12,6 @@ use types::update::UpdateState;
 use types::{ConfigId, SecretId, TaskState, Timestamp};
 
 use crate::commands::content::commands::ContentKind as _;
-use crate::commands::doctor::cluster::locked_out_clients;
 use crate::commands::doctor::objects::{Purpose, StoredObjects};
 use crate::commands::{doctor, job};
 
@@ -49,19 +48,28 @@ pub(super) async fn read(
 
 async fn add_objects(connection: &Connection, snapshot: &mut Snapshot) -> Result<(), Error> {
     let control = connection.control();
-    let (stored, network_list, secrets, configs, locked_out) = tokio::try_join!(
+    let (stored, network_list, secrets, configs) = tokio::try_join!(
         StoredObjects::read(connection, Purpose::Display),
         control.list_networks(ListNetworksRequest::default()).err_into(),
         SecretId::list(connection, vec![]),
         ConfigId::list(connection, vec![]),
-        locked_out_clients(connection),
     )?;
     snapshot.secrets = secrets;
     snapshot.configs = configs;
     snapshot.findings.extend(stored.objects().findings(Timestamp::now()));
-    snapshot.findings.extend(locked_out);
-    let StoredObjects { cluster, nodes, services, tasks, routes: route_list, backups, volumes } =
-        stored;
+    let StoredObjects {
+        cluster,
+        nodes,
+        services,
+        tasks,
+        routes: route_list,
+        mut clients,
+        backups,
+        volumes,
+        ..
+    } = stored;
+    clients.retain(|client| client.is_locked_out);
+    snapshot.findings.extend(findings::deployers::findings(&clients, [], Timestamp::now()));
     snapshot.proxies = findings::routes::addresses(&route_list);
     snapshot.tasks = tasks;
     snapshot.volumes = volumes.map(|list| list.volumes);
@@ -119,6 +127,7 @@ async fn service_view(
         running: view.running_tasks,
         desired: view.desired_tasks,
         updated: updated_tasks,
+        crashes: view.crashes,
         job,
     })
 }

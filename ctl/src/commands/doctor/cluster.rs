@@ -4,9 +4,8 @@ use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::node_checks::run_checks;
 use findings::{NamedFinding, Subject};
-use proto::control::{ListClientsRequest, ListRegistriesRequest};
+use proto::control::ListRegistriesRequest;
 use types::Timestamp;
-use types::access::Client;
 use types::host_check::{Check, Finding};
 use types::login::LoginOwner;
 
@@ -21,25 +20,10 @@ pub(super) async fn check(connection: &Connection) -> Result<(usize, Vec<NamedFi
     let found = [
         findings::nodes::findings(&checks, &nodes),
         stored.objects().of_workloads(Timestamp::now()),
-        findings::deployers::findings(&clients(connection).await?, specs, Timestamp::now()),
+        findings::deployers::findings(&stored.clients, specs, Timestamp::now()),
         refused_logins(connection).await?,
     ];
     Ok((nodes.len(), found.concat()))
-}
-
-/// The clients that a new root CA has locked out.
-pub(crate) async fn locked_out_clients(
-    connection: &Connection,
-) -> Result<Vec<NamedFinding>, Error> {
-    let mut listed = clients(connection).await?;
-    listed.retain(|client| client.is_locked_out);
-    Ok(findings::deployers::findings(&listed, [], Timestamp::now()))
-}
-
-async fn clients(connection: &Connection) -> Result<Vec<Client>, Error> {
-    let response = connection.control().list_clients(ListClientsRequest {}).await?;
-    let clients = response.clients.into_iter().filter_map(|view| view.client);
-    Ok(clients.map(Client::try_from).collect::<Result<_, _>>()?)
 }
 
 /// The logins of the swarm that their registries refuse.

@@ -5,12 +5,14 @@ use ctl_client::error::Error;
 use findings::Objects;
 use futures::TryFutureExt as _;
 use proto::control::{
-    ClusterView, GetClusterRequest, ListNodesRequest, ListServicesRequest, ListTasksRequest,
+    ClusterView, GetClusterRequest, ListClientsRequest, ListNodesRequest, ListServicesRequest,
+    ListTasksRequest,
 };
 use proto::convert::{NodeView, ServiceView};
 use types::Task;
+use types::access::Client;
 use types::backup::BackupList;
-use types::route::RouteList;
+use types::route::{FailingRoute, RouteList};
 use types::volume_view::SwarmVolumes;
 
 use crate::commands::{backup, route};
@@ -29,6 +31,8 @@ pub(crate) struct StoredObjects {
     pub(crate) services: Vec<ServiceView>,
     pub(crate) tasks: Vec<Task>,
     pub(crate) routes: RouteList,
+    pub(crate) failing_routes: Vec<FailingRoute>,
+    pub(crate) clients: Vec<Client>,
     pub(crate) backups: BackupList,
     pub(crate) volumes: Option<SwarmVolumes>,
 }
@@ -36,10 +40,11 @@ pub(crate) struct StoredObjects {
 impl StoredObjects {
     pub(crate) async fn read(connection: &Connection, purpose: Purpose) -> Result<Self, Error> {
         let control = connection.control();
-        let (cluster, nodes, service_list, backups, volumes) = tokio::try_join!(
+        let (cluster, nodes, service_list, clients, backups, volumes) = tokio::try_join!(
             control.get_cluster(GetClusterRequest {}).err_into(),
             control.list_nodes(ListNodesRequest::default()).err_into(),
             control.list_services(ListServicesRequest::default()).err_into(),
+            clients(connection),
             backup::ls::list(connection),
             ctl_local::volume::all_nodes::of_managers(connection),
         )?;
@@ -54,12 +59,16 @@ impl StoredObjects {
             Purpose::Diagnosis => route::list_with_dns(connection).await?,
             Purpose::Display => route::list(connection).await?,
         };
+        let failing_routes =
+            if routes.routes.is_empty() { vec![] } else { route::failing(connection).await };
         Ok(Self {
             cluster: cluster.cluster.unwrap_or_default(),
             nodes: nodes.into_views()?,
             services,
             tasks,
             routes,
+            failing_routes,
+            clients,
             backups,
             volumes,
         })
@@ -71,11 +80,19 @@ impl StoredObjects {
             services: &self.services,
             tasks: &self.tasks,
             routes: &self.routes,
+            failing_routes: &self.failing_routes,
+            clients: &self.clients,
             backups: &self.backups,
             volumes: self.volumes.as_ref(),
             notify_failure: &self.cluster.notify_failure,
         }
     }
+}
+
+async fn clients(connection: &Connection) -> Result<Vec<Client>, Error> {
+    let response = connection.control().list_clients(ListClientsRequest {}).await?;
+    let clients = response.clients.into_iter().filter_map(|view| view.client);
+    Ok(clients.map(Client::try_from).collect::<Result<_, _>>()?)
 }
 
 async fn needed_tasks(connection: &Connection, views: &[ServiceView]) -> Result<Vec<Task>, Error> {

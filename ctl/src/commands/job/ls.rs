@@ -136,13 +136,14 @@ mod tests {
             desired_tasks: 0,
             completed_tasks: 2,
             job: Some(job),
+            crashes: 0,
         }
     }
 
     #[test]
     fn table_shows_runs() {
         let next_run = Some(Timestamp::from_secs(3600 * 5).0);
-        let scheduled = |active_runs| JobView { active_runs, has_failed: false, next_run };
+        let scheduled = |active_runs| JobView { active_runs, next_run, ..JobView::default() };
         let views = vec![
             view(1, "backup", DUE_SECS, scheduled(0)),
             view(2, "new", 0, scheduled(0)),

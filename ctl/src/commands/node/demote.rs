@@ -1,10 +1,17 @@
 //! `swarmctl node demote`
 
 use clap::Args;
-use ctl_client::connection::connect::Host;
+use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::node_spec::set_role;
-use types::NodeRole;
+use ctl_client::output;
+use proto::control::{GetClusterRequest, GetNodeRequest};
+use types::route::RouteList;
+use types::{Node, NodeRole};
+
+use crate::commands::route;
+
+const HOSTS_SHOWN_MAX: usize = 5;
 
 /// Demote one or more managers to workers
 #[derive(Args, Debug)]
@@ -18,6 +25,48 @@ pub(crate) struct Demote {
 
 impl Demote {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        set_role(&host.connect().await?, &self.nodes, NodeRole::Worker).await
+        let connection = host.connect().await?;
+        // The daemon can be one of these managers, and then answers no request after the change.
+        // The change itself reports all errors.
+        let warnings = self.lost_proxies(&connection).await.unwrap_or_default();
+        set_role(&connection, &self.nodes, NodeRole::Worker).await?;
+        warnings.into_iter().for_each(output::note);
+        Ok(())
     }
+
+    /// A warning for each node that stops serving routes.
+    async fn lost_proxies(&self, connection: &Connection) -> Result<Vec<String>, Error> {
+        let control = connection.control();
+        let cluster = control.get_cluster(GetClusterRequest {}).await?.cluster;
+        let settings = cluster.and_then(|cluster| cluster.spec?.routes);
+        // Only without constraints do the proxies run on the managers.
+        if settings.is_some_and(|settings| !settings.constraints.is_empty()) {
+            return Ok(vec![]);
+        }
+        let list = route::list(connection).await?;
+        let mut warnings = vec![];
+        for key in &self.nodes {
+            let view = control.get_node(GetNodeRequest { key: key.clone() }).await?.into_view()?;
+            warnings.extend(dns_warning(&view.node, &list));
+        }
+        Ok(warnings)
+    }
+}
+
+fn dns_warning(node: &Node, list: &RouteList) -> Option<String> {
+    let address = node.address_for_clients().filter(|_| node.role == NodeRole::Manager)?;
+    let public = list.routes.iter().filter(|status| status.route.is_in_dns());
+    let mut hosts: Vec<_> = public.map(|status| status.route.host.as_str()).collect();
+    // The list is ordered by host.
+    hosts.dedup();
+    if hosts.len() > HOSTS_SHOWN_MAX {
+        hosts.splice(HOSTS_SHOWN_MAX.., ["the other routes"]);
+    }
+    (!hosts.is_empty()).then(|| {
+        format!(
+            "warning: {} no longer serves routes: make sure that {address} is not in the DNS records of {}",
+            node.hostname(),
+            hosts.join(", ")
+        )
+    })
 }

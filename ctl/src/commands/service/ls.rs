@@ -53,7 +53,7 @@ pub(crate) async fn print(
 ) -> Result<(), Error> {
     let mut rows = rows(&mut views, list);
     if is_for_people(list.format.as_ref()) {
-        // A terminal shows both versions of a release in progress.
+        // A terminal shows both versions of a release in progress, and restarts.
         for (row, view) in rows.iter_mut().zip(&views) {
             let service = &view.service;
             row["Image"] = report::services::image(service).into();
@@ -63,6 +63,9 @@ pub(crate) async fn print(
                 let tasks = connection.control().list_tasks(request).await?.into_tasks()?;
                 let stable = [view.running_tasks, view.desired_tasks];
                 row["Replicas"] = report::services::trial_counts(service, stable, &tasks).into();
+            } else {
+                row["Replicas"] =
+                    report::services::with_restarts(task_counts(view), view.crashes).into();
             }
         }
     }
@@ -152,7 +155,14 @@ mod tests {
         task.placement.max_replicas = max_replicas;
         let service = Service::new(ServiceId::from_number(number), spec);
         let completed_tasks = if mode.is_job() { 2 } else { 0 };
-        ServiceView { service, running_tasks: 1, desired_tasks: 3, completed_tasks, job: None }
+        ServiceView {
+            service,
+            running_tasks: 1,
+            desired_tasks: 3,
+            completed_tasks,
+            job: None,
+            crashes: 0,
+        }
     }
 
     #[test]

@@ -11,13 +11,15 @@ use ctl_client::output;
 use ctl_client::output::human::go_duration;
 use proto::control::{GetClusterRequest, GetUnlockKeyRequest, UpdateClusterRequest};
 use types::ClusterSpec;
-use types::cluster::ExternalCa;
+use types::cluster::{ExternalCa, NAME_LABEL};
 use types::duration;
 
 use super::routes::RouteFlags;
 use super::trusted_keys::TrustedKeyFlags;
 use super::unlock_instructions;
 use crate::commands::route;
+
+const NAME_LETTERS_MAX: usize = 64;
 
 /// Update the swarm
 #[derive(Args, Debug)]
@@ -68,6 +70,12 @@ pub(crate) struct Update {
     /// Secret with the URL of a webhook that receives problems and releases, or "" for none
     #[arg(long, value_name = "SECRET")]
     notify_secret: Option<String>,
+    /// Secret with a URL that the leader requests each minute while it can notify, or "" for none
+    #[arg(long, value_name = "SECRET")]
+    heartbeat_secret: Option<String>,
+    /// Name of the swarm in notifications, or "" for none
+    #[arg(long, value_parser = parse_name)]
+    name: Option<String>,
     #[command(flatten)]
     routes: RouteFlags,
 }
@@ -153,6 +161,8 @@ impl Update {
             "--verify-local-images"
         } else if spec.notifies_through().is_some() && updated.notify_secret.is_none() {
             "--notify-secret"
+        } else if spec.beats_through().is_some() && updated.heartbeat_secret.is_none() {
+            "--heartbeat-secret"
         } else {
             return Ok(());
         };
@@ -171,9 +181,25 @@ impl Update {
         self.routes.apply(&mut spec.routes);
         spec.verify_local_images = self.verify_local_images.or(spec.verify_local_images);
         spec.notify_secret = self.notify_secret.clone().or(spec.notify_secret);
+        spec.heartbeat_secret = self.heartbeat_secret.clone().or(spec.heartbeat_secret);
+        match self.name.as_deref() {
+            Some("") => drop(spec.labels.remove(NAME_LABEL)),
+            Some(name) => drop(spec.labels.insert(NAME_LABEL.to_owned(), name.to_owned())),
+            None => {}
+        }
         set(&mut spec.autolock_managers, self.autolock);
         spec
     }
+}
+
+fn parse_name(text: &str) -> Result<String, String> {
+    let is_allowed = |letter: char| letter.is_alphanumeric() || " ._-".contains(letter);
+    if text.chars().count() > NAME_LETTERS_MAX || !text.chars().all(is_allowed) {
+        return Err(format!(
+            "a name has at most {NAME_LETTERS_MAX} letters, digits, spaces, dots, hyphens and underscores"
+        ));
+    }
+    Ok(text.trim().to_owned())
 }
 
 /// Binds the external CAs that have no root certificate to the current root CA. Otherwise they
@@ -209,6 +235,16 @@ mod tests {
             with_root(vec![external(""), external("next")], "current"),
             [external("current"), external("next")]
         );
+    }
+
+    #[test]
+    fn name_is_one_short_line_without_markup() {
+        for (name, is_valid) in
+            [("Büro 2.prod", true), ("", true), ("a\nb", false), ("@all", false)]
+        {
+            assert_eq!(parse_name(name).is_ok(), is_valid, "{name}");
+        }
+        assert!(parse_name(&"a".repeat(65)).unwrap_err().contains("at most 64"));
     }
 
     #[test]

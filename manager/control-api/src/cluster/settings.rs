@@ -33,6 +33,7 @@ impl ControlApi {
             validate::cluster_spec(spec, self.cert_expiry_min)?;
             self.check_feature_level(cluster_level(spec))?;
             account = self.register_acme_account(spec, version).await?;
+            self.try_heartbeat(spec).await?;
             notifications = self.change_receiver(spec, *version).await?;
         }
         // The key is generated even if it stays unused, so that `updated_cluster` is pure.
@@ -51,6 +52,15 @@ impl ControlApi {
         self.cluster()
     }
 
+    /// If `spec` names another URL for the heartbeat, requests it, so that a wrong one is refused.
+    async fn try_heartbeat(&self, spec: &ClusterSpec) -> Result<(), Error> {
+        let before = self.stored_cluster()?;
+        match spec.beats_through().filter(|secret| before.spec.beats_through() != Some(secret)) {
+            Some(secret) => self.send_heartbeat(secret).await,
+            None => Ok(()),
+        }
+    }
+
     /// If `spec` names another receiver of notifications or none, returns their new state.
     async fn change_receiver(
         &self,
@@ -65,7 +75,7 @@ impl ControlApi {
             return Ok(None);
         }
         match spec.notifies_through() {
-            Some(secret) => self.greet_receiver(secret).await.map(Some),
+            Some(secret) => self.greet_receiver(secret, spec.name()).await.map(Some),
             None => Ok(Some(Notifications::default())),
         }
     }
@@ -131,6 +141,11 @@ fn new_unlock_key() -> Result<Zeroizing<String>, Error> {
         .map_err(|error| Error::Token(error.to_string()))
 }
 
+/// An empty name is not stored, so that it needs no feature level.
+fn secret_name(requested: Option<String>, stored: Option<String>) -> Option<String> {
+    requested.or(stored).filter(|name| !name.is_empty())
+}
+
 /// Returns the updated cluster. Uses `new_key` if a new unlock key is necessary.
 fn updated_cluster(
     cluster: &Cluster,
@@ -154,12 +169,11 @@ fn updated_cluster(
             replace_after: spec.replace_after.or(cluster.spec.replace_after),
             verify_local_images: spec.verify_local_images.or(cluster.spec.verify_local_images),
             routes: spec.routes.clone().or(cluster.spec.routes),
-            // An empty name is not stored, so that it needs no feature level.
-            notify_secret: spec
-                .notify_secret
-                .clone()
-                .or(cluster.spec.notify_secret)
-                .filter(|name| !name.is_empty()),
+            notify_secret: secret_name(spec.notify_secret.clone(), cluster.spec.notify_secret),
+            heartbeat_secret: secret_name(
+                spec.heartbeat_secret.clone(),
+                cluster.spec.heartbeat_secret,
+            ),
             network: cluster.spec.network,
             ..spec.clone()
         };

@@ -10,20 +10,25 @@ use store::Action;
 use types::host_check::{Check, Finding, HostCheck};
 use types::network_check::NodeCheck;
 use types::node::NodeState;
+use types::reboot::PendingReboot;
+use types::route::{FailingRoute, RequestFailure};
 use types::secret::ContentSpec;
+use types::stack::STACK_LABEL;
 use types::update::{UpdateState, UpdateStatus};
-use types::{ClusterSpec, TaskState};
+use types::{ClusterSpec, Service, Task, TaskState};
 
 use super::*;
 use crate::ClusterUpdate;
 use crate::testing::{Fixture, node_id};
 
 const TOKEN: &str = "token-of-the-webhook";
+const NODE_DOWN: &str = "error: n2: node: the node is down\n  check that the machine is on, and run `swarmctl doctor` there";
 
 #[derive(Default)]
 struct Receiver {
     is_failing: Mutex<bool>,
     attempts: Mutex<usize>,
+    beats: Mutex<usize>,
     messages: Mutex<Vec<String>>,
 }
 
@@ -34,6 +39,11 @@ impl acme::Internet for Receiver {
         request: Request<Bytes>,
         _: Option<String>,
     ) -> std::io::Result<Response<Bytes>> {
+        assert!(request.headers().contains_key(http::header::USER_AGENT));
+        if request.method() == http::Method::GET {
+            *self.beats.lock() += 1;
+            return Ok(Response::default());
+        }
         *self.attempts.lock() += 1;
         if *self.is_failing.lock() {
             return Ok(Response::builder()
@@ -81,8 +91,13 @@ impl Swarm {
     }
 
     async fn select(&self, secret: &str) -> Result<(), String> {
+        self.update(|spec| spec.notify_secret = Some(secret.to_owned())).await
+    }
+
+    async fn update(&self, change: impl FnOnce(&mut ClusterSpec)) -> Result<(), String> {
         let cluster = self.fixture.api.cluster().unwrap();
-        let spec = ClusterSpec { notify_secret: Some(secret.to_owned()), ..cluster.spec };
+        let mut spec = cluster.spec;
+        change(&mut spec);
         let update =
             ClusterUpdate { spec: Some((spec, cluster.meta.version)), ..Default::default() };
         self.fixture.api.update_cluster(update).await.map(drop).map_err(|error| error.to_string())
@@ -124,7 +139,7 @@ async fn flapping_node_and_new_leaders_cause_one_message_and_its_return_another(
     let mut swarm = Swarm::new().await;
     swarm.fixture.set_node_state("n2", NodeState::Down).await;
     assert!(swarm.run(1).await.is_empty());
-    assert_eq!(swarm.run(2).await, ["error: n2: node: the node is down"]);
+    assert_eq!(swarm.run(2).await, [NODE_DOWN]);
     for _ in 0..5 {
         for state in [NodeState::Ready, NodeState::Down] {
             swarm.fixture.set_node_state("n2", state).await;
@@ -165,7 +180,7 @@ async fn failing_receiver_loses_nothing_and_is_a_finding() {
     assert!(view.notify_failure.contains("chat.test has responded with 500"));
     assert!(!format!("{view:?}").contains(TOKEN));
     *swarm.receiver.is_failing.lock() = false;
-    assert_eq!(swarm.run(60).await, ["error: n2: node: the node is down", "resolved: n2: node"]);
+    assert_eq!(swarm.run(60).await, [NODE_DOWN, "resolved: n2: node"]);
     assert_eq!(swarm.fixture.api.cluster().unwrap().notify_failure, "");
 }
 
@@ -178,10 +193,15 @@ async fn releases_are_announced_at_once_within_the_limits_of_all_leaders() {
         swarm.replace_leader();
         messages.extend(swarm.run(1).await);
     }
-    assert_eq!(messages[0], r"release: web0: deployment 1 is paused: (!here> (at)all\n\u001b[2J");
+    let [news, remedy] = Vec::from_iter(messages[0].lines()).try_into().unwrap();
+    assert_eq!(
+        news,
+        r"release: web0: deployment 1 is paused: the update is paused: (!here> (at)all\n\u001b[2J"
+    );
+    assert!(remedy.ends_with("`swarmctl service rollback web0`"), "{remedy}");
     assert_eq!(messages.len(), 19, "the greeting counts too");
     messages.extend(swarm.run(31).await);
-    assert_eq!(messages.concat().matches("is paused").count(), 30);
+    assert_eq!(messages.concat().matches("1 is paused").count(), 30);
 }
 
 /// Lets the checks of machines find this on the node n2.
@@ -236,4 +256,105 @@ async fn wrong_receivers_are_refused_and_an_empty_name_disables() {
     swarm.fixture.set_node_state("n2", NodeState::Down).await;
     assert!(swarm.run(5).await.is_empty());
     swarm.fixture.api.remove_secret("alerts").await.unwrap();
+}
+
+impl Swarm {
+    /// Adds the service `web`, whose task has failed its health check, and whose visitors get 503.
+    async fn break_site(&self) {
+        let mut web = Service::clone(&*self.fixture.add_service("web").await);
+        web.spec.set_routes(&["web.test,tls=off".parse().unwrap()]);
+        let mut task = Task::new(types::TaskId::from_number(1), &web, 1);
+        let cause = types::task::TaskCause::Unhealthy;
+        task.status.state = TaskState::Failed;
+        task.status.cause = Some(cause);
+        task.status.err = cause.error(&types::program_output::failure(1, TOKEN));
+        *self.fixture.leader.failing_routes.lock() = vec![FailingRoute {
+            service: web.id,
+            route: "web.test".to_owned(),
+            period: Duration::from_secs(40),
+            requests: 40,
+            failed: 40,
+            failure: RequestFailure::NoTask,
+        }];
+        self.fixture.commit(Action::Update(web.into())).await;
+        self.fixture.insert(task).await;
+    }
+}
+
+#[tokio::test]
+async fn failing_site_is_one_message_at_once_with_its_cause_and_without_output() {
+    let mut swarm = Swarm::new().await;
+    swarm.break_site().await;
+    let [message] = swarm.run(1).await.try_into().unwrap();
+    let expected = "\
+error: web: tasks: 0 of 1 tasks run: web.1 failed its health check: exit code 1
+  see `swarmctl service logs --tail 20 web`
+error: web: requests: 40 of 40 requests to web.test have failed in 40 seconds: the proxy answers 503, because no task runs and listens on port 80
+  see `swarmctl service ps web`";
+    assert!(message.contains(expected) && !message.contains(TOKEN), "{message}");
+    swarm.replace_leader();
+    let later = swarm.run(30).await;
+    assert!(!later.concat().contains("web:"), "{later:?}");
+}
+
+#[tokio::test]
+async fn planned_reboot_is_only_announced_after_ten_minutes() {
+    let mut swarm = Swarm::new().await;
+    let mut node = Node::clone(swarm.fixture.store.state().node(node_id("n2")).unwrap());
+    PendingReboot::begin(&mut node.spec, "boot");
+    swarm.fixture.commit(Action::Update(node.into())).await;
+    swarm.fixture.set_node_state("n2", NodeState::Down).await;
+    assert!(swarm.run(10).await.is_empty());
+    let [message] = swarm.run(30).await.try_into().unwrap();
+    assert!(message.starts_with(NODE_DOWN), "{message}");
+}
+
+#[tokio::test]
+async fn messages_begin_with_the_name_of_the_swarm() {
+    let swarm = Swarm::new().await;
+    assert!(swarm.fixture.api.heading(None).unwrap().starts_with("Swarm of n1 ("));
+    swarm.add_secret("other", "https://chat.test/", &[]).await;
+    let renaming = swarm.update(|spec| {
+        spec.labels.insert(types::cluster::NAME_LABEL.to_owned(), "shop".to_owned());
+        spec.notify_secret = Some("other".to_owned());
+    });
+    renaming.await.unwrap();
+    assert!(swarm.receiver.messages.lock()[0].starts_with("Swarm shop: "));
+}
+
+#[tokio::test]
+async fn heartbeat_is_sent_each_minute_while_messages_arrive() {
+    let mut swarm = Swarm::new().await;
+    let select = |name: &'static str| {
+        move |spec: &mut ClusterSpec| spec.heartbeat_secret = Some(name.to_owned())
+    };
+    swarm.add_secret("beat", "https://monitor.test/", &[]).await;
+    swarm.add_secret("of-stack", "https://monitor.test/", &[STACK_LABEL]).await;
+    assert!(swarm.update(select("of-stack")).await.unwrap_err().contains("belongs to a stack"));
+    swarm.update(select("beat")).await.unwrap();
+    assert!(swarm.fixture.api.remove_secret("beat").await.is_err());
+    let receiver = swarm.receiver.clone();
+    let take_beats = || std::mem::take(&mut *receiver.beats.lock());
+    assert_eq!(take_beats(), 1, "the command tries the URL");
+    let version = swarm.fixture.api.state_version();
+    swarm.run(10).await;
+    assert_eq!((take_beats(), swarm.fixture.api.state_version()), (10, version));
+
+    *receiver.is_failing.lock() = true;
+    swarm.fixture.set_node_state("n2", NodeState::Down).await;
+    swarm.run(10).await;
+    assert_eq!(take_beats(), 3, "it ends with the first failed message");
+    // The next leader has nothing to announce, and must still find out that the receiver is back.
+    swarm.fixture.set_node_state("n2", NodeState::Ready).await;
+    *receiver.is_failing.lock() = false;
+    swarm.replace_leader();
+    assert_eq!(swarm.run(10).await, ["Messages arrive again. Some may have been lost."]);
+    assert_eq!(take_beats(), 10);
+
+    swarm.select("").await.unwrap();
+    swarm.run(10).await;
+    assert_eq!(take_beats(), 10, "it needs no receiver");
+    swarm.update(select("")).await.unwrap();
+    swarm.run(10).await;
+    assert_eq!(take_beats(), 0);
 }

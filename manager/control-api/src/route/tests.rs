@@ -232,3 +232,36 @@ async fn dns_must_name_only_addresses_of_proxies() {
     let problem = super::dns_problem(&state, "a.test", &[public, other].into());
     assert!(problem.unwrap().contains("2001:db8::9"));
 }
+
+#[tokio::test]
+async fn address_of_a_demoted_manager_is_wrong_although_it_was_validated() {
+    let fixture = upgraded_cluster().await;
+    let address: std::net::IpAddr = "203.0.113.2".parse().unwrap();
+    fixture.api.create_service(labeled("web", ROUTE, "a.test,tls=off")).await.unwrap();
+    let issued = types::certificate::Issued {
+        pem: types::SecretBytes::default(),
+        not_before: types::Timestamp(1),
+        not_after: types::Timestamp(2),
+        renew_at: types::Timestamp(2),
+        ask_at: types::Timestamp(2),
+        directory: String::new(),
+    };
+    let certificate = types::Certificate {
+        id: types::CertificateId::from_number(1),
+        meta: Meta::default(),
+        host: "a.test".to_owned(),
+        directory: String::new(),
+        addresses: [address].into(),
+        issued: Some(issued),
+        order: None,
+        failures: types::certificate::Failures::default(),
+    };
+    fixture.insert(certificate).await;
+    let problem = || super::dns_problem(&fixture.store.state(), "a.test", &[address].into());
+    assert_eq!(problem(), None, "it can be a NAT gateway");
+    let mut worker =
+        Node::clone(fixture.store.state().node(crate::testing::node_id("n2")).unwrap());
+    worker.status.addr = Some(address);
+    fixture.commit(Action::Update(worker.into())).await;
+    assert_eq!(problem().unwrap(), "a.test points to 203.0.113.2, but node n2 has no proxy");
+}

@@ -58,6 +58,30 @@ fn next_release(lab: &Lab) -> Programs {
 }
 
 #[test]
+fn failing_route_is_known_to_every_manager_and_to_the_next_leader() {
+    let Some(lab) = swarm(3, 0) else { return };
+    let leader = lab.node(lab.leader());
+    let follower = lab.node((lab.leader() + 1) % 3);
+    leader.run(&format!("{CREATE} --name web {PLAIN_ROUTE} web:1"));
+    Site::http("service").wait(&lab, 0..3).unwrap();
+    leader.run("service scale -d web=0");
+    let is_reported = || {
+        let overview = follower.finish("overview", "").output;
+        overview.contains("error: web: ")
+            && overview.contains("503, because the service is scaled to 0")
+    };
+    wait_until("the finding", || {
+        lab.outside(|| Site::http("service").request(follower.address(), "GET /", &[]))?;
+        Ok(is_reported())
+    });
+    // No further request is needed, because the node of the proxy remembers the failures.
+    leader.stop_daemon(Signal::KILL).unwrap();
+    wait_until("another leader", || Ok(follower.leader()? != leader.name()));
+    wait_until("the finding of the next leader", || Ok(is_reported()));
+    follower.wait_printed("doctor", "web: error: requests: ");
+}
+
+#[test]
 fn update_drain_restart_upgrade_and_lost_node_fail_no_request() {
     let Some(mut lab) = swarm(1, 2) else { return };
     let upgraded_programs = next_release(&lab);

@@ -28,7 +28,7 @@ use crate::refusal::Refusal;
 use crate::routes::{Host, Route, Routes};
 use crate::state::State;
 use crate::target;
-use crate::trial::{self, Decision};
+use crate::trial::{self, Decision, Side};
 use crate::upload::Upload;
 
 /// How long a service has to answer an ACME challenge, before the proxy sends its own answer.
@@ -273,6 +273,8 @@ fn side_and_selector(route: &Route, head: &Parts, visitor: IpAddr) -> (Decision,
 async fn from_task(forward: &mut Forward, is_https: bool) -> Result<Response<Download>, Refusal> {
     let Ok(permit) = forward.state.request_permits.try_acquire() else {
         forward.state.warn(format_args!("too many open requests"));
+        // A trial must not blame its candidates for this.
+        forward.count(Side::Stable, Err(Refusal::Unavailable));
         return Err(Refusal::Unavailable);
     };
     if forward.decision.is_copied {

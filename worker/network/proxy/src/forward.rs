@@ -81,7 +81,7 @@ impl Forward {
         {
             if next_side != side && !failed.is_empty() {
                 // Counts the failure for this side, or a response of the other side would hide it.
-                self.count(side, refusal.status());
+                self.count(side, Err(refusal));
             }
             side = next_side;
             if side == Side::Candidate {
@@ -100,7 +100,7 @@ impl Forward {
             };
             match result {
                 Ok(mut response) => {
-                    self.count(side, response.status());
+                    self.count(side, Ok(response.status()));
                     let candidate = (side == Side::Candidate).then(|| Arc::clone(&task));
                     response.body_mut().tally =
                         Tally::new(&self.route.counters, candidate, &response);
@@ -116,7 +116,7 @@ impl Forward {
             }
             failed.push(task);
         }
-        self.count(side, refusal.status());
+        self.count(side, Err(refusal));
         Err(refusal)
     }
 
@@ -180,10 +180,13 @@ impl Forward {
         refusal
     }
 
-    fn count(&mut self, side: Side, status: StatusCode) {
+    /// Counts the status of a task's response, or the proxy's own answer.
+    pub(crate) fn count(&mut self, side: Side, outcome: Result<StatusCode, Refusal>) {
         self.awaited = None;
-        if let Some(counters) = self.counters(side) {
-            counters.count(status, self.start.elapsed());
+        let Some(counters) = self.counters(side) else { return };
+        match outcome {
+            Ok(status) => counters.count_response(status, self.start.elapsed()),
+            Err(refusal) => counters.count_refusal(refusal, self.start.elapsed()),
         }
     }
 
@@ -233,7 +236,7 @@ impl Forward {
             // An endless response is no error.
             Ok(Ok(response)) => _ = timeout(COPY_TIMEOUT, discard(response.into_body())).await,
             Ok(Err(_)) => {} // `run` has counted the refusal.
-            Err(_elapsed) => self.count(self.decision.side(), Refusal::Timeout.status()),
+            Err(_elapsed) => self.count(self.decision.side(), Err(Refusal::Timeout)),
         }
     }
 }

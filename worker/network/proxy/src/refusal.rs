@@ -1,6 +1,7 @@
 //! The errors with which the proxy itself answers.
 
 use http::StatusCode;
+use proxy_client::FailureKind;
 
 /// Why the proxy answers a request itself instead of a task. The visitor receives the message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -36,6 +37,26 @@ pub enum Refusal {
 }
 
 impl Refusal {
+    /// `None` if neither the service nor the proxy is at fault.
+    pub(crate) fn failure(self) -> Option<FailureKind> {
+        match self {
+            Self::NoResponse => Some(FailureKind::NoResponse),
+            Self::Unreachable => Some(FailureKind::Unreachable),
+            Self::NoTask => Some(FailureKind::NoTask),
+            Self::Unavailable => Some(FailureKind::Overloaded),
+            Self::Timeout => Some(FailureKind::Timeout),
+            Self::InvalidHost
+            | Self::InvalidPath
+            | Self::InvalidBody
+            | Self::NoRoute
+            | Self::ConnectMethod
+            | Self::SlowUpload
+            | Self::Misdirected
+            | Self::LargeHeaders
+            | Self::NoCertificate => None,
+        }
+    }
+
     pub(crate) fn status(self) -> StatusCode {
         match self {
             Self::InvalidHost | Self::InvalidPath | Self::InvalidBody => StatusCode::BAD_REQUEST,

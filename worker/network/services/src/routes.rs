@@ -9,15 +9,15 @@ use background::TaskGroup;
 use executor::{DeadPeers, ProxyStatistics, RouteStatistics};
 use ipnet::IpNet;
 use proxy_client::{
-    Backend, Certificate, DURATION_BOUNDS, Keys, Proxy, RouteCounts, RoutedService, Status, Table,
-    Trial,
+    Backend, Certificate, DURATION_BOUNDS, FailureKind, Keys, Proxy, RouteCounts, RoutedService,
+    Status, Table, Trial,
 };
 use tokio::sync::watch;
 use types::NetworkId;
 use types::certificate::RouteKeys;
 use types::endpoint_table::{EndpointTable, ServiceEndpoint, TaskEndpoint};
 use types::network::Affinity;
-use types::route::{Route, Tls};
+use types::route::{RequestFailure, Route, Tls};
 
 /// Interval at which the proxy's status is checked for problems.
 const CHECK_PERIOD: Duration = Duration::from_secs(2);
@@ -99,7 +99,19 @@ impl Routes {
 /// `None` for malformed counts. The last bucket of durations has no upper bound.
 fn route_statistics(counts: RouteCounts) -> Option<RouteStatistics> {
     let upper_bounds = DURATION_BOUNDS.iter().copied().chain([f64::MAX]);
+    let last_failure = match counts.last_failure() {
+        FailureKind::Unknown => RequestFailure::Unknown,
+        FailureKind::Status => RequestFailure::Status(counts.last_status.try_into().ok()?),
+        FailureKind::NoResponse => RequestFailure::NoResponse,
+        FailureKind::Unreachable => RequestFailure::Unreachable,
+        FailureKind::NoTask => RequestFailure::NoTask,
+        FailureKind::Overloaded => RequestFailure::Overloaded,
+        FailureKind::Timeout => RequestFailure::Timeout,
+        FailureKind::Abandoned => RequestFailure::Abandoned,
+    };
     Some(RouteStatistics {
+        last_failure,
+        unanswered: counts.unanswered,
         service: counts.service.parse().ok()?,
         route: counts.route,
         is_candidate: counts.is_candidate,

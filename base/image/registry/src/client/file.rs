@@ -1,10 +1,11 @@
-//! Downloads of files from web servers, for builds.
+//! Requests to web servers that are no registries: downloads for builds, and webhooks.
 
 use bytes::Bytes;
-use http::Method;
 use http::header::{AUTHORIZATION, HeaderValue, LAST_MODIFIED};
+use http::{Method, StatusCode};
 
 use super::Client;
+use super::body::Content;
 use super::connect::{PlainHttp, Rules, Zone};
 use super::failure::{Failure, Kind};
 use super::session::{REDIRECTS_MAX, redirect_target};
@@ -47,6 +48,29 @@ impl RemoteFile {
 }
 
 impl Client {
+    /// Sends a request to any address, and returns the status. It follows no redirect.
+    pub async fn status_of(&self, request: http::Request<Bytes>) -> Result<StatusCode, FileError> {
+        let (head, body) = request.into_parts();
+        let url = Url::parse(&head.uri.to_string())
+            .ok_or_else(|| FileError::Other("the URL is invalid".to_owned()))?;
+        let content = if body.is_empty() { Content::Empty } else { Content::Bytes(body) };
+        let request = Request { headers: head.headers, content, ..Request::new(head.method, url) };
+        let rules = self.web_rules(Zone::Host);
+        let response = Box::pin(self.inner.session.transport.send(&request, &rules)).await?;
+        Ok(response.status)
+    }
+
+    fn web_rules(&self, closest_allowed: Zone) -> Rules {
+        Rules {
+            tls: self.inner.session.transport.connector.system_tls.clone(),
+            // URLs with `http` work. This only forbids falling back or redirecting from HTTPS.
+            plain_http: PlainHttp::Never,
+            closest_allowed,
+            timeout: self.inner.options.timeouts.connect,
+            pause_max: self.pause_max,
+        }
+    }
+
     /// Requests a file, and follows redirects. Only the origin of `url` receives `authorization`.
     /// Loopback and link-local addresses, where clouds serve credentials, are refused unless
     /// `allows_local_addresses` is set.
@@ -63,14 +87,8 @@ impl Client {
             .transpose()
             .map_err(|_| failed("the authorization is not a valid header"))?;
         let transport = &self.inner.session.transport;
-        let mut rules = Rules {
-            tls: transport.connector.system_tls.clone(),
-            // URLs with `http` work. This only forbids falling back or redirecting from HTTPS.
-            plain_http: PlainHttp::Never,
-            closest_allowed: if allows_local_addresses { Zone::Host } else { Zone::Private },
-            timeout: self.inner.options.timeouts.connect,
-            pause_max: self.pause_max,
-        };
+        let mut rules =
+            self.web_rules(if allows_local_addresses { Zone::Host } else { Zone::Private });
         let mut next_url = first_url.clone();
         for _ in 0..=REDIRECTS_MAX {
             let mut request = Request::new(Method::GET, next_url);

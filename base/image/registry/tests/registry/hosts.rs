@@ -217,6 +217,16 @@ async fn pull_through_proxy(registry: &Registry, options: Options) -> Result<(),
 }
 
 #[tokio::test]
+async fn requests_for_webhooks_obey_the_proxy() {
+    let server = Registry::start(Settings::default()).await.unwrap();
+    let (proxy, _tasks) = start_proxy(server.addr()).await;
+    let proxies = Proxies { http: proxy.to_string(), ..Proxies::default() };
+    let client = Client::new(Options { proxies, ..options() });
+    let request = http::Request::get("http://chat.example/v2/").body(bytes::Bytes::new());
+    assert_eq!(client.status_of(request.unwrap()).await.unwrap(), 200);
+}
+
+#[tokio::test]
 async fn insecure_registries_may_store_blobs_behind_plain_http() {
     let registry = Registry::start(Settings {
         tls: Some(Tls { identity: Identity::self_signed("127.0.0.1"), client_ca: None }),

@@ -19,7 +19,7 @@ pub use client::{Error, Options, Proxy};
 pub use fd_socket::ProgramSource;
 pub use keys::{Certificate, Keys};
 pub use service::Service;
-pub use status::{DURATION_BOUNDS, RouteCounts, STATUS_CLASSES, Status};
+pub use status::{DURATION_BOUNDS, FailureKind, RouteCounts, STATUS_CLASSES, Status};
 pub use table::{Backend, Match, Route, RoutedService, Table, Trial};
 
 /// Name of the executable file, and of the process.

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use prost::Message;
+use prost::{Enumeration, Message};
 
 use crate::Table;
 
@@ -57,6 +57,30 @@ pub struct RouteCounts {
     /// were interrupted or ended with a gRPC error.
     #[prost(uint64, tag = "7")]
     pub other_errors: u64,
+    /// Those of `other_errors` whose visitor has waited for long, so that the task seems to hang.
+    #[prost(uint64, tag = "8")]
+    pub unanswered: u64,
+    /// The reason of the last request that was counted as 5xx or as unanswered.
+    #[prost(enumeration = "FailureKind", tag = "9")]
+    pub last_failure: i32,
+    /// The last status from 500 on with which a task has answered.
+    #[prost(uint32, tag = "10")]
+    pub last_status: u32,
+}
+
+/// The reason why a visitor has not received a proper response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
+#[repr(i32)]
+pub enum FailureKind {
+    Unknown = 0,
+    /// A task has answered with [`RouteCounts::last_status`].
+    Status = 1,
+    NoResponse = 2,
+    Unreachable = 3,
+    NoTask = 4,
+    Overloaded = 5,
+    Timeout = 6,
+    Abandoned = 7,
 }
 
 impl RouteCounts {
@@ -64,6 +88,7 @@ impl RouteCounts {
         self.responses.len() == STATUS_CLASSES
             && self.duration_buckets.len() == DURATION_BOUNDS.len() + 1
             && self.other_errors < COUNT_MAX
+            && self.unanswered < COUNT_MAX
             && self.responses.iter().chain(&self.duration_buckets).all(|&count| count < COUNT_MAX)
             && (0.0..COUNT_MAX as f64).contains(&self.duration_sum)
     }

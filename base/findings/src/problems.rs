@@ -1,12 +1,8 @@
 //! Groups findings by their cause, so that one lost node is one problem.
 
-use std::collections::HashSet;
-
-use findings::{NamedFinding, Subject};
-use types::NodeId;
 use types::host_check::{Check, Finding};
 
-use crate::Snapshot;
+use crate::{NamedFinding, Subject};
 
 /// The checks that fail for a node because it is lost.
 const CHECKS_OF_LOSS: [Check; 4] = [Check::Managers, Check::Ports, Check::Routes, Check::Volumes];
@@ -18,53 +14,62 @@ pub struct Problem<'a> {
     pub consequences: Vec<&'a NamedFinding>,
 }
 
-impl Snapshot {
-    /// The problems behind these findings, errors first.
-    #[must_use]
-    pub fn problems<'a>(&self, mut found: Vec<&'a NamedFinding>) -> Vec<Problem<'a>> {
-        found.sort_by_key(|(_, finding)| (!finding.is_error, &finding.check, &finding.problem));
-        let of_nodes =
-            found.extract_if(.., |(_, finding)| finding.check == Check::Node).collect::<Vec<_>>();
-        let mut problems = merge_equal(&of_nodes);
-        let stranded = self.stranded_services();
-        found.retain(|named| {
-            let node = of_nodes.iter().find(|node| follows_from(named, node, &stranded));
-            let cause = node.and_then(|(_, loss)| {
-                problems.iter_mut().find(|problem| reads_the_same(problem.finding, loss))
-            });
-            let Some(cause) = cause else { return true };
-            cause.consequences.push(named);
-            false
-        });
-        problems.extend(merge_equal(&found));
-        problems
+/// The problems behind these findings, errors first.
+#[must_use]
+pub fn problems(mut found: Vec<&NamedFinding>) -> Vec<Problem<'_>> {
+    found.sort_by_key(|(_, finding)| (!finding.is_error, &finding.check, &finding.problem));
+    found.dedup();
+    found.sort_by_key(|(_, finding)| finding.check != Check::Node);
+    let causes = Causes::among(found.iter().copied());
+    let effects: Vec<_> = found.extract_if(.., |named| causes.of(named).is_some()).collect();
+    let mut problems = merge_equal(&found);
+    for effect in effects {
+        let Some((subject, cause)) = causes.of(effect) else { continue };
+        let is_cause = |problem: &&mut Problem<'_>| {
+            reads_the_same(problem.finding, cause) && problem.subjects.contains(&subject)
+        };
+        if let Some(problem) = problems.iter_mut().find(is_cause) {
+            problem.consequences.push(effect);
+        }
+    }
+    problems
+}
+
+/// The findings from which others can follow.
+struct Causes<'a> {
+    of_nodes: Vec<&'a NamedFinding>,
+    of_tasks: Vec<&'a NamedFinding>,
+}
+
+impl<'a> Causes<'a> {
+    fn among(found: impl Iterator<Item = &'a NamedFinding> + Clone) -> Self {
+        let errors = |check: Check| {
+            found
+                .clone()
+                .filter(|(_, finding)| finding.is_error && finding.check == check)
+                .collect()
+        };
+        Self { of_nodes: errors(Check::Node), of_tasks: errors(Check::Tasks) }
     }
 
-    /// The services that only lack tasks because their nodes are down, each with such a node.
-    fn stranded_services(&self) -> HashSet<(&str, NodeId)> {
-        let restarting = self.tasks.iter().filter(|task| self.restarting.contains(&task.id));
-        let failing: HashSet<_> = restarting.map(|task| task.service_id).collect();
-        let lost = self
-            .tasks
-            .iter()
-            .filter(|task| self.is_lost(task) && !failing.contains(&task.service_id));
-        lost.filter_map(|task| Some((task.service_name.as_str(), task.node_id?))).collect()
+    /// The first cause of a finding. Requests can fail because tasks do, whose node is lost.
+    fn of(&self, effect: &NamedFinding) -> Option<&'a NamedFinding> {
+        let (subject, finding) = effect;
+        if finding.check == Check::Requests {
+            let tasks = *self.of_tasks.iter().find(|(service, _)| service == subject)?;
+            return self.of(tasks).or(Some(tasks));
+        }
+        let mut losses = self.of_nodes.iter().copied();
+        losses.find(|loss| finding.check != Check::Node && follows_from(effect, loss))
     }
 }
 
 /// Whether a finding is a consequence of the loss of a node.
-fn follows_from(
-    (subject, finding): &NamedFinding,
-    (node, loss): &NamedFinding,
-    stranded: &HashSet<(&str, NodeId)>,
-) -> bool {
+fn follows_from((subject, finding): &NamedFinding, (node, loss): &NamedFinding) -> bool {
     if subject == node {
         return CHECKS_OF_LOSS.contains(&finding.check);
     }
-    loss.cause.iter().any(|id| {
-        finding.cause.contains(id)
-            || (finding.check == Check::Tasks && stranded.contains(&(subject.name(), *id)))
-    })
+    loss.cause.iter().any(|id| finding.cause.contains(id))
 }
 
 /// Whether two findings differ at most in their cause, which is not shown.
@@ -87,6 +92,8 @@ fn merge_equal<'a>(found: &[&'a NamedFinding]) -> Vec<Problem<'a>> {
 
 #[cfg(test)]
 mod tests {
+    use types::NodeId;
+
     use super::*;
 
     #[test]
@@ -105,12 +112,14 @@ mod tests {
             // Neither the output of an application nor the name of a service refers to the node.
             (service("web"), error(Check::Tasks, "web.1 failed: cannot reach n2")),
             (service("n2"), error(Check::Volumes, "two tasks write")),
+            (service("db"), error(Check::Requests, "all requests have failed")),
+            (service("web"), error(Check::Requests, "all requests have failed")),
         ];
-        let problems = Snapshot::default().problems(found.iter().collect());
+        let problems = problems(found.iter().collect());
         let shown = problems.iter().map(|problem| {
             let names: Vec<_> = problem.subjects.iter().map(|subject| subject.name()).collect();
             format!("{} {}", names.join(","), problem.consequences.len())
         });
-        assert_eq!(Vec::from_iter(shown), ["n2,n3 2", "a,b 0", "web 0", "n2 0"]);
+        assert_eq!(Vec::from_iter(shown), ["n2,n3 3", "a,b 0", "web 1", "n2 0"]);
     }
 }

@@ -1,0 +1,104 @@
+//! The routes whose requests fail, as the nodes with a proxy report them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use proto::dispatcher as wire;
+use store::State;
+use tokio::time::Instant;
+use types::NodeId;
+use types::route::FailingRoute;
+
+/// A node repeats its report every ten seconds, unless it is lost or no longer serves routes.
+const REPORT_AGE_MAX: Duration = Duration::from_secs(25);
+
+/// The last report of each node, with the time of its arrival.
+#[derive(Debug, Default)]
+pub(crate) struct FailingRoutes(Mutex<BTreeMap<NodeId, (Instant, Vec<FailingRoute>)>>);
+
+impl FailingRoutes {
+    /// Ignores nodes without a proxy, which must not be able to raise an alarm about a service.
+    pub(crate) fn record(&self, state: &State, node: NodeId, message: wire::FailingRoutes) {
+        if !state.node(node).is_some_and(|reporter| state.has_proxy(reporter)) {
+            return;
+        }
+        // Invalid entries are skipped.
+        let routes = message.routes.into_iter().flat_map(FailingRoute::try_from);
+        let known = routes.filter(|route| exists(state, route)).take(state.routes().count());
+        self.0.lock().insert(node, (Instant::now(), known.collect()));
+    }
+
+    /// The sums of all proxies at which a route fails.
+    pub(crate) fn current(&self, state: &State) -> Vec<FailingRoute> {
+        let mut reports = self.0.lock();
+        reports.retain(|_, (received_at, _)| received_at.elapsed() < REPORT_AGE_MAX);
+        let routes = reports.values().flat_map(|(_, routes)| routes);
+        sums(routes.filter(|route| exists(state, route)))
+    }
+}
+
+fn exists(state: &State, failing: &FailingRoute) -> bool {
+    let routes = state.service(failing.service).map(|service| service.spec.routes());
+    routes.iter().flatten().any(|route| route.name() == failing.route)
+}
+
+/// Adds up the reports about each route. The proxy with most failures gives the reason.
+fn sums<'a>(reports: impl Iterator<Item = &'a FailingRoute>) -> Vec<FailingRoute> {
+    let mut by_route = BTreeMap::new();
+    for report in reports {
+        let add = |sum: &mut FailingRoute| {
+            if report.failed > sum.failed {
+                sum.failure = report.failure;
+            }
+            sum.period = sum.period.max(report.period);
+            sum.requests = sum.requests.saturating_add(report.requests);
+            sum.failed = sum.failed.saturating_add(report.failed);
+        };
+        let entry = by_route.entry((report.service, &report.route));
+        entry.and_modify(add).or_insert_with(|| report.clone());
+    }
+    by_route.into_values().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use store::{Action, Transaction};
+    use types::route::RequestFailure;
+    use types::{NodeRole, ServiceId, Timestamp, Version, testing};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn fresh_reports_of_proxies_about_existing_routes_are_added_up() {
+        let mut web = testing::service(1);
+        web.spec.set_routes(&["web.test,tls=off".parse().unwrap()]);
+        let mut actions =
+            vec![Action::Create(testing::cluster().into()), Action::Create(web.into())];
+        for (number, role) in
+            [(1, NodeRole::Manager), (2, NodeRole::Manager), (3, NodeRole::Worker)]
+        {
+            actions.push(Action::Create(types::Node { role, ..testing::node(number) }.into()));
+        }
+        let mut state = State::default();
+        state.apply(Version { index: 1 }, &Transaction { now: Timestamp(1), actions }).unwrap();
+        let failing = |route: &str, failed| FailingRoute {
+            service: ServiceId::from_number(1),
+            route: route.to_owned(),
+            period: Duration::from_mins(1),
+            requests: failed,
+            failed,
+            failure: RequestFailure::NoTask,
+        };
+        let reports = FailingRoutes::default();
+        for node in [1, 2, 3].map(NodeId::from_number) {
+            let routes = ["invented.test", "web.test"].map(|name| (&failing(name, 10)).into());
+            reports.record(&state, node, wire::FailingRoutes { routes: routes.into() });
+        }
+        assert_eq!(reports.current(&state), [failing("web.test", 20)]);
+        reports.record(&state, NodeId::from_number(1), wire::FailingRoutes::default());
+        assert_eq!(reports.current(&state), [failing("web.test", 10)]);
+        tokio::time::advance(REPORT_AGE_MAX).await;
+        assert_eq!(reports.current(&state), []);
+    }
+}

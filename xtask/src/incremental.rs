@@ -57,6 +57,13 @@ mod tests {
     }
 
     #[test]
+    fn compiler_gets_variables_with_hyphens() {
+        let mut wrapper = Command::new(build::root().join("xtask/src/incremental.sh"));
+        wrapper.args(["printenv", "CARGO_BIN_EXE_a-b"]).env("CARGO_BIN_EXE_a-b", "path");
+        assert_eq!(wrapper.output().unwrap().stdout, b"path\n");
+    }
+
+    #[test]
     fn only_edited_or_selected_crates_are_compiled_incrementally() {
         let directory = TempDir::new("incremental builds");
         let manifest = "[package]\nname = \"a-b\"\nedition = \"2024\"\n\

@@ -1,5 +1,6 @@
-#!/bin/sh
+#!/usr/bin/env bash
 # Runs the compiler for cargo, and adds incremental compilation. `incremental.rs` explains when.
+# It needs bash, because dash drops variables such as `CARGO_BIN_EXE_swarm-shim`.
 #
 # For a crate of the workspace, the arguments are like these:
 #   clippy-driver rustc --crate-name store -C extra-filename=-1a2b --out-dir target/debug/deps

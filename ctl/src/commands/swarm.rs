@@ -25,7 +25,7 @@ pub(crate) enum Command {
     Join(join::Join),
     Leave(leave::Leave),
     JoinToken(join_token::JoinToken),
-    Update(update::Update),
+    Update(Box<update::Update>),
     Unlock(unlock::Unlock),
     UnlockKey(unlock_key::UnlockKey),
 }

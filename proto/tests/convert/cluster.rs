@@ -45,6 +45,7 @@ fn node_roundtrips() {
             used_paths: vec![UsedPath { source: "/srv".into(), layout: layout() }],
             feature_level: 2,
             has_unreadable_logs: true,
+            is_disk_filling: true,
             disk: types::fitness::DiskState::ReadOnly,
             missing_controllers: vec![types::fitness::CgroupController::Memory],
             volume_drivers: vec!["local".into()],

@@ -56,7 +56,7 @@ pub struct MachineUsage {
     pub disk: Fill,
 }
 
-/// What services have used on one node in some period.
+/// The usage of services on one node in some period.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ServiceUsage {
     pub cpu_millis: u64,

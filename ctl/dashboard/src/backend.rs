@@ -53,7 +53,7 @@ pub trait Backend {
         node: Option<NodeId>,
         period: Duration,
     ) -> Call<'_, Feed<WatchStatisticsResponse>>;
-    /// What a machine has recorded since this time, with the sum of these services, or of all.
+    /// The recorded usage of a machine since this time, with the sum of these services, or of all.
     fn usage(
         &self,
         node: Option<NodeId>,

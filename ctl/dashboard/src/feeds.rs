@@ -40,7 +40,7 @@ pub(crate) enum Need {
     /// The number is the sum of the subject's service versions, so a change restarts the feed.
     History(HistorySubject, u64),
     Logs(LogSource),
-    /// What a node has recorded about these services, or without any about its machine.
+    /// The recorded usage of these services on a node, or without any that of its machine.
     Usage(Option<NodeId>, Vec<ServiceId>),
     Events {
         is_audit: bool,

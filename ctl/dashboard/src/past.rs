@@ -50,7 +50,7 @@ impl Period {
     }
 }
 
-/// Whose processors and memory the charts of a page show.
+/// The subject whose processors and memory the charts of a page show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Subject {
     Machine,

@@ -28,17 +28,21 @@ fn layout() -> Layout {
     }
 }
 
+fn node_spec() -> NodeSpec {
+    NodeSpec {
+        name: "first".to_owned(),
+        labels: labels(),
+        role: NodeRole::Manager,
+        availability: Availability::Drain,
+    }
+}
+
 #[test]
 fn node_roundtrips() {
     let node = Node {
         id: NodeId::from_number(8),
         meta: meta(),
-        spec: NodeSpec {
-            name: "first".to_owned(),
-            labels: labels(),
-            role: NodeRole::Manager,
-            availability: Availability::Drain,
-        },
+        spec: node_spec(),
         role: NodeRole::Manager,
         description: Some(NodeDescription {
             hostname: "h".into(),
@@ -103,17 +107,21 @@ fn node_roundtrips() {
     assert_eq!(Node::try_from(objects::Node::from(&node)), Ok(node));
 }
 
+fn notifications() -> types::cluster::Notifications {
+    types::cluster::Notifications {
+        announced: ["s n1: node".to_owned()].into(),
+        errors: [("s n1: node".to_owned(), Timestamp(7))].into(),
+        sent_at: vec![Timestamp(7)],
+        failure: "500".to_owned(),
+    }
+}
+
 #[test]
 fn cluster_roundtrips() {
     let cluster = Cluster {
         id: ClusterId::from_number(1),
         acme_account: None,
-        notifications: types::cluster::Notifications {
-            announced: ["s n1: node".to_owned()].into(),
-            errors: [("s n1: node".to_owned(), Timestamp(7))].into(),
-            sent_at: vec![Timestamp(7)],
-            failure: "500".to_owned(),
-        },
+        notifications: notifications(),
         meta: meta(),
         spec: ClusterSpec {
             labels: labels(),

@@ -10,7 +10,6 @@ pub mod repeat;
 pub mod report;
 mod run;
 pub mod schedule;
-pub mod truth;
 pub mod verdict;
 pub mod year;
 

@@ -35,9 +35,8 @@ use self::cluster::Cluster;
 use self::faults::Injector;
 use self::operator::{Duty, Operator};
 use self::wiki::Author;
-use crate::history::History;
+use crate::history::{History, Subject};
 use crate::schedule::Schedule;
-use crate::truth::Subject;
 
 pub use self::year::run_year;
 
@@ -161,8 +160,8 @@ fn run_users(
             scope.spawn(|| author.run(&is_healed));
             scope.spawn(|| team.run(&is_healed));
             if is_long(schedule) {
-                scope.spawn(|| truth::break_until_told(cluster, Subject::Kiosk, &is_healed));
-                scope.spawn(|| truth::break_until_told(cluster, Subject::Report, &is_healed));
+                scope.spawn(|| truth::break_until_reported(cluster, Subject::Kiosk, &is_healed));
+                scope.spawn(|| truth::break_until_reported(cluster, Subject::Report, &is_healed));
             }
             let _stop_users = StopClientsOnDrop(&is_healed);
             run_steps(cluster, schedule, injector)?;

@@ -94,7 +94,7 @@ impl ContainerExecutor {
         inform_stores(&records, &volumes, &images);
         let shared = Shared {
             disk: Disk::examine(&state_dir),
-            kept_logs: KeptLogs::open(&state_dir),
+            kept_logs: KeptLogs::open(&state_dir, crate::logs::ended_log_stream),
             usage_history: UsageHistory::new(&state_dir),
             state_dir,
             runtime: runtime.map_err(|error| Error::Runtime(Box::new(error)))?,

@@ -22,14 +22,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use executor::RemovedTask;
+use executor::{LogStream, RemovedTask};
 use parking_lot::Mutex;
 use runtime::log::{Reader, Start};
 use types::logs::LogOptions;
 use types::{ServiceId, Task, TaskId, Timestamp};
 
 use self::policy::{BYTES_MAX, Entry};
-use crate::logs::ended_log_stream;
 
 const DIR: &str = "kept-logs";
 const CLOCK_FILE: &str = "clock";
@@ -39,9 +38,13 @@ const TIDY_PERIOD: Duration = Duration::from_mins(15);
 /// A larger log loses its oldest files, because it would displace all others.
 const TASK_BYTES_MAX: u64 = BYTES_MAX / 2;
 
+/// Reads the selected lines of the log in a directory.
+type ReadLog = fn(PathBuf, LogOptions) -> LogStream;
+
 /// The logs of removed tasks. All methods block, except for [`Self::set_retention`].
 pub struct KeptLogs {
     dir: PathBuf,
+    read_log: ReadLog,
     opened_at: Instant,
     /// The clock at `opened_at`.
     initial_clock: Duration,
@@ -56,14 +59,15 @@ struct Schedule {
 
 impl KeptLogs {
     /// Succeeds even on a full or damaged disk, where it then keeps nothing.
-    pub(crate) fn open(state_dir: &Path) -> Self {
+    pub(crate) fn open(state_dir: &Path, read_log: ReadLog) -> Self {
         let dir = state_dir.join(DIR);
-        let saved = fs::read_to_string(dir.join(CLOCK_FILE)).ok();
-        let saved = saved.and_then(|text| text.parse::<u32>().ok()).unwrap_or(0);
+        let content = fs::read_to_string(dir.join(CLOCK_FILE)).ok();
+        let saved = content.and_then(|text| text.parse::<u32>().ok()).unwrap_or(0);
         let latest_removal = entries(&dir).iter().map(|entry| entry.removed_at).max();
         let opened_at = Instant::now();
         Self {
             dir,
+            read_log,
             opened_at,
             initial_clock: Duration::from_secs(saved.max(latest_removal.unwrap_or(0)).into()),
             schedule: Mutex::new(Schedule { retention: None, next_pass_at: opened_at }),
@@ -118,11 +122,12 @@ impl KeptLogs {
         selected.retain(|entry| is_selected(entry.service, entry.task));
         let removed_task = |entry: Entry| {
             let dir = self.dir.join(entry.to_string());
+            let read_log = self.read_log;
             let read = move |options: LogOptions| {
                 if entry.ends_before(options.since) {
-                    return Box::pin(futures::stream::empty()) as executor::LogStream;
+                    return Box::pin(futures::stream::empty()) as LogStream;
                 }
-                ended_log_stream(dir.clone(), options)
+                read_log(dir.clone(), options)
             };
             RemovedTask {
                 id: entry.task,

@@ -1,11 +1,10 @@
-//! Checks that the swarm tells of what fails, and only of that.
+//! Checks that the swarm reports what fails, and only of that.
 
 use std::time::Duration;
 
 use super::limits::{CRASH_ERROR, SLACK};
 use super::{Problems, outages};
-use crate::history::{History, Span, Time, node_name};
-use crate::truth::{Planned, Stoppage, Subject, Visit};
+use crate::history::{History, Planned, Span, Stoppage, Subject, Time, Visit, node_name};
 
 /// Visitors must have seen errors for this time, without a longer pause than [`ERROR_GAP_MAX`].
 const ERRORS_MIN: Duration = Duration::from_mins(1);
@@ -20,7 +19,7 @@ const FINDING_DELAY: Duration = Duration::from_secs(15);
 const MESSAGE_DELAY: Duration = Duration::from_secs(80);
 /// After a message that a fault has interrupted, the leader pauses for up to 4 minutes.
 const RETRY_DELAY: Duration = Duration::from_mins(4);
-/// A swarm without faults that has not told of a failure after this time fails the checker.
+/// A swarm without faults that has not reported a failure after this time fails the checker.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(510);
 
 /// If visitors have seen errors for a minute, or a job or a backup is overdue, a finding names the
@@ -81,7 +80,7 @@ fn error_periods(history: &History, site: Subject) -> Vec<Span> {
 }
 
 /// Whether a finding and a message of this period name the failure.
-pub(crate) fn is_told(history: &History, subject: Subject, period: Span) -> bool {
+pub(crate) fn is_reported(history: &History, subject: Subject, period: Span) -> bool {
     is_found(history, subject, period) && is_announced(history, subject, period)
 }
 
@@ -146,7 +145,7 @@ mod tests {
     use super::*;
     use crate::check::testing::{accepts, secs};
     use crate::history::Notification;
-    use crate::truth::Overview;
+    use crate::history::Overview;
 
     const REQUESTS: &str = "error: kiosk: requests: all requests to kiosk.example.com have failed";
     const TASKS: &str = "error: kiosk: tasks: 1 of 2 tasks run";

@@ -18,9 +18,9 @@ use time::format_description::well_known::Rfc3339;
 use super::application::{WEB_PORT, WORK_TIMEOUT, is_needed_volume};
 use super::cluster::{Cluster, items, text};
 use crate::history::{
-    Call, JobRun, LeaderSample, Operation, Outcome, Request, RequestKind, Span, node_name,
+    Call, JobRun, LeaderSample, Operation, Outcome, Request, RequestKind, Span, Subject, Visit,
+    node_name,
 };
-use crate::truth::{Subject, Visit};
 
 const STORE_CLIENTS: usize = 2;
 /// The pauses leave the processors to the daemons, also if several runs share a small machine.

@@ -20,9 +20,8 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::installation;
 use super::witness::{Clock, Witness, node_index};
-use crate::history::{History, node_name};
+use crate::history::{History, Subject, node_name};
 use crate::schedule::Schedule;
-use crate::truth::Subject;
 
 const MANAGERS: usize = 3;
 const ROUTE_HOST: &str = Subject::Shop.keyword();

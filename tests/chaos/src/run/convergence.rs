@@ -10,8 +10,7 @@ use serde_json::Value;
 use super::application::{self, WORK_TIMEOUT};
 use super::clients;
 use super::cluster::{Cluster, ListedNode, Membership, items, text};
-use crate::history::{Role, node_name};
-use crate::truth::Subject;
+use crate::history::{Role, Subject, node_name};
 
 /// A running task as Docker's API shows it, with the name of its service.
 struct Task<'a> {

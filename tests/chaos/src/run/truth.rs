@@ -2,7 +2,7 @@
 //!
 //! During the faults, the site `kiosk` and the job `report` break without a command: their program
 //! fails while the directory of the witness has a certain file. Each stays broken until the swarm has
-//! told of it. After the removal of the application, a calm swarm does planned work, while the
+//! reported it. After the removal of the application, a calm swarm does planned work, while the
 //! backups of `ledger` fail. The message about them comes last, and so follows any false alarm.
 //!
 //! ```text
@@ -26,15 +26,14 @@ use super::clients::repeat;
 use super::cluster::Cluster;
 use super::faults::Injector;
 use crate::check::truth::{self, SILENCE_MAX};
-use crate::history::{Span, node_name};
+use crate::history::{Overview, Planned, Span, Stoppage, Subject, Visit, node_name};
 use crate::schedule::Schedule;
-use crate::truth::{Overview, Planned, Stoppage, Subject, Visit};
 
 const VISIT_PAUSE: Duration = Duration::from_millis(250);
 const OVERVIEW_PAUSE: Duration = Duration::from_secs(4);
 /// The site and the job first work for this time.
 const BREAK_AT: Duration = Duration::from_secs(30);
-/// Visitors must see errors for more than a minute, also if the swarm tells of them earlier.
+/// Visitors must see errors for more than a minute, also if the swarm reports them earlier.
 const BROKEN_MIN: Duration = Duration::from_secs(75);
 
 pub(super) fn install(cluster: &Cluster) -> Result<()> {
@@ -92,21 +91,21 @@ pub(super) fn watch(cluster: &Cluster, is_over: &AtomicBool) {
     });
 }
 
-/// Breaks the site or the job, and repairs it when the swarm has told of that, or is too late.
-pub(super) fn break_until_told(cluster: &Cluster, subject: Subject, is_healed: &AtomicBool) {
+/// Breaks the site or the job, and repairs it when the swarm has reported that, or is too late.
+pub(super) fn break_until_reported(cluster: &Cluster, subject: Subject, is_healed: &AtomicBool) {
     wait_until(cluster, || cluster.clock.now() >= BREAK_AT);
     let file = format!("{}/broken-{subject:?}", witness_dir(cluster));
     // In every second run, the proxy answers 502 for a server that closes its connections.
     let defect = if cluster.history().schedule.seed % 4 < 2 { "status" } else { "close" };
     cluster.record_error(&file, std::fs::write(&file, defect).map_err(Into::into));
-    let span = wait_until_told(cluster, subject, is_healed);
+    let span = wait_until_reported(cluster, subject, is_healed);
     cluster.record_error(&file, std::fs::remove_file(&file).map_err(Into::into));
     if subject == Subject::Report {
         cluster.history().truth.stoppages.push(Stoppage { subject, span });
     }
 }
 
-fn wait_until_told(cluster: &Cluster, subject: Subject, is_healed: &AtomicBool) -> Span {
+fn wait_until_reported(cluster: &Cluster, subject: Subject, is_healed: &AtomicBool) -> Span {
     let start = cluster.clock.now();
     cluster.print(&format!("{} is broken", subject.service()));
     let mut calm_since = start;
@@ -115,8 +114,8 @@ fn wait_until_told(cluster: &Cluster, subject: Subject, is_healed: &AtomicBool) 
         if !is_healed.load(Ordering::Relaxed) {
             calm_since = now;
         }
-        let is_told = truth::is_told(&cluster.history(), subject, Span::new(start, now));
-        (is_told && now > start + BROKEN_MIN) || now > calm_since + SILENCE_MAX
+        let is_reported = truth::is_reported(&cluster.history(), subject, Span::new(start, now));
+        (is_reported && now > start + BROKEN_MIN) || now > calm_since + SILENCE_MAX
     });
     cluster.print(&format!("repairing {}", subject.service()));
     Span::new(start, cluster.clock.now())
@@ -163,7 +162,7 @@ pub(super) fn work_calmly(cluster: &Cluster, injector: &mut Injector<'_>) -> Res
         scope.spawn(|| watch(cluster, &is_over));
         let start = cluster.clock.now();
         let late =
-            scope.spawn(|| wait_until_told(cluster, Subject::Ledger, &AtomicBool::new(true)));
+            scope.spawn(|| wait_until_reported(cluster, Subject::Ledger, &AtomicBool::new(true)));
         let worked = update_and_reboot(cluster, injector, manager, rebooted);
         let span = late.join().expect("waiting does not panic");
         cluster.history().truth.stoppages.push(Stoppage { subject: Subject::Ledger, span });

@@ -1,4 +1,4 @@
-//! What remains for examining an incident afterwards: the logs of removed tasks, and past usage.
+//! The logs of removed tasks and the past usage, which remain after an incident.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;

@@ -130,7 +130,7 @@ impl Containers {
         blocking(move || executor.measure_machine()).await
     }
 
-    /// What the machine has used in each minute since this time, with the sum of these services, or
+    /// The usage of the machine in each minute since this time, with the sum of these services, or
     /// of all if the set is empty.
     pub async fn usage_history(
         &self,

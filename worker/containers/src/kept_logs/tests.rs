@@ -38,13 +38,13 @@ async fn texts(task: &RemovedTask, options: LogOptions) -> Vec<String> {
 #[tokio::test]
 async fn lines_of_a_removed_task_are_read_by_its_service() {
     let dir = TempDir::new().unwrap();
-    let logs = KeptLogs::open(dir.path());
+    let logs = KeptLogs::open(dir.path(), crate::logs::ended_log_stream);
     remove_task(&dir, &logs, (1, 1), &log_file("own"));
     remove_task(&dir, &logs, (2, 2), &log_file("other"));
     remove_task(&dir, &logs, (1, 3), b"");
     remove_task(&dir, &logs, (1, 4), b"damaged beyond repair");
 
-    let restarted = KeptLogs::open(dir.path());
+    let restarted = KeptLogs::open(dir.path(), crate::logs::ended_log_stream);
     let tasks = restarted.tasks(|service, _| service == ServiceId::from_number(1));
     let [task] = &tasks[..] else { panic!("{} logs", tasks.len()) };
     assert_eq!((task.id, task.slot), (TaskId::from_number(1), 3));
@@ -59,7 +59,7 @@ async fn lines_of_a_removed_task_are_read_by_its_service() {
 #[test]
 fn only_the_time_in_which_daemons_run_expires_logs() {
     let dir = TempDir::new().unwrap();
-    let first = KeptLogs::open(dir.path());
+    let first = KeptLogs::open(dir.path(), crate::logs::ended_log_stream);
     // The dates of these lines are 1970 and 2200.
     for (number, secs) in [(1, 1), (2, 7_258_118_400)] {
         let file = runtime::log::file_with_lines(&[(Timestamp::from_secs(secs).0, "line")]);
@@ -69,7 +69,7 @@ fn only_the_time_in_which_daemons_run_expires_logs() {
     first.tidy(Instant::now() + 2 * HOUR);
     assert_eq!(count(&first), 2);
 
-    let second = KeptLogs::open(dir.path());
+    let second = KeptLogs::open(dir.path(), crate::logs::ended_log_stream);
     second.set_retention(3 * HOUR);
     second.tidy(Instant::now());
     assert_eq!(count(&second), 2);
@@ -80,10 +80,15 @@ fn only_the_time_in_which_daemons_run_expires_logs() {
 #[test]
 fn damaged_clock_and_foreign_files_delete_nothing() {
     let dir = TempDir::new().unwrap();
-    remove_task(&dir, &KeptLogs::open(dir.path()), (1, 1), &log_file("line"));
+    remove_task(
+        &dir,
+        &KeptLogs::open(dir.path(), crate::logs::ended_log_stream),
+        (1, 1),
+        &log_file("line"),
+    );
     fs::write(dir.path().join(DIR).join(CLOCK_FILE), b"\xff\0").unwrap();
     fs::write(dir.path().join(DIR).join("1.2.3"), b"").unwrap();
-    let logs = KeptLogs::open(dir.path());
+    let logs = KeptLogs::open(dir.path(), crate::logs::ended_log_stream);
     logs.set_retention(HOUR);
     logs.tidy(Instant::now());
     assert_eq!(count(&logs), 1);
@@ -92,7 +97,7 @@ fn damaged_clock_and_foreign_files_delete_nothing() {
 #[test]
 fn retention_of_zero_deletes_and_keeps_nothing() {
     let dir = TempDir::new().unwrap();
-    let logs = KeptLogs::open(dir.path());
+    let logs = KeptLogs::open(dir.path(), crate::logs::ended_log_stream);
     remove_task(&dir, &logs, (1, 1), &log_file("line"));
     logs.tidy(Instant::now());
     logs.set_retention(Duration::ZERO);
@@ -104,7 +109,7 @@ fn retention_of_zero_deletes_and_keeps_nothing() {
 #[test]
 fn full_disk_takes_only_as_many_logs_as_it_needs() {
     let dir = TempDir::new().unwrap();
-    let logs = KeptLogs::open(dir.path());
+    let logs = KeptLogs::open(dir.path(), crate::logs::ended_log_stream);
     for task in [(1, 1), (2, 2), (2, 3)] {
         remove_task(&dir, &logs, task, &log_file("line"));
     }

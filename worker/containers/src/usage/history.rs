@@ -29,7 +29,7 @@ const SAMPLES_PER_WRITE: usize = 3;
 /// While the disk is full, this many of the newest samples wait in memory.
 const UNWRITTEN_MAX: usize = 60;
 
-/// What this machine and its services have used in each minute. All methods block.
+/// The usage of this machine and its services in each minute. All methods block.
 pub struct UsageHistory {
     dir: PathBuf,
     /// Tells whether the disk of a directory is too full for the history.

@@ -114,8 +114,8 @@ impl Sample {
         let bytes = |kib: u64| kib.saturating_mul(1024);
         let fill =
             |[used, total]: [u64; 2]| Fill { used_bytes: bytes(used), total_bytes: bytes(total) };
-        let usages = services.iter().filter(|(id, _)| selected.is_empty() || selected.contains(id));
-        let usages = usages.map(|&(_, [cpu_millis, kib, requests, errors])| ServiceUsage {
+        let own = services.iter().filter(|(id, _)| selected.is_empty() || selected.contains(id));
+        let usages = own.map(|&(_, [cpu_millis, kib, requests, errors])| ServiceUsage {
             cpu_millis,
             memory_bytes: bytes(kib),
             requests,

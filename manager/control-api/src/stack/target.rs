@@ -95,8 +95,8 @@ pub(super) fn select(
     }
     let none_has_worked = |which: &str| {
         Error::Precondition(format!(
-            "the stack's history has no {which} deployment that has worked: select one of \
-             `swarmctl stack history {name}` with --to"
+            "no {which} deployment of the stack has worked: select one of `swarmctl stack history \
+             {name}` with --to"
         ))
     };
     let earlier = match goal {

@@ -102,19 +102,9 @@ impl Raft {
             Ok(core) => core,
             Err(error) => return Err(close_after(error, &wal).await),
         };
-        // A single voter need not wait for an election timeout.
-        if core.votes_alone().await? {
-            core.elect().await?;
-            // After a timeout, the start still succeeds, and the status shows that no member leads.
-            core.wait_for(SINGLE_VOTER_TIMEOUT, |observed| {
-                !observed.is_running() || observed.is_ready_leader()
-            })
-            .await;
-            // The state machine may have rejected an entry of the log.
-            if let Some(error) = shared.take_fault() {
-                core.shutdown().await;
-                return Err(close_after(error, &wal).await);
-            }
+        if let Err(error) = lead_if_alone(&core, &shared).await {
+            core.shutdown().await;
+            return Err(close_after(error, &wal).await);
         }
         let (status_tx, status) = watch::channel(core.status());
         let this = Self {
@@ -266,6 +256,21 @@ impl Raft {
         // Only fails if the log has already failed, which was reported.
         inner.wal.run(Command::Close).await.ok();
     }
+}
+
+/// Elects a single voter, which need not wait for an election timeout.
+async fn lead_if_alone(core: &Core, shared: &SharedState) -> Result<(), Error> {
+    if !core.votes_alone().await? {
+        return Ok(());
+    }
+    core.elect().await?;
+    // After a timeout, the start still succeeds, and the status shows that no member leads.
+    core.wait_for(SINGLE_VOTER_TIMEOUT, |observed| {
+        !observed.is_running() || observed.is_ready_leader()
+    })
+    .await;
+    // The state machine may have rejected an entry of the log.
+    shared.take_fault().map_or(Ok(()), Err)
 }
 
 /// Releases the directory after a failed start, so that the caller can try again. Returns `error`,

@@ -64,17 +64,19 @@ pub(crate) fn waiting_warning(service: &Service) -> String {
 /// The warning for a migration whose next run, or a rollback, replaces a task that its node is about
 /// to start. The report of that start can be on its way, so the task may already be at work.
 pub(crate) fn withdrawal_warning(state: &State, service: &Service) -> Option<String> {
+    if !service.is_migration() {
+        return None;
+    }
     let is_withdrawn = |task: &&Arc<Task>| {
         task.desired_state == TaskState::Running
             && (TaskState::Assigned..TaskState::Starting).contains(&task.status.state)
             && (service.stage() == Stage::Skipped || task.job_iteration != service.job_iteration())
     };
     let task = state.tasks_of_service(service.id).find(is_withdrawn)?;
-    let warning = format!(
+    Some(format!(
         "{} is about to start, and this change cancels it, even if it has just begun its work",
         task.name()
-    );
-    service.is_migration().then_some(warning)
+    ))
 }
 
 pub(crate) fn skipping_warning(state: &State, service: &Service) -> String {

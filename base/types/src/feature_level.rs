@@ -70,6 +70,9 @@ pub const RESTORE_TEST_LEVEL: u32 = 13;
 /// the logs of removed tasks.
 pub const KEPT_LOGS_LEVEL: u32 = 13;
 
+/// The feature level of nodes that list their running tasks when they register.
+pub const RUNNING_TASKS_LEVEL: u32 = 13;
+
 /// The feature level of nodes that record their [usage](crate::usage).
 pub const USAGE_HISTORY_LEVEL: u32 = 13;
 

@@ -223,8 +223,8 @@ async fn mark_ready(
     leadership.writer.commit(actions).await.map_err(write_failure_status)
 }
 
-/// Lets a node that was down keep the tasks whose replacements have not taken over. The store can
-/// refuse that, so it bypasses the writer. The caller must still commit `registration`.
+/// Decides between the tasks of a returning node and their replacements. The store can refuse that,
+/// so it bypasses the writer. The caller must still commit `registration`.
 async fn reinstate_tasks(
     leadership: &Leadership,
     node: NodeId,
@@ -237,7 +237,9 @@ async fn reinstate_tasks(
         // There are no transactions once an attempt has made the node ready.
         for transaction in orchestrator::reinstate(&state, stored, running, registration) {
             match leadership.proposer.propose(transaction).await {
-                Ok(_) => tracing::info!(%node, "node was down, but keeps tasks that still run"),
+                Ok(_) => {
+                    tracing::info!(%node, "node has returned, and keeps the tasks that still run")
+                }
                 Err(error @ (ProposeError::Refused(_) | ProposeError::TooLarge { .. })) => {
                     tracing::warn!(%node, %error, "failed to keep the tasks of a returning node");
                     break;

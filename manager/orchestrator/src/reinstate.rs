@@ -11,11 +11,16 @@
 //!
 //! The deletion names the version of the replacement, so the transaction fails if the scheduler has
 //! assigned it meanwhile. A task with data is therefore never reinstated beside a second writer.
+//!
+//! A node that was only unreachable has the opposite problem after a reboot. Its tasks still count
+//! as running, so their stand-ins would be removed before the node reports the loss. The commit that
+//! makes the node ready therefore gives up these tasks.
 
 use std::collections::BTreeSet;
 
 use store::{Action, ObjectId, State};
 use types::constraint::all_match;
+use types::feature_level::RUNNING_TASKS_LEVEL;
 use types::node::{Availability, NodeState};
 use types::service::ServiceMode;
 use types::volume_move::MovePhase;
@@ -26,8 +31,8 @@ use crate::batch;
 use crate::revision::is_up_to_date;
 use crate::service_plan::{SlotKey, set_desired};
 
-/// The transactions that reinstate tasks of `node`; none if no task qualifies. `running` are the
-/// tasks that the node runs and has no order to stop. The first transaction begins with
+/// The transactions that reinstate or give up tasks of `node`; none if no task qualifies. `running`
+/// are the tasks that the node runs and has no order to stop. The first transaction begins with
 /// `registration`, the actions that make the node ready. Earlier, the tasks would be stopped again.
 /// Later, their replacements would already be assigned to the node.
 #[must_use]
@@ -37,9 +42,37 @@ pub fn reinstate(
     running: &BTreeSet<TaskId>,
     registration: &[Action],
 ) -> Vec<Vec<Action>> {
-    if node.status.state != NodeState::Down || node.spec.availability == Availability::Drain {
+    let mut groups = match node.status.state {
+        NodeState::Down if node.spec.availability == Availability::Drain => vec![],
+        NodeState::Down => keep_running_tasks(state, node, running),
+        _ if node.status.is_unreachable => give_up_lost_tasks(state, node, running),
+        _ => vec![],
+    };
+    if !groups.is_empty() {
+        groups.insert(0, registration.to_vec());
+    }
+    batch::pack(groups)
+}
+
+/// Stops the tasks that have a stand-in, and that the node no longer runs.
+fn give_up_lost_tasks(state: &State, node: &Node, running: &BTreeSet<TaskId>) -> Vec<Vec<Action>> {
+    if node.description.as_ref().is_none_or(|node| node.feature_level < RUNNING_TASKS_LEVEL) {
         return vec![];
     }
+    let has_stand_in = |old: &Task| {
+        let mut in_slot = state.tasks_in_slot(old.service_id, old.slot);
+        old.slot != 0 && in_slot.any(|task| task.is_runnable() && task.node_id != old.node_id)
+    };
+    state
+        .tasks_on_node(node.id)
+        .filter(|task| task.is_runnable() && task.status.state == TaskState::Running)
+        .filter(|task| !running.contains(&task.id) && has_stand_in(task))
+        .map(|task| vec![set_desired(task, TaskState::Shutdown)])
+        .collect()
+}
+
+/// One group of actions for each task that is reinstated.
+fn keep_running_tasks(state: &State, node: &Node, running: &BTreeSet<TaskId>) -> Vec<Vec<Action>> {
     let is_given_up = |task: &&Task| {
         running.contains(&task.id)
             && task.status.state == TaskState::Running
@@ -51,7 +84,7 @@ pub fn reinstate(
     tasks.sort_by_key(|task| !must_run_alone(task));
     let volumes = Volumes::new(state);
     let mut slots = BTreeSet::new();
-    let mut groups = vec![registration.to_vec()];
+    let mut groups = vec![];
     for task in tasks {
         if let Some(replacements) = needless_replacements(state, &volumes, node, task)
             && slots.insert((task.service_id, SlotKey::of(task)))
@@ -61,7 +94,7 @@ pub fn reinstate(
             groups.push(removals.chain([Action::Update(kept.into())]).collect());
         }
     }
-    if slots.is_empty() { vec![] } else { batch::pack(groups) }
+    groups
 }
 
 /// The tasks that give way to `old`. `None` if `old` has to stop.

@@ -1,6 +1,7 @@
 //! Memory settings of the daemon: small when idle, and never swapped, because it contains keys.
 #![allow(unsafe_code, reason = "allocator and memory are set up by calls into the C library")]
 
+use std::alloc::{GlobalAlloc, Layout, System};
 use std::time::Duration;
 
 /// Number of allocator arenas. More are faster with many threads, but each keeps its own free
@@ -21,9 +22,54 @@ const IDLE_CPU_TIME_MAX: Duration = Duration::from_millis(20);
 /// Memory is returned after the first idle period and again after the fourth, because small
 /// follow-up work, such as a check of the networks, comes seconds after a burst.
 const RELEASE_PERIODS: [u32; 2] = [1, 4];
+/// A daemon that is never idle trims its heap after this many periods. It would otherwise keep the
+/// peak of rare work, such as the rotation of the key of its Raft log.
+const BUSY_PERIODS_MAX: u32 = 15;
 
 /// Work that causes fewer page faults has not used enough new memory to be worth a release.
 const BURST_FAULTS_MIN: libc::c_long = 1000;
+
+/// Zeroed blocks of at least this size only use memory for the pages that are written.
+const SPARSE_BYTES_MIN: usize = 512 << 10;
+
+#[global_allocator]
+static ALLOCATOR: SparseZeroes = SparseZeroes;
+
+/// The allocator of the C library, but large zeroed blocks start without resident pages. The library
+/// writes the zeros when it reuses free memory. sled's almost empty page tables would then cost 6 MiB
+/// more after a key rotation than before it.
+struct SparseZeroes;
+
+// SAFETY: all blocks come from `System`, and go back to it.
+unsafe impl GlobalAlloc for SparseZeroes {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: the caller has the same obligations.
+        unsafe { System.alloc(layout) }
+    }
+
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: the caller has the same obligations.
+        let block = unsafe { System.alloc_zeroed(layout) };
+        if layout.size() >= SPARSE_BYTES_MIN && !block.is_null() {
+            let page = rustix::param::page_size();
+            let offset = block.align_offset(page);
+            let length = (layout.size() - offset) & !(page - 1);
+            // SAFETY: the pages lie within the block, and read as zeros again after the advice.
+            unsafe { __wrap___madvise(block.add(offset).cast(), length, libc::MADV_DONTNEED) };
+        }
+        block
+    }
+
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        // SAFETY: the caller has the same obligations.
+        unsafe { System.realloc(block, layout, size) }
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        // SAFETY: the caller has the same obligations.
+        unsafe { System.dealloc(block, layout) }
+    }
+}
 
 /// Configures the allocator. Must be called before other threads start.
 pub fn tune_allocator() {
@@ -40,17 +86,23 @@ pub fn tune_allocator() {
     }
 }
 
-/// Returns memory to the system after the start, and after each burst of work. Never returns.
+/// Returns memory to the system after the start, after each burst of work, and regularly during
+/// long work. Never returns.
 pub async fn release_when_idle() {
     let mut cpu_time_before = Duration::ZERO;
     let mut faults_at_release = 0;
     let mut idle_periods = 0_u32;
+    let mut busy_periods = 0;
     loop {
         tokio::time::sleep(IDLE_PERIOD).await;
         let (cpu_time, faults) = usage();
         let is_idle = cpu_time.saturating_sub(cpu_time_before) < IDLE_CPU_TIME_MAX;
         cpu_time_before = cpu_time;
         if !is_idle {
+            busy_periods = (busy_periods + 1) % BUSY_PERIODS_MAX;
+            if busy_periods == 0 {
+                drop(tokio::task::spawn_blocking(trim_heap).await);
+            }
             continue;
         }
         // A burst of work since the last release restarts the count.
@@ -79,6 +131,12 @@ fn usage() -> (Duration, libc::c_long) {
     (cpu_time, counters.ru_minflt)
 }
 
+/// Gives the free parts of the heap back to the system.
+fn trim_heap() {
+    // SAFETY: trimming only affects free memory.
+    unsafe { libc::malloc_trim(0) };
+}
+
 /// Gives the free parts of the heap, and the pages of this program's code, back to the system.
 ///
 /// Code that has run once would otherwise stay locked forever. Afterwards it is only in the page
@@ -93,12 +151,10 @@ fn release() {
     let end = &raw const _etext;
     // Rounded down to whole pages.
     let length = (end.addr() - start.addr()) & !(rustix::param::page_size() - 1);
+    trim_heap();
     // SAFETY: the linker puts only read-only pages between these symbols, so the kernel reloads the
-    // same content from the file. Trimming only affects free memory.
-    unsafe {
-        libc::malloc_trim(0);
-        libc::madvise(start.cast_mut().cast(), length, libc::MADV_DONTNEED_LOCKED);
-    }
+    // same content from the file.
+    unsafe { libc::madvise(start.cast_mut().cast(), length, libc::MADV_DONTNEED_LOCKED) };
 }
 
 /// Replaces `madvise` for the static C library (see `build.rs`). The library frees heap pages and
@@ -149,6 +205,23 @@ pub fn lock() -> std::io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn large_zeroed_block_is_not_resident_in_reused_memory() {
+        let page = rustix::param::page_size();
+        // The C library takes a block from its heap once it has freed a mapped one of that size.
+        for _ in 0..3 {
+            let mut bytes = std::hint::black_box(vec![0_u8; super::SPARSE_BYTES_MIN]);
+            let offset = bytes.as_ptr().align_offset(page);
+            let mut flags = vec![1_u8; bytes.len() / page - 1];
+            let (start, length) = (bytes[offset..].as_mut_ptr().cast(), flags.len() * page);
+            // SAFETY: `flags` has one byte for each page of the range, which is in the vector.
+            assert_eq!(unsafe { libc::mincore(start, length, flags.as_mut_ptr()) }, 0);
+            assert!(flags.iter().all(|flag| flag & 1 == 0));
+            assert!(bytes.iter().all(|byte| *byte == 0));
+            std::hint::black_box(&mut bytes).fill(1);
+        }
+    }
+
     #[test]
     fn locked_pages_are_returned() {
         let page = rustix::param::page_size();

@@ -64,8 +64,9 @@ fn sums<'a>(reports: impl Iterator<Item = &'a FailingRoute>) -> Vec<FailingRoute
 #[cfg(test)]
 mod tests {
     use store::{Action, Transaction};
+    use types::network::NetworkSpec;
     use types::route::RequestFailure;
-    use types::{NodeRole, ServiceId, Timestamp, Version, testing};
+    use types::{Meta, Network, NetworkId, NodeRole, ServiceId, Timestamp, Version, testing};
 
     use super::*;
 
@@ -73,8 +74,14 @@ mod tests {
     async fn fresh_reports_of_proxies_about_existing_routes_are_added_up() {
         let mut web = testing::service(1);
         web.spec.set_routes(&["web.test,tls=off".parse().unwrap()]);
-        let mut actions =
-            vec![Action::Create(testing::cluster().into()), Action::Create(web.into())];
+        let ingress = Network {
+            id: NetworkId::from_number(1),
+            meta: Meta::default(),
+            spec: NetworkSpec { name: "ingress".into(), ingress: true, ..NetworkSpec::default() },
+            subnets: vec![],
+        };
+        let objects = [testing::cluster().into(), ingress.into(), web.into()];
+        let mut actions = Vec::from(objects.map(Action::Create));
         for (number, role) in
             [(1, NodeRole::Manager), (2, NodeRole::Manager), (3, NodeRole::Worker)]
         {

@@ -1,6 +1,7 @@
 //! Finds leaks: counts the resources of each node before the test application is deployed, and
 //! after its removal.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -94,11 +95,12 @@ fn count_resources(node: &Node) -> Result<Counts> {
     let lowest_pid = node.pids_of("swarmd")?.into_iter().min();
     let daemon = lowest_pid.with_context(|| format!("{} has no daemon", node.name()))?;
     let descriptors = std::fs::read_dir(proc.join(format!("{daemon}/fd")))?;
-    // The cache of builds stays by design.
+    // The cache of builds and the logs of removed tasks stay by design, within their own limits.
     let state = node.state_dir();
-    let builds = state.join("worker/builds");
+    let kept = [state.join("worker/builds"), state.join("worker/kept-logs")];
+    let is_kept = |path: &PathBuf| kept.iter().any(|dir| path.starts_with(dir));
     let roots = [state.join("worker"), state.join("volumes"), path_in(node, RUN_DIR)?];
-    let files = roots.iter().flat_map(|root| tree(root)).filter(|path| !path.starts_with(&builds));
+    let files = roots.iter().flat_map(|root| tree(root)).filter(|path| !is_kept(path));
     Ok([
         processes.count(),
         mounts.count(),

@@ -107,7 +107,7 @@ async fn secrets_and_configs_reach_the_container_but_not_the_disk() {
     assert_eq!(output(&machine, task_with_contents(&script)).await, expected);
     let mut found = files_containing(machine.dir.path(), b"hunter2");
     // The secret is nowhere on disk, except in the logs, to which the script has printed it.
-    found.retain(|path| !path.to_string_lossy().contains("/log/"));
+    found.retain(|path| !path.iter().any(|part| part == "log" || part == "kept-logs"));
     assert_eq!(found, Vec::<PathBuf>::new());
 }
 

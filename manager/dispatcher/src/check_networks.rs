@@ -11,6 +11,7 @@ use types::network_check::NodeCheck;
 use types::node::NodeState;
 
 use crate::Dispatcher;
+use crate::leadership::DOUBTS;
 use crate::network_check::CheckResult;
 
 /// Time limit for the check on a node.
@@ -35,7 +36,10 @@ impl Dispatcher {
                 (None, NodeState::Disconnected) => {
                     Err("swarmd is not connected, but the machine answers")
                 }
-                (None, NodeState::Unknown) => Err("the leader is waiting for the node to connect"),
+                (None, NodeState::Unknown) => Err(DOUBTS
+                    .into_iter()
+                    .find(|doubt| node.status.message == *doubt)
+                    .unwrap_or("the leader is waiting for the node to connect")),
                 (None, NodeState::Ready) => Err("the node is not connected"),
             };
             requests.push((node.id, node.hostname(), response));

@@ -43,6 +43,7 @@ const MOST_NODES_LOST: &str =
     "most nodes do not answer, so the leader may be cut off: their tasks are kept for now";
 const MAY_BE_BOOTING: &str =
     "no answer since the leader's machine started: its tasks wait in case it is still booting";
+pub(crate) const DOUBTS: [&str; 2] = [MOST_NODES_LOST, MAY_BE_BOOTING];
 
 /// Everything that ends when this manager loses leadership.
 pub(crate) struct Leadership {

@@ -70,3 +70,38 @@ fn dns_warning(node: &Node, list: &RouteList) -> Option<String> {
         )
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use types::Timestamp;
+    use types::route::RouteStatus;
+
+    use super::*;
+
+    fn list(routes: &[&str]) -> RouteList {
+        let status = |route: &&str| RouteStatus {
+            route: route.parse().unwrap(),
+            service: "web".to_owned(),
+            running_tasks: 1,
+            desired_tasks: 1,
+            not_before: Timestamp::default(),
+            not_after: Timestamp::default(),
+            next_order_at: Timestamp::default(),
+            certificate_problem: String::new(),
+            dns_problem: String::new(),
+        };
+        RouteList { routes: routes.iter().map(status).collect(), ..RouteList::default() }
+    }
+
+    #[test]
+    fn warning_names_the_hosts_that_may_lead_to_a_manager() {
+        let mut node = Node { role: NodeRole::Manager, ..types::testing::node(1) };
+        node.status.addr = Some([203, 0, 113, 1].into());
+        let routes = list(&["a.example.com", "a.example.com/api", "b.example.com"]);
+        let warning = dns_warning(&node, &routes).unwrap();
+        let end = "203.0.113.1 is not in the DNS records of a.example.com, b.example.com";
+        assert!(warning.ends_with(end), "{warning}");
+        assert_eq!(dns_warning(&node, &list(&["app.localhost,tls=off"])), None);
+        assert_eq!(dns_warning(&Node { role: NodeRole::Worker, ..node }, &routes), None);
+    }
+}

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use seal::Plain;
 use store::Action;
 use types::host_check::{Check, Finding, HostCheck};
+use types::network::NetworkSpec;
 use types::network_check::NodeCheck;
 use types::node::NodeState;
 use types::reboot::PendingReboot;
@@ -201,7 +202,7 @@ async fn releases_are_announced_at_once_within_the_limits_of_all_leaders() {
     assert!(remedy.ends_with("`swarmctl service rollback web0`"), "{remedy}");
     assert_eq!(messages.len(), 19, "the greeting counts too");
     messages.extend(swarm.run(31).await);
-    assert_eq!(messages.concat().matches("1 is paused").count(), 30);
+    assert_eq!(messages.concat().matches("1 is paused").count(), 30, "{messages:#?}");
 }
 
 /// Lets the checks of machines find this on the node n2.
@@ -261,6 +262,8 @@ async fn wrong_receivers_are_refused_and_an_empty_name_disables() {
 impl Swarm {
     /// Adds the service `web`, whose task has failed its health check, and whose visitors get 503.
     async fn break_site(&self) {
+        let spec = NetworkSpec { name: "ingress".into(), ingress: true, ..NetworkSpec::default() };
+        self.fixture.api.create_network(spec).await.unwrap();
         let mut web = Service::clone(&*self.fixture.add_service("web").await);
         web.spec.set_routes(&["web.test,tls=off".parse().unwrap()]);
         let mut task = Task::new(types::TaskId::from_number(1), &web, 1);
@@ -357,4 +360,28 @@ async fn heartbeat_is_sent_each_minute_while_messages_arrive() {
     swarm.update(select("")).await.unwrap();
     swarm.run(10).await;
     assert_eq!(take_beats(), 0);
+}
+
+/// The proposer of a leader that no longer reaches the other managers.
+struct WithoutQuorum;
+
+#[boxed::future]
+impl Propose for WithoutQuorum {
+    async fn propose(&self, _: Vec<Action>) -> Result<types::Version, store::ProposeError> {
+        Err(store::ProposeError::NoLeader)
+    }
+
+    async fn read_barrier(&self) -> Result<(), store::ProposeError> {
+        Err(store::ProposeError::NoLeader)
+    }
+}
+
+#[tokio::test]
+async fn heartbeat_stops_without_a_quorum() {
+    let mut swarm = Swarm::new().await;
+    swarm.add_secret("beat", "https://monitor.test/", &[]).await;
+    swarm.update(|spec| spec.heartbeat_secret = Some("beat".to_owned())).await.unwrap();
+    swarm.notifier = Notifier::new(&swarm.fixture.api, Arc::new(WithoutQuorum));
+    swarm.run(10).await;
+    assert_eq!(*swarm.receiver.beats.lock(), 1, "only the command has tried the URL");
 }

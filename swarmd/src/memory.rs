@@ -213,7 +213,8 @@ mod tests {
             let mut bytes = std::hint::black_box(vec![0_u8; super::SPARSE_BYTES_MIN]);
             let offset = bytes.as_ptr().align_offset(page);
             let mut flags = vec![1_u8; bytes.len() / page - 1];
-            let (start, length) = (bytes[offset..].as_mut_ptr().cast(), flags.len() * page);
+            let start = bytes[offset..].as_mut_ptr().cast();
+            let length = flags.len() * page;
             // SAFETY: `flags` has one byte for each page of the range, which is in the vector.
             assert_eq!(unsafe { libc::mincore(start, length, flags.as_mut_ptr()) }, 0);
             assert!(flags.iter().all(|flag| flag & 1 == 0));

@@ -61,7 +61,7 @@ impl Objects<'_> {
     pub fn of_workloads(&self, now: Timestamp) -> Vec<NamedFinding> {
         let nodes: Vec<Node> = self.nodes.iter().map(|view| view.node.clone()).collect();
         let mut found = services::findings(self.services, self.tasks, &nodes, now);
-        found.extend(requests::findings(self.failing_routes, self.services));
+        found.extend(requests::findings(self.failing_routes, self.services, now));
         if let Some(list) = self.volumes {
             found.extend(volumes::findings(list, self.services, &nodes));
         }

@@ -10,6 +10,7 @@ use types::deployment::Stage;
 use types::feature_level::{RELEASE_LEVEL as TRIALS_LEVEL, supports};
 use types::host_check::{Check, Finding};
 use types::node::NodeState;
+use types::service::labels::ROUTE;
 use types::stack::STACK_LABEL;
 use types::trial::TrialState;
 use types::update::UpdateState;
@@ -18,6 +19,8 @@ use types::{Node, NodeId, Service, Task, TaskState, TaskStatus, Timestamp};
 
 use crate::tasks::{failure, memory_limit, remedy, repeated_ending, restarting};
 use crate::{NamedFinding, Subject, crashes, deployments, images, jobs};
+
+const UPDATE_PAUSED: &str = "the update is paused: ";
 
 /// Whether the findings of a service depend on its tasks.
 #[must_use]
@@ -69,6 +72,7 @@ pub(crate) fn findings(
             .chain(view.job.and_then(|job| jobs::finding(service, &job, &tasks, now)))
             .chain(paused_update(service, &tasks, views))
             .chain(deployments::rolled_back(service, &tasks, now))
+            .chain(misplaced_route(service))
             .chain(scaling_problem(service))
             .chain(ignored_share(service, nodes));
         findings.extend(service_findings.map(|finding| (Subject::of_service(service), finding)));
@@ -87,7 +91,8 @@ pub fn release(service: &Service, tasks: &[Task], views: &[ServiceView]) -> Opti
     let deployment = service.present_deployment();
     let check = |state: &str| Check::Other(format!("deployment {} {state}", deployment.number));
     if let Some(paused) = paused_update(service, tasks, views) {
-        Some(Finding { check: check("is paused"), ..paused })
+        let problem = paused.problem.trim_start_matches(UPDATE_PAUSED).to_owned();
+        Some(Finding { check: check("is paused"), problem, ..paused })
     } else if service.open_trial().is_some_and(|trial| trial.state == TrialState::Waiting) {
         let position = service.trial_position().unwrap_or_default();
         let remedy = format!("run `swarmctl service promote {}`", service.spec.name);
@@ -127,6 +132,16 @@ fn missing_tasks(service: &Service, running: u64, desired: u64, tasks: &[Task]) 
     let newest_tasks = slots.iter().filter_map(|slot| slot.last());
     // A task that is still meant to run is preferred to one that has been shut down.
     let problem = match newest_tasks.max_by_key(|task| task.is_runnable()) {
+        Some(task) if task.status.state == TaskState::Complete => {
+            let problem = format!(
+                "{summary}: {} exited with code 0, and its restart policy does not start it again",
+                task.name()
+            );
+            let remedy = format!(
+                "run `swarmctl service update --restart-condition any {name}` if it must keep running"
+            );
+            return Finding::warning(Check::Tasks, problem, remedy);
+        }
         Some(task) => {
             let TaskStatus { state, message, .. } = &task.status;
             let detail = if message == state.as_str() { "" } else { message };
@@ -186,9 +201,11 @@ fn slots_without_running_task(tasks: &[Task]) -> Vec<Vec<&Task>> {
 fn paused_update(service: &Service, tasks: &[Task], views: &[ServiceView]) -> Option<Finding> {
     let name = &service.spec.name;
     let status = service.update_status.as_ref()?;
-    let (operation, command) = match status.state {
-        UpdateState::Paused => ("update", format!("rollback {name}")),
-        UpdateState::RollbackPaused => ("rollback", format!("rollback --to NUMBER {name}")),
+    let (summary, command) = match status.state {
+        UpdateState::Paused => (UPDATE_PAUSED, format!("rollback {name}")),
+        UpdateState::RollbackPaused => {
+            ("the rollback is paused: ", format!("rollback --to NUMBER {name}"))
+        }
         UpdateState::Updating
         | UpdateState::Completed
         | UpdateState::RollbackStarted
@@ -199,8 +216,7 @@ fn paused_update(service: &Service, tasks: &[Task], views: &[ServiceView]) -> Op
         "repair the cause and run `swarmctl service {retry} {name}`, or return to earlier settings \
          with `swarmctl service {command}`"
     ));
-    let problem =
-        format!("the {operation} is paused: {}", deployments::cause(status, tasks, views));
+    let problem = format!("{summary}{}", deployments::cause(status, tasks, views));
     Some(Finding::error(Check::Update, problem, remedy))
 }
 
@@ -213,6 +229,16 @@ pub fn blocked_remedy(service: &Service) -> Option<String> {
     Some(match service.fallback() {
         Some(_) => format!("{retry}, or go back with `swarmctl rollback {stack}`"),
         None => retry.to_owned(),
+    })
+}
+
+/// In a Compose file, one level of indentation decides whether a site has a route.
+fn misplaced_route(service: &Service) -> Option<Finding> {
+    let spec = &service.spec;
+    (spec.task.container.labels.contains_key(ROUTE) && spec.routes().is_empty()).then(|| {
+        let problem = format!("it has no route, because {ROUTE} is a label of its containers");
+        let remedy = "move the label to `deploy.labels` of the Compose file, or use `--route-add`";
+        Finding::warning(Check::Routes, problem, remedy)
     })
 }
 
@@ -246,10 +272,15 @@ mod tests {
 
     #[test]
     fn missing_tasks_are_explained_by_the_latest_error_of_an_empty_slot() {
-        use TaskState::{Failed, Pending, Preparing, Ready, Running, Shutdown};
+        use TaskState::{Complete, Failed, Pending, Preparing, Ready, Running, Shutdown};
         // Each task is its slot, state and error, from the oldest to the newest.
         for (task_rows, is_error, expected) in [
             (vec![(1, Pending, "no suitable node")], true, "web.1: no suitable node"),
+            (
+                vec![(1, Complete, "")],
+                false,
+                "web.1 exited with code 0, and its restart policy does not start it again",
+            ),
             (vec![(1, Failed, "exit 3"), (1, Ready, "")], true, "web.1 failed: exit 3"),
             (
                 vec![(1, Failed, "x"), (1, Failed, "x"), (1, Ready, "")],
@@ -280,6 +311,17 @@ mod tests {
             assert_eq!(found.problem, format!("1 of 2 tasks run: {expected}"));
             assert_eq!(found.is_error, is_error, "{expected}");
         }
+    }
+
+    #[test]
+    fn route_among_the_labels_of_containers_is_reported() {
+        let mut web = service(1);
+        assert_eq!(misplaced_route(&web), None);
+        let container = &mut std::sync::Arc::make_mut(&mut web.spec.task).container;
+        container.labels.insert(ROUTE.to_owned(), "web.test".to_owned());
+        assert!(misplaced_route(&web).is_some());
+        web.spec.set_routes(&["web.test".parse().unwrap()]);
+        assert_eq!(misplaced_route(&web), None);
     }
 
     #[test]

@@ -65,6 +65,7 @@ impl Field<Option<objects::RequestFailure>> for RequestFailure {
             Self::Overloaded => (Kind::Overloaded, 0),
             Self::Timeout => (Kind::Timeout, 0),
             Self::Abandoned => (Kind::Abandoned, 0),
+            Self::Refused => (Kind::Refused, 0),
         };
         Some(objects::RequestFailure { kind: kind.into(), status: status.into() })
     }
@@ -80,6 +81,7 @@ impl Field<Option<objects::RequestFailure>> for RequestFailure {
             Kind::Overloaded => Self::Overloaded,
             Kind::Timeout => Self::Timeout,
             Kind::Abandoned => Self::Abandoned,
+            Kind::Refused => Self::Refused,
         })
     }
 }

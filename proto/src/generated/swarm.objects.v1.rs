@@ -1836,6 +1836,7 @@ pub mod request_failure {
         Overloaded = 5,
         Timeout = 6,
         Abandoned = 7,
+        Refused = 8,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -1852,6 +1853,7 @@ pub mod request_failure {
                 Self::Overloaded => "KIND_OVERLOADED",
                 Self::Timeout => "KIND_TIMEOUT",
                 Self::Abandoned => "KIND_ABANDONED",
+                Self::Refused => "KIND_REFUSED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1865,6 +1867,7 @@ pub mod request_failure {
                 "KIND_OVERLOADED" => Some(Self::Overloaded),
                 "KIND_TIMEOUT" => Some(Self::Timeout),
                 "KIND_ABANDONED" => Some(Self::Abandoned),
+                "KIND_REFUSED" => Some(Self::Refused),
                 _ => None,
             }
         }

@@ -9,6 +9,8 @@
 //! failing     ........############......     from the fourth bad one, until 90 s after the last
 //! ```
 
+mod refusals;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -21,6 +23,8 @@ use tokio::time::Instant;
 use types::ServiceId;
 use types::endpoint_table::EndpointTable;
 use types::route::{FailingRoute, RequestFailure};
+
+use self::refusals::Refusals;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The number of remembered intervals. Only those with requests count, so that a site with few
@@ -43,23 +47,38 @@ type RouteKey = (ServiceId, String);
 struct Counts {
     requests: u64,
     failed: u64,
+    /// The responses with a status from 400 to 499.
+    refused: u64,
 }
 
 impl Counts {
     fn of(route: &RouteStatistics) -> Self {
-        let [.., responses_5xx] = route.responses;
-        Self { requests: route.responses.iter().sum(), failed: responses_5xx + route.unanswered }
+        let [.., responses_4xx, responses_5xx] = route.responses;
+        Self {
+            requests: route.responses.iter().sum(),
+            failed: responses_5xx + route.unanswered,
+            // The proxy counts a visitor who gives up as 499.
+            refused: responses_4xx.saturating_sub(route.unanswered),
+        }
     }
 
     /// The increase of totals. They begin again with each process of the proxy, and with each trial.
     fn since(self, earlier: Self) -> Self {
         let requests = self.requests.checked_sub(earlier.requests);
         let increase = requests.zip(self.failed.checked_sub(earlier.failed));
-        increase.map_or(self, |(requests, failed)| Self { requests, failed })
+        increase.map_or(self, |(requests, failed)| Self {
+            requests,
+            failed,
+            refused: self.refused.saturating_sub(earlier.refused),
+        })
     }
 
     fn plus(self, other: Self) -> Self {
-        Self { requests: self.requests + other.requests, failed: self.failed + other.failed }
+        Self {
+            requests: self.requests + other.requests,
+            failed: self.failed + other.failed,
+            refused: self.refused + other.refused,
+        }
     }
 
     fn is_bad(self) -> bool {
@@ -87,6 +106,7 @@ struct RequestHistory {
     last_reading: Option<Reading>,
     /// Each list begins with a bad interval, so a route that works has none.
     intervals: BTreeMap<RouteKey, VecDeque<Interval>>,
+    refusals: BTreeMap<RouteKey, Refusals>,
 }
 
 impl RequestHistory {
@@ -121,7 +141,14 @@ impl RequestHistory {
             }
             totals.insert(side, total);
         }
+        self.refusals.retain(|_, series| !series.has_expired(now));
         for (key, interval) in added.into_iter().filter(|(_, new)| new.counts.requests > 0) {
+            let Counts { requests, failed, refused } = interval.counts;
+            if requests > failed + refused {
+                self.refusals.insert(key.clone(), Refusals::after_success(now));
+            } else if let Some(series) = self.refusals.get_mut(&key) {
+                series.add(&interval);
+            }
             self.intervals.entry(key).or_default().push_back(interval);
         }
         self.intervals.retain(|_, intervals| {
@@ -138,7 +165,16 @@ impl RequestHistory {
     }
 
     fn failing(&self, now: Instant) -> Vec<FailingRoute> {
-        self.intervals.iter().filter_map(|(key, intervals)| judge(key, intervals, now)).collect()
+        let refusing =
+            self.refusals.iter().filter_map(|(key, series)| Some((key, series.judge(key, now)?)));
+        let failing = self
+            .intervals
+            .iter()
+            .filter_map(|(key, intervals)| Some((key, judge(key, intervals, now)?)));
+        // Of two verdicts about a route, the later one stays.
+        let mut by_route = BTreeMap::new();
+        by_route.extend(refusing.chain(failing));
+        by_route.into_values().collect()
     }
 }
 
@@ -153,7 +189,7 @@ fn judge(key: &RouteKey, intervals: &VecDeque<Interval>, now: Instant) -> Option
     let is_clear = outage.failed >= FAILURES_MIN || outage.failed >= outage.requests;
     let has_recovered = last_bad + 1 < intervals.len() && now - intervals[last_bad].end >= RECOVERY;
     (bad_count >= BAD_INTERVALS_MIN && outage.is_bad() && is_clear && !has_recovered).then(|| {
-        let Counts { requests, failed } = sum(intervals.len());
+        let Counts { requests, failed, .. } = sum(intervals.len());
         let (service, route) = key.clone();
         let period = now - intervals[0].start;
         let failure = intervals[last_bad].failure;
@@ -289,6 +325,21 @@ mod tests {
         assert_eq!(verdicts("xxxx", hanging), "...#");
         let copies = |good, failed| RouteStatistics { is_candidate: true, ..totals(good, failed) };
         assert_eq!(verdicts("xxxx", copies), "....");
+    }
+
+    #[test]
+    fn only_an_unbroken_series_of_refusals_after_a_success_counts() {
+        let refusing =
+            |good, refused| RouteStatistics { responses: [0, good, 0, refused, 0], ..totals(0, 0) };
+        for (intervals, expected) in [
+            (".xxxxx.", "....##."),
+            (".xxx+xxx", "........"),
+            (".1111111", "........"),
+            ("xxxxxx", "......"),
+            (".             xxxxx", "..................."),
+        ] {
+            assert_eq!(verdicts(intervals, refusing), expected, "{intervals}");
+        }
     }
 
     #[test]

@@ -123,6 +123,8 @@ pub enum RequestFailure {
     Timeout,
     /// The visitor has waited for long, and has given up.
     Abandoned,
+    /// The route has worked, but all responses since then have a status from 400 to 499.
+    Refused,
 }
 
 /// An entry of the access log: a request that a proxy has answered.

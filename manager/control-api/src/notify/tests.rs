@@ -195,10 +195,7 @@ async fn releases_are_announced_at_once_within_the_limits_of_all_leaders() {
         messages.extend(swarm.run(1).await);
     }
     let [news, remedy] = Vec::from_iter(messages[0].lines()).try_into().unwrap();
-    assert_eq!(
-        news,
-        r"release: web0: deployment 1 is paused: the update is paused: (!here> (at)all\n\u001b[2J"
-    );
+    assert_eq!(news, r"release: web0: deployment 1 is paused: (!here> (at)all\n\u001b[2J");
     assert!(remedy.ends_with("`swarmctl service rollback web0`"), "{remedy}");
     assert_eq!(messages.len(), 19, "the greeting counts too");
     messages.extend(swarm.run(31).await);

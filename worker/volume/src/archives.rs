@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use types::{TaskId, Timestamp};
 
 use crate::Error;
+use crate::owner_record::OwnerRecord;
 use crate::reservation::{Purpose, Reservation};
 use crate::shadow::Shadow;
 use crate::shadow::cache::CachedShadow;
@@ -189,11 +190,14 @@ impl Import {
         let _writing = shared.begin_write();
         let existing = self.replaceable_volume()?;
         let exists = existing.is_some();
+        // A service may be waiting for this data, so no prune may take it before the leader knows it.
+        let owners =
+            if shared.lock().is_without_swarm { OwnerRecord::NONE } else { OwnerRecord::default() };
         let volume = Volume {
             imported_at: Some(Timestamp::now().0),
             // The fence of a forgotten move is a file in the old directory, and is removed with it.
             fence: None,
-            ..existing.unwrap_or_else(|| Volume::new(default_settings(name)))
+            ..existing.unwrap_or_else(|| Volume { owners, ..Volume::new(default_settings(name)) })
         };
         shared.directory.commit_import(&volume, exists)?;
         shared.lock().volumes.insert(name.clone(), volume.clone());

@@ -4,7 +4,7 @@
 //! ```text
 //! event                                           ownership afterward
 //! a user or a container creates the volume        no owners
-//! it arrives by a move or a restore               unknown
+//! it arrives by a move, a restore or an import    unknown
 //! its record is missing or damaged                unknown
 //! a task mounts it                                the task's service is added
 //! the leader lists it                             as listed, unless the list is older than the record
@@ -24,6 +24,7 @@ use crate::volume::Volume;
 impl VolumeStore {
     /// Adopts the owners that the leader has listed. Blocks.
     pub fn set_owners(&self, list: &OwnerList) {
+        self.shared.lock().is_without_swarm = false;
         let revision = Revision { recovered_at: list.recovered_at, version: list.version };
         for (name, owners) in &list.volumes {
             // The task of a removed service still writes while it stops.
@@ -58,6 +59,7 @@ impl VolumeStore {
 
     /// Ends all ownership, because the node is in no swarm. Prunes still keep the data. Blocks.
     pub fn clear_owners(&self) {
+        self.shared.lock().is_without_swarm = true;
         let names: Vec<String> = self.shared.lock().volumes.keys().cloned().collect();
         for name in names {
             self.change_owners(&name, |record| Some(record.without_swarm()));

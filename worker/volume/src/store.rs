@@ -73,6 +73,8 @@ pub(crate) struct State {
     removed: VecDeque<String>,
     /// This node's progress in each of its moves, by ID. `None` until the managers send the IDs.
     pub(crate) moves: Option<BTreeMap<u64, MoveReport>>,
+    /// Whether the machine is known to be in no swarm, so that no service can own a new volume.
+    pub(crate) is_without_swarm: bool,
 }
 
 /// Requests to unmount a volume, which continue in the background.

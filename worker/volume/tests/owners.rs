@@ -84,6 +84,24 @@ async fn prune_keeps_volumes_that_a_service_may_own() {
 }
 
 #[tokio::test]
+async fn prune_keeps_an_imported_volume_until_its_owners_are_known() {
+    let (_dir, store) = new_store();
+    store.create(named("source")).await.unwrap();
+    let mut archive = vec![];
+    store.begin_export("source").unwrap().write(None, &mut archive).unwrap();
+    let import = || store.begin_import("db", IfNotEmpty::Fail).unwrap().read(&*archive).unwrap();
+    let is_pruned = async || !store.prune(vec!["db".to_owned()]).await.unwrap().0.is_empty();
+    import();
+    assert!(!is_pruned().await);
+    let volumes = [("db".to_owned(), vec![])].into();
+    store.set_owners(&OwnerList { volumes, ..OwnerList::default() });
+    assert!(is_pruned().await);
+    store.clear_owners();
+    import();
+    assert!(is_pruned().await, "outside of a swarm, no leader will list it");
+}
+
+#[tokio::test]
 async fn ended_task_only_holds_the_copy_that_its_slot_uses() {
     for (slots, has_ended, is_removed) in
         [(vec![1], true, false), (vec![], false, false), (vec![], true, true)]

@@ -215,7 +215,13 @@ impl Schedule {
         errors.retain(|key, _| announced.contains(key));
         let mut lines = vec![];
         let mut has_rest = false;
+        let mut bytes = plain_line(heading).len();
         for (key, level, text) in self.news(stored, now) {
+            // `doctor` lists the problems that a message omits, but no releases, so those wait.
+            if is_release(key) && bytes + text.len() >= MESSAGE_BYTES_MAX {
+                continue;
+            }
+            bytes += text.len() + 1;
             let fits = announced.len() < KEYS_MAX || announced.contains(key);
             if fits {
                 announced.insert(key.to_owned());
@@ -230,7 +236,7 @@ impl Schedule {
         }
         let resolved = ended
             .iter()
-            .filter(|key| !key.starts_with(Source::Release.prefix()))
+            .filter(|key| !is_release(key))
             .filter_map(|key| Some(format!("resolved: {}", key.split_once(' ')?.1)));
         lines.extend(resolved);
         // Only a message shows that the receiver works again, and an earlier leader can have taken
@@ -269,14 +275,17 @@ impl Schedule {
         }
     }
 
-    /// The key, the level and the lines of each finding that is news, errors first.
+    /// The key, the level and the lines of each finding that is news: errors, then releases,
+    /// then warnings.
     fn news(&self, stored: &Notifications, now: Timestamp) -> Vec<(&str, Level, String)> {
         let all = self.seen.iter().filter_map(|(key, seen)| {
             let (level, text) = seen.news(key, stored, now)?;
             Some((key.as_str(), level, text))
         });
         let mut news: Vec<_> = all.collect();
-        news.sort_by_key(|(key, level, _)| (*level != Level::Error, self.seen[*key].position));
+        news.sort_by_key(|(key, level, _)| {
+            (*level != Level::Error, !is_release(key), self.seen[*key].position)
+        });
         news
     }
 
@@ -289,6 +298,10 @@ impl Schedule {
             && !self.seen.contains_key(key)
             && looking_since.is_some_and(|since| now.since(since) >= END_DELAY)
     }
+}
+
+fn is_release(key: &str) -> bool {
+    key.starts_with(Source::Release.prefix())
 }
 
 /// Tasks influence the texts of errors, which must neither mention a channel, as `@all` and `<!here>`

@@ -93,11 +93,10 @@ impl Load {
     }
 }
 
-/// Adds advice to the refusal of a load without `--name`.
+/// Replaces the refusal of a deployer's load without `--name`, because that role may load images.
 fn advise_deployers(status: Status) -> Status {
-    if status.code() != Code::PermissionDenied {
+    if status.code() != Code::PermissionDenied || !status.message().contains("deployer") {
         return status;
     }
-    let advice = "a deployer needs --name localhost/STACK/NAME";
-    Status::permission_denied(format!("{} ({advice})", status.message()))
+    Status::permission_denied("a deployer needs --name localhost/STACK/NAME")
 }

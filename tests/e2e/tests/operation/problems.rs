@@ -76,7 +76,7 @@ fn page_solves_a_full_disk() {
     node.ctl(&["image", "load", archive.to_str().unwrap()]).unwrap();
 
     let overview = || lab.node(0).finish("overview", "").output;
-    harness::wait_until("the report", || Ok(overview().contains("nearly full")));
+    harness::wait_until("the report", || Ok(overview().contains("its disk is nearly full")));
     lab.node(0).run(
         "service create -d --name web --restart-delay 1s --constraint node.role==worker web:1",
     );

@@ -35,8 +35,7 @@ fn logs_outlive_tasks_and_reboots_and_stay_with_their_service() {
     let Some(mut lab) = harness::lab().filter(|_| harness::has_containers()) else { return };
     lab.form_swarm(1, 1).unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();
-    // The services of both stacks have the name `shop_x_web`.
-    let [first, second] = ["shop", "shop_x"].map(|stack| {
+    let [first, second] = ["shop", "blog"].map(|stack| {
         Laptop::of_deployer(&lab, stack, &format!("--stack {stack} --allow image=busybox"))
     });
     let deploy = |laptop: &Laptop, file: String| {
@@ -56,9 +55,13 @@ fn logs_outlive_tasks_and_reboots_and_stay_with_their_service() {
     assert!(first.run("version").contains("Server:"));
 
     first.run("stack rm --wait shop");
-    deploy(&second, compose("web", "second-words", 1));
+    // A service outside of the stack gets the same name.
+    let create = "service create --name shop_x_web --constraint node.role==worker \
+                  --update-monitor 0s busybox:1 /bin/busybox sh -c";
+    let script = "echo second-words; exec /bin/busybox sleep 1000000";
+    lab.node(0).ctl(&[harness::words(create), vec![script]].concat()).unwrap();
     lab.node(0).wait_output(since, "second-words");
-    assert!(!second.run(since).contains("first-words"));
+    assert!(!lab.node(0).run(since).contains("first-words"));
     first.refuses(since, "not found");
     let by_old_id = format!("service logs --since 1h {}", old_id.trim());
     second.refuses(&by_old_id, "not found");

@@ -1,8 +1,9 @@
 //! Warns a new node if its firewall blocks the other nodes.
 
+use proto::ca::GetRootCertificateResponse;
 use proto::objects;
 use types::host_check::{Check, Finding};
-use types::network::{DATA_PATH_PORT_DEFAULT, ENCRYPTED_PORT, GOSSIP_PORT, IMAGE_PORT};
+use types::network::{DATA_PATH_PORT_DEFAULT, GOSSIP_PORT, IMAGE_PORT, WIREGUARD_PORT_DEFAULT};
 
 /// Placeholder for the addresses of the other nodes in the suggested firewall command.
 const NODES: &str = "NODES";
@@ -13,6 +14,18 @@ pub(crate) struct NodeTraffic {
     pub(crate) is_mesh: bool,
     /// `None` if the manager is too old to name it. The default port is checked then.
     pub(crate) data_path_port: Option<u16>,
+    pub(crate) wireguard_port: u16,
+}
+
+impl From<&GetRootCertificateResponse> for NodeTraffic {
+    fn from(response: &GetRootCertificateResponse) -> Self {
+        let port = |number: Option<u32>| number.and_then(|number| u16::try_from(number).ok());
+        Self {
+            is_mesh: response.is_mesh,
+            data_path_port: port(response.data_path_port),
+            wireguard_port: port(response.wireguard_port).unwrap_or(WIREGUARD_PORT_DEFAULT),
+        }
+    }
 }
 
 /// Returns a warning if the firewall blocks ports that other nodes must reach. `manager_addr` is
@@ -26,10 +39,10 @@ pub(crate) async fn warnings(
         manager_port.iter().map(|port: &u16| format!("{port}/tcp")).collect();
     if traffic.is_mesh {
         // All other traffic passes WireGuard, to whose port only managers must admit packets.
-        ports.extend(manager_port.map(|_| format!("{ENCRYPTED_PORT}/udp")));
+        ports.extend(manager_port.map(|_| format!("{}/udp", traffic.wireguard_port)));
     } else {
         let data_path_port = traffic.data_path_port.unwrap_or(DATA_PATH_PORT_DEFAULT);
-        let udp = [GOSSIP_PORT, data_path_port, ENCRYPTED_PORT];
+        let udp = [GOSSIP_PORT, data_path_port, traffic.wireguard_port];
         ports.push(format!("{IMAGE_PORT}/tcp"));
         ports.extend(udp.map(|port| format!("{port}/udp")));
     }
@@ -40,8 +53,10 @@ pub(crate) async fn warnings(
             let problem =
                 format!("{name} blocks {}, which the other nodes must reach", closed.join(", "));
             let command = firewall.command(&closed, Some(NODES));
-            let remedy =
-                format!("run this with their address or subnet in place of {NODES}: {command}");
+            let remark = firewall.reboot_remark();
+            let remedy = format!(
+                "run this with their address or subnet in place of {NODES}{remark}: {command}"
+            );
             vec![(&Finding::warning(Check::Firewall, problem, remedy)).into()]
         }
         // The check is only advice, so its failure is ignored too.

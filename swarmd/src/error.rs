@@ -89,6 +89,8 @@ pub enum Error {
     },
     #[error("{field}: {problem}")]
     Field { field: &'static str, problem: String },
+    #[error("{problem}: {remedy}")]
+    PortTaken { problem: String, remedy: String },
     /// A cluster setting is invalid.
     #[error(transparent)]
     Spec(#[from] manager::control_api::Invalid),
@@ -239,6 +241,7 @@ impl Error {
             | Self::QuorumExists(_)
             | Self::NoManagerToBackUp
             | Self::Lineage { .. }
+            | Self::PortTaken { .. }
             | Self::Listen { .. } => Code::FailedPrecondition,
             Self::Field { .. }
             | Self::Address(_)

@@ -63,6 +63,7 @@ pub mod socket_group;
 mod state_backup;
 pub mod state_dir;
 mod watchdog;
+mod wireguard_port;
 
 pub use daemon::Daemon;
 pub use error::Error;

@@ -211,6 +211,7 @@ impl Membership {
         if request.spec.network.mesh {
             self.check_supports_mesh()?;
         }
+        let taken_port = crate::wireguard_port::check_new(&request.spec.network).await?;
         let addresses = Addresses {
             listen: request.listen_addr,
             advertise: request.advertise_addr,
@@ -232,11 +233,12 @@ impl Membership {
         *current = Some(self.start_new_node(start).await?);
         tracing::info!(node = %node_id, addr = advertise, "swarm initialized");
         // This is no error, because the swarm exists, and its status shows the progress.
-        let warning = self.wait_until_ready().await.is_err().then(|| {
+        let unready = self.wait_until_ready().await.is_err().then(|| {
             tracing::warn!("timed out waiting for the first node to become ready");
             let problem = format!("the node has not reached its own manager at {advertise} yet");
             Finding::warning(Check::Node, problem, "run `swarmctl doctor`")
         });
+        let warning = unready.or(taken_port);
         Ok(Initialized { node_id, advertise_addr: advertise, worker_token, unlock_key, warning })
     }
 
@@ -307,17 +309,16 @@ impl Membership {
             NodeRole::Worker => None,
             NodeRole::Manager => Some((Bootstrap::Join(managers), listener?)),
         };
+        let traffic = NodeTraffic::from(&response);
+        let taken_port = crate::wireguard_port::warning(traffic.wireguard_port).await;
         let node = self.start_new_node(Start { identity, settings, manager }).await?;
         tracing::info!(node = %node_id, %role, "joined a swarm");
         *current = Some(node);
         self.wait_until_ready().await?;
         Ok(Joined {
             node_id,
-            traffic: NodeTraffic {
-                is_mesh: response.is_mesh,
-                data_path_port: response.data_path_port.and_then(|port| port.try_into().ok()),
-            },
-            warning: addresses.warning(&response, &machine),
+            traffic,
+            warning: addresses.warning(&response, &machine).or(taken_port),
         })
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use proto::convert::NodeView;
 use types::host_check::{Check, Finding, HostCheck};
-use types::network::ENCRYPTED_PORT;
+use types::network::WIREGUARD_PORT_DEFAULT;
 use types::network_check::NodeCheck;
 use types::{Node, NodeId};
 
@@ -12,13 +12,20 @@ use crate::{NamedFinding, Subject};
 
 pub(crate) fn findings(checks: &[NodeCheck], nodes: &[NodeView]) -> Vec<NamedFinding> {
     let mut findings = vec![];
+    let number = checks.iter().find_map(|check| check.host.wireguard_port);
+    let port = format!("{}/udp", number.unwrap_or(WIREGUARD_PORT_DEFAULT));
+    let has_taken_port = |node: &&Node| {
+        checks.iter().any(|check| check.node == node.id && check.host.is_wireguard_port_taken)
+    };
     for (node, other) in pairs(checks, nodes, |host| &host.unreached) {
-        let port = format!("{ENCRYPTED_PORT}/udp");
-        let remedy = if other.manager_status.is_some() {
+        let remedy = if let Some(taken) = [node, other].into_iter().find(has_taken_port) {
+            format!("free {port} on {}, where another program uses it", taken.hostname())
+        } else if other.manager_status.is_some() {
             let check = checks.iter().find(|check| check.node == other.id);
-            let command = check
-                .and_then(|check| check.host.firewall)
-                .map(|firewall| format!(" with `{}`", firewall.command(&[&port], None)));
+            let command = check.and_then(|check| check.host.firewall).map(|firewall| {
+                let command = firewall.command(&[&port], None);
+                format!(" with `{command}`{}", firewall.reboot_remark())
+            });
             format!(
                 "open {port} on {}{}; a network that blocks outgoing UDP needs a VPN: see \
                  docs/howto/anywhere.md",
@@ -37,8 +44,7 @@ pub(crate) fn findings(checks: &[NodeCheck], nodes: &[NodeView]) -> Vec<NamedFin
     for (node, other) in pairs(checks, nodes, |host| &host.relayed) {
         let problem = format!("a manager relays its traffic with {}", other.hostname());
         let remedy = format!(
-            "this works, but takes longer: for a direct path, open or forward {ENCRYPTED_PORT}/udp \
-             to one of them"
+            "this works, but takes longer: for a direct path, open or forward {port} to one of them"
         );
         findings.push((
             Subject::of_node(node),

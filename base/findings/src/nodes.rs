@@ -62,11 +62,24 @@ pub fn of_some(
     // Of the other nodes, only the paths to and from the selected ones remain.
     checks.retain(|check| ids.contains(&check.node) || check.problem.is_empty());
     for check in checks.iter_mut().filter(|check| !ids.contains(&check.node)) {
-        let HostCheck { mut blocked, mut unreached, firewall, .. } =
-            std::mem::take(&mut check.host);
+        let HostCheck {
+            mut blocked,
+            mut unreached,
+            firewall,
+            wireguard_port,
+            is_wireguard_port_taken,
+            ..
+        } = std::mem::take(&mut check.host);
         blocked.retain(|path| ids.contains(&path.from) || ids.contains(&path.to));
         unreached.retain(|node| ids.contains(node));
-        check.host = HostCheck { blocked, unreached, firewall, ..HostCheck::default() };
+        check.host = HostCheck {
+            blocked,
+            unreached,
+            firewall,
+            wireguard_port,
+            is_wireguard_port_taken,
+            ..HostCheck::default()
+        };
     }
     beyond_store(&checks, nodes)
 }
@@ -250,7 +263,7 @@ fn blocked_port_remedy(path: &BlockedPath, checks: &[NodeCheck], nodes: &[NodeVi
     let allow = match receiver.and_then(|check| check.host.firewall) {
         Some(firewall) => {
             let command = firewall.command(&[&path.port], Some(&source));
-            format!("run `{command}` there")
+            format!("run `{command}` there{}", firewall.reboot_remark())
         }
         None => format!("allow {} from {source} in the firewall", path.port),
     };
@@ -326,6 +339,26 @@ mod tests {
             to: NodeId::from_number(to),
             port: port.to_owned(),
             packet_bytes,
+        }
+    }
+
+    #[test]
+    fn mesh_names_its_port_and_who_has_taken_it() {
+        let nodes = [1, 2].map(|number| view(types::testing::node(number)));
+        for (is_wireguard_port_taken, expected) in
+            [(false, "both must reach 443/udp"), (true, "free 443/udp on")]
+        {
+            let unreached = vec![NodeId::from_number(2)];
+            let wireguard_port = Some(443);
+            let checks = vec![
+                check(1, HostCheck { unreached, ..HostCheck::default() }),
+                check(
+                    2,
+                    HostCheck { wireguard_port, is_wireguard_port_taken, ..HostCheck::default() },
+                ),
+            ];
+            let found = of_some(&[NodeId::from_number(1)], checks, &nodes);
+            assert!(found.iter().any(|(_, one)| one.remedy.starts_with(expected)), "{found:?}");
         }
     }
 

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::access::Access;
 use crate::backup::Backups;
 use crate::certificate::AcmeAccount;
-use crate::network::DATA_PATH_PORT_DEFAULT;
+use crate::feature_level::{MESH_LEVEL, WIREGUARD_PORT_LEVEL};
+use crate::network::{DATA_PATH_PORT_DEFAULT, WIREGUARD_PORT_DEFAULT};
 use crate::route::RouteSettings;
 use crate::trust::TrustedKey;
 use crate::volume_move::VolumeMove;
@@ -227,6 +228,28 @@ pub struct ClusterNetworkSpec {
     /// requires `encrypt_all`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub mesh: bool,
+    /// UDP port for WireGuard on every node, unless it is the default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wireguard_port: Option<u16>,
+}
+
+impl ClusterNetworkSpec {
+    /// The UDP port on which nodes receive WireGuard's packets.
+    #[must_use]
+    pub fn wireguard_port(&self) -> u16 {
+        self.wireguard_port.unwrap_or(WIREGUARD_PORT_DEFAULT)
+    }
+
+    /// A setting that a daemon with this feature level would ignore, so that it would not reach the
+    /// other nodes.
+    #[must_use]
+    pub fn beyond(&self, feature_level: u32) -> Option<&'static str> {
+        if self.mesh && feature_level < MESH_LEVEL {
+            return Some("a mesh");
+        }
+        let is_ignored = self.wireguard_port.is_some() && feature_level < WIREGUARD_PORT_LEVEL;
+        is_ignored.then_some("another port for WireGuard")
+    }
 }
 
 impl Default for ClusterNetworkSpec {
@@ -236,6 +259,7 @@ impl Default for ClusterNetworkSpec {
             data_path_port: DATA_PATH_PORT_DEFAULT,
             encrypt_all: false,
             mesh: false,
+            wireguard_port: None,
         }
     }
 }

@@ -127,6 +127,8 @@ pub struct NetworkSettings {
     pub index: u32,
     /// UDP port for VXLAN on every node.
     pub data_path_port: u16,
+    /// See [`crate::cluster::ClusterNetworkSpec::wireguard_port`].
+    pub wireguard_port: Option<u16>,
     /// Gossip keys: the first encrypts, all of them decrypt.
     pub gossip_keys: Vec<SecretBytes>,
     /// Present if this node is selected to run an HTTP proxy, which starts with the first route.
@@ -155,5 +157,12 @@ impl EndpointTable {
     #[must_use]
     pub fn is_mesh(&self) -> bool {
         self.settings.as_ref().is_some_and(|settings| settings.is_mesh)
+    }
+
+    /// The UDP port on which the nodes of the swarm receive WireGuard's packets.
+    #[must_use]
+    pub fn wireguard_port(&self) -> u16 {
+        let selected = self.settings.as_ref().and_then(|settings| settings.wireguard_port);
+        selected.unwrap_or(crate::network::WIREGUARD_PORT_DEFAULT)
     }
 }

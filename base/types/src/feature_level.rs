@@ -50,7 +50,7 @@ use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 /// | 10 | the mesh between nodes, upgrades and reboots by a client |
 /// | 11 | scheduled backups, restores and leases |
 /// | 12 | deployers, notifications |
-/// | 13 | the firewall for the containers of deployers, stacks with Compose's rules, one-off jobs, the heartbeat, the retention of logs; on nodes also the logs of removed tasks, the history of usage, the origins of tags, spare copies, and loads and saves for clients |
+/// | 13 | the firewall for the containers of deployers, stacks with Compose's rules, one-off jobs, the heartbeat, the port of WireGuard, the retention of logs; on nodes also the logs of removed tasks, the history of usage, the origins of tags, spare copies, and loads and saves for clients |
 pub const FEATURE_LEVEL: u32 = 13;
 
 /// The feature level that managers and nodes need to [block destinations](crate::blocked).
@@ -100,6 +100,9 @@ pub const BACKUP_OPTIONS_LEVEL: u32 = 13;
 
 /// The feature level that managers and nodes need in a swarm with a mesh.
 pub const MESH_LEVEL: u32 = 10;
+
+/// The feature level that managers and nodes need in a swarm with another port for WireGuard.
+pub const WIREGUARD_PORT_LEVEL: u32 = 13;
 
 /// The feature level of nodes that install releases and reboot when a client requests it.
 pub const MAINTENANCE_LEVEL: u32 = 10;
@@ -225,6 +228,7 @@ pub fn cluster_level(spec: &ClusterSpec) -> u32 {
         (LOCAL_TRUST_LEVEL, spec.verifies_local_images()),
         (KEPT_LOGS_LEVEL, spec.log_retention.is_some()),
         (MESH_LEVEL, spec.network.mesh),
+        (WIREGUARD_PORT_LEVEL, spec.network.wireguard_port.is_some()),
         (NOTIFICATION_LEVEL, spec.notifies_through().is_some()),
         (HEARTBEAT_LEVEL, spec.beats_through().is_some()),
     ])
@@ -364,6 +368,20 @@ mod tests {
 
     /// Changes a default spec. The second argument is a plain bind mount that it may add.
     type Edit = fn(&mut TaskSpec, Mount);
+
+    #[test]
+    fn older_daemons_are_beyond_the_settings_that_they_would_ignore() {
+        for (mesh, wireguard_port, level) in
+            [(false, None, 1), (true, None, MESH_LEVEL), (true, Some(51_821), WIREGUARD_PORT_LEVEL)]
+        {
+            let mut spec = ClusterSpec::default();
+            spec.network.mesh = mesh;
+            spec.network.wireguard_port = wireguard_port;
+            assert_eq!(cluster_level(&spec), level);
+            assert_eq!(spec.network.beyond(level), None);
+            assert_eq!(spec.network.beyond(level - 1).is_some(), level > 1);
+        }
+    }
 
     #[test]
     fn only_new_options_need_a_higher_level() {

@@ -95,6 +95,10 @@ pub struct HostCheck {
     pub unreached: Vec<NodeId>,
     /// In a mesh, the nodes that this one only reaches through a manager.
     pub relayed: Vec<NodeId>,
+    /// The UDP port of WireGuard. Older nodes do not report it, and always use the default.
+    pub wireguard_port: Option<u16>,
+    /// Whether another program has that port, so that no tunnel can start.
+    pub is_wireguard_port_taken: bool,
 }
 
 /// The program that manages the firewall of a machine.
@@ -114,6 +118,20 @@ impl Firewall {
             Self::Ufw => "ufw",
             Self::Firewalld => "firewalld",
             Self::Iptables => "iptables",
+        }
+    }
+
+    /// A remark to append to the advice to run [`Self::command`], if a reboot undoes that command.
+    /// It does not suggest `iptables-save`, which would also store the rules that swarmd, Docker and
+    /// fail2ban have added for the moment.
+    #[must_use]
+    pub fn reboot_remark(self) -> &'static str {
+        match self {
+            Self::Ufw | Self::Firewalld => "",
+            Self::Iptables => {
+                " (to survive a reboot, each `-I INPUT ...` must also be a line of the table \
+                 *filter in /etc/iptables/rules.v4, rules.v6 or /etc/sysconfig/iptables)"
+            }
         }
     }
 

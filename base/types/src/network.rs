@@ -28,8 +28,8 @@ pub const GOSSIP_PORT: u16 = 7946;
 /// TCP port for transfers of images between nodes. Firewalls set up for Docker already allow it.
 pub const IMAGE_PORT: u16 = GOSSIP_PORT;
 
-/// UDP port for encrypted traffic between nodes (WireGuard).
-pub const ENCRYPTED_PORT: u16 = 51_820;
+/// Default UDP port for encrypted traffic between nodes (WireGuard).
+pub const WIREGUARD_PORT_DEFAULT: u16 = 51_820;
 
 /// The first VXLAN network identifier (VNI) to allocate, as in Docker.
 pub const VNI_MIN: u32 = 4096;

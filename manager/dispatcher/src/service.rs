@@ -16,7 +16,6 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
-use types::feature_level::MESH_LEVEL;
 use types::id::ParseIdError;
 use types::node::{NodeDescription, NodeState, NodeStatus};
 use types::{ContainerRequest, Node, NodeId, TaskId};
@@ -184,8 +183,10 @@ async fn mark_ready(
     let Registration { mut description, own_addresses, running, .. } = registration;
     let state = leadership.store.state();
     let stored = state.node(node).ok_or_else(|| not_registered(node))?;
-    if state.is_mesh() && description.feature_level < MESH_LEVEL {
-        let problem = "this swarm uses a mesh, which needs a newer version: upgrade this node";
+    let network = state.cluster().map(|cluster| &cluster.spec.network);
+    if let Some(feature) = network.and_then(|network| network.beyond(description.feature_level)) {
+        let problem =
+            format!("this swarm uses {feature}, which needs a newer version: upgrade this node");
         return Err(Status::failed_precondition(problem));
     }
     let dropped = wireguard_keys::keep_own_keys(&mut description, node, &state);

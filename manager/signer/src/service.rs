@@ -256,6 +256,7 @@ impl Ca for Signer {
                 .unwrap_or_default(),
             is_mesh: state.is_mesh(),
             data_path_port: Some(cluster.spec.network.data_path_port.into()),
+            wireguard_port: cluster.spec.network.wireguard_port.map(u32::from),
         }))
     }
 

@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use types::feature_level::NODE_CONFIG_LEVEL;
 use types::network::{
-    ENCRYPTED_PORT, Endpoint, GOSSIP_PORT, IMAGE_PORT, NetworkDriver, NetworkTarget, Protocol,
-    PublishMode, PublishedPort,
+    Endpoint, GOSSIP_PORT, IMAGE_PORT, NetworkDriver, NetworkTarget, Protocol, PublishMode,
+    PublishedPort, WIREGUARD_PORT_DEFAULT,
 };
 use types::node::ManagerStatus;
 use types::{Cluster, Network, NetworkId, Service, ServiceId, ServiceSpec};
@@ -107,6 +107,9 @@ impl State {
             address.is_ok_and(|address| address.port() == number)
         };
         let is_data_path_port = |cluster: &Cluster| cluster.spec.network.data_path_port == number;
+        let wireguard_port = self
+            .cluster()
+            .map_or(WIREGUARD_PORT_DEFAULT, |cluster| cluster.spec.network.wireguard_port());
         match port.protocol {
             Protocol::Tcp if number == IMAGE_PORT => Some("image transfer"),
             Protocol::Tcp => {
@@ -114,7 +117,7 @@ impl State {
                 managers.any(listens_on_port).then_some("managers")
             }
             Protocol::Udp if number == GOSSIP_PORT => Some("gossip"),
-            Protocol::Udp if number == ENCRYPTED_PORT => Some("encrypted networks"),
+            Protocol::Udp if number == wireguard_port => Some("encrypted networks"),
             Protocol::Udp => {
                 let is_reserved = self.cluster().is_some_and(|cluster| is_data_path_port(cluster));
                 is_reserved.then_some("overlay networks")

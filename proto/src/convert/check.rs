@@ -29,7 +29,8 @@ messages! {
         node = node_id, manager = manager_addr
     }
     default HostCheck = objects::HostCheck {
-        findings, blocked, time, firewall, unreached, relayed;
+        findings, blocked, time, firewall, unreached, relayed, wireguard_port,
+        is_wireguard_port_taken;
         clock_offset_ms = clock_offset
     }
     required BlockedPath = objects::BlockedPath {

@@ -30,7 +30,7 @@ messages! {
     default TrustedKey = objects::TrustedKey { scope, public_key }
     default Signature = objects::Signature { message, value }
     default ClusterNetworkSpec = objects::ClusterNetworkSpec {
-        pools, data_path_port, encrypt_all, mesh,
+        pools, data_path_port, encrypt_all, mesh, wireguard_port,
     }
     required SubnetPool = objects::SubnetPool { base, size }
     default ExternalCa = objects::ExternalCa { protocol, url, options, ca_cert_pem }

@@ -32,7 +32,7 @@ messages! {
         node = node_id
     }
     required NetworkSettings = dispatcher::NetworkSettings {
-        index, data_path_port, gossip_keys, proxy, is_mesh, protected_nodes,
+        index, data_path_port, wireguard_port, gossip_keys, proxy, is_mesh, protected_nodes,
     }
     required ProtectedNode = dispatcher::ProtectedNode { index, addresses, host_ports, proxy }
     omitted Routing = dispatcher::Routing { routes, shadow_share, matches, counted_since }

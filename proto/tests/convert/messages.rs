@@ -99,6 +99,8 @@ fn node_check_roundtrips() {
             firewall: Some(Firewall::Ufw),
             unreached: vec![NodeId::from_number(3)],
             relayed: vec![NodeId::from_number(4)],
+            wireguard_port: Some(51_821),
+            is_wireguard_port_taken: true,
         },
     };
     let message = control::NodeCheck::from(&node_check);

@@ -78,6 +78,7 @@ pub(crate) fn desired_tunnels(context: NodeContext<'_>) -> DesiredTunnels {
         peers: peer_nodes(context.inputs, &peer_indices),
         networks,
         is_mesh,
+        port: context.inputs.endpoints.settings.as_ref().and_then(|given| given.wireguard_port),
     }
 }
 
@@ -129,7 +130,7 @@ fn peer_nodes(inputs: &NetworkInputs, indices: &BTreeSet<u32>) -> Vec<PeerNode> 
             Some(PeerNode {
                 index: peer.index,
                 address,
-                port: tunnel::PORT,
+                port: inputs.endpoints.wireguard_port(),
                 keys: peer.wireguard_keys.iter().map(|key| PublicKey(*key)).collect(),
                 seen_address: peer.seen_address,
                 is_relay: peer.is_relay,

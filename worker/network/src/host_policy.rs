@@ -8,9 +8,7 @@ use std::net::IpAddr;
 
 use nft::host_firewall::{ClusterPorts, Forwarding, HostPolicy};
 use types::NodeId;
-use types::network::{
-    DATA_PATH_PORT_DEFAULT, ENCRYPTED_PORT, GOSSIP_PORT, IMAGE_PORT, Network, NetworkDriver,
-};
+use types::network::{DATA_PATH_PORT_DEFAULT, GOSSIP_PORT, IMAGE_PORT, Network, NetworkDriver};
 
 use crate::block_policy::block_policy;
 use crate::desired::{NodeContext, bridge_of};
@@ -39,7 +37,7 @@ pub(crate) fn host_policy(context: NodeContext<'_>, facts: &MachineFacts) -> Hos
         vxlan_peers: vxlan_peers(context),
         cluster_ports: ClusterPorts {
             tcp: [inputs.manager_port, IMAGE_PORT].into(),
-            udp: [GOSSIP_PORT, ENCRYPTED_PORT].into(),
+            udp: [GOSSIP_PORT, inputs.endpoints.wireguard_port()].into(),
         },
         nodes: other_nodes.flat_map(|peer| &peer.data_path).copied().collect(),
         forwarding_v4: facts.forwarding_v4.clone(),

@@ -17,7 +17,7 @@ use ipnet::{IpNet, Ipv4Net};
 use netlink_packet_generic::GenlMessage;
 use netlink_packet_generic::ctrl::nlas::GenlCtrlAttrs;
 use netlink_packet_generic::ctrl::{GenlCtrl, GenlCtrlCmd};
-use netlink_packet_route::link::{InfoKind, LinkAttribute};
+use netlink_packet_route::link::{InfoKind, LinkAttribute, LinkFlags};
 use netlink_packet_wireguard::{
     WireguardAddressFamily, WireguardAllowedIp, WireguardAllowedIpAttr, WireguardAttribute,
     WireguardCmd, WireguardDeviceFlags, WireguardMessage, WireguardPeer, WireguardPeerAttribute,
@@ -83,6 +83,18 @@ pub fn apply(desired: &DesiredTunnels) -> Result<bool, Error> {
     result.map_err(Error::kernel("configure the WireGuard device swarm-wg"))
 }
 
+/// Whether the node's device in the kernel is up, and thus has its UDP port. Blocks.
+#[must_use]
+pub fn is_up() -> bool {
+    let links = Socket::open().and_then(|mut socket| observe::read_links(&mut socket));
+    links.is_ok_and(|links| {
+        links.iter().any(|link| {
+            link.name.as_str() == WIREGUARD_DEVICE
+                && link.message.header.flags.contains(LinkFlags::Up)
+        })
+    })
+}
+
 fn remove() -> io::Result<()> {
     let request = message::delete_link(&LinkName::existing(WIREGUARD_DEVICE));
     match Socket::open()?.execute_one(request) {
@@ -115,7 +127,7 @@ fn configure(desired: &DesiredTunnels) -> io::Result<bool> {
     let activate = message::set_link(device_index, Vec::new(), LinkState::Up);
     route_socket.execute_one(activate).map_err(|error| {
         if has_errno(&error, Errno::ADDRINUSE) {
-            let port = tunnel::PORT;
+            let port = desired.port();
             return io::Error::other(format!("UDP port {port} is in use by another program"));
         }
         error
@@ -258,8 +270,8 @@ fn desired_peers(desired: &DesiredTunnels) -> BTreeMap<PublicKey, Peer> {
 /// Returns the changes to a device, as the attributes of one or more messages.
 fn plan(desired: &DesiredTunnels, found: &Device) -> Vec<Vec<WireguardAttribute>> {
     let mut device_changes = Vec::new();
-    if found.port != tunnel::PORT {
-        device_changes.push(WireguardAttribute::ListenPort(tunnel::PORT));
+    if found.port != desired.port() {
+        device_changes.push(WireguardAttribute::ListenPort(desired.port()));
     }
     let mut known = &found.peers;
     let no_peers = BTreeMap::new();

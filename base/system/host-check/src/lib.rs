@@ -13,7 +13,7 @@ use types::Timestamp;
 use types::host_check::{Check, Finding};
 
 pub use kernel::{is_kernel_older, missing_controllers};
-pub use ports::check_ports;
+pub use ports::{check_ports, check_wireguard_port};
 
 /// A clock before this time was never set: 2026-01-01.
 const CLOCK_MIN_SECS: u64 = 1_767_225_600;

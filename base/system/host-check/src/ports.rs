@@ -1,11 +1,11 @@
 //! Checks whether other programs occupy the ports that a node needs.
 
 use std::io::ErrorKind;
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, Ipv6Addr, TcpListener, UdpSocket};
 
 use types::host_check::{Check, Finding};
 use types::network::{
-    DATA_PATH_PORT_DEFAULT, ENCRYPTED_PORT, GOSSIP_PORT, IMAGE_PORT, MANAGER_PORT_DEFAULT,
+    DATA_PATH_PORT_DEFAULT, GOSSIP_PORT, IMAGE_PORT, MANAGER_PORT_DEFAULT, WIREGUARD_PORT_DEFAULT,
 };
 
 #[derive(Clone, Copy)]
@@ -14,12 +14,11 @@ enum Protocol {
     Udp,
 }
 
-const NEEDED_PORTS: [(u16, Protocol); 5] = [
+const NEEDED_PORTS: [(u16, Protocol); 4] = [
     (MANAGER_PORT_DEFAULT, Protocol::Tcp),
     (IMAGE_PORT, Protocol::Tcp),
     (GOSSIP_PORT, Protocol::Udp),
     (DATA_PATH_PORT_DEFAULT, Protocol::Udp),
-    (ENCRYPTED_PORT, Protocol::Udp),
 ];
 
 /// Checks that the ports of a node are free. This is not part of [`crate::check`], because a
@@ -27,7 +26,29 @@ const NEEDED_PORTS: [(u16, Protocol); 5] = [
 #[must_use]
 pub fn check_ports() -> Vec<Finding> {
     let in_use = NEEDED_PORTS.into_iter().filter(|(port, protocol)| is_in_use(*port, *protocol));
-    in_use.map(|(port, protocol)| finding(port, protocol)).collect()
+    let findings = in_use.map(|(port, protocol)| finding(port, protocol));
+    findings.chain(check_wireguard_port(WIREGUARD_PORT_DEFAULT)).collect()
+}
+
+/// Reports that a program has this port for WireGuard. The caller knows whether that can be the
+/// node's own tunnel. It is a warning, because not every swarm uses the port.
+#[must_use]
+pub fn check_wireguard_port(port: u16) -> Option<Finding> {
+    let for_ipv6 = || UdpSocket::bind((Ipv6Addr::UNSPECIFIED, port));
+    let is_taken = is_in_use(port, Protocol::Udp)
+        || for_ipv6().is_err_and(|error| error.kind() == ErrorKind::AddrInUse);
+    is_taken.then(|| {
+        Finding::warning(
+            Check::Ports,
+            format!(
+                "{port}/udp is in use by another program, but encrypted networks and a mesh need it"
+            ),
+            format!(
+                "move that program (see `wg show` and `ss -lunp 'sport = :{port}'`) to another \
+                 port, or create the swarm with `swarmctl init --wireguard-port PORT`"
+            ),
+        )
+    })
 }
 
 fn is_in_use(port: u16, protocol: Protocol) -> bool {
@@ -63,6 +84,9 @@ mod tests {
         let udp_port = udp.local_addr().unwrap().port();
         assert!(is_in_use(tcp_port, Protocol::Tcp));
         assert!(is_in_use(udp_port, Protocol::Udp));
+        let taken = check_wireguard_port(udp_port).unwrap();
+        assert!(taken.problem.starts_with(&format!("{udp_port}/udp is in use")), "{taken:?}");
+        assert!(taken.remedy.contains("--wireguard-port"), "{taken:?}");
         drop((tcp, udp));
         assert!(!is_in_use(udp_port, Protocol::Udp), "closing a socket frees its port");
     }

@@ -19,7 +19,7 @@ use proto::daemon::{
 use types::ClusterSpec;
 use types::cluster::{ExternalCa, SubnetPool};
 use types::duration;
-use types::feature_level::MESH_LEVEL;
+use types::network::WIREGUARD_PORT_DEFAULT;
 
 use super::{force_new_cluster, join_instructions, unlock_instructions};
 
@@ -82,6 +82,9 @@ pub(crate) struct Init {
     /// UDP port for data path traffic [default: 4789]
     #[arg(long, value_name = "PORT")]
     data_path_port: Option<u16>,
+    /// UDP port for encrypted networks and the mesh, on all nodes [default: 51820]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    wireguard_port: Option<u16>,
     /// Encrypt traffic between nodes on all overlay networks; the default for a MACHINE
     #[arg(long)]
     encrypt_all: bool,
@@ -111,7 +114,7 @@ pub(crate) struct Init {
 
 /// The flags that configure a new swarm. A swarm that `--force-new-cluster` recovers keeps its
 /// settings, so they conflict with that flag.
-const NEW_SWARM_FLAGS: [&str; 13] = [
+const NEW_SWARM_FLAGS: [&str; 14] = [
     "autolock",
     "cert_expiry",
     "external_ca",
@@ -122,6 +125,7 @@ const NEW_SWARM_FLAGS: [&str; 13] = [
     "default_addr_pool",
     "default_addr_pool_mask_length",
     "data_path_port",
+    "wireguard_port",
     "encrypt_all",
     "mesh",
     "task_history_limit",
@@ -137,14 +141,11 @@ fn external_ca_with_root(text: &str) -> Result<ExternalCa, String> {
     Ok(external)
 }
 
-/// An older daemon would ignore the setting, and create a swarm without a mesh.
-async fn check_supports_mesh(connection: &Connection) -> Result<(), Error> {
-    if connection.daemon()?.get_status(GetStatusRequest {}).await?.feature_level < MESH_LEVEL {
-        return Err(Error::Failed(
-            "the daemon has an earlier version without --mesh: upgrade it".to_owned(),
-        ));
-    }
-    Ok(())
+/// An older daemon would ignore some settings, and create a swarm without them.
+async fn check_supports(connection: &Connection, spec: &ClusterSpec) -> Result<(), Error> {
+    let level = connection.daemon()?.get_status(GetStatusRequest {}).await?.feature_level;
+    let Some(feature) = spec.network.beyond(level) else { return Ok(()) };
+    Err(Error::Failed(format!("the daemon has an earlier version without {feature}: upgrade it")))
 }
 
 impl Init {
@@ -176,9 +177,6 @@ impl Init {
             return force_new_cluster::run(host, request, is_confirmed).await;
         }
         let connection = host.connect().await?;
-        if self.mesh {
-            check_supports_mesh(&connection).await?;
-        }
         let response = self.initialize(&connection).await?;
         output::text(format!(
             "Swarm initialized: current node ({}) is now a manager.\n",
@@ -203,6 +201,7 @@ impl Init {
     async fn initialize(self, connection: &Connection) -> Result<InitResponse, Error> {
         let request = self.request();
         let spec = ClusterSpec::try_from(request.spec.clone().unwrap_or_default())?;
+        check_supports(connection, &spec).await?;
         let mut response = connection.daemon()?.init(request).await?;
         if let Some(external) = spec.external_cas.first() {
             match super::ca::rotate_to_external(connection, external).await {
@@ -248,6 +247,9 @@ impl Init {
         }
         // Port 0 selects the default.
         set(&mut spec.network.data_path_port, self.data_path_port.filter(|port| *port != 0));
+        // The default is not stored, so that older nodes can still join.
+        spec.network.wireguard_port =
+            self.wireguard_port.filter(|port| *port != WIREGUARD_PORT_DEFAULT);
         spec.network.mesh = self.mesh;
         spec.network.encrypt_all = self.encrypt_all || self.mesh;
         InitRequest {

@@ -157,9 +157,12 @@ fn updated_cluster(
         if cluster.meta.version != *version {
             return Err(Error::Stale { object: "the swarm".to_owned() });
         }
-        // Older clients do not know the mesh, and send their copy of the settings without it.
+        // Older clients do not know the mesh and WireGuard's port, and send the settings without.
         let mesh = spec.network.mesh || cluster.spec.network.mesh;
-        if cluster.spec.network != (ClusterNetworkSpec { mesh, ..spec.network.clone() }) {
+        let wireguard_port = spec.network.wireguard_port.or(cluster.spec.network.wireguard_port);
+        if cluster.spec.network
+            != (ClusterNetworkSpec { mesh, wireguard_port, ..spec.network.clone() })
+        {
             return Err(Error::Precondition(
                 "network settings cannot be changed after the swarm is initialized".to_owned(),
             ));

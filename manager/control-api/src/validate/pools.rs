@@ -1,20 +1,37 @@
-//! Validates the address pools of a cluster and its data path port, the UDP port for the traffic of
-//! overlay networks. Neither can change later.
+//! Validates the address pools of a cluster and its UDP ports for the traffic of overlay networks.
+//! None of them can change later.
 
 use ipnet::IpNet;
 use types::cluster::ClusterNetworkSpec;
-use types::network::DATA_PATH_PORT_DEFAULT;
+use types::network::{DATA_PATH_PORT_DEFAULT, GOSSIP_PORT};
 
 use super::{Checked, Invalid, network};
 
 /// Valid data path ports. Excludes privileged and ephemeral ports.
 const DATA_PATH_PORTS: std::ops::RangeInclusive<u16> = 1024..=49_151;
+const DNS_PORT: u16 = 53;
 const POOLS_FIELD: &str = "DefaultAddrPool";
 const POOLS_MAX: usize = 32;
 /// Maximum prefix length of subnets, which has space for a gateway, a service and some tasks.
 const PREFIX_MAX_V4: u8 = 29;
 /// Maximum prefix length of IPv6 subnets, which leaves 16 bits for hosts.
 const PREFIX_MAX_V6: u8 = 112;
+
+/// Privileged ports are valid, because some networks let only 443/udp pass.
+fn wireguard_port(spec: &ClusterNetworkSpec) -> Checked {
+    let Some(port) = spec.wireguard_port else { return Ok(()) };
+    let problem = match port {
+        0 => "0 is not a valid port: use 1 to 65535".to_owned(),
+        DNS_PORT => format!("nodes need {port}/udp for DNS"),
+        GOSSIP_PORT => format!("nodes need {port}/udp for gossip"),
+        // Inside the kernel's tunnels, VXLAN always has its default port.
+        _ if [spec.data_path_port, DATA_PATH_PORT_DEFAULT].contains(&port) => {
+            format!("nodes need {port}/udp for VXLAN")
+        }
+        _ => return Ok(()),
+    };
+    Err(Invalid::new("WireguardPort", problem))
+}
 
 /// Validates the address pools and the data path of a new cluster.
 pub fn cluster_network(spec: &ClusterNetworkSpec) -> Checked {
@@ -27,6 +44,7 @@ pub fn cluster_network(spec: &ClusterNetworkSpec) -> Checked {
         );
         return Err(Invalid::new("DataPathPort", problem));
     }
+    wireguard_port(spec)?;
     if spec.pools.len() > POOLS_MAX {
         let problem = format!("{} pools exceed the limit of {POOLS_MAX}", spec.pools.len());
         return Err(Invalid::new(POOLS_FIELD, problem));

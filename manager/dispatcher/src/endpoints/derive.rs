@@ -92,6 +92,7 @@ pub(super) fn settings(
             .map_or(DATA_PATH_PORT_DEFAULT, |cluster| cluster.spec.network.data_path_port),
         proxy: with_proxy.map(|cluster| cluster.proxy_settings()),
         gossip_keys: cluster.map_or_else(Vec::new, |cluster| cluster.gossip_keys.clone()),
+        wireguard_port: cluster.and_then(|cluster| cluster.spec.network.wireguard_port),
         is_mesh: state.is_mesh(),
         protected_nodes,
     }

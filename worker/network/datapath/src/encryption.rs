@@ -35,10 +35,12 @@ impl Encryption {
             self.adopted.borrow_mut().clear();
             return Ok(());
         }
+        // The node may have joined a swarm with another port while its tunnel was running.
+        running.take_if(|running| running.desired.port() != desired.port());
         let running = match &mut *running {
             Some(running) => running,
             None => running.insert(Running {
-                tunnel: Tunnel::start(tunnel::PORT)
+                tunnel: Tunnel::start(desired.port())
                     .context("failed to start tunnels for encrypted networks")?,
                 desired: DesiredTunnels::default(),
             }),

@@ -26,7 +26,7 @@ use rustix::net::{
 use types::NodeId;
 use types::endpoint_table::EndpointTable;
 use types::host_check::{BlockedPath, Check, CheckedNode, Finding, HostCheck, HostCheckOrder};
-use types::network::{ENCRYPTED_PORT, GOSSIP_PORT, IMAGE_PORT};
+use types::network::{GOSSIP_PORT, IMAGE_PORT, WIREGUARD_PORT_DEFAULT};
 
 /// How long a node sends probes and waits for those of the others, which start a little later.
 const PROBE_DURATION: Duration = Duration::from_secs(5);
@@ -53,6 +53,9 @@ pub(crate) struct PortCheck {
     /// In a mesh, the other nodes with their indices. Only the ports of managers are checked outside.
     mesh_peers: Option<Vec<(NodeId, u32)>>,
     vxlan_port: u16,
+    wireguard_port: u16,
+    /// Whether the node has a mesh or knows an encrypted network.
+    needs_wireguard: bool,
     /// The ports on which this node serves HTTP routes, such as `80/tcp`.
     route_ports: Vec<String>,
 }
@@ -152,11 +155,36 @@ impl PortCheck {
             peers,
             mesh_peers,
             vxlan_port: order.data_path_port,
+            wireguard_port: endpoints.map_or(WIREGUARD_PORT_DEFAULT, EndpointTable::wireguard_port),
+            needs_wireguard: endpoints.is_some_and(|table| {
+                table.is_mesh() || table.networks.values().any(|network| network.spec.encrypted)
+            }),
             route_ports: endpoints.map(crate::routes::served_ports).unwrap_or_default(),
         }
     }
 
     pub(crate) async fn check(self, datapath: Option<&Datapath>) -> HostCheck {
+        let wireguard_port = Some(self.wireguard_port);
+        let (taken, mut check) =
+            tokio::join!(self.taken_port(datapath), self.clone().check_paths(datapath));
+        let is_wireguard_port_taken = taken.is_some();
+        check.findings.extend(taken);
+        HostCheck { wireguard_port, is_wireguard_port_taken, ..check }
+    }
+
+    /// Reports that the port of WireGuard is in use, unless by a tunnel of this node.
+    async fn taken_port(&self, datapath: Option<&Datapath>) -> Option<Finding> {
+        let datapath = datapath?;
+        let finding = host_check::check_wireguard_port(self.wireguard_port)?;
+        // Without an answer, the owner of the port is unknown. The status is read after the port was
+        // tried, so that it includes a tunnel that has just started.
+        let status = tokio::time::timeout(CONNECT_TIMEOUT, datapath.status()).await.ok()?.ok()?;
+        let is_own = status.is_some_and(|status| status.tunnel.is_some())
+            || blocking(network::wireguard::is_up).await;
+        (!is_own).then_some(Finding { is_error: self.needs_wireguard, ..finding })
+    }
+
+    async fn check_paths(self, datapath: Option<&Datapath>) -> HostCheck {
         let for_thread = self.clone();
         let machine_check = blocking(move || for_thread.check_machine());
         if let Some(peers) = &self.mesh_peers {
@@ -186,10 +214,11 @@ impl PortCheck {
             if !closed.is_empty() {
                 let name = firewall.name();
                 let ports = closed.join(" and ");
+                let command = firewall.command(&closed, None);
                 check.findings.push(Finding::warning(
                     Check::Firewall,
                     format!("{name} blocks {ports}: clients do not reach routes on this node"),
-                    format!("run `{}` there", firewall.command(&closed, None)),
+                    format!("run `{command}` there{}", firewall.reboot_remark()),
                 ));
             }
         }
@@ -237,7 +266,7 @@ impl PortCheck {
     }
 
     fn udp_ports(&self) -> [u16; 3] {
-        [GOSSIP_PORT, self.vxlan_port, ENCRYPTED_PORT]
+        [GOSSIP_PORT, self.vxlan_port, self.wireguard_port]
     }
 
     async fn blocked_tcp_paths(&self) -> Vec<BlockedPath> {

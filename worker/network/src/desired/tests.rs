@@ -44,6 +44,7 @@ fn node_inputs(spec: NetworkSpec, tasks: &[TaskEndpoint]) -> NetworkInputs {
             data_path_port: VXLAN_PORT,
             proxy: None,
             is_mesh: false,
+            wireguard_port: None,
             protected_nodes: vec![],
             gossip_keys: vec![],
         }),

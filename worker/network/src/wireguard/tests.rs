@@ -28,6 +28,7 @@ fn tunnels(own_keys: &[PrivateKey], peers: Vec<PeerNode>) -> DesiredTunnels {
         keys: own_keys.to_vec(),
         peers,
         is_mesh: false,
+        port: None,
         networks: vec![EncryptedNetwork {
             vni: 4097,
             device: String::new(),

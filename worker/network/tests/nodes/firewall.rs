@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use test_machine::{TIMEOUT, has_namespaces, uninterrupted};
 use types::network::{
-    ENCRYPTED_PORT, GOSSIP_PORT, MANAGER_PORT_DEFAULT, Mac, endpoint_mac, node_mac,
+    GOSSIP_PORT, MANAGER_PORT_DEFAULT, Mac, WIREGUARD_PORT_DEFAULT, endpoint_mac, node_mac,
 };
 
 use crate::lab::{ANY_ADDRESS, Lab, Namespace, Underlay, eventually, ip, link_name};
@@ -223,7 +223,7 @@ async fn containers_do_not_reach_the_node_through_overlays() {
             datagram_arrives(container, node, to(PORT)).then_some(())
         });
         // The last two are the ports of mDNS and LLMNR.
-        for port in [GOSSIP_PORT, ENCRYPTED_PORT, 5353, 5355] {
+        for port in [GOSSIP_PORT, WIREGUARD_PORT_DEFAULT, 5353, 5355] {
             assert!(!datagram_arrives(container, node, to(port)), "{}", to(port));
         }
         let peer = lab.nodes[1].address();

@@ -371,6 +371,7 @@ impl Lab {
                 data_path_port: DATA_PATH_PORT_DEFAULT,
                 proxy: None,
                 is_mesh: false,
+                wireguard_port: None,
                 protected_nodes: self.protected_nodes.clone(),
                 gossip_keys: vec![],
             }),

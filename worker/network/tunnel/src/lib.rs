@@ -37,8 +37,8 @@ pub use peers::{PrivateKey, PublicKey};
 pub use types::network::tunnel_address;
 use types::network::{Mac, TUNNEL_NETWORK};
 
-/// UDP port of WireGuard between nodes.
-pub const PORT: u16 = types::network::ENCRYPTED_PORT;
+/// Default UDP port of WireGuard between nodes.
+pub const PORT: u16 = types::network::WIREGUARD_PORT_DEFAULT;
 
 /// Bytes that WireGuard adds to a packet: a header and a tag of 16 bytes each.
 pub const WIREGUARD_OVERHEAD_BYTES: usize = 32;
@@ -61,9 +61,17 @@ pub struct DesiredTunnels {
     pub networks: Vec<EncryptedNetwork>,
     /// Whether the node has a [`MESH_DEVICE`], follows the addresses of its peers, and uses relays.
     pub is_mesh: bool,
+    /// The UDP port of this node, unless it is [`PORT`].
+    pub port: Option<u16>,
 }
 
 impl DesiredTunnels {
+    /// The UDP port on which this node receives packets.
+    #[must_use]
+    pub fn port(&self) -> u16 {
+        self.port.unwrap_or(PORT)
+    }
+
     /// Whether anything passes the tunnel, so that it must run.
     #[must_use]
     pub fn is_needed(&self) -> bool {

@@ -271,6 +271,9 @@ pub struct Tunnel {
     pub networks: Vec<TunnelNetwork>,
     #[prost(bool, tag = "5")]
     pub is_mesh: bool,
+    /// The UDP port of this node, or 0 for the default.
+    #[prost(uint32, tag = "6")]
+    pub port: u32,
 }
 
 impl std::fmt::Debug for Tunnel {

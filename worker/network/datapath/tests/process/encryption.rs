@@ -80,6 +80,7 @@ fn desired(node: u8, keys: &[PrivateKey; 2]) -> DesiredTunnels {
             keys: vec![key(other).public()],
         }],
         is_mesh: false,
+        port: None,
         networks: vec![EncryptedNetwork {
             vni: VNI,
             device: DEVICE.to_owned(),

@@ -129,6 +129,7 @@ impl Machine {
                 keys: other.keys.iter().map(PrivateKey::public).collect(),
             }],
             is_mesh: false,
+            port: None,
             networks: vec![EncryptedNetwork {
                 vni: VNI,
                 device: DEVICE.to_owned(),

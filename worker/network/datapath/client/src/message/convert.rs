@@ -18,7 +18,7 @@ convert_messages! {
     TaskRecord = Task { names, addresses, node, is_serving }
     GossipView = Gossip { node, listen, advertise, peers, keys }
     crate::Peer = Peer { node, address; liveness }
-    tunnel::DesiredTunnels = Tunnel { index, keys, peers, networks, is_mesh }
+    tunnel::DesiredTunnels = Tunnel { index, keys, peers, networks, is_mesh, port }
     tunnel::PeerNode = TunnelPeer { index, address, port, keys, seen_address, is_relay }
     tunnel::EncryptedNetwork = TunnelNetwork { vni, device, mtu, neighbors }
     tunnel::NeighborEntry = NeighborEntry { mac, addresses, peer }
@@ -157,6 +157,7 @@ mod tests {
                 keys: vec![tunnel::PrivateKey::generate().public()],
             }],
             is_mesh: true,
+            port: Some(51_821),
             networks: vec![tunnel::EncryptedNetwork {
                 vni: 4097,
                 device: "sw-t4097".to_owned(),

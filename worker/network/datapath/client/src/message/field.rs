@@ -80,6 +80,9 @@ convert_fields! {
         |value| u32::from(*value),
         |wire| wire.try_into().map_err(|error| malformed(&wire, error));
     Option<u32> = u32: |value| value.unwrap_or(0), |wire| Ok((wire != 0).then_some(wire));
+    Option<u16> = u32:
+        |value| value.map_or(0, u32::from),
+        |wire| if wire == 0 { Ok(None) } else { u16::decode(wire).map(Some) };
     Option<NodeId> = String:
         |node| node.as_ref().map(Field::encode).unwrap_or_default(),
         |wire| if wire.is_empty() { Ok(None) } else { parse(&wire).map(Some) };

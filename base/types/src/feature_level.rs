@@ -22,7 +22,7 @@
 //! * The `slots` of the volumes of a node, and its `unlisted_volumes`.
 //! * The `cause` in the status of a task or an update. `proto::legacy` restores it from the text.
 //! * The table of the tags of images.
-//! * The `used_paths` of a node.
+//! * The `used_paths` and the `listed_addrs` of a node.
 //! * Backups: `lines`; `test`, `absence` and `failover` of a record; and `counter`, `is_final`,
 //!   `health` and the sizes of its result.
 

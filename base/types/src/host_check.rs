@@ -56,6 +56,8 @@ pub struct CheckedNode {
     pub data_path: Vec<IpAddr>,
     /// The address on which it listens, if it is a manager.
     pub manager: Option<SocketAddr>,
+    /// The other addresses of a manager. It is enough that one of its addresses works.
+    pub other_manager_addrs: Vec<SocketAddr>,
 }
 
 /// Parameters of a check, the same for all nodes.

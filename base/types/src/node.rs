@@ -1,7 +1,7 @@
 //! Nodes of the cluster. Serde only writes the view of `inspect`: the store uses protobuf, in which
 //! an absent value is zero or an empty text, and can include fields with `serde(skip)`.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -81,14 +81,37 @@ impl Node {
     #[must_use]
     pub fn advertised_ip(&self) -> Option<IpAddr> {
         let addr = &self.manager_status.as_ref()?.addr;
-        Some(addr.parse::<std::net::SocketAddr>().ok()?.ip())
+        Some(addr.parse::<SocketAddr>().ok()?.ip())
+    }
+
+    /// The addresses in a manager's list, apart from the advertised one. A worker has none.
+    pub fn other_manager_addrs(&self) -> impl Iterator<Item = SocketAddr> {
+        let manager = self.manager_status.as_ref();
+        let advertised = manager.and_then(|manager| manager.addr.parse::<SocketAddr>().ok());
+        let description = manager.and(self.description.as_ref());
+        let listed = description.into_iter().flat_map(|known| &known.network.listed_addrs);
+        listed.copied().take(LISTED_ADDRS_MAX).filter(move |addr| Some(*addr) != advertised)
+    }
+
+    /// All addresses of a manager as `ip:port`, the advertised one first. A worker has none.
+    #[must_use]
+    pub fn manager_addresses(&self) -> Vec<String> {
+        let advertised = self.manager_status.iter().map(|manager| manager.addr.clone());
+        let others = self.other_manager_addrs().map(|addr| addr.to_string());
+        advertised.filter(|addr| !addr.is_empty()).chain(others).collect()
+    }
+
+    /// The public addresses in a manager's list, the advertised one first. They can belong to a NAT.
+    pub fn public_manager_ips(&self) -> impl Iterator<Item = IpAddr> {
+        let others = self.other_manager_addrs().map(|addr| addr.ip());
+        self.advertised_ip().into_iter().chain(others).filter(|address| is_public(*address))
     }
 
     /// The address that it uses in the swarm, and then its public ones.
     pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         let networks = self.description.iter().map(|description| &description.network);
         let public = networks.flat_map(|network| &network.public_addresses);
-        self.status.addr.into_iter().chain(public.copied())
+        self.status.addr.into_iter().chain(public.copied()).chain(self.public_manager_ips())
     }
 
     /// The address for its A record. A public one is preferred, because nodes often communicate in
@@ -260,6 +283,9 @@ pub const NODE_VOLUMES_MAX: usize = 512;
 /// Maximum number of addresses that a node reports.
 pub const ADDRESSES_MAX: usize = 256;
 
+/// Maximum number of addresses in the list of a manager.
+pub const LISTED_ADDRS_MAX: usize = 8;
+
 /// Maximum number of public addresses that a node reports.
 pub const PUBLIC_ADDRESSES_MAX: usize = 16;
 
@@ -376,6 +402,10 @@ pub struct NodeNetwork {
     /// [`ADDRESSES_MAX`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<IpAddr>,
+    /// The addresses at which others can reach it whenever it is a manager, the advertised one
+    /// first. At most [`LISTED_ADDRS_MAX`]. Older daemons do not report or store them.
+    #[serde(skip)]
+    pub listed_addrs: Vec<SocketAddr>,
 }
 
 impl NodeNetwork {
@@ -471,4 +501,23 @@ pub struct ManagerStatus {
     pub raft_id: u64,
     /// Address for other nodes, as `ip:port`.
     pub addr: String,
+}
+
+/// Where else to find a manager that does not respond at its advertised address.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ManagerAddresses {
+    pub node: NodeId,
+    /// Its [`ManagerStatus::addr`].
+    pub advertised: String,
+    pub others: Vec<SocketAddr>,
+}
+
+impl ManagerAddresses {
+    /// `None` unless the node is a manager with several addresses.
+    #[must_use]
+    pub fn of(node: &Node) -> Option<Self> {
+        let advertised = &node.manager_status.as_ref()?.addr;
+        let others: Vec<_> = node.other_manager_addrs().collect();
+        (!others.is_empty()).then(|| Self { node: node.id, advertised: advertised.clone(), others })
+    }
 }

@@ -25,7 +25,7 @@ messages! {
     }
     default HostCheckOrder = dispatcher::HostCheckOrder { nodes, data_path_port }
     required CheckedNode = dispatcher::CheckedNode {
-        data_path;
+        data_path, other_manager_addrs;
         node = node_id, manager = manager_addr
     }
     default HostCheck = objects::HostCheck {
@@ -68,6 +68,16 @@ impl Field<objects::Finding> for Finding {
 
     fn decode(message: objects::Finding) -> Result<Self, ConvertError> {
         Ok(message.into())
+    }
+}
+
+impl Field<String> for SocketAddr {
+    fn encode(&self) -> String {
+        self.to_string()
+    }
+
+    fn decode(wire: String) -> Result<Self, ConvertError> {
+        wire.parse().map_err(ConvertError::unnamed)
     }
 }
 

@@ -3,8 +3,8 @@
 use types::fitness::{CgroupController, DiskState};
 use types::image_tag::{ImageTag, NodeTag, TagOrigin, Visibility};
 use types::node::{
-    Availability, ManagerStatus, NodeCertificate, NodeDescription, NodeImage, NodeNetwork,
-    NodeState, NodeStatus, NodeVolume, SlotName, TlsInfo,
+    Availability, ManagerAddresses, ManagerStatus, NodeCertificate, NodeDescription, NodeImage,
+    NodeNetwork, NodeState, NodeStatus, NodeVolume, SlotName, TlsInfo,
 };
 use types::resources::Resources;
 use types::volume_layout::{DataPaths, Layout, UsedPath};
@@ -41,6 +41,11 @@ messages! {
     default NodeCertificate = objects::NodeCertificate { keys, renew_now }
     default NodeNetwork = objects::NodeNetwork {
         data_path, wireguard_keys, machine_subnets, proxy_problem, public_addresses, addresses,
+        listed_addrs,
+    }
+    required ManagerAddresses = objects::ManagerAddresses {
+        advertised, others;
+        node = node_id
     }
     default NodeImage = objects::NodeImage {
         names, digests, id, signatures, tags, created, visibility, volumes, data_variables,

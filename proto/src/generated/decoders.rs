@@ -101,6 +101,8 @@
     ("/swarm.daemon.v1.Daemon/Init", is_valid::<packages::swarm::daemon::v1::InitRequest>),
     ("/swarm.daemon.v1.Daemon/Join", is_valid::<packages::swarm::daemon::v1::JoinRequest>),
     ("/swarm.daemon.v1.Daemon/Leave", is_valid::<packages::swarm::daemon::v1::LeaveRequest>),
+    ("/swarm.daemon.v1.Daemon/Advertise", is_valid::<packages::swarm::daemon::v1::AdvertiseRequest>),
+    ("/swarm.daemon.v1.Daemon/Reconnect", is_valid::<packages::swarm::daemon::v1::ReconnectRequest>),
     ("/swarm.daemon.v1.Daemon/Unlock", is_valid::<packages::swarm::daemon::v1::UnlockRequest>),
     ("/swarm.daemon.v1.Daemon/ForceNewCluster", is_valid::<packages::swarm::daemon::v1::ForceNewClusterRequest>),
     ("/swarm.daemon.v1.Daemon/Backup", is_valid::<packages::swarm::daemon::v1::BackupRequest>),

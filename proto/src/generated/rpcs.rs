@@ -120,6 +120,8 @@ pub mod daemon {
     pub const INIT: Rpc<swarm::daemon::v1::InitRequest> = Rpc::new("/swarm.daemon.v1.Daemon/Init");
     pub const JOIN: Rpc<swarm::daemon::v1::JoinRequest> = Rpc::new("/swarm.daemon.v1.Daemon/Join");
     pub const LEAVE: Rpc<swarm::daemon::v1::LeaveRequest> = Rpc::new("/swarm.daemon.v1.Daemon/Leave");
+    pub const ADVERTISE: Rpc<swarm::daemon::v1::AdvertiseRequest> = Rpc::new("/swarm.daemon.v1.Daemon/Advertise");
+    pub const RECONNECT: Rpc<swarm::daemon::v1::ReconnectRequest> = Rpc::new("/swarm.daemon.v1.Daemon/Reconnect");
     pub const UNLOCK: Rpc<swarm::daemon::v1::UnlockRequest> = Rpc::new("/swarm.daemon.v1.Daemon/Unlock");
     pub const FORCE_NEW_CLUSTER: Rpc<swarm::daemon::v1::ForceNewClusterRequest> = Rpc::new("/swarm.daemon.v1.Daemon/ForceNewCluster");
     pub const BACKUP: Rpc<swarm::daemon::v1::BackupRequest> = Rpc::new("/swarm.daemon.v1.Daemon/Backup");

@@ -21,6 +21,9 @@ pub struct GetRootCertificateResponse {
     /// The UDP port of overlay networks. Managers before version 0.4 do not send it.
     #[prost(uint32, optional, tag = "163")]
     pub data_path_port: ::core::option::Option<u32>,
+    /// The UDP port of WireGuard. Absent means 51820.
+    #[prost(uint32, optional, tag = "240")]
+    pub wireguard_port: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReissueNodeCertificateRequest {
@@ -41,7 +44,7 @@ pub struct IssueNodeCertificateRequest {
     #[prost(enumeration = "super::super::objects::v1::Availability", tag = "3")]
     pub availability: i32,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct IssueNodeCertificateResponse {
     #[prost(string, tag = "1")]
     pub node_id: ::prost::alloc::string::String,
@@ -56,6 +59,11 @@ pub struct IssueNodeCertificateResponse {
     /// Addresses of the managers, `ip:port`.
     #[prost(string, repeated, tag = "6")]
     pub managers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The other addresses of those that have several.
+    #[prost(message, repeated, tag = "7")]
+    pub manager_addresses: ::prost::alloc::vec::Vec<
+        super::super::objects::v1::ManagerAddresses,
+    >,
 }
 pub mod ca_client {
     use super::*;

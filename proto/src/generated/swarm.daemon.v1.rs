@@ -45,6 +45,9 @@ pub struct GetStatusResponse {
     /// Settings of `daemon.json` that have no effect. They do not make the node unhealthy.
     #[prost(message, repeated, tag = "17")]
     pub ignored_settings: ::prost::alloc::vec::Vec<super::super::objects::v1::Finding>,
+    /// The list of the node's addresses, starting with `advertise_addr`. Empty before version 0.4.
+    #[prost(string, repeated, tag = "18")]
+    pub listed_addrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `GetStatusResponse`.
 pub mod get_status_response {
@@ -109,6 +112,9 @@ pub struct InitRequest {
     /// Local IP address or interface for traffic between containers; defaults to `advertise_addr`.
     #[prost(string, tag = "140")]
     pub data_path_addr: ::prost::alloc::string::String,
+    /// Also list all addresses of the machine. That is the default without `advertise_addr`.
+    #[prost(bool, tag = "141")]
+    pub list_own_addresses: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct InitResponse {
@@ -141,6 +147,14 @@ pub struct JoinRequest {
     /// As for init.
     #[prost(string, tag = "140")]
     pub data_path_addr: ::prost::alloc::string::String,
+    #[prost(bool, tag = "141")]
+    pub list_own_addresses: bool,
+    /// Further addresses for the list of this node, such as that of its NAT.
+    #[prost(string, repeated, tag = "142")]
+    pub other_addrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Addresses of managers that are tried if `remote_addr` does not respond.
+    #[prost(string, repeated, tag = "143")]
+    pub other_remote_addrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct JoinResponse {
@@ -152,6 +166,31 @@ pub struct JoinResponse {
     #[prost(message, repeated, tag = "3")]
     pub warnings: ::prost::alloc::vec::Vec<super::super::objects::v1::Finding>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdvertiseRequest {
+    /// `ip\[:port\]` or interfaces. The first one is the advertise address. Empty to keep that address.
+    #[prost(string, repeated, tag = "1")]
+    pub addrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Also list all addresses of the machine.
+    #[prost(bool, tag = "2")]
+    pub list_own_addresses: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdvertiseResponse {
+    #[prost(string, repeated, tag = "1")]
+    pub listed_addrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Those of the given addresses that the machine does not have.
+    #[prost(string, repeated, tag = "2")]
+    pub foreign_addrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReconnectRequest {
+    /// `host\[:port\]` of managers. One of them must respond.
+    #[prost(string, repeated, tag = "1")]
+    pub remote_addrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReconnectResponse {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaveRequest {
     #[prost(bool, tag = "1")]
@@ -983,6 +1022,20 @@ pub mod daemon_client {
                     Requests::single(Box::new(request)),
                 )
         }
+        pub fn advertise(&self, request: AdvertiseRequest) -> Call<AdvertiseResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Daemon/Advertise",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn reconnect(&self, request: ReconnectRequest) -> Call<ReconnectResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Daemon/Reconnect",
+                    Requests::single(Box::new(request)),
+                )
+        }
         pub fn unlock(&self, request: UnlockRequest) -> Call<UnlockResponse> {
             self.0
                 .call(
@@ -1059,6 +1112,16 @@ pub mod daemon_server {
             &self,
             request: Request<LeaveRequest>,
         ) -> Result<Response<LeaveResponse>, Status>;
+        /// Replaces the list of addresses at which other nodes reach this one as a manager.
+        async fn advertise(
+            &self,
+            request: Request<AdvertiseRequest>,
+        ) -> Result<Response<AdvertiseResponse>, Status>;
+        /// Tells this node where its managers are now. Returns once it has a session with them.
+        async fn reconnect(
+            &self,
+            request: Request<ReconnectRequest>,
+        ) -> Result<Response<ReconnectResponse>, Status>;
         /// Unlocks the keys of a manager. Returns UNAUTHENTICATED for a wrong key, and FAILED_PRECONDITION
         /// if the manager is not locked.
         async fn unlock(
@@ -1109,6 +1172,12 @@ pub mod daemon_server {
                 "/swarm.daemon.v1.Daemon/Init" => call.single(self, Self::init, one),
                 "/swarm.daemon.v1.Daemon/Join" => call.single(self, Self::join, one),
                 "/swarm.daemon.v1.Daemon/Leave" => call.single(self, Self::leave, one),
+                "/swarm.daemon.v1.Daemon/Advertise" => {
+                    call.single(self, Self::advertise, one)
+                }
+                "/swarm.daemon.v1.Daemon/Reconnect" => {
+                    call.single(self, Self::reconnect, one)
+                }
                 "/swarm.daemon.v1.Daemon/Unlock" => call.single(self, Self::unlock, one),
                 "/swarm.daemon.v1.Daemon/ForceNewCluster" => {
                     call.single(self, Self::force_new_cluster, one)

@@ -371,6 +371,8 @@ pub struct CheckedNode {
     /// `ip:port`; empty for workers.
     #[prost(string, tag = "3")]
     pub manager_addr: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "4")]
+    pub other_manager_addrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NetworksChecked {
@@ -646,6 +648,9 @@ pub struct NetworkSettings {
     /// All nodes, while this one may have containers that must not reach them.
     #[prost(message, repeated, tag = "6")]
     pub protected_nodes: ::prost::alloc::vec::Vec<ProtectedNode>,
+    /// UDP port of WireGuard. Absent means 51820.
+    #[prost(uint32, optional, tag = "240")]
+    pub wireguard_port: ::core::option::Option<u32>,
 }
 /// The addresses of a node, and the ports that stay open there besides those in ingress mode.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -697,6 +702,11 @@ pub struct NodeNotice {
     /// How long the node keeps the logs of removed tasks, in nanoseconds. Absent means the default.
     #[prost(uint64, optional, tag = "246")]
     pub log_retention: ::core::option::Option<u64>,
+    /// The other addresses of those `managers` that have several.
+    #[prost(message, repeated, tag = "260")]
+    pub manager_addresses: ::prost::alloc::vec::Vec<
+        super::super::objects::v1::ManagerAddresses,
+    >,
 }
 /// Mirrors `base/types/src/volume_owner.rs`, which describes the fields.
 #[derive(Clone, PartialEq, ::prost::Message)]

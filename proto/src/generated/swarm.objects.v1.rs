@@ -1036,6 +1036,19 @@ pub struct NodeNetwork {
     /// Addresses of the machine's own interfaces, as text.
     #[prost(string, repeated, tag = "6")]
     pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// `ip:port` of each address at which it listens as a manager, the advertised one first.
+    #[prost(string, repeated, tag = "7")]
+    pub listed_addrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The other addresses of a manager that has several, as `ip:port`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ManagerAddresses {
+    #[prost(string, tag = "1")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub advertised: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "3")]
+    pub others: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The trusted root and the issuer of a node's certificate.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1371,6 +1384,9 @@ pub struct ClusterNetworkSpec {
     pub encrypt_all: bool,
     #[prost(bool, tag = "4")]
     pub mesh: bool,
+    /// UDP port of WireGuard. Absent means 51820.
+    #[prost(uint32, optional, tag = "240")]
+    pub wireguard_port: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SubnetPool {
@@ -1788,6 +1804,12 @@ pub struct HostCheck {
     pub unreached: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "7")]
     pub relayed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// UDP port of WireGuard. Absent means 51820.
+    #[prost(uint32, optional, tag = "240")]
+    pub wireguard_port: ::core::option::Option<u32>,
+    /// Another program has that port.
+    #[prost(bool, tag = "241")]
+    pub is_wireguard_port_taken: bool,
 }
 /// This message and the next one mirror `base/types/src/route/status.rs`, which describes their fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

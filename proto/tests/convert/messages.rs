@@ -114,6 +114,7 @@ fn host_check_order_roundtrips() {
             node: NodeId::from_number(1),
             data_path: vec!["10.0.0.1".parse().unwrap()],
             manager: Some("10.0.0.1:2377".parse().unwrap()),
+            other_manager_addrs: vec!["[2001:db8::1]:2377".parse().unwrap()],
         }],
         data_path_port: 4789,
     };

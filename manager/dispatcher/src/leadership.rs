@@ -367,7 +367,9 @@ impl Leadership {
 
     /// Every notice lists the managers. Other changes of a node only concern its own notice.
     fn mark_node(&self, old: &Node, new: &Node) {
-        if old.manager_status != new.manager_status {
+        if old.manager_addresses() != new.manager_addresses()
+            || old.manager_status != new.manager_status
+        {
             self.mark_all_notices();
         } else {
             self.mark_notice_and_keys(new.id);

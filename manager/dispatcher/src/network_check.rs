@@ -216,6 +216,7 @@ pub(crate) fn host_check_order(state: &State) -> HostCheckOrder {
                 .map_or_else(Vec::new, |description| description.network.data_path.clone()),
             // An address that is not `ip:port` cannot be tested.
             manager: manager.and_then(|manager| manager.addr.parse().ok()),
+            other_manager_addrs: node.other_manager_addrs().collect(),
         }
     };
     HostCheckOrder {

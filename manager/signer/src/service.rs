@@ -329,13 +329,16 @@ impl Signer {
     }
 
     fn response(&self, issued: Issued) -> IssueNodeCertificateResponse {
+        let state = self.store.state();
+        let lists = state.managers().filter_map(|node| types::node::ManagerAddresses::of(node));
         IssueNodeCertificateResponse {
             node_id: issued.subject.node_id.to_string(),
             cluster_id: issued.subject.cluster_id.to_string(),
             role: proto::objects::NodeRole::from(issued.subject.role).into(),
             chain_pem: issued.chain_pem,
             bundle_pem: issued.bundle_pem,
-            managers: manager_addresses(&self.store.state()),
+            managers: manager_addresses(&state),
+            manager_addresses: lists.map(|list| (&list).into()).collect(),
         }
     }
 }

@@ -6,6 +6,7 @@ use proto::ConvertError;
 use proto::dispatcher as wire;
 use types::Node;
 use types::backup::{BackupOrder, Lease, TestOrder};
+use types::node::ManagerAddresses;
 use types::trust::TrustedKey;
 use types::volume_move::MoveOrder;
 use types::volume_owner::OwnerList;
@@ -17,6 +18,7 @@ pub struct NodeNotice {
     pub node: Arc<Node>,
     /// `host:port` of each manager.
     pub managers: Vec<String>,
+    pub manager_addresses: Vec<ManagerAddresses>,
     /// PEM bundle of the trusted root CAs; empty if unchanged.
     pub root_bundle_pem: String,
     /// Whether autolock is enabled: data of the swarm must then be encrypted on disk.
@@ -42,9 +44,11 @@ impl TryFrom<wire::NodeNotice> for NodeNotice {
         let node = notice.node.unwrap_or_default();
         let trusted_keys = notice.trusted_keys.into_iter().map(TryInto::try_into);
         let volume_moves = notice.volume_moves.into_iter().map(TryInto::try_into);
+        let manager_addresses = notice.manager_addresses.into_iter().map(TryInto::try_into);
         Ok(Self {
             node: Arc::new(Node::try_from(node)?),
             managers: notice.managers,
+            manager_addresses: manager_addresses.collect::<Result<_, _>>()?,
             root_bundle_pem: notice.root_bundle_pem,
             is_locked: notice.locked,
             trusted_keys: trusted_keys.collect::<Result<_, _>>()?,

@@ -43,6 +43,9 @@ pub trait NodeNetworks: Send + Sync + 'static {
     /// It takes effect with the next [`Self::set_node_addresses`].
     fn set_public_address(&self, address: Option<IpAddr>);
 
+    /// Sets the `listed_addrs` of the next description.
+    fn set_listed_addrs(&self, addrs: Vec<std::net::SocketAddr>);
+
     /// Sets the public WireGuard keys of this node that the managers have stored. Other nodes use a
     /// new key only once the managers have it.
     fn set_known_keys(&self, keys: Vec<[u8; 32]>);

@@ -282,6 +282,8 @@ impl NodeNetworks for NoNetworks {
 
     fn set_public_address(&self, _: Option<IpAddr>) {}
 
+    fn set_listed_addrs(&self, _: Vec<std::net::SocketAddr>) {}
+
     fn set_known_keys(&self, _wireguard_keys: Vec<[u8; 32]>) {}
 
     fn set_endpoints(&self, endpoints: Arc<EndpointTable>) {

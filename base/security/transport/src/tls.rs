@@ -7,10 +7,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use identity::Identity;
 use rustls::{ClientConfig, ServerConfig};
 use tokio_rustls::TlsAcceptor;
+use types::node::ManagerAddresses;
 
 mod client;
 mod config;
@@ -54,13 +55,18 @@ pub struct Tls {
     current: Arc<ArcSwapOption<IdentitySettings>>,
     /// Number of identities set so far.
     generation: Arc<AtomicU64>,
+    manager_addresses: Arc<ArcSwap<Vec<ManagerAddresses>>>,
 }
 
 impl Tls {
     /// Creates a handle. Without an identity, servers reject all connections and clients fail to
     /// connect until [`Tls::swap`] sets one.
     pub fn new(identity: Option<Identity>) -> Result<Self, Error> {
-        let tls = Self { current: Arc::default(), generation: Arc::default() };
+        let tls = Self {
+            current: Arc::default(),
+            generation: Arc::default(),
+            manager_addresses: Arc::default(),
+        };
         if let Some(identity) = identity {
             tls.swap(identity)?;
         }
@@ -81,6 +87,12 @@ impl Tls {
     /// certificate and should be replaced before it expires.
     pub fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
+    }
+
+    /// From now on, a connection to the advertised address of one of these managers also tries its
+    /// other addresses.
+    pub fn set_manager_addresses(&self, managers: Vec<ManagerAddresses>) {
+        self.manager_addresses.store(Arc::new(managers));
     }
 
     /// Removes the identity, after the node left the cluster.

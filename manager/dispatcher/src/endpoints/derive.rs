@@ -290,9 +290,14 @@ pub(super) fn peer(state: &State, id: NodeId) -> Option<Peer> {
     })
 }
 
-/// In a mesh, the address from outside of any NAT. For a manager, that is the advertised one.
+/// In a mesh, the address from outside of any NAT. For a manager, that is the advertised one, or
+/// else a public one of the same family in its list.
 pub(super) fn mesh_address(state: &State, node: &Node) -> Option<IpAddr> {
-    node.advertised_ip().or(node.status.addr).filter(|_| state.is_mesh())
+    let outside = node.advertised_ip().map(|advertised| {
+        let mut public = node.public_manager_ips();
+        public.find(|address| address.is_ipv4() == advertised.is_ipv4()).unwrap_or(advertised)
+    });
+    outside.or(node.status.addr).filter(|_| state.is_mesh())
 }
 
 #[cfg(test)]

@@ -51,6 +51,7 @@ pub(super) fn nodes(state: &State) -> Vec<ProtectedNode> {
 fn without_tasks(state: &State, node: &Node) -> ProtectedNode {
     let mut protected = ProtectedNode { index: node.network_index, ..ProtectedNode::default() };
     protected.addresses.extend(node.advertised_ip().into_iter().chain(node.status.addr));
+    protected.addresses.extend(node.other_manager_addrs().map(|addr| addr.ip()));
     let Some(description) = &node.description else { return protected };
     let network = &description.network;
     // Nodes of earlier releases only report the first two lists.

@@ -19,7 +19,8 @@ use std::time::{Duration, Instant};
 
 use background::blocking;
 use datapath_client::Datapath;
-use futures::future;
+use futures::stream::FuturesUnordered;
+use futures::{StreamExt as _, future};
 use rustix::net::{
     AddressFamily, RecvFlags, SocketFlags, SocketType, ipproto, recv, socket_with, sockopt,
 };
@@ -65,8 +66,10 @@ struct PeerPath {
     node: NodeId,
     own_address: IpAddr,
     peer_address: IpAddr,
-    /// Ports to which this node connects: for image transfers, and a manager's listening port.
-    tcp_targets: Vec<SocketAddr>,
+    /// The port for image transfers. In a mesh, it is only reached through the tunnel.
+    image_server: Option<SocketAddr>,
+    /// The addresses of a manager, of which one must accept a connection.
+    manager: Vec<SocketAddr>,
     /// Size of the largest packets that this node sends to the other one.
     packet_bytes: u32,
 }
@@ -75,12 +78,13 @@ impl PeerPath {
     /// `None` if the nodes have no address family in common.
     fn new(other: &CheckedNode, own_addresses: &[IpAddr]) -> Option<Self> {
         let (own_address, peer_address) = network::path(own_addresses, &other.data_path)?;
-        let image_server = SocketAddr::new(peer_address, IMAGE_PORT);
+        let manager = other.manager.iter().chain(&other.other_manager_addrs);
         Some(Self {
             node: other.node,
             own_address,
             peer_address,
-            tcp_targets: [image_server].into_iter().chain(other.manager).collect(),
+            image_server: Some(SocketAddr::new(peer_address, IMAGE_PORT)),
+            manager: manager.copied().collect(),
             packet_bytes: mtu(own_address, peer_address).unwrap_or(PACKET_BYTES_DEFAULT),
         })
     }
@@ -147,7 +151,7 @@ impl PortCheck {
         });
         if mesh_peers.is_some() {
             for peer in &mut peers {
-                peer.tcp_targets.retain(|target| target.port() != IMAGE_PORT);
+                peer.image_server = None;
             }
         }
         Self {
@@ -270,16 +274,17 @@ impl PortCheck {
     }
 
     async fn blocked_tcp_paths(&self) -> Vec<BlockedPath> {
-        let if_blocked = |to: NodeId, target: SocketAddr| async move {
-            let port = format!("{}/tcp", target.port());
+        let if_blocked = async |to: NodeId, targets: Vec<SocketAddr>| {
+            let port = format!("{}/tcp", targets.first()?.port());
             let path = BlockedPath { from: self.node, to, port, packet_bytes: ANY_SIZE };
-            if accepts_connection(target).await { None } else { Some(path) }
+            let attempts: FuturesUnordered<_> =
+                targets.into_iter().map(accepts_connection).collect();
+            if attempts.any(future::ready).await { None } else { Some(path) }
         };
         let mut attempts = Vec::new();
         for peer in &self.peers {
-            for target in &peer.tcp_targets {
-                attempts.push(if_blocked(peer.node, *target));
-            }
+            attempts.push(if_blocked(peer.node, peer.image_server.into_iter().collect()));
+            attempts.push(if_blocked(peer.node, peer.manager.clone()));
         }
         future::join_all(attempts).await.into_iter().flatten().collect()
     }

@@ -95,6 +95,7 @@ struct ReceivedState {
     data_path: Vec<IpAddr>,
     /// Behind a one-to-one NAT, the address that other nodes use instead of `data_path`.
     public_address: Option<IpAddr>,
+    listed_addrs: Vec<std::net::SocketAddr>,
     manager_port: u16, // 0 until it is known.
     /// `None` until the endpoint table was received, even if it is empty.
     endpoints: Option<Arc<EndpointTable>>,
@@ -368,6 +369,7 @@ impl NodeNetworks for Networks {
             machine_subnets,
             public_addresses: self.handle.public_addresses(),
             addresses: self.handle.addresses(),
+            listed_addrs: received.listed_addrs.clone(),
         };
         received.described.clone()
     }
@@ -402,6 +404,10 @@ impl NodeNetworks for Networks {
 
     fn set_public_address(&self, address: Option<IpAddr>) {
         self.received.lock().public_address = address;
+    }
+
+    fn set_listed_addrs(&self, addrs: Vec<std::net::SocketAddr>) {
+        self.received.lock().listed_addrs = addrs;
     }
 
     fn set_known_keys(&self, wireguard_keys: Vec<[u8; 32]>) {

@@ -1,10 +1,21 @@
 //! Outgoing gRPC channels: with the node's identity to other nodes, without one for joining, and
 //! with a user's certificate from a remote client to a manager.
+//!
+//! Callers name a manager by its advertised address. If the manager has other addresses
+//! ([`Tls::set_manager_addresses`]), they compete with it, as in RFC 8305:
+//!
+//! ```text
+//! 0 ms     TCP to 10.0.0.2         no response: this node is in another network
+//! 250 ms   TCP to all the others   198.51.100.2 accepts
+//! 290 ms   TLS there               the certificate must be that of this very manager
+//! ```
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use hyper_util::rt::TokioIo;
 use identity::{ClientCredential, NodeIdentity, RootBundle, organizational_unit};
 use rustls::ClientConfig;
@@ -14,13 +25,20 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tokio_util::sync::CancellationToken;
 use tonic::transport::{Channel, Endpoint, Uri};
 use types::{ClusterId, NodeId, NodeRole};
 
-use super::{Error, Tls, config, socket};
+use super::{Error, Tls, config, refusal, socket};
 
 /// Timeout for DNS, TCP and TLS of a connection together.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long only the advertised address of a manager is tried.
+const HEAD_START: Duration = Duration::from_millis(250);
+/// Time limit for TCP at the other addresses. Some of them never respond, and would otherwise delay
+/// the next attempt to reach a manager that is restarting.
+const OTHER_TCP_TIMEOUT: Duration = Duration::from_millis(750);
 
 /// Size of the read buffer and of the largest HTTP/2 frame of a connection for large transfers
 /// ([`DialOptions::is_bulk`]). Without the buffer, TLS reads 4 KiB at a time.
@@ -235,8 +253,61 @@ enum Trust {
 
 impl Connector {
     async fn dial(self) -> Result<TokioIo<Stream>, Error> {
-        let stream = self.within(self.options.connect_timeout, self.handshake()).await??;
+        let stream = self.within(self.options.connect_timeout, self.connect()).await??;
         Ok(TokioIo::new(stream))
+    }
+
+    async fn connect(&self) -> Result<Stream, Error> {
+        let others = self.for_other_addresses();
+        let advertised_failed = CancellationToken::new();
+        let mut attempts = FuturesUnordered::new();
+        for (position, connector) in std::iter::once(self).chain(&others).enumerate() {
+            let advertised_failed = &advertised_failed;
+            attempts.push(async move {
+                if position > 0 {
+                    // Either outcome ends the head start.
+                    let _ = timeout(HEAD_START, advertised_failed.cancelled()).await;
+                }
+                (position, connector, connector.open_tcp().await)
+            });
+        }
+        let mut errors = vec![];
+        // No attempt advances during a handshake. A busy manager thus keeps the connection to its
+        // advertised address, and always sees this node at the same source address.
+        while let Some((position, connector, opened)) = attempts.next().await {
+            let result = match opened {
+                Ok(tcp) => connector.handshake(tcp).await,
+                Err(error) => Err(error),
+            };
+            match result {
+                Ok(stream) => return Ok(stream),
+                Err(error) => errors.push((position, error)),
+            }
+            advertised_failed.cancel();
+        }
+        // A rejected certificate says the most, because the node must then renew its own.
+        let best = errors
+            .into_iter()
+            .min_by_key(|(position, error)| (refusal(error).is_none(), *position));
+        Err(best.expect("the advertised address was tried").1)
+    }
+
+    /// Connectors for the other addresses of the manager that advertises `addr`. A private address
+    /// can belong to another machine in this network, so they only accept that one manager.
+    fn for_other_addresses(&self) -> Vec<Self> {
+        let Trust::NodeIdentity(tls, expected) = &self.trust else { return vec![] };
+        let known = tls.manager_addresses.load();
+        let Some(manager) = known.iter().find(|manager| manager.advertised == *self.addr) else {
+            return vec![];
+        };
+        let only_this = ExpectRole::ManagerNode(manager.node);
+        if ![ExpectRole::Manager, only_this].contains(expected) {
+            return vec![];
+        }
+        let tcp_timeout = self.options.tcp_timeout.min(OTHER_TCP_TIMEOUT);
+        let options = DialOptions { tcp_timeout, ..self.options };
+        let addrs = manager.others.iter();
+        addrs.map(|addr| tls.connector(&addr.to_string(), only_this, &options)).collect()
     }
 
     async fn within<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Result<T, Error> {
@@ -245,7 +316,16 @@ impl Connector {
             .map_err(|_| Error::Timeout { addr: self.addr.to_string(), after: limit })
     }
 
-    async fn handshake(&self) -> Result<Stream, Error> {
+    async fn open_tcp(&self) -> Result<TcpStream, Error> {
+        let connect_error = |source| Error::Connect { addr: self.addr.to_string(), source };
+        let connecting = TcpStream::connect(&*self.addr);
+        let tcp =
+            self.within(self.options.tcp_timeout, connecting).await?.map_err(connect_error)?;
+        socket::tune(&tcp).map_err(connect_error)?;
+        Ok(tcp)
+    }
+
+    async fn handshake(&self, tcp: TcpStream) -> Result<Stream, Error> {
         let addr = || self.addr.to_string();
         // If the cluster is known, `expected_peer` has the expected node and the ID of its cluster.
         let (config, expected_peer) = match &self.trust {
@@ -258,11 +338,6 @@ impl Connector {
                 (Arc::clone(config), manager)
             }
         };
-        let connect_error = |source| Error::Connect { addr: addr(), source };
-        let connecting = TcpStream::connect(&*self.addr);
-        let tcp =
-            self.within(self.options.tcp_timeout, connecting).await?.map_err(connect_error)?;
-        socket::tune(&tcp).map_err(connect_error)?;
         // A capacity of 1 turns the buffer off, because larger reads bypass it.
         let capacity = if self.options.is_bulk { BULK_BYTES } else { 1 };
         let buffered = BufReader::with_capacity(capacity as usize, tcp);

@@ -127,7 +127,10 @@ impl<T: ServerTls> AcceptLoop<T> {
                     Err(_) => {}
                 },
                 accepted = self.listener.accept() => match accepted {
-                    Ok((stream, remote_addr)) => self.enqueue(stream, remote_addr),
+                    // A listener for both families sees 192.0.2.1 as ::ffff:192.0.2.1.
+                    Ok((stream, addr)) => {
+                        self.enqueue(stream, SocketAddr::new(addr.ip().to_canonical(), addr.port()));
+                    }
                     Err(error) => {
                         tracing::warn!(%error, "failed to accept connection");
                         sleep(ACCEPT_RETRY_DELAY).await;
@@ -145,7 +148,7 @@ impl<T: ServerTls> AcceptLoop<T> {
 
     fn enqueue(&mut self, stream: TcpStream, remote_addr: SocketAddr) {
         let subscriber_ip = subscriber(remote_addr.ip());
-        let is_manager = (self.policy.is_manager)(remote_addr.ip().to_canonical());
+        let is_manager = (self.policy.is_manager)(remote_addr.ip());
         let priority = if is_manager { Priority::Manager } else { Priority::Other };
         self.waiting.push(subscriber_ip, priority, (stream, remote_addr));
     }

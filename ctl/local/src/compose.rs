@@ -27,7 +27,7 @@ mod port;
 mod project;
 mod ps;
 mod registry;
-mod remote;
+pub(crate) mod remote;
 mod restart;
 mod run;
 mod top;

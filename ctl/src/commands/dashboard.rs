@@ -5,7 +5,9 @@ mod backend;
 mod snapshot;
 
 use std::io::Write as _;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::time::Duration;
 
 use clap::Args;
 use ctl_client::connection::connect::Host;
@@ -15,6 +17,9 @@ use tempfile::NamedTempFile;
 use tokio::signal::unix::{SignalKind, signal};
 
 pub(super) use self::backend::Client;
+
+/// The time that a browser has to read the file that redirects it.
+const REDIRECT_LIFETIME: Duration = Duration::from_secs(120);
 
 /// Show the swarm in a web browser
 #[derive(Args, Debug)]
@@ -48,8 +53,15 @@ impl Dashboard {
             Some(_) => "Opening this address in your browser. Ctrl-C ends the dashboard.",
             None => "Open this address in a browser on this machine. Ctrl-C ends the dashboard.",
         });
+        // The file may be in the user's home, where it would remain after a hangup.
+        let remove_file = async move {
+            tokio::time::sleep(REDIRECT_LIFETIME).await;
+            drop(redirect_file);
+            std::future::pending::<()>().await;
+        };
         tokio::select! {
             () = server.run() => {}
+            () = remove_file => {}
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
         }
@@ -67,8 +79,8 @@ fn open_browser(url: &str) -> Option<NamedTempFile> {
         variable("DISPLAY").or(variable("WAYLAND_DISPLAY")).map(|_| "xdg-open".into())
     };
     let mut browser = tokio::process::Command::new(variable("BROWSER").or(desktop_opener)?);
-    let mut file = NamedTempFile::with_suffix(".html").ok()?;
-    write!(file, "<!doctype html><meta http-equiv=refresh content='0; url={url}'>").ok()?;
+    let home = variable("HOME").map(PathBuf::from).filter(|_| Path::new("/var/lib/snapd").exists());
+    let file = write_redirect(url, home.as_deref())?;
     // In a process group of its own, the browser survives Ctrl-C.
     browser
         .arg(file.path())
@@ -78,4 +90,34 @@ fn open_browser(url: &str) -> Option<NamedTempFile> {
         .stderr(Stdio::null());
     browser.spawn().ok()?;
     Some(file)
+}
+
+/// A browser that is a snap, such as Ubuntu's Firefox, has its own `/tmp`, and may only read the
+/// files of the home that are not hidden. `snap_home` is that directory if the machine has snaps.
+fn write_redirect(url: &str, snap_home: Option<&Path>) -> Option<NamedTempFile> {
+    let mut builder = tempfile::Builder::new();
+    builder.prefix("swarm-dashboard-").suffix(".html");
+    let in_home = snap_home.and_then(|home| builder.tempfile_in(home).ok());
+    let mut file = in_home.or_else(|| builder.tempfile().ok())?;
+    write!(file, "<!doctype html><meta http-equiv=refresh content='0; url={url}'>").ok()?;
+    Some(file)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    #[test]
+    fn redirect_is_private_but_visible_to_snaps() {
+        let home = tempfile::tempdir().unwrap();
+        let url = "http://127.0.0.1:1/token";
+        let file = write_redirect(url, Some(home.path())).unwrap();
+        let name = file.path().strip_prefix(home.path()).unwrap().to_str().unwrap();
+        assert!(name.starts_with("swarm-dashboard-"), "{name}");
+        assert_eq!(file.path().metadata().unwrap().permissions().mode() & 0o077, 0);
+        assert!(std::fs::read_to_string(file.path()).unwrap().contains(url));
+        assert!(write_redirect(url, Some(&home.path().join("missing"))).is_some());
+    }
 }

@@ -50,6 +50,8 @@ struct ClusterSummary {
     route_settings: Option<types::route::RouteSettings>,
     trusted_keys: Vec<types::trust::TrustedKey>,
     verifies_local_images: bool,
+    /// `None` if the swarm has the default.
+    wireguard_port: Option<u32>,
 }
 
 impl Info {
@@ -101,6 +103,7 @@ async fn read_summary(connection: &Connection) -> Result<ClusterSummary, Error> 
         timeout_factor: cluster.timeout_factor.max(1),
         route_settings: spec.routes.and_then(|routes| routes.try_into().ok()),
         verifies_local_images: spec.verify_local_images.unwrap_or_default(),
+        wireguard_port: spec.network.and_then(|network| network.wireguard_port),
         trusted_keys: trusted_keys.collect::<Result<_, _>>()?,
     })
 }
@@ -169,6 +172,7 @@ fn cluster_lines(summary: &ClusterSummary) -> Vec<String> {
         lines.push(format!("  Log Retention: {}", output::human::go_duration(retention)));
     }
     lines.extend(summary.route_settings.iter().flat_map(super::route::settings));
+    lines.extend(summary.wireguard_port.map(|port| format!(" WireGuard Port: {port}")));
     lines.push(" Raft:".to_owned());
     lines.push(format!("  Timeout Factor: {}", summary.timeout_factor));
     lines.push(" Dispatcher:".to_owned());

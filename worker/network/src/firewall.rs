@@ -230,7 +230,7 @@ pub fn forwarding_findings() -> Vec<Finding> {
             }
             _ => format!(
                 "add `iifname \"{LINK_PREFIX}*\" accept` and `oifname \"{LINK_PREFIX}*\" accept` \
-                 to it"
+                 to it, and to its file, such as /etc/nftables.conf, to survive a reboot"
             ),
         };
         findings.push(finding(&format!("the chain `{chain}`"), remedy));

@@ -197,7 +197,9 @@ mod tests {
             "#subsys_name\thierarchy\tnum_cgroups\tenabled\ncpu\t1\t9\t1\nmemory\t0\t9\t0\n";
         let found = check_cgroups(proc_cgroups, "pids io");
         assert_eq!(found, [CgroupController::Memory]);
-        assert!(disabled_controller(found[0]).remedy.contains("cgroup_enable=memory"));
+        let remedy = disabled_controller(found[0]).remedy;
+        assert!(remedy.contains("cgroup_enable=memory"), "{remedy}");
+        assert!(remedy.contains("/boot/firmware/cmdline.txt"), "{remedy}");
         assert!(check_cgroups("", "cpuset cpu io memory pids").is_empty());
     }
 

@@ -4,6 +4,7 @@ pub mod disk;
 mod dns;
 mod kernel;
 mod ports;
+mod reboot;
 #[cfg(target_os = "linux")]
 mod user_namespace;
 
@@ -71,20 +72,7 @@ pub fn is_installed() -> bool {
 /// Why the machine of an installation needs a reboot, if it does.
 #[must_use]
 pub fn reboot_reason() -> Option<&'static str> {
-    let system = rustix::system::uname();
-    reboot_reason_below(Path::new("/"), &system.release().to_string_lossy())
-        .filter(|_| is_installed())
-}
-
-fn reboot_reason_below(root: &Path, kernel_release: &str) -> Option<&'static str> {
-    if root.join("run/reboot-required").exists() {
-        return Some("an update has created /run/reboot-required");
-    }
-    // A container has no modules at all.
-    let modules = root.join("lib/modules");
-    let has_modules = modules.read_dir().is_ok_and(|mut kernels| kernels.next().is_some());
-    let is_removed = has_modules && !modules.join(kernel_release).exists();
-    is_removed.then_some("an update has removed the modules of the running kernel")
+    is_installed().then(reboot::reason).flatten()
 }
 
 fn check_clock(now: Timestamp) -> Option<Finding> {
@@ -129,20 +117,6 @@ mod tests {
         assert!(check_clock(Timestamp::from_secs(CLOCK_MIN_SECS)).is_none());
         assert!(check_hostname("localhost").is_some());
         assert!(check_hostname("node-1").is_none());
-    }
-
-    #[test]
-    fn updates_that_need_a_reboot_are_found() {
-        for (path, is_needed) in [
-            ("lib/modules", false),
-            ("lib/modules/6.1", false),
-            ("lib/modules/6.2", true),
-            ("run/reboot-required", true),
-        ] {
-            let root = tempfile::tempdir().unwrap();
-            std::fs::create_dir_all(root.path().join(path)).unwrap();
-            assert_eq!(reboot_reason_below(root.path(), "6.1").is_some(), is_needed, "{path}");
-        }
     }
 
     #[test]

@@ -26,7 +26,7 @@ pub struct Create {
 impl Create {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let created = self.new.create(&connection).await?;
+        let created = self.new.create(host, &connection).await?;
         Ok(output::line(created.id)?)
     }
 }

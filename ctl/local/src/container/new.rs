@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use ctl_client::connection::connect::Connection;
+use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::flags::content_trust::ContentTrustFlag;
 use ctl_client::output;
@@ -19,6 +19,7 @@ use tonic::Code;
 use types::Timestamp;
 
 use super::flags::SpecFlags;
+use crate::compose::remote::warn_of_unsent_mounts;
 use crate::image;
 use crate::image::platform::PlatformFlag;
 use crate::network::scopes::Scopes;
@@ -57,9 +58,14 @@ pub(crate) enum PullPolicy {
 }
 
 impl CreationFlags {
-    pub(super) async fn create(self, connection: &Connection) -> Result<CreateResponse, Error> {
+    pub(super) async fn create(
+        self,
+        host: &Host,
+        connection: &Connection,
+    ) -> Result<CreateResponse, Error> {
         let image = Image::new(connection, self.spec.image(), self.pull, self.quiet)?;
         let mut spec = self.spec.into_spec(|name| std::env::var(name).ok())?;
+        warn_of_unsent_mounts(host, &spec.task.container.mounts)?;
         if !spec.networks.is_empty() {
             // A key can match a local and a swarm network, and the daemon would take the local one.
             let scopes = Scopes::new(connection).await?;

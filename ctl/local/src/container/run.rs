@@ -63,7 +63,7 @@ impl Run {
         let spec = &self.new.spec;
         let awaited_state = foreground::final_state(spec.rm, spec.restarts());
         let connection = host.connect().await?;
-        let id = self.new.create(&connection).await?.id;
+        let id = self.new.create(host, &connection).await?.id;
         if self.detach {
             let started = foreground::start(&connection, &id).await;
             // The ID is also printed if the start has failed, because the container exists.

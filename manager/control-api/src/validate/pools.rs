@@ -72,3 +72,20 @@ pub fn cluster_network(spec: &ClusterNetworkSpec) -> Checked {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wireguard_needs_a_port_of_its_own() {
+        for port in [0, 53, 443, 4789, 7789, 7946, 51_821] {
+            let spec = ClusterNetworkSpec {
+                data_path_port: 7789,
+                wireguard_port: Some(port),
+                ..ClusterNetworkSpec::default()
+            };
+            assert_eq!(cluster_network(&spec).is_ok(), [443, 51_821].contains(&port), "{port}");
+        }
+    }
+}

@@ -1,6 +1,6 @@
 //! Nodes behind routers that translate their addresses, with and without a mesh.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -130,6 +130,37 @@ fn request_everywhere(lab: &Lab, entries: &[(&Namespace, IpAddr)]) {
             });
         }
     }
+}
+
+#[test]
+fn mesh_works_beside_another_wireguard() {
+    if !harness::has_containers() {
+        return;
+    }
+    let Some(mut lab) = harness::lab() else { return };
+    let take = |node: &Node, port: u16| node.inside(|| Ok(UdpSocket::bind(("0.0.0.0", port))?));
+    for _ in 0..2 {
+        let index = lab.add_node().unwrap();
+        lab.node(index).start_daemon().unwrap();
+    }
+    let [manager, worker] = [lab.node(0), lab.node(1)];
+    let _others = [manager, worker].map(|node| take(node, 51_820).unwrap());
+    let init = format!("init --mesh --advertise-addr {}", manager.address());
+    let refusal = manager.refuses(&init, "51820/udp is in use").text();
+    assert!(refusal.contains("--wireguard-port"), "{refusal}");
+    manager.run(&format!("{init} --wireguard-port 51821"));
+    assert!(manager.run("info").contains("WireGuard Port: 51821"));
+
+    let taken = take(worker, 51_821).unwrap();
+    let token = manager.run("join-token -q worker");
+    let joined = worker.finish(&format!("join --token {} {}", token.trim(), manager.address()), "");
+    assert!(joined.text().contains("51821/udp is in use"), "{}", joined.text());
+    let is_reported = || manager.finish("doctor", "").text().contains("51821/udp is in use");
+    wait_until("the finding", || Ok(is_reported()));
+    drop(taken);
+    start_connected_tasks(&lab, 2);
+    assert!(!is_reported(), "the nodes' own tunnels do not count");
+    manager.refuses("service create -d -p 51821:53/udp web:1", "encrypted networks");
 }
 
 #[test]

@@ -43,7 +43,9 @@ fn closed_ports_are_named_with_commands_that_open_them() {
     let warning = "iptables blocks 7946/tcp, 7946/udp, 7789/udp, 51820/udp";
     assert!(join_output.contains(warning), "{join_output}");
     // The warning ends with a command that opens the ports, with NODES for the other addresses.
-    let (_, after_hint) = join_output.split_once("NODES: ").unwrap();
+    // Before it, a remark names the files that keep the rules for the next boot.
+    assert!(join_output.contains("/etc/iptables/rules.v4"), "{join_output}");
+    let (_, after_hint) = join_output.split_once("/etc/sysconfig/iptables): ").unwrap();
     // Leave the last port closed, so that `doctor` has something to find.
     let (open_ports, _last) = after_hint.lines().next().unwrap().rsplit_once(" && ").unwrap();
     shell(worker, &open_ports.replace("NODES", &manager.address().to_string()));

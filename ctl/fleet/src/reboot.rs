@@ -41,7 +41,7 @@ pub struct Reboot {
     /// Select all nodes
     #[arg(long)]
     all: bool,
-    /// Only reboot nodes with /run/reboot-required, or without the modules of their kernel
+    /// Only reboot nodes with /run/reboot-required, or with an updated kernel
     #[arg(long)]
     if_required: bool,
     /// Time limit for each step: for tasks to move, for the reboot, and for services to recover

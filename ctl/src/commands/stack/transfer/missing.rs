@@ -41,6 +41,6 @@ impl Missing {
             Self::Empty => "it is an empty directory, unless the node has files for it",
             Self::ReplacesFile => "a directory replaces the file that is mounted now",
         };
-        format!("{path} does not exist here, so {effect}")
+        format!("{path} does not exist on this machine, so {effect}")
     }
 }

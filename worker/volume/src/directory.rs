@@ -7,6 +7,7 @@ mod imports;
 mod moves;
 mod owners;
 mod project;
+mod removed;
 
 use std::fs::Metadata;
 use std::io::{self, ErrorKind};

@@ -11,6 +11,7 @@
 //! .imports/NAME/         temporary: files from an archive, or the `Shadow` (copy) for an export
 //! .shadows/NAME/         the `CachedShadow` that scheduled backups keep between their runs
 //! .waiting/NAME/         files of a project for a volume that no task has created yet
+//! .removed.json          the names of the latest volumes that users have removed
 //! .trash/                removed volumes whose files still exist
 //! ```
 //!

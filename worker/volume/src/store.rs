@@ -52,6 +52,8 @@ pub(crate) struct Shared {
     /// Held while the files of a project are compared or written, but not while they arrive. Lock
     /// it before `state`.
     pub(crate) receiving: Mutex<()>,
+    /// Held while the names of removed volumes are saved. Lock it after `writing`, and before `state`.
+    saving_removed: Mutex<()>,
     /// Requests to plugins that continue in the background.
     pub(crate) background: TaskTracker,
     changed: watch::Sender<()>,
@@ -69,7 +71,7 @@ pub(crate) struct State {
     pub(crate) unmounting: BTreeMap<(String, TaskId), Unmounting>,
     /// Volumes that an operation, such as an import, uses exclusively.
     pub(crate) reserved: BTreeMap<String, Purpose>,
-    /// The names of the volumes that this daemon has removed, the latest one last.
+    /// The names of the volumes that were removed on request, the latest one last.
     removed: VecDeque<String>,
     /// This node's progress in each of its moves, by ID. `None` until the managers send the IDs.
     pub(crate) moves: Option<BTreeMap<u64, MoveReport>>,
@@ -211,6 +213,13 @@ impl Shared {
         }
     }
 
+    /// Saves the names of removed volumes, so that the next daemon still reports them. Blocks.
+    fn save_removed(&self) {
+        let _saving = self.saving_removed.lock();
+        let names = self.lock().removed.clone();
+        self.directory.save_removed(&names);
+    }
+
     /// Wakes the receivers of [`VolumeStore::watch`].
     pub(crate) fn notify(&self) {
         self.changed.send_replace(());
@@ -235,7 +244,7 @@ impl VolumeStore {
         let directory = Directory::open(dir)?;
         let by_name = |volume: Volume| (volume.name.clone(), volume);
         let volumes = directory.read_all()?.into_iter().map(by_name).collect();
-        let state = State { volumes, ..State::default() };
+        let state = State { volumes, removed: directory.read_removed(), ..State::default() };
         // The daemon keeps the volumes directly in its state directory.
         let state_dir = dir.parent().unwrap_or(dir).to_owned();
         Ok(Self {
@@ -247,6 +256,7 @@ impl VolumeStore {
                 state: Mutex::new(state),
                 writing: Mutex::default(),
                 receiving: Mutex::default(),
+                saving_removed: Mutex::default(),
                 background: TaskTracker::new(),
                 changed: watch::Sender::default(),
             }),
@@ -359,11 +369,19 @@ impl VolumeStore {
     }
 
     /// The latest volumes that were removed on request, which the managers must not consider lost.
+    /// Blocks.
     pub fn removed(&self) -> Vec<String> {
-        let state = &mut *self.shared.lock();
+        let mut guard = self.shared.lock();
+        let state = &mut *guard;
+        let earlier_count = state.removed.len();
         // An earlier removal does not explain the absence of a new volume with the same name.
         state.removed.retain(|name| !state.volumes.contains_key(name));
-        state.removed.iter().cloned().collect()
+        let names: Vec<String> = state.removed.iter().cloned().collect();
+        drop(guard);
+        if names.len() != earlier_count {
+            self.shared.save_removed();
+        }
+        names
     }
 
     /// Size of a volume's files in bytes; `None` if they are not in the directory of this store.

@@ -393,3 +393,23 @@ async fn silent_plugin_does_not_cause_an_empty_volume() {
     store.attach(task, "db.1", &[request("old")]).await.unwrap();
     assert_eq!(store.get("old").unwrap().volume.driver, "san");
 }
+
+#[tokio::test]
+async fn removals_are_reported_after_a_restart() {
+    let (dir, store) = new_store();
+    for name in ["gone", "again"] {
+        store.create(named(name)).await.unwrap();
+        store.remove(name).await.unwrap();
+    }
+    drop(store);
+    let restarted = open(dir.path());
+    assert!(restarted.list().is_empty());
+    assert_eq!(restarted.removed(), ["gone", "again"]);
+
+    // The loss of a new volume with an old name is no removal.
+    restarted.create(named("again")).await.unwrap();
+    assert_eq!(restarted.removed(), ["gone"]);
+    drop(restarted);
+    std::fs::remove_dir_all(dir.path().join("volumes/again")).unwrap();
+    assert_eq!(open(dir.path()).removed(), ["gone"]);
+}

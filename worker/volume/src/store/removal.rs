@@ -158,6 +158,7 @@ impl VolumeStore {
             let _writing = shared.begin_write();
             shared.directory.remove(&volume)?;
             shared.lock().forget(&volume);
+            shared.save_removed();
             shared.notify();
             store.report("destroy", &volume);
             Ok(volume)

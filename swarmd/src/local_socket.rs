@@ -137,6 +137,7 @@ impl DaemonRpcs for DaemonService {
         let mut response = GetStatusResponse {
             state: state.into(),
             error: status.error,
+            is_copy: status.is_copy,
             version: this_process::version().to_owned(),
             managers: status.managers,
             pid: std::process::id(),

@@ -29,6 +29,8 @@ pub struct LocalNodeStatus {
     pub member: Option<NodeMembership>,
     /// Whether it is being promoted or demoted, while its tasks keep running.
     pub is_changing_role: bool,
+    /// Whether another machine is the node whose identity this one has. The state is `Error`.
+    pub is_copy: bool,
     /// The error of the states `Error` and `Locked`, otherwise empty.
     pub error: String,
     /// Addresses of the managers.

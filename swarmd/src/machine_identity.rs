@@ -1,8 +1,15 @@
 //! Detects a node that was copied with its disk, for example by cloning a virtual machine.
 //!
-//! Two machines with the identity of one node would replace each other's sessions all the time.
+//! This needs new identifiers on the copy, but no other node. The leader detects the remaining
+//! copies by their boot IDs, while the original runs.
 
 use serde::{Deserialize, Serialize};
+use types::reboot::BootId;
+
+/// The ID of the present boot of this machine; `None` if it is unreadable.
+pub(crate) fn boot_id() -> Option<BootId> {
+    BootId::new(&std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?)
+}
 
 /// Identifiers of a machine. In the stored settings, an unknown or unreadable one is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -146,6 +146,7 @@ impl Membership {
                 self.environment.status.send_modify(|status| {
                     status.state = LocalNodeState::Error;
                     status.error = text;
+                    status.is_copy = matches!(error, Error::Copied(_));
                 });
             }
         }

@@ -1,6 +1,7 @@
 //! Complete managers with Raft, and workers, in simulated time. `Simulation::start` takes the
 //! number of managers and the number of workers.
 
+mod boots;
 mod links;
 mod liveness;
 mod membership;

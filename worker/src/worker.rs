@@ -11,6 +11,7 @@ use background::TaskGroup;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use types::node::TlsInfo;
+use types::reboot::BootId;
 use types::{Activity, NodeId, System};
 
 use crate::{Engine, volume_owners};
@@ -21,6 +22,10 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The parts of a worker. None of them requires a socket or a directory.
 pub struct Parts {
     pub node_id: NodeId,
+    /// Lets the leader recognize a reboot, and a second machine with this node's identity.
+    pub boot_id: Option<BootId>,
+    /// Canceled by the worker if another machine is connected as this node.
+    pub refused_as_copy: CancellationToken,
     /// Addresses for container traffic, at most one per address family.
     pub data_path: Vec<IpAddr>,
     /// TCP port of this node while it is a manager.
@@ -73,6 +78,8 @@ impl Worker {
         networks.set_node_addresses(parts.node_id, parts.data_path, parts.manager_port);
         let agent = Agent::new(agent::Options {
             node_id: parts.node_id,
+            boot_id: parts.boot_id,
+            refused_as_copy: parts.refused_as_copy,
             state: parts.state,
             records: parts.records,
             dialer: parts.dialer,

@@ -137,6 +137,11 @@ pub fn findings(checks: &[NodeCheck], nodes: &[NodeView]) -> Vec<NamedFinding> {
                 format!("if that command has ended, repeat `swarmctl node reboot {hostname}`");
             add(&hostname, Finding::warning(Check::Reboot, "it is drained for a reboot", remedy));
         }
+        for copy in &node.status.copies {
+            let problem = format!("the machine {copy} has a copy of its disk, and was refused");
+            let remedy = "run `swarmctl leave --force` on the copy, and add it as a new node";
+            add(&hostname, Finding::warning(Check::Node, problem, remedy));
+        }
         *hostname_counts.entry(hostname).or_insert(0) += 1;
     }
     for (hostname, count) in hostname_counts.into_iter().filter(|(_, count)| *count > 1) {
@@ -408,6 +413,14 @@ mod tests {
             let remedy = &found[0].1.remedy;
             assert!(remedy.starts_with(expected), "{state}: {remedy}");
         }
+    }
+
+    #[test]
+    fn copies_of_a_disk_are_named() {
+        let mut node = types::testing::node(1);
+        node.status.copies = vec!["pi2 (192.0.2.7)".to_owned()];
+        let [(_, finding)] = findings(&[], &[view(node)]).try_into().unwrap();
+        assert!(finding.problem.contains("pi2 (192.0.2.7) has a copy"), "{finding:?}");
     }
 
     #[test]

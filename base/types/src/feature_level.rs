@@ -11,7 +11,7 @@
 //! * Cluster: the default of `replace_after`, `timeout_factor`, `lost_volumes` and `lost_images`.
 //! * Node: `is_unreachable`, `name`, `missing_volumes`, `volume_drivers`, `public_addresses`,
 //!   `addresses`, `imported_at` of its volumes, and `tags`, `created` and `visibility` of its images.
-//! * Status of a node: `is_awaited`.
+//! * Status of a node: `is_awaited` and `copies`.
 //! * Service: `spelling`, `deployment`, its history, `rollout`, `first_stable_version` of its
 //!   trial, and its `logins` for other registries than that of its image.
 //! * Stack: `deployment`, its history, `is_firewalled`, and `credentials` and `removed` of its

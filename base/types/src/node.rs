@@ -445,6 +445,9 @@ pub struct NodeStatus {
     /// tasks get no traffic, but are not replaced yet.
     #[serde(skip)]
     pub is_awaited: bool,
+    /// Other machines that run with a copy of its disk, as in `pi2 (192.0.2.7)`.
+    #[serde(skip)]
+    pub copies: Vec<String>,
 }
 
 impl NodeStatus {

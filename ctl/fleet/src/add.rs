@@ -118,7 +118,7 @@ async fn check_all(
     let mut hostnames = BTreeMap::new();
     for host in hosts {
         let name = host.to_string();
-        let checked = Box::pin(check(host, &nodes, release)).await.and_then(|candidate| {
+        let checked = Box::pin(check(host, swarm, &nodes, release)).await.and_then(|candidate| {
             let hostname = &candidate.machine.facts.hostname;
             match hostnames.insert(hostname.clone(), name.clone()) {
                 Some(other) => Err(Error::Failed(format!(
@@ -136,8 +136,14 @@ async fn check_all(
     Ok(candidates)
 }
 
-async fn check(host: SshHost, nodes: &[NodeView], release: &Release) -> Result<Candidate, Error> {
+async fn check(
+    host: SshHost,
+    swarm: &Swarm,
+    nodes: &[NodeView],
+    release: &Release,
+) -> Result<Candidate, Error> {
     let machine = Machine::open(host).await?;
+    crate::copy::check(swarm, &machine).await?;
     let hostname = &machine.facts.hostname;
     let namesake = nodes.iter().find(|view| view.node.hostname() == *hostname);
     let member = match machine.membership() {

@@ -4,6 +4,7 @@ use ctl_client::output::human;
 use proto::UPGRADE_FREE_BYTES_MIN;
 use proto::maintenance::Installation;
 use types::Timestamp;
+use types::reboot::BootId;
 
 use crate::release::Variant;
 
@@ -16,6 +17,7 @@ const CLOCK_OFFSET_SECONDS_MAX: u64 = 60;
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
     pub hostname: String,
+    pub(crate) boot_id: Option<BootId>,
     system: String,
     kernel: String,
     architecture: String,
@@ -40,6 +42,7 @@ impl Facts {
             let number = value.parse::<u64>().unwrap_or_default();
             match name {
                 "hostname" => value.clone_into(&mut facts.hostname),
+                "boot_id" => facts.boot_id = BootId::new(value),
                 "system" => value.clone_into(&mut facts.system),
                 "kernel" => value.clone_into(&mut facts.kernel),
                 "architecture" => value.clone_into(&mut facts.architecture),

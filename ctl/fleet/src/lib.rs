@@ -7,6 +7,7 @@
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod add;
+pub mod copy;
 mod facts;
 mod health;
 pub mod machine;

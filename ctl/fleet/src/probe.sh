@@ -5,6 +5,7 @@ fact() {
 }
 
 fact hostname "$(uname -n)"
+fact boot_id "$(cat /proc/sys/kernel/random/boot_id 2> /dev/null)"
 fact system "$(uname -s)"
 fact kernel "$(uname -r)"
 fact architecture "$(uname -m)"

@@ -1,6 +1,7 @@
 //! `swarmctl node reboot`: drains and reboots one node after the other.
 //!
-//! While a node is drained, it has a [`PendingReboot`], so that a repeated command continues:
+//! While a node is drained, it has a [`PendingReboot`], so that a repeated command continues. The
+//! leader takes the last step, and this command repeats it for older leaders and nodes:
 //!
 //! ```text
 //! label and drain   wait for the tasks   reboot   new boot ID   restore, and remove the label
@@ -20,7 +21,7 @@ use proto::control::{ListServicesRequest, ListTasksRequest, RebalanceRequest};
 use proto::convert::{NodeView, ServiceView};
 use proto::maintenance::{GetStatusResponse, Installation, RebootRequest};
 use types::node::{Availability, NodeState};
-use types::reboot::{InvalidRebootLabel, PendingReboot};
+use types::reboot::{BootId, InvalidRebootLabel, PendingReboot};
 use types::{Node, NodeId, NodeSpec, ServiceId, Task, TaskState};
 
 use crate::health::{begin_with_managers, sort_for_upgrade, tasks_on, wait_for_managers};
@@ -65,10 +66,17 @@ impl Reboot {
 
     async fn reboot_all(&self, swarm: &Swarm, own_node: Option<NodeId>) -> Result<(), Error> {
         begin_with_managers(swarm).await?;
+        // The leader removes the label of a node that returns while `select` waits for it.
+        let mut interrupted = BTreeMap::new();
+        for NodeView { node, .. } in swarm.nodes().await? {
+            if let Ok(Some(pending)) = PendingReboot::of(&node.spec) {
+                interrupted.insert(node.id, pending);
+            }
+        }
         let (mut selected, skipped) = self.select(swarm).await?;
         sort_for_upgrade(&mut selected, |view| view);
         selected.sort_by_key(|view| {
-            (own_node == Some(view.node.id), !PendingReboot::is_marked(&view.node.spec))
+            (own_node == Some(view.node.id), !interrupted.contains_key(&view.node.id))
         });
         if selected.is_empty() && skipped.is_empty() {
             return Ok(output::line("No node needs a reboot.")?);
@@ -87,6 +95,7 @@ impl Reboot {
                 line: progress.line(position),
                 timeout: self.step_timeout,
                 is_own: own_node == Some(node.id),
+                interrupted: interrupted.get(&node.id),
             };
             Box::pin(reboot.run()).await.map_err(|error| error.about(&node.hostname()))?;
         }
@@ -173,18 +182,23 @@ struct NodeReboot<'a> {
     timeout: Duration,
     /// Whether this command runs on the node.
     is_own: bool,
+    /// The label that an earlier command had left when this one started.
+    interrupted: Option<&'a PendingReboot>,
 }
 
 impl NodeReboot<'_> {
     async fn run(&self) -> Result<(), Error> {
-        let Self { swarm, node, line, timeout, is_own } = *self;
+        let Self { swarm, node, line, timeout, is_own, interrupted } = *self;
         let replicas = swarm.persist(running_replicas).await?;
-        let boot_id = retry(timeout, async || swarm.status(node).await).await?.boot_id;
+        let boot_id =
+            BootId::new(&retry(timeout, async || swarm.status(node).await).await?.boot_id)
+                .ok_or_else(|| Error::Failed("its daemon cannot read the boot ID".to_owned()))?;
         let stored = swarm
             .persist(async |connection| node_spec::read(connection, node.as_str()).await)
             .await?;
         let pending = PendingReboot::of(&stored.spec).map_err(|error| invalid_label(&error))?;
-        let has_rebooted = pending.is_some_and(|before| before.boot_id != boot_id);
+        let has_rebooted =
+            pending.as_ref().or(interrupted).is_some_and(|before| before.boot_id != boot_id);
         if !has_rebooted {
             self.move_tasks_away(&boot_id).await?;
             wait_for_managers(swarm, None).await?;
@@ -201,9 +215,10 @@ impl NodeReboot<'_> {
                 return Ok(());
             }
             retry(timeout, async || match swarm.status(node).await {
-                Ok(status) if status.boot_id != boot_id => Ok(()),
+                Ok(status) if status.boot_id != boot_id.to_string() => Ok(()),
                 Ok(_) | Err(_) => Err(Error::Failed(
-                    "it has not returned from its reboot, and stays drained".to_owned(),
+                    "it has not returned from its reboot, and stays drained until it does"
+                        .to_owned(),
                 )),
             })
             .await?;
@@ -227,7 +242,7 @@ impl NodeReboot<'_> {
             .map(drop)
     }
 
-    async fn move_tasks_away(&self, boot_id: &str) -> Result<(), Error> {
+    async fn move_tasks_away(&self, boot_id: &BootId) -> Result<(), Error> {
         let Self { swarm, node, line, timeout, .. } = *self;
         line.show("moving its tasks");
         // After earlier reboots, a node can have all replicas of a service. A drain would stop them

@@ -10,6 +10,7 @@ use std::time::Duration;
 use store::{Action, Object, ObjectId, State, TRANSACTION_ACTIONS_MAX};
 use types::filter::{self, Filter, Filters};
 use types::node::NodeState;
+use types::reboot::PendingReboot;
 use types::{
     ChangePlan, Cluster, Node, NodeId, NodeRole, NodeSpec, Task, TaskState, TaskStatus, Timestamp,
     Version,
@@ -101,7 +102,8 @@ impl ControlApi {
             if node.spec.role == NodeRole::Worker && spec.role == NodeRole::Manager {
                 actions.extend(redate_demotion(&state, id, self.system.now()));
             }
-            let changed = Node { spec: spec.clone(), ..Node::clone(node) };
+            let mut changed = Node { spec: spec.clone(), ..Node::clone(node) };
+            PendingReboot::forget_if_overruled(&node.spec, &mut changed.spec);
             actions.push(Action::Update(Object::from(changed)));
             Ok((actions, ()))
         })

@@ -7,7 +7,7 @@ use types::node::NodeDescription;
 /// Maximum size of an encoded node description, which is stored on every manager.
 pub(crate) const DESCRIPTION_BYTES_MAX: usize = 128 << 10;
 /// Longest hostname on Linux, in bytes (`HOST_NAME_MAX`).
-const HOSTNAME_BYTES_MAX: usize = 64;
+pub(crate) const HOSTNAME_BYTES_MAX: usize = 64;
 
 /// Converts a description that a node has sent. Rejects a large one, and truncates the hostname.
 pub(crate) fn checked_description(

@@ -7,7 +7,7 @@ use std::time::Duration;
 use event_log::EventWriter;
 use failure::Backoff;
 use parking_lot::Mutex;
-use store::{Event, LoopMonitor, ProposeError};
+use store::{Action, Event, LoopMonitor, ProposeError};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
@@ -185,6 +185,18 @@ async fn inherit_nodes(leadership: &Leadership) {
     }
 }
 
+/// Returns the changes in the statuses of connected nodes.
+fn check_statuses(leadership: &Leadership, isolation: &mut IsolationCheck) -> Vec<Action> {
+    let state = leadership.store.state();
+    let actions = isolation.plan(&state, |node| leadership.reaches(&state, node));
+    // Each action replaces a whole status, so the copies wait for the next check.
+    if !actions.is_empty() {
+        return actions;
+    }
+    let has_session = |node| leadership.liveness().session(node).is_some();
+    leadership.copies.plan(&state, Instant::now(), has_session)
+}
+
 /// Forwards commits to the sessions and expires nodes, until dropped. While a guard `step` lives,
 /// `monitor` sees this loop as busy, so that it can detect a hang.
 async fn lead(leadership: &Leadership, mut watch: store::Watch, monitor: &LoopMonitor) {
@@ -248,8 +260,7 @@ async fn lead(leadership: &Leadership, mut watch: store::Watch, monitor: &LoopMo
                 orphans.plan(&leadership.store.state(), leadership.system.now())
             },
             _ = isolation_timer.tick() => {
-                let state = leadership.store.state();
-                isolation.plan(&state, |node| leadership.reaches(&state, node))
+                check_statuses(leadership, &mut isolation)
             },
         };
         if !actions.is_empty() {

@@ -20,6 +20,7 @@ use volumes::Volumes;
 
 use crate::absences::Absences;
 use crate::audiences::Audiences;
+use crate::copies::Copies;
 use crate::copy_plan::CopyPlan;
 use crate::endpoints::{self, DirtyRecord, Recipients, SharedRecords};
 use crate::failing_routes::FailingRoutes;
@@ -58,6 +59,7 @@ pub(crate) struct Leadership {
     pub(crate) secret_drivers: Arc<SecretDrivers>,
     pub(crate) system: System,
     pub(crate) loads: Loads,
+    pub(crate) copies: Copies,
     pub(crate) failing_routes: FailingRoutes,
     /// Nodes that have just lost their session.
     pub(crate) absences: Arc<Absences>,
@@ -91,6 +93,7 @@ impl Leadership {
             secret_drivers: options.secret_drivers.clone(),
             system: options.system.clone(),
             loads: Loads::default(),
+            copies: Copies::default(),
             failing_routes: FailingRoutes::default(),
             absences: Arc::new(Absences::new(options.store.clone(), options.answers.clone())),
             answers_gossip: options.answers.clone(),

@@ -8,6 +8,7 @@ use proto::dispatcher::ContainerPermission;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use types::reboot::BootId;
 use types::{NetworkId, NodeId, TaskId};
 
 use crate::endpoints::DirtyEndpoints;
@@ -29,6 +30,8 @@ pub(crate) struct Dirty {
     pub(crate) needs_everything: bool,
     /// The node must send a heartbeat at once.
     pub(crate) needs_probe: bool,
+    /// The machine must confirm that it still runs, because another one claims its node.
+    pub(crate) needs_presence: bool,
     /// Records of the endpoint table.
     pub(crate) endpoints: DirtyEndpoints,
     /// Pairs of another node and the digest of an image that it may read from this node.
@@ -49,6 +52,7 @@ impl Dirty {
             || self.needs_check
             || self.needs_everything
             || self.needs_probe
+            || self.needs_presence
             || !self.image_readers.is_empty()
             || !self.permissions.is_empty();
         let has_tasks =
@@ -60,6 +64,9 @@ impl Dirty {
 /// Mailbox of a session, which can also end the session.
 #[derive(Debug)]
 pub(crate) struct Mailbox {
+    /// The boot of the machine in which the session was opened. Older daemons report none.
+    pub(crate) boot_id: Option<BootId>,
+    presence: Notify,
     dirty: Mutex<Dirty>,
     wake: Notify,
     end_status: Mutex<Option<tonic::Status>>,
@@ -74,6 +81,8 @@ impl Mailbox {
     /// Creates a mailbox whose session ends with the leadership.
     pub(crate) fn new(leadership: &CancellationToken) -> Self {
         Self {
+            boot_id: None,
+            presence: Notify::new(),
             dirty: Mutex::default(),
             wake: Notify::new(),
             end_status: Mutex::default(),
@@ -81,6 +90,22 @@ impl Mailbox {
             own_networks: Mutex::default(),
             checks: Mutex::default(),
         }
+    }
+
+    pub(crate) fn with_boot_id(self, boot_id: Option<BootId>) -> Self {
+        Self { boot_id, ..self }
+    }
+
+    /// Asks the machine whether it still runs, and waits for [`Self::record_presence`].
+    pub(crate) async fn confirm_presence(&self) {
+        // This receives notifications from its creation on, and so cannot miss the response.
+        let confirmed = self.presence.notified();
+        self.mark(|dirty| dirty.needs_presence = true);
+        confirmed.await;
+    }
+
+    pub(crate) fn record_presence(&self) {
+        self.presence.notify_waiters();
     }
 
     /// Sets a mark and wakes the session.

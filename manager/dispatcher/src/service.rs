@@ -18,13 +18,16 @@ use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 use types::id::ParseIdError;
 use types::node::{NodeDescription, NodeState, NodeStatus};
+use types::reboot::BootId;
 use types::{ContainerRequest, Node, NodeId, TaskId};
 
 use crate::Dispatcher;
+use crate::copies::{self, Refusal};
 use crate::description::checked_description;
 use crate::leadership::{Leadership, not_registered};
 use crate::liveness::{Registered, TooManyRegistrations};
 use crate::mailbox::Mailbox;
+use crate::reboots;
 use crate::session::Session;
 use crate::wireguard_keys;
 use crate::writer::write_failure_status;
@@ -69,9 +72,24 @@ impl Rpc for Dispatcher {
             .map(|socket| socket.ip().to_canonical());
         let Some(leadership) = self.leadership() else { return Err(self.not_leader()) };
         let mut incoming = request.into_inner();
-        let mut registration = read_registration(&mut incoming).await?;
+        let mut registration = match read_first_message(&mut incoming).await? {
+            FirstMessage::Registration(registration) => *registration,
+            FirstMessage::Copy(report) => {
+                return Err(leadership.copies.refuse(node, &report.hostname, addr));
+            }
+        };
+        let admission = copies::admit(&leadership, node, registration.boot_id.as_ref()).await;
+        admission.map_err(|refusal| match refusal {
+            Refusal::Copy => {
+                leadership.copies.refuse(node, &registration.description.hostname, addr)
+            }
+            Refusal::Undecided => {
+                Status::unavailable("the node's session from before its reboot has not ended yet")
+            }
+        })?;
         let seal_key = registration.seal_key.take();
-        let mailbox = Arc::new(Mailbox::new(&leadership.ended));
+        let mailbox =
+            Arc::new(Mailbox::new(&leadership.ended).with_boot_id(registration.boot_id.clone()));
         let registered = register(&leadership, node, &mailbox)?;
         let number = registered.number;
         if let Err(status) = mark_ready(&leadership, node, addr, registration, &registered).await {
@@ -79,6 +97,7 @@ impl Rpc for Dispatcher {
             let limits = leadership.limits();
             leadership.liveness().connection_lost(node, number, Instant::now(), limits);
             leadership.expiry_changed.notify_one();
+            mailbox.end(status.clone());
             return Err(status);
         }
         tracing::info!(%node, resumed = registered.is_resumed, "node registered");
@@ -109,8 +128,15 @@ impl Rpc for Dispatcher {
     }
 }
 
-/// The first message of an agent.
+enum FirstMessage {
+    Registration(Box<Registration>),
+    /// The machine was refused before, and wants no session.
+    Copy(wire::CopyReport),
+}
+
 struct Registration {
+    /// `None` from older daemons.
+    boot_id: Option<BootId>,
     description: NodeDescription,
     /// Public key with which secrets are encrypted for the agent; without one it receives none.
     seal_key: Option<SealKey>,
@@ -121,9 +147,9 @@ struct Registration {
 }
 
 /// Reads the first message of a session.
-async fn read_registration(
+async fn read_first_message(
     incoming: &mut Streaming<wire::AgentMessage>,
-) -> Result<Registration, Status> {
+) -> Result<FirstMessage, Status> {
     let first = tokio::time::timeout(REGISTER_TIMEOUT, incoming.message())
         .await
         .map_err(|_| Status::deadline_exceeded("the registration message is missing"))??;
@@ -133,14 +159,22 @@ async fn read_registration(
             seal_key,
             own_addresses,
             running_task_ids,
+            boot_id,
         })) => {
             // The addresses, the tasks and the key are optional, so invalid ones count as absent.
             let own = own_addresses.iter().filter_map(|address| address.parse().ok());
             let description = checked_description(description.unwrap_or_default())?;
             let seal_key = SealKey::try_from(&seal_key[..]).ok();
             let running = running_task_ids.iter().filter_map(|id| id.parse().ok()).collect();
-            Ok(Registration { description, seal_key, own_addresses: own.collect(), running })
+            Ok(FirstMessage::Registration(Box::new(Registration {
+                boot_id: BootId::new(&boot_id),
+                description,
+                seal_key,
+                own_addresses: own.collect(),
+                running,
+            })))
         }
+        Some(agent_message::Message::Copy(report)) => Ok(FirstMessage::Copy(report)),
         Some(_) | None => Err(Status::invalid_argument("the first message must be a registration")),
     }
 }
@@ -180,7 +214,7 @@ async fn mark_ready(
     registration: Registration,
     registered: &Registered<Arc<Mailbox>>,
 ) -> Result<(), Status> {
-    let Registration { mut description, own_addresses, running, .. } = registration;
+    let Registration { mut description, own_addresses, running, boot_id, .. } = registration;
     let state = leadership.store.state();
     let stored = state.node(node).ok_or_else(|| not_registered(node))?;
     let network = state.cluster().map(|cluster| &cluster.spec.network);
@@ -221,7 +255,8 @@ async fn mark_ready(
     reinstate_tasks(leadership, node, &running, &actions).await.map_err(write_failure_status)?;
     // Even without actions, this lets a quorum confirm that the state is current. A leader that was
     // replaced without noticing would otherwise send old assignments.
-    leadership.writer.commit(actions).await.map_err(write_failure_status)
+    leadership.writer.commit(actions).await.map_err(write_failure_status)?;
+    reboots::finish(leadership, node, boot_id.as_ref()).await.map_err(write_failure_status)
 }
 
 /// Decides between the tasks of a returning node and their replacements. The store can refuse that,

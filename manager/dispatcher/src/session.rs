@@ -187,6 +187,8 @@ impl Session {
         // Unsubscribes from the changes of all networks.
         self.leadership.audiences().set(self.number, &self.mailbox, BTreeSet::new());
         self.leadership.expiry_changed.notify_one();
+        // A registration after a reboot waits for this.
+        self.mailbox.end(Status::unavailable("the session has ended"));
     }
 
     async fn serve(&mut self, incoming: &mut Streaming<wire::AgentMessage>) -> End {
@@ -265,6 +267,9 @@ impl Session {
     async fn send_changes(&mut self, dirty: Dirty) -> Result<(), End> {
         if dirty.needs_probe {
             self.send(manager_message::Message::Probe(wire::HeartbeatProbe {})).await?;
+        }
+        if dirty.needs_presence {
+            self.send(manager_message::Message::ConfirmPresence(wire::ConfirmPresence {})).await?;
         }
         for (node, image_digest) in dirty.image_readers {
             let permission = wire::ImagePermission { node_id: node.to_string(), image_digest };
@@ -439,12 +444,7 @@ impl Session {
                 self.request_due_confirmation().await
             }
             Some(FromAgent::Load(report)) => {
-                let now = self.leadership.system.now();
-                self.leadership.loads.record_task_loads(&report, &self.measured_tasks, now);
-                if let Some(memory) = &report.memory {
-                    let state = self.leadership.store.state();
-                    self.leadership.loads.record_memory(&state, self.node, memory);
-                }
+                self.record_load(&report);
                 Ok(())
             }
             Some(FromAgent::Requests(reports)) => {
@@ -457,11 +457,23 @@ impl Session {
                 self.leadership.failing_routes.record(&state, self.node, routes);
                 Ok(())
             }
-            Some(FromAgent::Register(_)) => {
+            Some(FromAgent::PresenceConfirmed(_)) => {
+                self.mailbox.record_presence();
+                Ok(())
+            }
+            Some(FromAgent::Register(_) | FromAgent::Copy(_)) => {
                 Err(Status::invalid_argument("the session is already registered").into())
             }
             // A message of a newer daemon.
             None => Ok(()),
+        }
+    }
+
+    fn record_load(&self, report: &wire::LoadReport) {
+        let Leadership { loads, system, store, .. } = &*self.leadership;
+        loads.record_task_loads(report, &self.measured_tasks, system.now());
+        if let Some(memory) = &report.memory {
+            loads.record_memory(&store.state(), self.node, memory);
         }
     }
 

@@ -1,5 +1,6 @@
 //! The dispatcher over in-memory gRPC connections, with scripted agents.
 
+mod boots;
 mod checks;
 mod container_requests;
 pub(crate) mod contents;

@@ -37,7 +37,7 @@ messages! {
         feature_level, has_unreadable_logs, volume_moves, removed_volumes, missing_volumes, volume_drivers,
         unlisted_volumes, disk, is_disk_filling, missing_controllers,
     }
-    default NodeStatus = objects::NodeStatus { state, message, addr, is_unreachable, is_awaited }
+    default NodeStatus = objects::NodeStatus { state, message, addr, is_unreachable, is_awaited, copies }
     default NodeCertificate = objects::NodeCertificate { keys, renew_now }
     default NodeNetwork = objects::NodeNetwork {
         data_path, wireguard_keys, machine_subnets, proxy_problem, public_addresses, addresses,

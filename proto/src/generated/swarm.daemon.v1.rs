@@ -45,6 +45,9 @@ pub struct GetStatusResponse {
     /// Settings of `daemon.json` that have no effect. They do not make the node unhealthy.
     #[prost(message, repeated, tag = "17")]
     pub ignored_settings: ::prost::alloc::vec::Vec<super::super::objects::v1::Finding>,
+    /// Another machine is the node whose identity this one has. The state is ERROR.
+    #[prost(bool, tag = "230")]
+    pub is_copy: bool,
     /// The list of the node's addresses, starting with `advertise_addr`. Empty before version 0.4.
     #[prost(string, repeated, tag = "18")]
     pub listed_addrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,

@@ -41,7 +41,7 @@ pub struct ContainerRequest {
 pub struct AgentMessage {
     #[prost(
         oneof = "agent_message::Message",
-        tags = "1, 2, 3, 4, 5, 110, 120, 130, 140, 150, 160, 170, 180, 181"
+        tags = "1, 2, 3, 4, 5, 110, 120, 130, 140, 150, 160, 170, 180, 181, 230, 231"
     )]
     pub message: ::core::option::Option<agent_message::Message>,
 }
@@ -80,7 +80,20 @@ pub mod agent_message {
         Requests(super::RequestReports),
         #[prost(message, tag = "181")]
         FailingRoutes(super::FailingRoutes),
+        #[prost(message, tag = "230")]
+        PresenceConfirmed(super::PresenceConfirmed),
+        #[prost(message, tag = "231")]
+        Copy(super::CopyReport),
     }
+}
+/// The response to ConfirmPresence.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PresenceConfirmed {}
+/// Sent periodically instead of Register, by a machine that was refused as a copy. It opens no session.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyReport {
+    #[prost(string, tag = "1")]
+    pub hostname: ::prost::alloc::string::String,
 }
 /// All tasks whose load the node must report, every two seconds. A session starts without any.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -185,6 +198,9 @@ pub struct Register {
     /// The tasks that run, and have no order to stop. A node that was down may keep them. Not stored.
     #[prost(string, repeated, tag = "221")]
     pub running_task_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Changes with each boot of the machine. An agent that sends it answers ConfirmPresence. Not stored.
+    #[prost(string, tag = "230")]
+    pub boot_id: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Heartbeat {}
@@ -213,7 +229,7 @@ pub struct TaskReport {
 pub struct ManagerMessage {
     #[prost(
         oneof = "manager_message::Message",
-        tags = "1, 2, 3, 4, 5, 110, 120, 130, 131, 140, 141, 150, 160, 170, 180"
+        tags = "1, 2, 3, 4, 5, 110, 120, 130, 131, 140, 141, 150, 160, 170, 180, 230"
     )]
     pub message: ::core::option::Option<manager_message::Message>,
 }
@@ -252,8 +268,13 @@ pub mod manager_message {
         Measure(super::MeasureTasks),
         #[prost(message, tag = "180")]
         RouteKeys(super::RouteKeys),
+        #[prost(message, tag = "230")]
+        ConfirmPresence(super::ConfirmPresence),
     }
 }
+/// The node has registered with another boot ID. A response shows that two machines have its identity.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmPresence {}
 /// Requests a response when the load balancers and DNS of the node use the assignments sent before. The next message of
 /// this kind follows the response.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -930,9 +951,9 @@ pub mod dispatcher_server {
     pub const SERVICE_NAME: &str = "swarm.dispatcher.v1.Dispatcher";
     #[boxed::future]
     pub trait Dispatcher: Send + Sync + 'static {
-        /// The first message must be Register. The session ends with the stream. A manager that is not the
+        /// The first message is Register or CopyReport. The session ends with the stream. A manager that is not the
         /// leader returns FAILED_PRECONDITION with the leader's address in the metadata `swarm-leader`, if
-        /// it knows the leader.
+        /// it knows the leader. ALREADY_EXISTS means that another running machine has the node's session.
         async fn session(
             &self,
             request: Request<Streaming<AgentMessage>>,

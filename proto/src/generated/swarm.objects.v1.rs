@@ -1075,6 +1075,9 @@ pub struct NodeStatus {
     /// Its machine may still be booting. Its tasks get no traffic, but stay. The state is UNKNOWN.
     #[prost(bool, tag = "5")]
     pub is_awaited: bool,
+    /// Other machines that run with a copy of its disk, as in `pi2 (192.0.2.7)`.
+    #[prost(string, repeated, tag = "230")]
+    pub copies: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ManagerStatus {

@@ -95,6 +95,7 @@ fn node_roundtrips() {
             message: "m".into(),
             is_unreachable: true,
             is_awaited: true,
+            copies: vec!["pi2 (192.0.2.7)".to_owned()],
             addr: Some("2001:db8::1".parse().unwrap()),
         },
         manager_status: Some(ManagerStatus { raft_id: u64::MAX, addr: "10.0.0.1:2377".into() }),

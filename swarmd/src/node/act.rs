@@ -66,6 +66,8 @@ impl NodeActor {
         environment.engine.networks.set_public_address(self.settings.public_addr);
         let worker = Worker::start(worker::Parts {
             node_id: identity.node_id(),
+            boot_id: crate::machine_identity::boot_id(),
+            refused_as_copy: self.refused_as_copy.clone(),
             data_path: advertise::data_path(&self.settings),
             manager_port: advertise::manager_port(&self.settings),
             managers: self.manager_addrs(),

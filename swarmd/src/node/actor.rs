@@ -6,6 +6,7 @@ use std::sync::Arc;
 use failure::chain;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use transport::Tls;
 use transport::identity::Identity;
 use types::Timestamp;
@@ -36,6 +37,8 @@ pub(super) struct NodeActor {
     pub(super) tls_info: watch::Sender<TlsInfo>,
     /// The latest rejection of this node by a manager, which the agent reports when it connects.
     pub(super) rejected: watch::Sender<Option<Rejection>>,
+    /// Canceled by the agent if another machine is connected as this node.
+    pub(super) refused_as_copy: CancellationToken,
     pub(super) worker: Option<Worker>,
     pub(super) manager: Option<RunningManager>,
     /// Time of the next check of the machine's addresses.
@@ -93,6 +96,7 @@ impl NodeActor {
             notices_tx,
             tls_info: watch::Sender::default(),
             rejected: watch::Sender::default(),
+            refused_as_copy: CancellationToken::new(),
             worker: None,
             manager: None,
             next_address_check: Instant::now(),

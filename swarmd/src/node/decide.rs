@@ -12,6 +12,10 @@ use crate::local_status::LocalNodeState;
 /// Maximum time until the next decision, because the clock can change.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
 
+pub(super) const COPY: &str = "another machine is connected as this node, because one disk is a \
+    copy of the other, so this machine runs no tasks: run `swarmctl leave --force` on the copy and \
+    add it as a new node; if this is the original, then restart swarmd here";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     /// Start the agent, which runs the node's tasks.
@@ -47,7 +51,7 @@ pub(super) enum Action {
 pub(super) fn decide(facts: &Facts, now: Timestamp) -> Vec<Action> {
     match (facts.request, facts.manager) {
         (Some(Request::Stop), _) => return vec![Action::Stop],
-        (Some(Request::Leave), ManagerState::Running { has_peers: true, .. }) => {
+        (Some(Request::Leave), ManagerState::Running { has_peers: true, .. }) if !facts.is_copy => {
             return vec![Action::LeaveRaftGroup, Action::DeleteState];
         }
         (Some(Request::Leave), _) => return vec![Action::DeleteState],
@@ -58,6 +62,13 @@ pub(super) fn decide(facts: &Facts, now: Timestamp) -> Vec<Action> {
         return vec![];
     };
     let mut next = NextActions::new(now);
+    if facts.is_copy {
+        // A Raft member, a new address or a new key would replace those of the other machine.
+        if facts.manager != ManagerState::Stopped {
+            return vec![Action::StopManager];
+        }
+        return next.finish();
+    }
     if facts.is_removed {
         next.attempt(Action::ArchiveState, &facts.role_changes);
         return next.finish();
@@ -151,6 +162,9 @@ pub(super) fn status(facts: &Facts, now: Timestamp) -> (LocalNodeState, String) 
     let Some(certificate) = facts.certificate else {
         return (LocalNodeState::Locked, LOCKED.to_owned());
     };
+    if facts.is_copy {
+        return (LocalNodeState::Error, COPY.to_owned());
+    }
     if let Some(error) = facts.manager_error.clone().or_else(|| certificate_error(facts, now)) {
         return (LocalNodeState::Error, error);
     }

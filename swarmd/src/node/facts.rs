@@ -27,6 +27,8 @@ pub(super) struct Facts {
     pub(super) rejection: Option<Rejection>,
     /// A quorum of the managers has confirmed that the node was removed from the cluster.
     pub(super) is_removed: bool,
+    /// The leader has refused this machine, because another one is connected as its node.
+    pub(super) is_copy: bool,
     pub(super) membership: Membership,
     pub(super) manager: ManagerState,
     /// The machine has lost the address of this node, and its interface has another one.

@@ -13,6 +13,7 @@ use worker::NodeNotice;
 use super::Command;
 use super::act::Absence;
 use super::actor::{NodeActor, Waiter};
+use super::decide::COPY;
 use super::facts::{ManagerState, Membership, Request};
 use crate::running_manager::RunningManager;
 use crate::{address_change, interfaces};
@@ -44,6 +45,10 @@ impl NodeActor {
             if let Some(rejection) = self.facts.rejection {
                 tracing::info!(?rejection, "manager rejected this node");
             }
+        }
+        if self.refused_as_copy.is_cancelled() && !self.facts.is_copy {
+            tracing::error!("{COPY}");
+            self.facts.is_copy = true;
         }
         let failed = self.worker.as_ref().and_then(|worker| worker.failed().now_or_never());
         if let Some(reason) = failed {
@@ -133,6 +138,7 @@ impl NodeActor {
             Ok(()) = self.announcements.changed() => return self.announcements.mark_changed(),
             _ = manager_ended => return,
             _ = agent_failed => return,
+            () = self.refused_as_copy.cancelled(), if !self.facts.is_copy => return,
             () = joined => return,
             () = private_key_exposed => {
                 self.facts.is_key_exposed = true;

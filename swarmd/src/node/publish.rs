@@ -62,6 +62,7 @@ impl NodeActor {
             state,
             member,
             is_changing_role: self.facts.is_changing_role(),
+            is_copy: self.facts.is_copy,
             error,
             managers: self.current_manager_addrs(),
         };

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic::transport::Channel;
+use types::reboot::BootId;
 use types::{NodeId, System};
 use worker::{AnnouncementService, DialError, Files, ManagerDialer, Parts, Worker};
 
@@ -14,6 +16,7 @@ use crate::sim_executor::SimExecutor;
 pub struct WorkerMachine {
     pub node_id: NodeId,
     pub executor: SimExecutor,
+    pub boot_id: BootId,
     network_port: Port,
     system: System,
     /// The worker's state and its task records, which both survive a restart of the worker.
@@ -26,9 +29,20 @@ impl WorkerMachine {
     /// Starts a worker that knows the managers at these addresses.
     pub(super) fn start(port: Port, managers: Vec<String>, system: System) -> Self {
         let node_id = port.node_id().expect("workers have certificates");
+        Self::start_named(node_id.as_str(), port, managers, system)
+    }
+
+    /// Starts another machine with the identity of this one, as a copy of its disk would.
+    #[must_use]
+    pub fn start_copy(&self, hostname: &str, managers: Vec<String>) -> Self {
+        Self::start_named(hostname, self.network_port.clone(), managers, self.system.clone())
+    }
+
+    fn start_named(hostname: &str, port: Port, managers: Vec<String>, system: System) -> Self {
         let mut machine = Self {
-            node_id,
-            executor: SimExecutor::new(node_id.as_str()),
+            node_id: port.node_id().expect("workers have certificates"),
+            executor: SimExecutor::new(hostname),
+            boot_id: BootId::new(hostname).expect("hostnames are not empty"),
             network_port: port,
             system,
             state: Files::in_memory(),
@@ -47,6 +61,8 @@ impl WorkerMachine {
         let routes = Routes::new(AnnouncementService::server(announcements.clone()));
         let worker = Worker::start(Parts {
             node_id: self.node_id,
+            boot_id: Some(self.boot_id.clone()),
+            refused_as_copy: CancellationToken::new(),
             data_path: vec![],
             manager_port: types::network::MANAGER_PORT_DEFAULT,
             managers,
@@ -84,6 +100,14 @@ impl WorkerMachine {
     pub fn restart(&mut self, managers: Vec<String>) {
         self.kill_daemon();
         self.run(managers);
+    }
+
+    /// Ends the worker and its containers without warning, and starts with another boot ID.
+    pub fn reboot(&mut self, managers: Vec<String>) {
+        self.executor = SimExecutor::new(self.node_id.as_str());
+        self.records = Files::in_memory();
+        self.boot_id = BootId::new(&format!("{}+", self.boot_id)).expect("it is not empty");
+        self.restart(managers);
     }
 
     /// The power fails for good: the worker ends without warning, and its containers with it.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use executor::{Executor, NodeNetworks};
 use files::{FileError, failed_to};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -14,7 +15,7 @@ use crate::managers::Managers;
 use crate::session::{self, Context, Ended};
 use crate::task_records::TaskRecords;
 use crate::tasks::Tasks;
-use crate::{ManagerDialer, Options, images, leader_discovery};
+use crate::{ManagerDialer, Options, copy, images, leader_discovery};
 
 /// The part of a node that receives its tasks from the leader, and runs them.
 pub struct Agent {
@@ -40,6 +41,8 @@ impl Agent {
     pub async fn run(self, shutdown: CancellationToken) -> Result<(), FileError> {
         let Options {
             node_id,
+            boot_id,
+            refused_as_copy,
             state: state_dir,
             records: record_dir,
             dialer,
@@ -65,14 +68,7 @@ impl Agent {
             tracing::error!(%error, "failed to remove unknown containers");
         }
         tracing::info!(tasks = recorded_ids.len(), node = %node_id, "agent started");
-        // A failure does not keep the tasks from running: sessions describe the node periodically.
-        let description = match session::describe(&*executor, &*networks).await {
-            Ok(description) => (&description).into(),
-            Err(error) => {
-                tracing::error!(%error, "failed to collect node description");
-                proto::objects::NodeDescription::default()
-            }
-        };
+        let description = first_description(&*executor, &*networks).await;
         let table_watch = endpoints.watch();
         let tasks = Tasks::resume(executor.clone(), records, recorded, table_watch, system.clone());
         let (sources, requests) =
@@ -83,6 +79,8 @@ impl Agent {
             crate::failing_routes::find(endpoints.watch(), networks.clone(), failing);
         let mut context = Context {
             node_id,
+            boot_id,
+            refused_as_copy,
             tasks,
             images: requests,
             dead_peers: networks.dead_peers(),
@@ -114,6 +112,20 @@ impl Agent {
     }
 }
 
+/// A failure does not keep the tasks from running: sessions describe the node periodically.
+async fn first_description(
+    executor: &dyn Executor,
+    networks: &dyn NodeNetworks,
+) -> proto::objects::NodeDescription {
+    match session::describe(executor, networks).await {
+        Ok(description) => (&description).into(),
+        Err(error) => {
+            tracing::error!(%error, "failed to collect node description");
+            proto::objects::NodeDescription::default()
+        }
+    }
+}
+
 /// Opens one session after another until `shutdown`.
 async fn keep_session(
     context: &mut Context,
@@ -137,17 +149,26 @@ async fn keep_session(
             // Managers encrypt the secrets of this node's tasks for this public key.
             seal_key: context.tasks.shared.contents.seal_key().to_bytes(),
             own_addresses: dialer.own_addresses().iter().map(ToString::to_string).collect(),
+            boot_id: context.boot_id.as_ref().map(ToString::to_string).unwrap_or_default(),
             running_task_ids: context.tasks.running().iter().map(ToString::to_string).collect(),
         };
         let addrs = context.managers.addrs();
         let search =
             leader_discovery::search(dialer, addrs, &register, recovered_at, &context.system);
-        let connection = tokio::select! {
+        let found = tokio::select! {
             biased;
             () = shutdown.cancelled() => return,
-            connection = search => connection,
+            found = search => found,
             // Managers have announced themselves, so the search restarts with their addresses too.
             Ok(()) = announcements.changed() => continue,
+        };
+        let Ok(connection) = found else {
+            context.tasks.unassign_all();
+            context.refused_as_copy.cancel();
+            let reporting =
+                copy::report(dialer, context.managers.addrs(), &context.description.hostname);
+            shutdown.run_until_cancelled(reporting).await;
+            return;
         };
         let manager_recovered_at = Timestamp(connection.started.recovered_at);
         context.announcements.send_if_modified(|known| known.record_recovery(manager_recovered_at));

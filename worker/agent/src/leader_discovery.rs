@@ -54,6 +54,9 @@ pub(crate) struct Established {
     pub(crate) started: wire::SessionStarted,
 }
 
+/// The leader has a session with another running machine that has the identity of this node.
+pub(crate) struct RefusedAsCopy;
+
 #[derive(Debug, thiserror::Error)]
 enum Failure {
     #[error("it is not the leader")]
@@ -78,7 +81,7 @@ pub(crate) async fn search(
     register: &(impl Fn() -> wire::Register + Sync),
     recovered_at: Timestamp,
     system: &System,
-) -> Established {
+) -> Result<Established, RefusedAsCopy> {
     let began = Instant::now();
     let mut attempts: JoinSet<(String, Result<Established, Failure>)> = JoinSet::new();
     let mut addrs_in_progress = BTreeSet::new();
@@ -116,7 +119,10 @@ pub(crate) async fn search(
             let Some((addr, result)) = joined(ended) else { continue };
             addrs_in_progress.remove(&addr);
             match result {
-                Ok(session) => return session,
+                Ok(session) => return Ok(session),
+                Err(Failure::Refused(status)) if status.code() == Code::AlreadyExists => {
+                    return Err(RefusedAsCopy);
+                }
                 // A manager that names itself as the leader would be contacted in a tight loop.
                 Err(Failure::NotLeader { leader: Some(leader) }) if leader != addr => {
                     if addrs_in_progress.insert(leader.clone()) {

@@ -11,6 +11,7 @@
 //!   ([`event_outbox`], [`audit_backlog`]), settings ([`notice`]), addresses of local containers
 //!   ([`attaching`]) and [`permissions`] for requests such as `exec`.
 //! - Without a session, the node learns of new managers through an [`announcement`].
+//! - A machine that the leader refuses as a [`copy`] of another one runs no tasks.
 //!
 //! Containers keep running when the agent stops. The panic of a task runner only restarts this
 //! runner; any other panic ends the agent, and the caller of [`Agent::run`] starts a new one.
@@ -21,6 +22,7 @@ mod assignments;
 mod attaching;
 mod audit_backlog;
 mod content;
+mod copy;
 mod endpoint_store;
 mod event_outbox;
 mod failing_routes;

@@ -4,14 +4,20 @@ use std::sync::Arc;
 
 use executor::{Executor, NodeNetworks};
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use types::node::TlsInfo;
+use types::reboot::BootId;
 use types::{Activity, NodeId, System};
 
 use crate::{Announcement, ContainerPermissions, Files, NodeEvents, NodeNotice};
 
 pub struct Options {
     pub node_id: NodeId,
+    /// Lets the leader recognize a reboot, and a second machine with this node's identity.
+    pub boot_id: Option<BootId>,
+    /// Canceled by the agent if another machine is connected as this node.
+    pub refused_as_copy: CancellationToken,
     /// Keeps the known networks and addresses, so that they work without managers after a reboot.
     pub state: Files,
     /// Keeps one file for each assigned task. On a tmpfs, because tasks contain secrets.

@@ -33,6 +33,7 @@ use types::certificate::RouteKeys;
 use types::host_check::HostCheckOrder;
 use types::logs::RETENTION_DEFAULT;
 use types::node::{NodeDescription, TlsInfo};
+use types::reboot::BootId;
 use types::route::FailingRoute;
 use types::{Activity, FEATURE_LEVEL, NodeId, System, Timestamp};
 
@@ -68,6 +69,8 @@ type Described = Result<NodeDescription, executor::Error>;
 /// State that outlives the session.
 pub(crate) struct Context {
     pub(crate) node_id: NodeId,
+    pub(crate) boot_id: Option<BootId>,
+    pub(crate) refused_as_copy: CancellationToken,
     pub(crate) executor: Arc<dyn Executor>,
     pub(crate) tasks: Tasks,
     pub(crate) networks: Arc<dyn NodeNetworks>,
@@ -294,6 +297,9 @@ impl Session<'_> {
             Some(manager_message::Message::ConfirmEndpoints(_)) => self.confirm_endpoints(),
             Some(manager_message::Message::Probe(wire::HeartbeatProbe {})) => {
                 self.send(agent_message::Message::Heartbeat(wire::Heartbeat {}))?;
+            }
+            Some(manager_message::Message::ConfirmPresence(_)) => {
+                self.send(agent_message::Message::PresenceConfirmed(wire::PresenceConfirmed {}))?;
             }
             Some(manager_message::Message::ImageSource(source)) => {
                 self.context.images.respond(source);

@@ -165,6 +165,11 @@ impl Tasks {
         self.shared.added.send_replace(());
     }
 
+    /// Stops and removes all tasks.
+    pub(crate) fn unassign_all(&self) {
+        self.shared.entries.lock().values().for_each(unassign);
+    }
+
     /// Passes a task to its runner, or returns it if it is new and so has no runner yet.
     fn update_if_known(&self, task: Task, is_complete: bool) -> Option<Task> {
         let entries = self.shared.entries.lock();

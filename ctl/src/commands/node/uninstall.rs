@@ -96,6 +96,7 @@ pub(super) async fn run(
 
 async fn check(swarm: &Swarm, nodes: &[Node], host: SshHost) -> Result<Removal, Error> {
     let machine = Machine::open(host).await?;
+    ctl_fleet::copy::check(swarm, &machine).await?;
     let refuse = |problem: &str| Err(Error::Failed(problem.to_owned()));
     let node = match machine.membership() {
         Some(status) => match nodes.iter().find(|node| node.id.as_str() == status.node_id) {

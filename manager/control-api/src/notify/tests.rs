@@ -11,7 +11,7 @@ use types::host_check::{Check, Finding, HostCheck};
 use types::network::NetworkSpec;
 use types::network_check::NodeCheck;
 use types::node::NodeState;
-use types::reboot::PendingReboot;
+use types::reboot::{BootId, PendingReboot};
 use types::route::{FailingRoute, RequestFailure};
 use types::secret::ContentSpec;
 use types::stack::STACK_LABEL;
@@ -301,7 +301,7 @@ error: web: requests: 40 of 40 requests to web.test have failed in 40 seconds: t
 async fn planned_reboot_is_only_announced_after_ten_minutes() {
     let mut swarm = Swarm::new().await;
     let mut node = Node::clone(swarm.fixture.store.state().node(node_id("n2")).unwrap());
-    PendingReboot::begin(&mut node.spec, "boot");
+    PendingReboot::begin(&mut node.spec, &BootId::new("boot").unwrap());
     swarm.fixture.commit(Action::Update(node.into())).await;
     swarm.fixture.set_node_state("n2", NodeState::Down).await;
     assert!(swarm.run(10).await.is_empty());

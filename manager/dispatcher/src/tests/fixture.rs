@@ -141,6 +141,10 @@ pub(super) struct Agent {
 
 impl Agent {
     pub(super) async fn register(channel: Channel) -> Result<Self, Status> {
+        Self::register_in_boot(channel, "").await
+    }
+
+    pub(super) async fn register_in_boot(channel: Channel, boot_id: &str) -> Result<Self, Status> {
         let (outgoing, queue) = mpsc::channel(16); // Tests only send a few messages at a time.
         let key = seal::OpenKey::generate().unwrap();
         let description =
@@ -148,6 +152,7 @@ impl Agent {
         let register = wire::Register {
             description: Some(description),
             seal_key: key.seal_key().to_bytes(),
+            boot_id: boot_id.to_owned(),
             ..Default::default()
         };
         send(&outgoing, agent_message::Message::Register(register)).await;

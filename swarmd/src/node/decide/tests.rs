@@ -418,3 +418,20 @@ fn only_promotion_demotion_and_eviction_change_the_role() {
         assert_eq!(facts.is_changing_role(), expected, "{facts:#?}");
     }
 }
+
+#[test]
+fn copy_changes_nothing_of_its_original() {
+    let idle = Wait(CHECK_TIME.plus(WAIT_MAX));
+    for (facts, expected) in [
+        (worker(), idle),
+        (changed(worker(), expire), idle),
+        (changed(worker(), |facts| facts.has_new_address = true), idle),
+        (manager(), StopManager),
+        (changed(manager(), |facts| facts.manager = ManagerState::Stopped), idle),
+        (changed(manager(), |facts| facts.request = Some(Request::Leave)), DeleteState),
+    ] {
+        let copy = Facts { is_copy: true, ..facts };
+        assert_eq!(decide(&copy, CHECK_TIME), [expected], "{copy:?}");
+        assert_eq!(status(&copy, CHECK_TIME), (Error, COPY.to_owned()));
+    }
+}

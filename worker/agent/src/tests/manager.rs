@@ -323,6 +323,8 @@ impl Node {
         self.notices = receiver;
         let options = Options {
             node_id: NodeId::from_number(NODE_NUMBER),
+            boot_id: None,
+            refused_as_copy: CancellationToken::new(),
             state: Files::in_dir(self.dir.path().join("worker")),
             records: Files::in_dir(self.dir.path().join(RECORDS_DIR)),
             dialer: Arc::new(self.network.clone()),

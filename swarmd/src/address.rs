@@ -98,10 +98,13 @@ pub fn parse_listen(text: &str, machine: &[InterfaceAddress]) -> Result<SocketAd
     parse("listen address", text, PORT_DEFAULT, machine)
 }
 
-/// The address on which a node listens if it advertises `advertise`. Clients send `0.0.0.0` by
+/// The address on which a node listens if it lists `addresses`. Clients send `0.0.0.0` by
 /// default and mean all addresses, but only a socket at `[::]` accepts both families.
-pub(crate) fn listen_for(advertise: SocketAddr, requested: SocketAddr) -> SocketAddr {
-    if requested.ip().is_unspecified() && advertise.is_ipv6() {
+pub(crate) fn listen_for(
+    addresses: impl IntoIterator<Item = IpAddr>,
+    requested: SocketAddr,
+) -> SocketAddr {
+    if requested.ip().is_unspecified() && addresses.into_iter().any(|address| address.is_ipv6()) {
         return SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), requested.port());
     }
     requested
@@ -195,7 +198,7 @@ pub fn default_data_path(advertised: IpAddr, machine: &[InterfaceAddress]) -> Ve
 }
 
 /// The addresses that a node can advertise: the usable ones that are not on a container bridge.
-fn suggested(machine: &[InterfaceAddress]) -> Vec<IpAddr> {
+pub(crate) fn suggested(machine: &[InterfaceAddress]) -> Vec<IpAddr> {
     let entries = machine.iter().filter(|entry| !is_container_bridge(&entry.interface));
     entries.map(|entry| entry.address).filter(is_usable).collect()
 }
@@ -238,7 +241,7 @@ pub fn parse_remote(text: &str) -> Result<SocketAddr, Error> {
 
 /// Parses `IP` or `INTERFACE`, each with an optional `:PORT`. An interface stands for its first
 /// address, preferably an IPv4 one. `field` names the value in errors.
-fn parse(
+pub(crate) fn parse(
     field: &'static str,
     text: &str,
     default_port: u16,
@@ -269,7 +272,7 @@ fn is_container_bridge(interface: &str) -> bool {
         || interface.strip_prefix("br-").is_some_and(is_network_id)
 }
 
-fn is_link_local(ip: &IpAddr) -> bool {
+pub(crate) fn is_link_local(ip: &IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => ip.is_link_local(),
         IpAddr::V6(ip) => ip.is_unicast_link_local(),
@@ -320,7 +323,7 @@ pub(crate) mod tests {
             ("10.0.0.5:2377", "0.0.0.0:99", "0.0.0.0:99"),
             ("10.0.0.5:2377", "[::]:99", "[::]:99"),
         ] {
-            assert_eq!(listen_for(addr(advertise), addr(requested)), addr(expected));
+            assert_eq!(listen_for([addr(advertise).ip()], addr(requested)), addr(expected));
         }
     }
 

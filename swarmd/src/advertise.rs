@@ -1,16 +1,21 @@
 //! Addresses of a node: those that the user has given, completed with those of this machine.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use tokio::net::TcpListener;
+use rustix::io::Errno;
+use tokio::net::{TcpListener, TcpSocket};
 
 use crate::address::{self, InterfaceAddress};
+use crate::address_list::{self, OwnAddresses};
 use crate::machine_identity::MachineIdentity;
 use crate::state_dir::Settings;
 use crate::{Error, address_change, interfaces};
 
 /// The text that selects the default of an address.
 const DEFAULT: &str = "";
+
+/// Connections that wait to be accepted. After an election, all nodes connect at once.
+const BACKLOG: u32 = 1024;
 
 /// Addresses of a node, as in a request of the user, where an empty text selects the default.
 #[derive(Clone, Debug, Default)]
@@ -21,21 +26,27 @@ pub(crate) struct Addresses {
     pub(crate) advertise: String,
     /// Address or interface for container traffic: the advertise address by default.
     pub(crate) data_path: String,
+    pub(crate) own: OwnAddresses,
 }
 
 impl Addresses {
     /// Binds the listener of a first manager, and returns it with the settings of the node.
-    pub(crate) async fn bind(&self) -> Result<(TcpListener, Settings), Error> {
+    pub(crate) fn bind(&self) -> Result<(TcpListener, Settings), Error> {
         let machine = machine_addresses()?;
         let data_path = address::parse_data_path(&self.data_path, &machine)?;
         let requested = address::parse_listen(&self.listen, &machine)?;
         let advertise =
             |listen| address::choose_advertise(&self.advertise, listen, &data_path, &machine);
-        let listen = address::listen_for(advertise(requested)?, requested);
-        let listener = bind_listener(&listen.to_string()).await?;
+        let listen =
+            self.own.listen_for(&self.advertise, advertise(requested)?, requested, &machine);
+        let listener = bind_listener(&listen.to_string())?;
         // The kernel chooses the port if 0 was requested.
         let bound = listener.local_addr().unwrap_or(listen);
-        Ok((listener, only_manager_settings(bound, advertise(bound)?, data_path, &machine)))
+        let mut settings = only_manager_settings(bound, advertise(bound)?, data_path, &machine);
+        if self.own.are_listed(&self.advertise, requested) {
+            address_list::add_own_addresses(&mut settings, &machine);
+        }
+        Ok((listener, settings))
     }
 
     /// Returns the settings for a recovery, with the addresses that the user has given. The others
@@ -62,10 +73,13 @@ impl Addresses {
             stored.or_else(|_| address::choose_advertise(DEFAULT, listen, &data_path, &machine))?
         };
         let public_addr = old.public_addr.filter(|public| *public == advertise.ip());
+        let keeps_list = !is_replaced(&self.advertise) && self.listen.is_empty();
         Ok(Settings {
             public_addr,
+            other_addrs: if keeps_list { old.other_addrs } else { vec![] },
+            lists_own_addresses: keeps_list && old.lists_own_addresses,
             ..only_manager_settings(
-                address::listen_for(advertise, listen),
+                address::listen_for([advertise.ip()], listen),
                 advertise,
                 data_path,
                 &machine,
@@ -87,7 +101,7 @@ fn only_manager_settings(
     }
 }
 
-fn machine_addresses() -> Result<Vec<InterfaceAddress>, Error> {
+pub(crate) fn machine_addresses() -> Result<Vec<InterfaceAddress>, Error> {
     interfaces::interface_addresses().map_err(|error| Error::Field {
         field: "advertise address",
         problem: format!("failed to list network interfaces: {error}"),
@@ -106,7 +120,10 @@ pub(crate) fn settings(
         version: types::FormatVersion,
         listen_addr: listen.to_string(),
         advertise_addr: advertise.to_string(),
+        other_addrs: vec![],
+        lists_own_addresses: false,
         managers: vec![],
+        manager_addresses: vec![],
         advertise_interface: interface_of(advertise.ip()),
         data_path_interface: data_path.first().copied().map(interface_of).unwrap_or_default(),
         data_path,
@@ -137,25 +154,6 @@ pub(crate) fn manager_port(settings: &Settings) -> u16 {
     listener.map_or(address::PORT_DEFAULT, |listener| listener.port())
 }
 
-/// Resolves the address of a manager: an IP address or a host name, with an optional port.
-pub(crate) async fn resolve(text: &str) -> Result<SocketAddr, Error> {
-    let remote = address::parse_remote(text);
-    // IPv6 addresses contain letters too, so a text that parses or has brackets is not a name.
-    let has_letter = text.contains(|symbol: char| symbol.is_ascii_alphabetic());
-    let is_name = remote.is_err() && has_letter && !text.contains(['[', ' ']);
-    let host_and_port = match text.split_once(':') {
-        Some((host, port)) => port.parse::<u16>().ok().map(|port| (host, port)),
-        None => Some((text, address::PORT_DEFAULT)),
-    };
-    let Some((host, port)) = host_and_port.filter(|_| is_name) else { return Ok(remote?) };
-    let failed = |source| Error::Lookup { host: host.to_owned(), source };
-    let found: Vec<SocketAddr> =
-        tokio::net::lookup_host((host, port)).await.map_err(failed)?.collect();
-    // Nodes prefer IPv4 for their own addresses, too.
-    let first = found.iter().find(|address| address.is_ipv4()).or(found.first());
-    first.copied().ok_or_else(|| failed(std::io::ErrorKind::NotFound.into()))
-}
-
 /// Determines the advertise address of a joining node: the given one, else the source address of
 /// connections to the manager. Without a route to it, the choice is the same as for a new swarm.
 pub(crate) fn advertise_towards(
@@ -175,9 +173,32 @@ pub(crate) fn advertise_towards(
 }
 
 /// Binds the listener of a manager.
-pub(crate) async fn bind_listener(addr: &str) -> Result<TcpListener, Error> {
+pub(crate) fn bind_listener(addr: &str) -> Result<TcpListener, Error> {
     let refused = |source| Error::Listen { addr: addr.to_owned(), source };
     let address: SocketAddr =
         addr.parse().map_err(|_| refused(std::io::ErrorKind::InvalidInput.into()))?;
-    TcpListener::bind(address).await.map_err(refused)
+    listen(address).map_err(refused)
+}
+
+/// `[::]` means both families, whatever `net.ipv6.bindv6only` says, and IPv4 on a kernel that was
+/// started with `ipv6.disable=1`.
+fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
+    let socket = match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => match TcpSocket::new_v6() {
+            Err(error)
+                if Errno::from_io_error(&error) == Some(Errno::AFNOSUPPORT)
+                    && address.ip().is_unspecified() =>
+            {
+                return listen((Ipv4Addr::UNSPECIFIED, address.port()).into());
+            }
+            created => created?,
+        },
+    };
+    if address.is_ipv6() {
+        rustix::net::sockopt::set_ipv6_v6only(&socket, false)?;
+    }
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
 }

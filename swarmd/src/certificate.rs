@@ -27,7 +27,7 @@ use transport::Tls;
 use transport::identity::{Identity, JoinToken, PrivateKey, RootBundle};
 use transport::tls::{DialOptions, ExpectRole, bootstrap_channel, pinned_channel};
 use types::Timestamp;
-use types::node::Availability;
+use types::node::{Availability, ManagerAddresses};
 
 use crate::Error;
 
@@ -51,6 +51,8 @@ pub(crate) struct Issued {
     pub(crate) identity: Identity,
     /// Addresses of the managers.
     pub(crate) managers: Vec<String>,
+    /// Their other addresses, for a joining node. Later, the leader's notices have them.
+    pub(crate) manager_addresses: Vec<ManagerAddresses>,
 }
 
 /// Decides from the first response of a manager whether this machine can join its cluster.
@@ -126,10 +128,15 @@ async fn join_once(
     let issued =
         CaClient::new(pinned).issue_node_certificate(request).await.map_err(refused(addr))?;
     let identity = Identity::new(key, &issued.chain_pem, roots)?;
-    Ok((Issued { identity, managers: issued.managers }, introduction))
+    // The node has joined by now, so an unreadable list is no reason to fail.
+    let lists = issued.manager_addresses.into_iter().filter_map(|list| list.try_into().ok());
+    let manager_addresses = lists.collect();
+    Ok((Issued { identity, managers: issued.managers, manager_addresses }, introduction))
 }
 
-async fn fetch_unverified_roots(addr: &str) -> Result<GetRootCertificateResponse, Error> {
+pub(crate) async fn fetch_unverified_roots(
+    addr: &str,
+) -> Result<GetRootCertificateResponse, Error> {
     let channel = bootstrap_channel(addr).await.map_err(unreachable_at(addr))?;
     let client = CaClient::new(channel);
     client.get_root_certificate(GetRootCertificateRequest {}).await.map_err(refused(addr))
@@ -222,7 +229,7 @@ async fn renew_at(tls: &Tls, addr: &str) -> Result<Issued, Error> {
         CaClient::new(channel).issue_node_certificate(request).await.map_err(refused(addr))?;
     // The connection is authenticated, so the root CAs are authentic.
     let identity = Identity::new(key, &chain_pem, RootBundle::from_pem(bundle_pem)?)?;
-    Ok(Issued { identity, managers })
+    Ok(Issued { identity, managers, manager_addresses: vec![] })
 }
 
 /// Authenticates with the key only: verifies the chain from the trusted root CAs to the current
@@ -242,7 +249,7 @@ async fn reissue_at(identity: &Identity, addr: &str) -> Result<Issued, Error> {
         CaClient::new(pinned).reissue_node_certificate(request).await.map_err(refused(addr))?;
     let roots = RootBundle::from_pem(issued.bundle_pem)?;
     let identity = identity.with_certificate(&issued.chain_pem, roots)?;
-    Ok(Issued { identity, managers: issued.managers })
+    Ok(Issued { identity, managers: issued.managers, manager_addresses: vec![] })
 }
 
 /// Lets a manager without reachable peers issue its own certificate, with the signing key in its
@@ -253,7 +260,8 @@ pub(crate) async fn reissue_self(identity: &Identity, signer: &Signer) -> Result
     let issued =
         signer.reissue_own(identity.node_id(), &csr_pem).await.map_err(refused("this manager"))?;
     let roots = RootBundle::from_pem(issued.bundle_pem)?;
-    Ok(Issued { identity: identity.with_certificate(&issued.chain_pem, roots)?, managers: vec![] })
+    let identity = identity.with_certificate(&issued.chain_pem, roots)?;
+    Ok(Issued { identity, managers: vec![], manager_addresses: vec![] })
 }
 
 fn refused(addr: &str) -> impl FnOnce(Status) -> Error {

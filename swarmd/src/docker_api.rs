@@ -133,6 +133,7 @@ impl Daemon for DockerDaemon {
             data_path_addr: request.data_path_addr,
             availability: request.availability,
             spec: request.spec,
+            ..Init::default()
         };
         let initializing = self.membership.run_to_end(async move { membership.init(init).await });
         initializing.await.map(|initialized| initialized.node_id).map_err(docker_error)
@@ -149,6 +150,7 @@ impl Daemon for DockerDaemon {
             advertise_addr: request.advertise_addr,
             data_path_addr: request.data_path_addr,
             availability: request.availability,
+            ..Join::default()
         };
         let joining =
             self.membership.run_to_end(async move { membership.join(join, &canceled).await });

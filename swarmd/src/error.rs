@@ -26,7 +26,7 @@ pub enum Error {
     Events(#[from] files::FileError),
     #[error(
         "this node is already part of a swarm: use `swarmctl leave` to leave it before joining \
-         another one"
+         another one, or `swarmctl join --reconnect` if its managers have new addresses"
     )]
     AlreadyMember,
     #[error(
@@ -117,6 +117,13 @@ pub enum Error {
         #[source]
         source: transport::tls::Error,
     },
+    #[error("no manager responds at {0}: check its address and firewall")]
+    NoManagerAt(String),
+    #[error(
+        "the manager at {addr} has not accepted this node within {} s; the node keeps trying. Check \
+         that it is a manager of the same swarm, and that the swarm has a leader", after.as_secs()
+    )]
+    NoSession { addr: String, after: Duration },
     /// A manager rejected the request.
     #[error("{addr}: {}", .status.message())]
     Refused { addr: String, status: Status },
@@ -198,7 +205,7 @@ fn reach_hint(addr: &str, error: &transport::tls::Error) -> String {
     let port = format!("{}/tcp", addr.rsplit(':').next().unwrap_or_default());
     format!(
         ", check its address and firewall (with {}, run `{}` there, where ADDRESS is that of this \
-         machine)",
+         machine), and the rules of its provider",
         firewall.name(),
         firewall.command(&[port], Some("ADDRESS"))
     )
@@ -252,12 +259,15 @@ impl Error {
             | Self::RootMismatch { .. } => Code::InvalidArgument,
             Self::Refused { status, .. } => status.code(),
             Self::Unreachable { .. }
+            | Self::NoManagerAt(_)
             | Self::Stopping
             | Self::Locked
             | Self::DamagedLog { .. }
             | Self::UnconfirmedBackup => Code::Unavailable,
             Self::InvalidKey(_) => Code::Unauthenticated,
-            Self::Timeout { .. } | Self::StillJoining { .. } => Code::DeadlineExceeded,
+            Self::Timeout { .. } | Self::StillJoining { .. } | Self::NoSession { .. } => {
+                Code::DeadlineExceeded
+            }
             Self::Certificate(_)
             | Self::Files(_)
             | Self::Tls(_)

@@ -17,6 +17,7 @@
 
 pub mod address;
 mod address_change;
+mod address_list;
 mod address_pools;
 mod advertise;
 mod audit;
@@ -46,6 +47,7 @@ mod log_levels;
 mod log_output;
 pub mod machine_identity;
 mod maintenance;
+mod manager_choice;
 mod membership;
 pub mod memory;
 pub mod monitoring;
@@ -53,6 +55,7 @@ mod nat;
 mod node;
 mod options;
 mod peers;
+mod readdress;
 mod recent_log;
 mod recovery;
 mod router;
@@ -65,6 +68,7 @@ pub mod state_dir;
 mod watchdog;
 mod wireguard_port;
 
+pub use address_list::OwnAddresses;
 pub use daemon::Daemon;
 pub use error::Error;
 pub use local_status::{LocalNodeState, LocalNodeStatus, NodeMembership};

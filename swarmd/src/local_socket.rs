@@ -12,11 +12,12 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use manager::store::backups::Continuation;
 use proto::daemon::daemon_server::{Daemon as DaemonRpcs, DaemonServer};
 use proto::daemon::{
-    BackupRequest, BackupResponse, ForceNewClusterRequest, ForceNewClusterResponse,
-    GetDebugInfoRequest, GetDebugInfoResponse, GetStatusRequest, GetStatusResponse, InitRequest,
-    InitResponse, JoinRequest, JoinResponse, LeaveRequest, LeaveResponse, RestoreRequest,
-    RestoreResponse, SetLogFilterRequest, SetLogFilterResponse, UnlockRequest, UnlockResponse,
-    backup_response, get_status_response, restore_request,
+    AdvertiseRequest, AdvertiseResponse, BackupRequest, BackupResponse, ForceNewClusterRequest,
+    ForceNewClusterResponse, GetDebugInfoRequest, GetDebugInfoResponse, GetStatusRequest,
+    GetStatusResponse, InitRequest, InitResponse, JoinRequest, JoinResponse, LeaveRequest,
+    LeaveResponse, ReconnectRequest, ReconnectResponse, RestoreRequest, RestoreResponse,
+    SetLogFilterRequest, SetLogFilterResponse, UnlockRequest, UnlockResponse, backup_response,
+    get_status_response, restore_request,
 };
 use proto::objects;
 use proto::rpc::{Responses, Streaming, streamed};
@@ -31,6 +32,7 @@ use transport::unix::Access;
 use types::node::Availability;
 use types::{ClusterSpec, NodeRole};
 
+use crate::address_list::OwnAddresses;
 use crate::advertise::Addresses;
 use crate::audit::AuthorizeAndAudit;
 use crate::closed_ports;
@@ -140,6 +142,7 @@ impl DaemonRpcs for DaemonService {
             is_copy: status.is_copy,
             version: this_process::version().to_owned(),
             managers: status.managers,
+            listed_addrs: status.listed_addrs.iter().map(ToString::to_string).collect(),
             pid: std::process::id(),
             platform: types::Platform::current().to_string(),
             feature_level: types::feature_level::FEATURE_LEVEL,
@@ -169,6 +172,7 @@ impl DaemonRpcs for DaemonService {
             listen_addr: request.listen_addr,
             advertise_addr: request.advertise_addr,
             data_path_addr: request.data_path_addr,
+            own_addresses: OwnAddresses::from_wire(request.list_own_addresses),
             availability: availability(request.availability)?,
             spec: spec
                 .map_err(|error| Status::invalid_argument(error.to_string()))?
@@ -197,6 +201,9 @@ impl DaemonRpcs for DaemonService {
         let request = request.into_inner();
         let join = Join {
             remote_addr: request.remote_addr,
+            other_remote_addrs: request.other_remote_addrs,
+            other_addrs: request.other_addrs,
+            own_addresses: OwnAddresses::from_wire(request.list_own_addresses),
             token: request.token,
             listen_addr: request.listen_addr,
             advertise_addr: request.advertise_addr,
@@ -222,6 +229,27 @@ impl DaemonRpcs for DaemonService {
             role: objects::NodeRole::from(role).into(),
             warnings,
         }))
+    }
+
+    async fn advertise(
+        &self,
+        request: Request<AdvertiseRequest>,
+    ) -> Result<Response<AdvertiseResponse>, Status> {
+        let AdvertiseRequest { addrs, list_own_addresses } = request.into_inner();
+        let own = OwnAddresses::from_wire(list_own_addresses);
+        let membership = self.membership.clone();
+        let changing = async move { membership.advertise(addrs, own).await };
+        Ok(Response::new(self.membership.run_to_end(changing).await?))
+    }
+
+    async fn reconnect(
+        &self,
+        request: Request<ReconnectRequest>,
+    ) -> Result<Response<ReconnectResponse>, Status> {
+        let addrs = request.into_inner().remote_addrs;
+        let membership = self.membership.clone();
+        self.membership.run_to_end(async move { membership.reconnect(addrs).await }).await?;
+        Ok(Response::new(ReconnectResponse {}))
     }
 
     async fn leave(
@@ -256,6 +284,7 @@ impl DaemonRpcs for DaemonService {
                 listen: message.listen_addr,
                 advertise: message.advertise_addr,
                 data_path: message.data_path_addr,
+                ..Addresses::default()
             },
         };
         let membership = self.membership.clone();
@@ -319,6 +348,7 @@ impl DaemonRpcs for DaemonService {
             listen: options.listen_addr,
             advertise: options.advertise_addr,
             data_path: options.data_path_addr,
+            ..Addresses::default()
         };
         let membership = self.membership.clone();
         let restoring = async move { membership.restore(addresses, encoded, continuation).await };

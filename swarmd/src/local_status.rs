@@ -35,6 +35,8 @@ pub struct LocalNodeStatus {
     pub error: String,
     /// Addresses of the managers.
     pub managers: Vec<String>,
+    /// The addresses at which other nodes reach this one whenever it is a manager.
+    pub listed_addrs: Vec<std::net::SocketAddr>,
 }
 
 impl LocalNodeStatus {

@@ -1,5 +1,6 @@
 //! Membership of this machine in a swarm: creates, joins, resumes and leaves it.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use failure::chain;
@@ -12,7 +13,8 @@ use types::node::Availability;
 use types::{ClusterSpec, NodeId, NodeRole, System};
 use worker::Files;
 
-use crate::advertise::{self, Addresses, bind_listener, manager_port, resolve};
+use crate::address_list::{self, OwnAddresses};
+use crate::advertise::{self, Addresses, bind_listener, manager_port};
 use crate::certificate::{self, Issued, JOIN_TIMEOUT};
 use crate::closed_ports::NodeTraffic;
 use crate::environment::Environment;
@@ -22,7 +24,7 @@ use crate::nat::JoinAddresses;
 use crate::node::{NodeHandle, Start};
 use crate::running_manager::Bootstrap;
 use crate::state_dir::Settings;
-use crate::{Error, LocalNodeStatus, address, address_pools, interfaces};
+use crate::{Error, LocalNodeStatus, address, address_pools, interfaces, manager_choice};
 
 /// Parameters of a new swarm.
 #[derive(Clone, Debug, Default)]
@@ -34,6 +36,7 @@ pub struct Init {
     /// Address or interface for container traffic; empty means the advertise address and its
     /// interface's address of the other family.
     pub data_path_addr: String,
+    pub own_addresses: OwnAddresses,
     pub availability: Availability,
     /// Settings of the swarm.
     pub spec: ClusterSpec,
@@ -57,6 +60,8 @@ pub struct Initialized {
 pub struct Join {
     /// `host:port` of a manager.
     pub remote_addr: String,
+    /// Addresses of managers that are tried if `remote_addr` does not respond.
+    pub other_remote_addrs: Vec<String>,
     pub token: String,
     /// Listen address as a manager; empty means all addresses, port 2377.
     pub listen_addr: String,
@@ -64,6 +69,9 @@ pub struct Join {
     pub advertise_addr: String,
     /// As for [`Init`].
     pub data_path_addr: String,
+    /// Further addresses for the list of this node.
+    pub other_addrs: Vec<String>,
+    pub own_addresses: OwnAddresses,
     pub availability: Availability,
 }
 
@@ -217,8 +225,9 @@ impl Membership {
             listen: request.listen_addr,
             advertise: request.advertise_addr,
             data_path: request.data_path_addr,
+            own: request.own_addresses,
         };
-        let (listener, settings) = addresses.bind().await?;
+        let (listener, settings) = addresses.bind()?;
         let advertise = settings.advertise_addr.clone();
         let InitialState { identity, cluster, node } = InitialState::generate(
             request.spec,
@@ -265,7 +274,8 @@ impl Membership {
         let mut current = self.lock_without_swarm().await?;
         self.check_file_system()?;
         let token: JoinToken = request.token.parse()?;
-        let manager_addr = resolve(&request.remote_addr).await?;
+        let choosing = canceled.run_until_cancelled(choose_manager(&request, &token));
+        let manager_addr = choosing.await.ok_or(Error::Stopping)??;
         let machine = interfaces::interface_addresses().unwrap_or_default();
         let data_path_addrs = address::parse_data_path(&request.data_path_addr, &machine)?;
         let requested = address::parse_listen(&request.listen_addr, &machine)?;
@@ -279,14 +289,20 @@ impl Membership {
                 &machine,
             )
         };
-        let listen = address::listen_for(choose(requested)?.advertise, requested);
+        let listen = request.own_addresses.listen_for(
+            &request.advertise_addr,
+            choose(requested)?.advertise,
+            requested,
+            &machine,
+        );
         // The port is bound before the join, but an error only counts for a manager.
-        let listener = bind_listener(&listen.to_string()).await;
+        let listener = bind_listener(&listen.to_string());
         let bound = match &listener {
             Ok(listener) => listener.local_addr().unwrap_or(listen),
             Err(_) => listen,
         };
         let addresses = choose(bound)?;
+        let other_addrs = address_list::parse(&request.other_addrs, bound.port(), &machine)?;
         let check = |response: &proto::ca::GetRootCertificateResponse| {
             if response.is_mesh {
                 self.check_supports_mesh()?;
@@ -296,16 +312,23 @@ impl Membership {
         let remote = manager_addr.to_string();
         let joining = certificate::join(&remote, &token, request.availability, &check);
         let issued = canceled.run_until_cancelled(joining).await.ok_or(Error::Stopping)?;
-        let (Issued { identity, mut managers }, response) = issued?;
+        let (Issued { identity, mut managers, manager_addresses }, response) = issued?;
         if !managers.contains(&remote) {
             managers.push(remote);
         }
         let node_id = identity.node_id();
         let role = identity.role();
-        let mut settings =
-            advertise::settings(bound, addresses.advertise, addresses.data_path.clone(), &machine);
-        settings.public_addr = addresses.public(&response);
-        settings.managers.clone_from(&managers);
+        let mut settings = Settings {
+            other_addrs,
+            managers: managers.clone(),
+            manager_addresses,
+            ..addresses.settings(bound, &response, &machine)
+        };
+        if request.own_addresses.are_listed(&request.advertise_addr, requested) {
+            let translated = addresses.translated(&response, &machine);
+            settings.other_addrs.extend(translated.map(|ip| SocketAddr::new(ip, bound.port())));
+            address_list::add_own_addresses(&mut settings, &machine);
+        }
         let manager = match role {
             NodeRole::Worker => None,
             NodeRole::Manager => Some((Bootstrap::Join(managers), listener?)),
@@ -414,4 +437,19 @@ impl Membership {
         }
         erased
     }
+}
+
+/// The address through which a machine joins. A single one is not probed, because the join itself
+/// retries it, and explains its failure better.
+async fn choose_manager(request: &Join, token: &JoinToken) -> Result<SocketAddr, Error> {
+    let mut texts = vec![request.remote_addr.clone()];
+    texts.extend_from_slice(&request.other_remote_addrs);
+    let addrs = manager_choice::resolve_all(&texts).await?;
+    if addrs.len() == 1 {
+        return Ok(addrs[0]);
+    }
+    let has_root = |introduction: &proto::ca::GetRootCertificateResponse| {
+        token.matches_bundle(introduction.bundle_pem.as_bytes())
+    };
+    Ok(manager_choice::responding(&addrs, &has_root).await.unwrap_or(addrs[0]))
 }

@@ -9,7 +9,8 @@ use proto::ca::GetRootCertificateResponse;
 use types::host_check::{Check, Finding};
 
 use crate::address::{self, InterfaceAddress};
-use crate::advertise::advertise_towards;
+use crate::advertise::{self, advertise_towards};
+use crate::state_dir::Settings;
 use crate::{Error, interfaces};
 
 /// The addresses of a machine that is about to join.
@@ -52,10 +53,32 @@ impl JoinAddresses {
         }
     }
 
-    /// The address at which other nodes reach the data path, if it is not one of this machine. A
-    /// mesh finds that address by itself.
-    pub(crate) fn public(&self, response: &GetRootCertificateResponse) -> Option<IpAddr> {
-        (self.objection.is_some() && !response.is_mesh).then(|| self.advertise.ip())
+    /// The settings of the new node, which knows no managers yet.
+    pub(crate) fn settings(
+        &self,
+        listen: SocketAddr,
+        response: &GetRootCertificateResponse,
+        machine: &[InterfaceAddress],
+    ) -> Settings {
+        // A mesh finds the address of a NAT by itself.
+        let public_addr =
+            (self.objection.is_some() && !response.is_mesh).then(|| self.advertise.ip());
+        Settings {
+            public_addr,
+            ..advertise::settings(listen, self.advertise, self.data_path.clone(), machine)
+        }
+    }
+
+    /// The public address of this machine's NAT, as the manager sees it.
+    pub(crate) fn translated(
+        &self,
+        response: &GetRootCertificateResponse,
+        machine: &[InterfaceAddress],
+    ) -> Option<IpAddr> {
+        let seen: IpAddr = response.caller_addr.parse().ok()?;
+        // The source can also be a load balancer in front of the manager.
+        let is_nat = seen != self.manager && address::is_foreign(seen, machine);
+        (is_nat && types::node::is_public(seen)).then_some(seen)
     }
 
     /// A warning if other nodes will probably not reach this one. A load balancer in front of the

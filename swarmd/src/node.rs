@@ -46,7 +46,14 @@ pub(crate) struct Start {
     pub(crate) manager: Option<(Bootstrap, TcpListener)>,
 }
 
+/// Makes new settings from the current ones.
+pub(crate) type SettingsChange = Box<dyn FnOnce(&Settings) -> Result<Settings, Error> + Send>;
+
 enum Command {
+    ChangeSettings {
+        change: SettingsChange,
+        response: oneshot::Sender<Result<Settings, Error>>,
+    },
     Leave {
         force: bool,
         response: oneshot::Sender<Result<(), Error>>,
@@ -144,6 +151,14 @@ impl NodeHandle {
             .send(Command::Unlock { key, response })
             .await
             .map_err(|_| Error::NotLocked)?;
+        receiver.await.map_err(|_| Error::Stopping)?
+    }
+
+    /// Saves other settings, restarts agent and manager with them, and returns them.
+    pub(crate) async fn change_settings(&self, change: SettingsChange) -> Result<Settings, Error> {
+        let (response, receiver) = oneshot::channel();
+        let command = Command::ChangeSettings { change, response };
+        self.commands.send(command).await.map_err(|_| Error::NotMember)?;
         receiver.await.map_err(|_| Error::Stopping)?
     }
 

@@ -165,7 +165,7 @@ impl Membership {
         continuation: Continuation,
     ) -> Result<wire::RestoreResponse, Error> {
         let mut current = self.lock_without_swarm().await?;
-        let (listener, settings) = addresses.bind().await?;
+        let (listener, settings) = addresses.bind()?;
         let cert_expiry_min = self.environment.cert_expiry_min;
         let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let volumes = self.environment.machine.volumes.describe().await;

@@ -162,6 +162,8 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         recorded(daemon::INIT, LOCAL, Daemon),
         recorded(daemon::JOIN, LOCAL, Daemon),
         recorded(daemon::LEAVE, LOCAL, Daemon),
+        recorded(daemon::ADVERTISE, LOCAL, Daemon),
+        recorded(daemon::RECONNECT, LOCAL, Daemon),
         recorded(daemon::UNLOCK, LOCAL, Daemon),
         unrecorded(daemon::GET_DEBUG_INFO, LOCAL),
         recorded(daemon::SET_LOG_FILTER, LOCAL, Daemon),

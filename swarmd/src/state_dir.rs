@@ -2,13 +2,14 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use types::FormatVersion;
+use types::node::ManagerAddresses;
 
 use crate::machine_identity::MachineIdentity;
 
@@ -68,8 +69,17 @@ pub struct Settings {
     pub listen_addr: String,
     /// Advertise address, `ip:port`.
     pub advertise_addr: String,
+    /// The addresses that follow `advertise_addr` in the list of this node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_addrs: Vec<SocketAddr>,
+    /// Whether that list also has the current addresses of the machine.
+    #[serde(default)]
+    pub lists_own_addresses: bool,
     /// The last known managers, `host:port`.
     pub managers: Vec<String>,
+    /// The other addresses of those managers that have several.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub manager_addresses: Vec<ManagerAddresses>,
     /// Data path addresses, at most one per address family, if set by the user; empty means
     /// `advertise_addr`.
     #[serde(default)]
@@ -407,7 +417,14 @@ mod tests {
             version: FormatVersion,
             listen_addr: "0.0.0.0:2377".to_owned(),
             advertise_addr: "10.0.0.1:2377".to_owned(),
+            other_addrs: vec!["192.0.2.1:2377".parse().unwrap()],
+            lists_own_addresses: true,
             managers: vec!["10.0.0.2:2377".to_owned()],
+            manager_addresses: vec![ManagerAddresses {
+                node: types::NodeId::from_number(2),
+                advertised: "10.0.0.2:2377".to_owned(),
+                others: vec!["[2001:db8::2]:2377".parse().unwrap()],
+            }],
             data_path: vec!["10.1.0.1".parse().unwrap()],
             public_addr: Some("192.0.2.1".parse().unwrap()),
             advertise_interface: "eth0".to_owned(),

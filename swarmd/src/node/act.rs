@@ -23,6 +23,7 @@ use crate::environment::blocking;
 use crate::peers::Services;
 use crate::router::PermittedContainers;
 use crate::running_manager::{Bootstrap, Context, RunningManager};
+use crate::state_dir::Settings;
 use crate::{Error, disk};
 
 /// How long a leaving manager waits for its removal from the Raft group.
@@ -133,11 +134,8 @@ impl NodeActor {
         self.environment.connected.send_replace(false);
     }
 
-    /// Stops agent and manager, and saves the new addresses of this machine, with which the actor
-    /// then starts them again. Containers keep running.
+    /// Saves the new addresses of this machine, and uses them. Containers keep running.
     async fn change_address(&mut self) {
-        self.stop(Absence::Temporary).await;
-        self.facts.has_agent = false;
         self.facts.has_new_address = false;
         let Some(settings) = self.new_settings.take() else { return };
         tracing::warn!(
@@ -150,12 +148,23 @@ impl NodeActor {
             tracing::error!(error = chain(&error), "failed to save new node address");
         }
         // The old address is gone, so the new one is used even if it could not be saved.
+        self.restart_with(settings).await;
+    }
+
+    /// Stops agent and manager, which the actor then starts again with these settings.
+    pub(super) async fn restart_with(&mut self, settings: Settings) {
+        self.stop(Absence::Temporary).await;
+        self.facts.has_agent = false;
         self.settings = settings;
+        self.observe_addresses();
     }
 
     async fn renew(&mut self) {
         let to_dial = |addr: &String| reachable_addr(addr, &self.tls, &self.settings);
-        let managers: Vec<String> = self.manager_addrs().iter().map(to_dial).collect();
+        let mut managers: Vec<String> = self.manager_addrs().iter().map(to_dial).collect();
+        // Without a valid certificate, a connection only tries the address that it is given.
+        let others = self.settings.manager_addresses.iter().flat_map(|manager| &manager.others);
+        managers.extend(others.map(ToString::to_string));
         match certificate::renew(&self.tls, &managers).await {
             Ok(issued) => self.adopt_issued(issued).await,
             Err(RenewError::Removed(reason)) => {
@@ -298,7 +307,7 @@ impl NodeActor {
 
     /// Starts a manager with its log, or as a new member without one.
     async fn bind_and_start_manager(&mut self) -> Result<(), Error> {
-        let listener = bind_listener(&self.settings.listen_addr).await?;
+        let listener = bind_listener(&self.settings.listen_addr)?;
         let bootstrap = Bootstrap::Join(self.manager_addrs());
         self.start_manager(bootstrap, listener).await
     }

@@ -41,6 +41,8 @@ pub(super) struct NodeActor {
     pub(super) refused_as_copy: CancellationToken,
     pub(super) worker: Option<Worker>,
     pub(super) manager: Option<RunningManager>,
+    /// The list of this node's addresses, as of the last check of the machine's addresses.
+    pub(super) listed_addrs: Vec<std::net::SocketAddr>,
     /// Time of the next check of the machine's addresses.
     pub(super) next_address_check: Instant,
     /// Settings with a changed address of this machine, until `Action::ChangeAddress` applies them.
@@ -100,8 +102,10 @@ impl NodeActor {
             worker: None,
             manager: None,
             next_address_check: Instant::now(),
+            listed_addrs: vec![],
             new_settings: None,
         };
+        actor.tls.set_manager_addresses(actor.settings.manager_addresses.clone());
         if let Some(identity) = identity {
             actor.use_identity(identity)?;
         }

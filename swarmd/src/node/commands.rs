@@ -4,8 +4,9 @@ use transport::identity::UnlockKey;
 
 use super::actor::{NodeActor, Waiter};
 use super::facts::Request;
-use super::{Command, ManagerHandle};
+use super::{Command, ManagerHandle, SettingsChange};
 use crate::running_manager::RunningManager;
+use crate::state_dir::Settings;
 use crate::{Error, leave};
 
 impl NodeActor {
@@ -13,6 +14,9 @@ impl NodeActor {
     /// actor then acts; `waiter` keeps its response channel. A send fails if the caller has gone.
     pub(super) async fn handle(&mut self, command: Command, waiter: &mut Waiter) {
         match command {
+            Command::ChangeSettings { change, response } => {
+                drop(response.send(self.change_settings(change).await));
+            }
             Command::Leave { force, response } => match self.check_leave(force) {
                 Ok(()) => {
                     self.facts.request = Some(Request::Leave);
@@ -34,6 +38,15 @@ impl NodeActor {
                 drop(response.send(handle));
             }
         }
+    }
+
+    async fn change_settings(&mut self, change: SettingsChange) -> Result<Settings, Error> {
+        let settings = change(&self.settings)?;
+        self.environment.state_dir.save_settings(&settings)?;
+        self.restart_with(settings.clone()).await;
+        // The caller waits for the restart, which the status must show by then.
+        self.publish();
+        Ok(settings)
     }
 
     /// The node only knows its certificate once its keys are decrypted.

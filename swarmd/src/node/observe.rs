@@ -16,7 +16,7 @@ use super::actor::{NodeActor, Waiter};
 use super::decide::COPY;
 use super::facts::{ManagerState, Membership, Request};
 use crate::running_manager::RunningManager;
-use crate::{address_change, interfaces};
+use crate::{address_change, address_list, interfaces};
 
 /// Interval for checking the addresses of this machine.
 const ADDRESS_PERIOD: Duration = Duration::from_secs(5);
@@ -33,12 +33,7 @@ impl NodeActor {
             }
         }
         if Instant::now() >= self.next_address_check {
-            self.next_address_check = Instant::now() + ADDRESS_PERIOD;
-            // If the interfaces cannot be listed, the next check tries again.
-            let addresses = interfaces::interface_addresses().ok();
-            self.new_settings =
-                addresses.and_then(|all| address_change::updated_settings(&self.settings, &all));
-            self.facts.has_new_address = self.new_settings.is_some();
+            self.observe_addresses();
         }
         if self.facts.rejection.is_none() {
             self.facts.rejection = *self.rejected.borrow();
@@ -63,6 +58,17 @@ impl NodeActor {
         // managers announce themselves to all nodes, which overrides that membership.
         self.observe_announcements();
         self.observe_manager();
+    }
+
+    /// Compares the settings with the addresses of this machine, and updates the list of the node.
+    pub(super) fn observe_addresses(&mut self) {
+        self.next_address_check = Instant::now() + ADDRESS_PERIOD;
+        // If the interfaces cannot be listed, nothing counts as lost, and the next check tries again.
+        let machine = interfaces::interface_addresses().unwrap_or_default();
+        self.new_settings = address_change::updated_settings(&self.settings, &machine);
+        self.facts.has_new_address = self.new_settings.is_some();
+        self.listed_addrs = address_list::current(&self.settings, &machine);
+        self.environment.engine.networks.set_listed_addrs(self.listed_addrs.clone());
     }
 
     fn observe_manager(&mut self) {
@@ -99,8 +105,12 @@ impl NodeActor {
         if let Err(error) = self.adopt_roots(&notice.root_bundle_pem).await {
             tracing::error!(error = chain(&error), "rejected root CA certificates sent by manager");
         }
-        if !notice.managers.is_empty() && notice.managers != self.settings.managers {
+        let has_other_managers = notice.managers != self.settings.managers
+            || notice.manager_addresses != self.settings.manager_addresses;
+        if !notice.managers.is_empty() && has_other_managers {
             self.settings.managers.clone_from(&notice.managers);
+            self.settings.manager_addresses.clone_from(&notice.manager_addresses);
+            self.tls.set_manager_addresses(notice.manager_addresses.clone());
             if let Err(error) = self.environment.state_dir.save_settings(&self.settings) {
                 tracing::error!(error = chain(&error), "failed to save manager addresses");
             }

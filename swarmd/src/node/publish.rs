@@ -65,6 +65,7 @@ impl NodeActor {
             is_copy: self.facts.is_copy,
             error,
             managers: self.current_manager_addrs(),
+            listed_addrs: self.listed_addrs.clone(),
         };
         self.environment.status.send_if_modified(|last| {
             let is_new = *last != status;

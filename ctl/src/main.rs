@@ -4,5 +4,6 @@
 fn main() -> std::process::ExitCode {
     this_process::use_builtin_name_services();
     this_process::set_version(build_version::version!());
+    ctl_fleet::release::set_history(build_version::history!());
     swarmctl::main()
 }

@@ -169,6 +169,7 @@ async fn check(
         None => None,
     };
     let version = machine.needed_version(release).await?;
+    release.check_addition(&machine.facts.variant(), member, nodes).await?;
     Ok(Candidate { machine, version, member: member.cloned() })
 }
 

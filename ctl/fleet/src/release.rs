@@ -1,5 +1,6 @@
 //! The release that is installed on machines: a web site, a directory, or the files of this
-//! `swarmctl`. Each file is verified here, so that machines need no key.
+//! `swarmctl`. Each file is verified here, so that machines need no key. `cargo xtask dist` puts a
+//! `swarmctl` into its directory, for which that whole directory counts as its own files.
 //!
 //! ```text
 //! SHA256SUMS, SHA256SUMS.sig      only on a site: the checksums of all files, and their signature
@@ -7,6 +8,8 @@
 //! swarmd-0.3.0-x86_64.tar.gz      the archive; in a directory, its checksum is in NAME.sha256
 //! swarmd_0.3.0_amd64.deb, swarmd-0.3.0.x86_64.rpm
 //! ```
+
+mod order;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,6 +22,9 @@ use proto::maintenance::Installation;
 use signature::PublicKey;
 use tokio::process::Command;
 use tokio::sync::Mutex;
+
+use self::order::release_number;
+pub use self::order::set_history;
 
 /// The site of this program's own release and its key, which `cargo xtask release` sets.
 const OWN_URL: Option<&str> = option_env!("SWARM_RELEASE_URL");
@@ -72,7 +78,7 @@ impl Variant {
         let only_archive = if self.format() == "archive" { " --archive" } else { "" };
         Error::Failed(format!(
             "it needs the file swarmd*{}, which this release lacks: build it with `cargo xtask dist \
-             {}{only_archive}`, and add --release target/dist",
+             {}{only_archive}`, and use target/dist/swarmctl or --release target/dist",
             self.suffix(),
             self.architecture
         ))
@@ -133,7 +139,7 @@ impl ReleaseFlags {
             "a directory has no signature, so --release-key needs a URL"
         } else if !Path::new(directory).is_dir() {
             "use an https URL, or the directory that has the archives"
-        } else if !file_names(directory.as_ref())?.iter().any(|name| name.starts_with("VERSION-")) {
+        } else if !has_release(directory.as_ref())? {
             "it has no release: `cargo xtask dist` writes one to target/dist"
         } else {
             return Ok(Source::Directory(directory.into()));
@@ -173,10 +179,20 @@ impl ReleaseFlags {
     }
 }
 
+fn has_release(dir: &Path) -> Result<bool, Error> {
+    Ok(file_names(dir)?.iter().any(|name| name.starts_with("VERSION-")))
+}
+
 fn own_files() -> Source {
-    // Without a path, the files are reported as missing.
-    let program = std::env::current_exe().unwrap_or_default();
-    Source::Own(program.ancestors().nth(2).unwrap_or(&program).to_owned())
+    // Without a path, the files are reported as missing. On macOS, the path can be that of a link.
+    files_of(&std::env::current_exe().and_then(std::fs::canonicalize).unwrap_or_default())
+}
+
+fn files_of(program: &Path) -> Source {
+    match program.parent() {
+        Some(dir) if has_release(dir).unwrap_or(false) => Source::Directory(dir.to_owned()),
+        Some(_) | None => Source::Own(program.ancestors().nth(2).unwrap_or(program).to_owned()),
+    }
 }
 
 impl Release {
@@ -205,6 +221,9 @@ impl Release {
             return Err(Error::Failed(format!(
                 "the file {name} of the release must have one word, such as 0.3.0"
             )));
+        }
+        if !self.is_explicit && matches!(self.source, Source::Directory(_)) {
+            check_own_version(&version, this_process::version(), &variant.architecture)?;
         }
         if !self.is_explicit && release_number(&version) < release_number(installed) {
             return Err(Error::Failed(format!(
@@ -246,9 +265,16 @@ impl Release {
     }
 }
 
-/// The numbers of `0.3.0` or `0.3.0+1a2b3c4d`. Builds of one release have no order.
-fn release_number(version: &str) -> Vec<u64> {
-    version.split(['.', '+']).take(3).map_while(|number| number.parse().ok()).collect()
+/// Fails if the directory of this program has a file from another build. A build for one
+/// architecture leaves the files of the other one there.
+fn check_own_version(version: &str, own: &str, architecture: &str) -> Result<(), Error> {
+    if version == own {
+        return Ok(());
+    }
+    Err(Error::Failed(format!(
+        "the files for {architecture} have version {version}, but this swarmctl has {own}: name \
+         x86_64 and aarch64 in one build"
+    )))
 }
 
 /// Parses the output of `sha256sum`, in which a `*` can precede a name.
@@ -413,10 +439,25 @@ mod tests {
         }
     }
 
-    #[test]
-    fn only_releases_are_ordered() {
-        assert!(release_number("0.9.0") < release_number("0.10.0+1a2b3c4d"));
-        assert_eq!(release_number("0.3.0+99999999"), release_number("0.3.0"));
-        assert!(release_number("") < release_number("0.1.0"));
+    #[tokio::test]
+    async fn client_in_a_release_finds_each_architecture_of_its_own_version() {
+        let dir = tempfile::tempdir().unwrap();
+        let program = dir.path().join("swarmctl");
+        assert!(matches!(files_of(&program), Source::Own(_)));
+        let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
+        write("swarmd-1.0.0-aarch64.tar.gz", "");
+        write("VERSION-aarch64", this_process::version());
+        let release = Release {
+            source: files_of(&program),
+            is_explicit: false,
+            packages: Mutex::default(),
+            cache: tempfile::tempdir().unwrap(),
+        };
+        let arm = Variant { architecture: "aarch64".to_owned(), installation: Installation::Other };
+        assert_eq!(release.version(&arm, "").await.unwrap(), this_process::version());
+
+        write("VERSION-aarch64", "1.0.0+11111111");
+        let error = release.version(&arm, "").await.unwrap_err().to_string();
+        assert!(error.contains("in one build"), "{error}");
     }
 }

@@ -11,6 +11,8 @@ use proc_macro::TokenStream;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const COMMIT_DIGITS: usize = 8;
+/// The history only has to reach back to the last release.
+const HISTORY_COMMITS_MAX: usize = 5000;
 
 /// Expands to the version. A build is a release if `SWARM_RELEASE` is 1, or if the commit has the
 /// tag of the release. Without git, the commit is `unknown`.
@@ -34,6 +36,21 @@ pub fn version(_: TokenStream) -> TokenStream {
         }
     }
     format!("{{ {code} {version:?} }}").parse().expect("the code is valid")
+}
+
+/// Expands to the commit and its ancestors as they appear in versions, separated by spaces. It is
+/// empty without git. The caller must also use [`version!`], which has it compiled after a commit.
+#[proc_macro]
+pub fn history(_: TokenStream) -> TokenStream {
+    let package_dir = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default());
+    format!("{:?}", history_from_git(&package_dir)).parse().expect("a literal is valid code")
+}
+
+fn history_from_git(package_dir: &Path) -> String {
+    let limit = format!("--max-count={HISTORY_COMMITS_MAX}");
+    let list = git(package_dir, &["rev-list", &limit, "HEAD"]).unwrap_or_default();
+    let commits: Vec<_> = list.lines().map(|commit| format!("{commit:.COMMIT_DIGITS$}")).collect();
+    commits.join(" ")
 }
 
 fn version_from_git(package_dir: &Path) -> String {
@@ -79,6 +96,9 @@ mod tests {
         assert_eq!(version_from_git(&dir), VERSION);
         run("commit --no-gpg-sign --allow-empty -m second");
         assert_eq!(version_from_git(&dir), with_commit());
+        let [second, first] = ["HEAD", "HEAD~"].map(|name| run(&format!("rev-parse {name}")));
+        let expected = format!("{second:.COMMIT_DIGITS$} {first:.COMMIT_DIGITS$}");
+        assert_eq!(history_from_git(&dir), expected);
         std::fs::remove_dir_all(&dir).unwrap();
     }
 }

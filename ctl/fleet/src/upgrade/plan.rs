@@ -90,7 +90,11 @@ async fn decide(
     let variant =
         Variant { architecture: status.architecture.clone(), installation: status.installation() };
     let version = match release {
-        Some(release) => release.version(&variant, &status.version).await?,
+        Some(release) => {
+            let version = release.version(&variant, &status.version).await?;
+            release.check_upgrade(&version, &status.version)?;
+            version
+        }
         None if rolled_back == Some(&status.version) && !status.previous_version.is_empty() => {
             status.previous_version.clone()
         }

@@ -182,7 +182,7 @@ impl Daemon {
 /// Opens the ports for monitoring and for Docker's clients, before anything else has started.
 async fn listeners(options: &Options) -> Result<(Option<TcpListener>, Option<Listener>), Error> {
     let monitoring = match options.metrics_addr {
-        Some(addr) => Some(bind_listener(&addr.to_string()).await?),
+        Some(addr) => Some(bind_listener(&addr.to_string())?),
         None => None,
     };
     let docker = match options.docker_listen {

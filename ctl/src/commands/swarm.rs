@@ -1,6 +1,7 @@
 //! `swarmctl swarm`: membership, settings, CA, join tokens and unlocking, with the instructions that
 //! these commands share.
 
+mod advertise;
 pub(crate) mod ca;
 mod force_new_cluster;
 pub(crate) mod init;
@@ -20,6 +21,7 @@ use ctl_client::error::Error;
 /// The subcommands of `swarmctl swarm`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    Advertise(advertise::Advertise),
     Ca(ca::Ca),
     Init(Box<init::Init>),
     Join(join::Join),
@@ -33,6 +35,7 @@ pub(crate) enum Command {
 impl Command {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         match self {
+            Self::Advertise(command) => command.run(host).await,
             Self::Ca(command) => command.run(host).await,
             Self::Init(command) => Box::pin(command.run(host)).await,
             Self::Join(command) => command.run(host).await,

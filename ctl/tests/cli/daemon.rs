@@ -385,6 +385,21 @@ impl wire::daemon_server::Daemon for Recorder {
         Ok(Response::new(wire::JoinResponse::default()))
     }
 
+    async fn advertise(
+        &self,
+        _: Request<wire::AdvertiseRequest>,
+    ) -> GrpcResult<wire::AdvertiseResponse> {
+        Err(Status::unimplemented("no test needs it"))
+    }
+
+    async fn reconnect(
+        &self,
+        request: Request<wire::ReconnectRequest>,
+    ) -> GrpcResult<wire::ReconnectResponse> {
+        self.record(format!("reconnect {}", request.into_inner().remote_addrs.join(" ")));
+        Ok(Response::new(wire::ReconnectResponse {}))
+    }
+
     async fn leave(&self, request: Request<wire::LeaveRequest>) -> GrpcResult<wire::LeaveResponse> {
         self.record(format!("leave force {}", request.into_inner().force));
         Ok(Response::new(wire::LeaveResponse::default()))

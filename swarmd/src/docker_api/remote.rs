@@ -41,7 +41,7 @@ impl Listener {
         // A certificate can only contain ASCII names.
         let hostname = audit::hostname();
         names.extend(hostname.is_ascii().then_some(hostname));
-        let socket = advertise::bind_listener(&addr.to_string()).await?;
+        let socket = advertise::bind_listener(&addr.to_string())?;
         Ok(Self { socket, names })
     }
 

@@ -10,7 +10,7 @@ use ctl_client::node_spec;
 use proto::control::{CreateJoinTokenRequest, RemoveJoinTokenRequest, RemoveNodeRequest};
 use proto::convert::NodeView;
 use proto::daemon::get_status_response::State;
-use proto::daemon::{GetStatusRequest, JoinRequest, JoinResponse, LeaveRequest};
+use proto::daemon::{GetStatusRequest, JoinRequest, JoinResponse, LeaveRequest, ReconnectRequest};
 use tokio::sync::Mutex;
 use tonic::Code;
 use types::host_check::Check;
@@ -24,6 +24,8 @@ use crate::swarm::{Swarm, list_nodes, retry};
 const TOKEN_NANOS: u64 = Duration::from_secs(600).as_nanos() as u64;
 /// The part of a hostname that fits into the name of a token.
 const HOSTNAME_CHARS_MAX: usize = 50;
+/// The limit of the daemon.
+const REMOTE_ADDRS_MAX: usize = 64;
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Args, Debug)]
@@ -34,7 +36,7 @@ pub(super) struct JoinFlags {
     /// Availability of the new nodes
     #[arg(long, value_enum, ignore_case = true, default_value = "active")]
     availability: AvailabilityFlag,
-    /// Advertised address or interface [default: the address that the manager sees]
+    /// The only address or interface for other nodes [default: all addresses of the machine]
     #[arg(long, value_name = "IP|INTERFACE[:PORT]")]
     advertise_addr: Option<String>,
     /// Address or interface for container traffic [default: the advertised address]
@@ -76,6 +78,14 @@ impl<'a> Joiner<'a> {
                     Some(status.node_id).filter(|id| !id.is_empty()).ok_or(error)?
                 }
             };
+        } else if self.is_lost(&node_id).await? {
+            line.show("reconnecting");
+            let request = ReconnectRequest { remote_addrs: self.manager_addresses().await? };
+            match daemon.daemon()?.reconnect(request).await {
+                // A daemon of an earlier release can only find its managers by itself.
+                Err(status) if status.code() == Code::Unimplemented => {}
+                reconnected => drop(reconnected?),
+            }
         }
         let node = match retry(READY_TIMEOUT, async || self.ready_node(&node_id).await).await {
             // An unreachable manager would keep all upgrades and reboots from starting.
@@ -100,6 +110,21 @@ impl<'a> Joiner<'a> {
             ));
         }
         Ok(node.id)
+    }
+
+    /// Whether a node has no session, for example because its managers have new addresses.
+    async fn is_lost(&self, id: &str) -> Result<bool, Error> {
+        let nodes = self.swarm.nodes().await?;
+        let found = nodes.iter().find(|view| view.node.id.as_str() == id);
+        Ok(found.is_some_and(|view| view.node.status.state != NodeState::Ready))
+    }
+
+    /// All addresses of all managers, starting with those of the leader.
+    async fn manager_addresses(&self) -> Result<Vec<String>, Error> {
+        let mut nodes = self.swarm.nodes().await?;
+        nodes.sort_by_key(|view| (!view.is_leader, !view.is_reachable));
+        let all = nodes.iter().flat_map(|view| view.node.manager_addresses());
+        Ok(all.take(REMOTE_ADDRS_MAX).collect())
     }
 
     async fn ready_node(&self, id: &str) -> Result<Node, Error> {
@@ -142,8 +167,15 @@ impl<'a> Joiner<'a> {
             .swarm
             .call(async |connection| Ok(connection.control().create_join_token(creation).await?))
             .await?;
+        let mut managers = self.manager_addresses().await?.into_iter();
+        let has_addresses =
+            self.flags.advertise_addr.is_some() || self.flags.data_path_addr.is_some();
+        let public = if has_addresses { None } else { machine.translated_address().await };
         let request = JoinRequest {
-            remote_addr: self.swarm.managers.first().cloned().unwrap_or_default(),
+            remote_addr: managers.next().unwrap_or_default(),
+            other_remote_addrs: managers.collect(),
+            other_addrs: public.iter().map(ToString::to_string).collect(),
+            list_own_addresses: self.flags.advertise_addr.is_none(),
             token: created.token.unwrap_or_default().token,
             advertise_addr: self.flags.advertise_addr.clone().unwrap_or_default(),
             data_path_addr: self.flags.data_path_addr.clone().unwrap_or_default(),
@@ -151,14 +183,10 @@ impl<'a> Joiner<'a> {
             ..JoinRequest::default()
         };
         // Behind a one-to-one NAT, the address that SSH has reached is the right one. In a mesh,
-        // workers need none. The daemon refuses it if the manager sees another address.
+        // workers only need it in their list, for a promotion. The daemon refuses to advertise it if
+        // the manager sees another address.
         let needs_address = role == NodeRole::Manager || !self.swarm.spec.network.mesh;
-        let has_addresses =
-            self.flags.advertise_addr.is_some() || self.flags.data_path_addr.is_some();
-        if needs_address
-            && !has_addresses
-            && let Some(public) = machine.translated_address().await
-        {
+        if needs_address && let Some(public) = public {
             let translated = JoinRequest { advertise_addr: public.to_string(), ..request.clone() };
             match daemon.daemon()?.join(translated).await {
                 Err(status) if status.code() == Code::InvalidArgument => {}

@@ -136,6 +136,9 @@ fn pretty(view: &NodeView) -> String {
     if let Some(manager) = &node.manager_status {
         push_line("Manager Status:".to_owned());
         push_line(format!(" Address:\t\t{}", manager.addr));
+        for addr in node.other_manager_addrs() {
+            push_line(format!(" Other Address:\t\t{addr}"));
+        }
         push_line(format!(" Raft Status:\t\t{}", manager_status(view)));
         push_line(format!(" Leader:\t\t{}", if view.is_leader { "Yes" } else { "No" }));
     }

@@ -40,7 +40,7 @@ pub(crate) struct Init {
     machine: Option<String>,
     #[command(flatten)]
     release: ReleaseFlags,
-    /// Advertised address [default: the only address of this host]
+    /// The only address for other nodes [default: all addresses of the machine]
     #[arg(long, value_name = "IP|INTERFACE[:PORT]")]
     advertise_addr: Option<String>,
     /// Address or interface for container traffic [default: the advertised address]
@@ -110,6 +110,9 @@ pub(crate) struct Init {
     /// Do not prompt for confirmation
     #[arg(short, long, requires = "force_new_cluster")]
     yes: bool,
+    /// Whether `advertise_addr` comes from SSH, and not from the user.
+    #[arg(skip)]
+    has_chosen_address: bool,
 }
 
 /// The flags that configure a new swarm. A swarm that `--force-new-cluster` recovers keeps its
@@ -258,6 +261,7 @@ impl Init {
             data_path_addr: self.data_path_addr.unwrap_or_default(),
             availability: self.availability.to_wire(),
             spec: Some((&spec).into()),
+            list_own_addresses: self.has_chosen_address,
         }
     }
 }

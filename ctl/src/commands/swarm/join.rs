@@ -8,7 +8,7 @@ use ctl_client::error::Error;
 use ctl_client::flags::membership::AvailabilityFlag;
 use ctl_client::flags::secret_input;
 use ctl_client::output;
-use proto::daemon::JoinRequest;
+use proto::daemon::{JoinRequest, ReconnectRequest};
 use proto::objects::NodeRole;
 
 const DEFAULT_PORT: u16 = 2377;
@@ -19,6 +19,7 @@ const DEFAULT_PORT: u16 = 2377;
   swarmctl join --token SWMTKN-1-... 10.0.0.1:2377
   swarmctl join --token-file /root/token 10.0.0.1
   ssh manager swarmctl join-token -q worker | swarmctl join --token - 10.0.0.1
+  swarmctl join --reconnect 10.0.0.9     The manager of this node has a new address
 
 Other processes can read command-line arguments. Use --token-file or --token - instead.")]
 pub(crate) struct Join {
@@ -43,10 +44,21 @@ pub(crate) struct Join {
     /// Availability of the node
     #[arg(long, value_enum, ignore_case = true, default_value = "active")]
     availability: AvailabilityFlag,
+    /// Stay the same node, and look for its managers at this address; needs no token
+    #[arg(
+        long,
+        conflicts_with_all = ["token", "token_file", "advertise_addr", "data_path_addr", "listen_addr", "availability"]
+    )]
+    reconnect: bool,
 }
 
 impl Join {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        if self.reconnect {
+            let request = ReconnectRequest { remote_addrs: vec![with_default_port(&self.remote)] };
+            host.connect().await?.daemon()?.reconnect(request).await?;
+            return Ok(output::line("This node is connected to its swarm.")?);
+        }
         let token =
             secret_input::from_flag_or_file("token", self.token, self.token_file.as_deref())?;
         let request = JoinRequest {
@@ -56,6 +68,7 @@ impl Join {
             advertise_addr: self.advertise_addr.unwrap_or_default(),
             data_path_addr: self.data_path_addr.unwrap_or_default(),
             availability: self.availability.to_wire(),
+            ..JoinRequest::default()
         };
         let connection = host.connect().await?;
         let response = connection.daemon()?.join(request).await?;

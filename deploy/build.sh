@@ -1,17 +1,18 @@
 #!/bin/sh
 # Builds the archive of swarm with a compiler from the packages of Debian 12. On other distributions, it does
-# that in a container. Vagrant and Lima run this script in their first machine.
+# that in a container. Vagrant and Lima run this script in one of their machines.
 set -eu
 
 usage() {
     cat << 'END'
 Install a compiler and build the archive of swarm
 
-Usage: build.sh SOURCES DIRECTORY
+Usage: build.sh SOURCES DIRECTORY [ARCHITECTURE...]
 
 Arguments:
-  SOURCES    A .tar.gz file with the content of the repository
-  DIRECTORY  Receives the release: the archive, its checksum and its version
+  SOURCES       A .tar.gz file with the repository. Without its .git, the version has no commit
+  DIRECTORY     Receives the release: the archives, their checksums and their versions
+  ARCHITECTURE  x86_64 or aarch64 [default: that of this machine]
 END
 }
 
@@ -48,10 +49,10 @@ build_in_container() {
     else
         apt_install podman ca-certificates
     fi || die "failed to install podman: install it, or set SWARM_ARCHIVE"
-    mkdir -p "$2"
+    mkdir -p "$directory"
     podman run --rm --network host --security-opt label=disable \
-        -v "$(realpath "$0"):/build.sh:ro" -v "$(realpath "$1"):/sources.tar.gz:ro" -v "$(realpath "$2"):/dist" \
-        docker.io/library/debian:12 sh /build.sh /sources.tar.gz /dist
+        -v "$(realpath "$0"):/build.sh:ro" -v "$(realpath "$sources"):/sources.tar.gz:ro" \
+        -v "$(realpath "$directory"):/dist" docker.io/library/debian:12 sh /build.sh /sources.tar.gz /dist "$@"
 }
 
 case ${1:-}:$# in
@@ -59,13 +60,22 @@ case ${1:-}:$# in
         usage
         exit
         ;;
-    *:2) ;;
-    *)
+    *:0 | *:1)
         usage >&2
         exit 2
         ;;
 esac
-[ -r "$1" ] || die "$1: no such file"
+sources=$1
+directory=$2
+shift 2
+[ $# -gt 0 ] || set -- "$(uname -m)"
+for architecture; do
+    case $architecture in
+        x86_64 | aarch64) ;;
+        *) die "$architecture is not a valid architecture: use x86_64 or aarch64" ;;
+    esac
+done
+[ -r "$sources" ] || die "$sources: no such file"
 [ "$(id -u)" = 0 ] || die "must run as root: use sudo"
 memory=$(awk '$1 == "MemTotal:" { print int($2 / 1024) }' /proc/meminfo)
 jobs=$(((memory - RESERVED_MEMORY) / JOB_MEMORY))
@@ -77,23 +87,25 @@ jobs=$(((memory - RESERVED_MEMORY) / JOB_MEMORY))
 work=$(mktemp -d -p /var/tmp)
 trap 'rm -rf "$work"' EXIT
 trap 'exit 1' HUP INT TERM
-tar -xzf "$1" -C "$work"
+# git ignores a repository that belongs to another user.
+tar -xzf "$sources" --no-same-owner -C "$work"
 # The user who fetches the result is not root.
 umask 022
 if ! grep -qx VERSION_CODENAME=bookworm /etc/os-release; then
     build_in_container "$@"
     exit
 fi
-say "building swarm on $jobs of $(nproc) cores: about $((MINUTES / jobs + LAST_MINUTES)) minutes"
+say "building swarm on $jobs of $(nproc) cores: about $(($# * (MINUTES / jobs + LAST_MINUTES))) minutes"
 # The packages with -web have the current Rust, for Debian's browsers.
-apt_install rustc-web cargo-web gcc libc6-dev binutils ca-certificates ||
+apt_install rustc-web cargo-web gcc libc6-dev binutils ca-certificates git ||
     die "failed to install Rust from Debian 12: correct the above, or set SWARM_ARCHIVE"
 (
     cd "$work"
-    # The sources have no history, from which the time of the files usually comes.
-    SOURCE_DATE_EPOCH=$(date +%s) CARGO_HOME=$work/cargo CARGO_BUILD_JOBS=$jobs \
-        cargo run --quiet --locked --package xtask -- dist --archive > /dev/null
+    # The time of the files comes from the last commit, if there is one.
+    time=$(git log -1 --format=%ct 2> /dev/null || date +%s)
+    SOURCE_DATE_EPOCH=$time CARGO_HOME=$work/cargo CARGO_BUILD_JOBS=$jobs \
+        cargo run --quiet --locked --package xtask -- dist --archive "$@" > /dev/null
 )
-mkdir -p "$2"
-cp "$work"/target/dist/swarmd-* "$work"/target/dist/VERSION-* "$2"
+mkdir -p "$directory"
+cp "$work"/target/dist/swarmd-* "$work"/target/dist/VERSION-* "$directory"
 say "built $(cd "$work/target/dist" && echo swarmd-*.tar.gz)"

@@ -1,15 +1,18 @@
 #!/bin/sh
-# Creates and removes a swarm of Lima machines on macOS or Linux.
+# Creates and removes a swarm of Lima machines on macOS or Linux, or builds a release in such a machine.
 set -eu
 
 usage() {
     cat << 'END'
-Create or remove a swarm of Lima machines
+Create or remove a swarm of Lima machines, or build a release for other machines
 
-Usage: swarm.sh up | down | forward [[LOCAL_PORT:]PORT...]
+Usage: swarm.sh up | down | forward [[LOCAL_PORT:]PORT...] | dist [ARCHITECTURE...]
 
 `forward` makes TCP ports of the first manager available at localhost until you press Ctrl-C. The default
 is 8080 8000:80 8443:443, which includes the ports of routes.
+
+`dist` writes the archives for x86_64 and aarch64, or only the named ones, to target/dist. It adds a
+swarmctl for this computer, which needs Rust.
 
 Environment variables:
   SWARM_MANAGERS  Number of managers [default: 1]
@@ -18,7 +21,8 @@ Environment variables:
   SWARM_MEMORY    Memory of each machine in GiB [default: 1]
   SWARM_ARCHIVE   Archive of swarm: a file or https URL [default: the one in target/dist]
 
-Without an archive, the first machine gets at least 2 CPUs and 6 GiB, and builds it for target/dist.
+Without an archive, the first machine builds it for target/dist. A machine that builds gets at least 2 CPUs
+and 6 GiB.
 END
 }
 
@@ -44,27 +48,55 @@ larger() {
     awk -v a="$1" -v b="$2" 'BEGIN { print (a > b ? a : b) }'
 }
 
-# Builds the archive in the first machine, and sets `archive` to its file on the host.
+# Builds the archives of the architectures $2... in the machine $1, and copies them to the host. Sets
+# `archive` to the last of them.
 build() {
-    echo "No archive in $dist: building it once. Set SWARM_ARCHIVE to use a finished one."
-    create "$first" "$(larger "$cpus" 2)" "$(larger "$memory" 6)"
+    builder=$1
+    shift
+    create "$builder" "$(larger "$cpus" 2)" "$(larger "$memory" 6)"
     mkdir -p "$dist"
     work=$(mktemp -d "$dist/incomplete.XXXXXX")
     trap 'rm -rf "$work"' EXIT
     trap 'exit 1' HUP INT TERM
-    # Otherwise, macOS adds a file with attributes for each file.
-    COPYFILE_DISABLE=1 tar -czf "$work/sources.tar.gz" --exclude=./target --exclude=./.git -C "$root" .
-    limactl copy "$work/sources.tar.gz" "$root/deploy/build.sh" "$first:/tmp/"
-    limactl shell --workdir / "$first" sudo sh -c \
-        'rm -rf /tmp/dist && sh /tmp/build.sh /tmp/sources.tar.gz /tmp/dist'
-    name=$(limactl shell --workdir / "$first" sh -c 'cd /tmp/dist && echo swarmd-*.tar.gz')
-    # The archive appears last, and only if it is complete.
-    for file in "$name.sha256" "$name"; do
-        limactl copy "$first:/tmp/dist/$file" "$work/$file"
-        mv "$work/$file" "$dist/$file"
+    # The variable keeps macOS from adding a file with attributes for each file. The version of the
+    # programs comes from .git.
+    COPYFILE_DISABLE=1 tar -czf "$work/sources.tar.gz" --exclude=./target -C "$root" .
+    limactl copy "$work/sources.tar.gz" "$root/deploy/build.sh" "$builder:/tmp/"
+    limactl shell --workdir / "$builder" sudo sh -c \
+        "rm -rf /tmp/dist && sh /tmp/build.sh /tmp/sources.tar.gz /tmp/dist $*"
+    for architecture; do
+        name=$(limactl shell --workdir / "$builder" sh -c "cd /tmp/dist && echo swarmd-*-$architecture.tar.gz")
+        for file in "VERSION-$architecture" "$name.sha256" "$name"; do
+            limactl copy "$builder:/tmp/dist/$file" "$work/$file"
+        done
+        # A release has one archive for each architecture. It appears last, and only if it is complete.
+        rm -f "$dist"/swarmd-*-"$architecture".tar.gz*
+        mv "$work/VERSION-$architecture" "$work/$name.sha256" "$work/$name" "$dist"
+        archive=$dist/$name
     done
-    archive=$dist/$name
-    echo "Kept $archive for other machines. Remove it to build again."
+}
+
+dist() {
+    [ $# -gt 0 ] || set -- x86_64 aarch64
+    for architecture; do
+        case $architecture in
+            x86_64 | aarch64) ;;
+            *) die "$architecture is not a valid architecture: use x86_64 or aarch64" ;;
+        esac
+    done
+    command -v cargo > /dev/null || die "Rust is not installed: see https://rustup.rs"
+    # Other clones have no commit in their version, so that `swarmctl upgrade` would see no change.
+    [ -d "$root/.git" ] || die "$root has no directory .git: use a clone, not a work tree or a download"
+    # The client comes first, because a problem with Rust shows within seconds.
+    cargo install --locked --force --path "$root/ctl" --root "$target/client"
+    build swarm-builder "$@"
+    limactl delete --force swarm-builder
+    # macOS kills a program whose file was overwritten in place.
+    rm -f "$dist/swarmctl"
+    cp "$target/client/bin/swarmctl" "$dist"
+    echo "Built the release in $dist. Its swarmctl installs it:"
+    echo "    export PATH=\"$dist:\$PATH\""
+    echo "    swarmctl init ssh://root@ADDRESS"
 }
 
 # Installs swarm on a machine. Further arguments are variables for install.sh.
@@ -94,12 +126,9 @@ member() {
 }
 
 up() {
-    cpus=${SWARM_CPUS:-1}
-    memory=${SWARM_MEMORY:-1}
-    dist=${CARGO_TARGET_DIR:-$root/target}/dist
     archive=${SWARM_ARCHIVE:-}
+    machine=$(uname -m | sed 's/arm64/aarch64/')
     if [ -z "$archive" ]; then
-        machine=$(uname -m | sed 's/arm64/aarch64/')
         for file in "$dist"/swarmd-*-"$machine".tar.gz; do
             [ ! -f "$file" ] || archive=$file
         done
@@ -114,7 +143,9 @@ up() {
             ;;
     esac
     if [ -z "$archive" ]; then
-        build
+        echo "No archive in $dist: building it once. Set SWARM_ARCHIVE to use a finished one."
+        build "$first" "$machine"
+        echo "Kept $archive for other machines. Remove it to build again."
     else
         create "$first" "$cpus" "$memory"
     fi
@@ -153,16 +184,20 @@ forward() {
 }
 
 down() {
-    limactl list --quiet | grep -E '^swarm-(manager|worker)-[0-9]+$' | while read -r name; do
+    limactl list --quiet | grep -E '^swarm-(builder|(manager|worker)-[0-9]+)$' | while read -r name; do
         limactl delete --force "$name" < /dev/null
     done
 }
 
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../.." && pwd)
+target=${CARGO_TARGET_DIR:-$root/target}
+dist=$target/dist
+cpus=${SWARM_CPUS:-1}
+memory=${SWARM_MEMORY:-1}
 first=swarm-manager-1
 case ${1:-} in
-    up | down | forward)
+    up | down | forward | dist)
         command -v limactl > /dev/null || die "Lima is not installed: see https://lima-vm.io"
         "$@"
         ;;

@@ -10,10 +10,15 @@ module Swarm
   DIST = File.join(ENV.fetch("CARGO_TARGET_DIR", File.join(ROOT, "target")), "dist")
   CPU = RbConfig::CONFIG["host_cpu"].match?(/arm|aarch/) ? "aarch64" : "x86_64"
 
-  # The default box of each provider. Vagrant's registry closes at the end of 2026, and Debian has no
-  # boxes elsewhere. https://wiki.rockylinux.org/rocky/image/ describes these addresses.
-  BOXES = { virtualbox: "Vbox", libvirt: "Libvirt", vmware_desktop: "VMware" }.transform_values do |type|
-    "https://dl.rockylinux.org/pub/rocky/9/images/#{CPU}/Rocky-9-Vagrant-#{type}.latest.#{CPU}.box"
+  # https://wiki.rockylinux.org/rocky/image/ describes the addresses in this directory.
+  IMAGES = "https://dl.rockylinux.org/pub/rocky/9/images/#{CPU}/".freeze
+
+  # The addresses at which the default box of each provider can be: Rocky Linux has added the provider to
+  # its file names with version 9.8. Vagrant's registry closes at the end of 2026, and Debian has no boxes
+  # elsewhere.
+  BOXES = { virtualbox: "Vbox", libvirt: "Libvirt", vmware_desktop: "VMware" }.to_h do |provider, type|
+    stem = "#{IMAGES}Rocky-9-Vagrant-#{type}.latest.#{CPU}"
+    [provider, ["#{stem}.vagrant.#{provider}.box", "#{stem}.box"]]
   end
 
   # Selects a box by its name, file or URL.
@@ -45,6 +50,35 @@ module Swarm
     end
 
     def error_message = @text
+  end
+
+  # Selects the address of the default box just before Vagrant downloads it, so that other commands need no
+  # network. Vagrant itself stops at the first address of a list that fails.
+  class FindBox
+    def initialize(app, _env)
+      @app = app
+    end
+
+    def call(env)
+      machine = env[:machine]
+      urls = BOXES.fetch(machine.provider_name, [])
+      if ENV.fetch("SWARM_BOX", "").empty? && urls.any? && !machine.box
+        machine.config.vm.box_url = [urls.find { |url| answers?(url) } || raise(Error, <<~TEXT)]
+          failed to find the box of Rocky Linux at these addresses:
+            #{urls.join("\n  ")}
+          Check your connection, or select a box for #{machine.provider_name} at #{IMAGES}, and run:
+            SWARM_BOX=URL vagrant up
+        TEXT
+      end
+      @app.call(env)
+    end
+
+    private
+
+    # Vagrant downloads with curl too, so the same proxies and certificates apply.
+    def answers?(url)
+      system("curl", "--head", "--fail", "--silent", "--location", "--max-time", "30", url, out: File::NULL)
+    end
   end
 
   class Config < Vagrant.plugin("2", :config)
@@ -113,8 +147,9 @@ module Swarm
       FileUtils.mkdir_p(DIST)
       Dir.mktmpdir("incomplete", DIST) do |dir|
         sources = File.join(dir, "sources.tar.gz")
-        excluded = %w[./target ./.git ./deploy/vagrant/.vagrant].map { |path| "--exclude=#{path}" }
-        # Otherwise, macOS adds a file with attributes for each file.
+        excluded = %w[./target ./deploy/vagrant/.vagrant].map { |path| "--exclude=#{path}" }
+        # The variable keeps macOS from adding a file with attributes for each file. The version of the
+        # programs comes from .git.
         system({ "COPYFILE_DISABLE" => "1" }, "tar", "-czf", sources, *excluded, "-C", ROOT, ".") ||
           raise(Error, "failed to pack the sources in #{ROOT}")
         guest.upload(sources, "#{WORK}/sources.tar.gz")
@@ -122,7 +157,7 @@ module Swarm
         run("sh #{WORK}/build.sh #{WORK}/sources.tar.gz #{WORK}/dist < /dev/null")
         name = output(machine, "cd #{WORK}/dist && echo swarmd-*.tar.gz")
         # The archive appears last, and only if it is complete.
-        ["#{name}.sha256", name].each do |file|
+        ["VERSION-#{output(machine, "uname -m")}", "#{name}.sha256", name].each do |file|
           guest.download("#{WORK}/dist/#{file}", File.join(dir, file))
           File.rename(File.join(dir, file), File.join(DIST, file))
         end
@@ -168,5 +203,6 @@ module Swarm
     name "swarm"
     config(:swarm, :provisioner) { Config }
     provisioner(:swarm) { Provisioner }
+    action_hook(:swarm_box) { |hook| hook.before(Vagrant::Action::Builtin::HandleBox, FindBox) }
   end
 end

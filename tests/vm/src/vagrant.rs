@@ -32,7 +32,8 @@ const BUILD: &str = "
     [ \"$(awk '/MemTotal/ { print $2 }' /proc/meminfo)\" -gt 3700000 ]
     mkdir \"$2\"
     cd \"$2\"
-    curl -fsS -O URL -O URL.sha256";
+    curl -fsS -O URL -O URL.sha256
+    echo 1.2.3 > VERSION-x86_64";
 
 pub(crate) fn vagrant_creates_a_swarm_that_heals(fresh: &mut FreshInput) -> Result<()> {
     let download = fresh.hypervisor_download.take().context("Vagrant was downloaded")?;
@@ -58,6 +59,7 @@ pub(crate) fn vagrant_creates_a_swarm_that_heals(fresh: &mut FreshInput) -> Resu
     ensure!(output.matches("building it once").count() == 1, "{output}");
     let saved_archive = checkout.join("target/dist").join(archive);
     run(Command::new("cmp").arg(saved_archive).arg(fresh.release.join(archive)))?;
+    ensure!(checkout.join("target/dist/VERSION-x86_64").exists(), "the release has no version");
     vagrant.on_manager(&format!("sudo swarmctl update {RELAXED_TIMEOUTS}"))?;
     vagrant.wait_for_nodes("manager-1 Ready worker-1 Ready worker-2 Ready")?;
     vagrant.on_manager(&format!(

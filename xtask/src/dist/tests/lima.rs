@@ -4,15 +4,16 @@ use super::*;
 
 /// The fake appends each call to the file `$CALLS`. It answers with a machine's addresses (the
 /// second is for the swarm), the SSH configuration and the archive's name, and copies the archive.
-/// Its build exits with `$BUILD_RESULT`.
+/// It records whether the sources have `.git`. Its build exits with `$BUILD_RESULT`.
 const LIMACTL: &str = r#"#!/bin/sh
 echo "$*" >> "$CALLS"
 case $* in
     *'hostname -I') echo 10.0.2.15 192.168.104.3 ;;
     *SSHConfigFile*) echo /lima/ssh.config ;;
-    *'echo swarmd-'*) echo "swarmd-1.2.3-$(uname -m).tar.gz" ;;
-    'copy swarm-manager-1:'*) echo built > "$3" ;;
-    *build.sh*/tmp/dist) exit "${BUILD_RESULT:-0}" ;;
+    *'echo swarmd-'*) echo "$*" | sed 's/.*swarmd-\*/swarmd-1.2.3/' ;;
+    'copy swarm-'*) echo built > "$3" ;;
+    copy*build.sh*) tar -tzf "$2" | grep -x ./.git/HEAD >> "$CALLS" || true ;;
+    *build.sh*/tmp/dist*) exit "${BUILD_RESULT:-0}" ;;
 esac
 "#;
 
@@ -63,6 +64,43 @@ fn lima_builds_the_archive_once() {
         assert!(calls.contains(&format!("manager-1 {size} ")), "{calls}");
         assert!(calls.contains("worker-2 --cpus 1 --memory 1 "), "{calls}");
         assert!(calls.contains(".tar.gz swarm-worker-2:/tmp/swarm.tar.gz"), "not copied: {calls}");
+    }
+}
+
+/// Stands in for `cargo install … --root DIRECTORY`.
+const CARGO: &str = r#"#!/bin/sh
+for root; do :; done
+mkdir -p "$root/bin"
+echo client > "$root/bin/swarmctl"
+"#;
+
+#[test]
+fn lima_builds_a_release_for_both_architectures_with_its_client() {
+    let (dir, search_path) = fake_lima("lima-dist");
+    tree::create(&dir.join("cargo"), CARGO.as_bytes(), 0o755).unwrap();
+    output(Command::new("cp").arg("-r").arg(build::root().join("deploy")).arg(&dir.path)).unwrap();
+    let dist = |architectures: &[&str]| {
+        let mut shell = Command::new("sh");
+        shell.arg(dir.join("deploy/lima/swarm.sh")).arg("dist").args(architectures).env_clear();
+        output(shell.env("PATH", &search_path).env("CALLS", dir.join("calls")))
+    };
+    assert!(dist(&[]).unwrap_err().to_string().contains("use a clone"));
+    tree::create(&dir.join(".git/HEAD"), b"", 0o644).unwrap();
+    assert!(dist(&["arm64"]).unwrap_err().to_string().contains("use x86_64 or aarch64"));
+    assert!(!dir.join("calls").exists());
+
+    tree::create(&dir.join("target/dist/swarmd-0.0.1-x86_64.tar.gz"), b"", 0o644).unwrap();
+    dist(&[]).unwrap();
+    let files = output(Command::new("ls").env("LC_ALL", "C").arg(dir.join("target/dist"))).unwrap();
+    assert_eq!(
+        files.replace('\n', " "),
+        "VERSION-aarch64 VERSION-x86_64 swarmctl swarmd-1.2.3-aarch64.tar.gz \
+         swarmd-1.2.3-aarch64.tar.gz.sha256 swarmd-1.2.3-x86_64.tar.gz \
+         swarmd-1.2.3-x86_64.tar.gz.sha256 "
+    );
+    let calls = std::fs::read_to_string(dir.join("calls")).unwrap();
+    for call in ["./.git/HEAD\n", "/tmp/dist x86_64 aarch64\n", "delete --force swarm-builder\n"] {
+        assert!(calls.contains(call), "{call}: {calls}");
     }
 }
 

@@ -293,6 +293,47 @@ fn vagrant_needs_no_registry_and_takes_any_box() {
     }
 }
 
+/// Runs the step of `vagrant up` that downloads a box, nested as providers do it, and prints the
+/// address instead of downloading.
+const PRINT_DOWNLOAD: &str = r#"
+    include Vagrant::Action
+    environment = Vagrant::Environment.new
+    machine = environment.machine(:"manager-1", :libvirt)
+    Builtin::HandleBox.define_method(:call) { |env| puts env[:machine].config.vm.box_url }
+    Condition = Struct.new(:app, :env) { def call(env) = app.call(env) }
+    steps = Builder.build(Builtin::Call, Condition) { |_, nested| nested.use Builtin::HandleBox }
+    environment.action_runner.run(steps, machine: machine, action_name: :machine_action_up)"#;
+
+/// Stands in for curl. Only the address that ends with `$ANSWERING` exists.
+const CURL: &str = r#"#!/bin/sh
+case $* in *"$ANSWERING") ;; *) exit 22 ;; esac
+"#;
+
+#[test]
+fn vagrant_downloads_the_box_from_the_address_that_answers() {
+    if !has_tool("vagrant") {
+        return;
+    }
+    let directory = TempDir::new("box-address");
+    tree::create(&directory.join("curl"), CURL.as_bytes(), 0o755).unwrap();
+    let download = |answering: &str, setting: &str| {
+        let mut ruby = Command::new("ruby");
+        ruby.args(["-rvagrant", "-e", PRINT_DOWNLOAD]);
+        ruby.current_dir(build::root().join("deploy/vagrant"));
+        ruby.env("PATH", format!("{}:/usr/bin:/bin", directory.path.display()));
+        ruby.env("VAGRANT_HOME", directory.join("home"));
+        ruby.env("VAGRANT_DOTFILE_PATH", directory.join("state"));
+        output(ruby.env("ANSWERING", answering).env("SWARM_BOX", setting))
+    };
+    for ending in ["64.vagrant.libvirt.box", "64.box"] {
+        let address = download(ending, "").unwrap();
+        assert!(address.ends_with(&format!("{ending}\n")), "{address}");
+    }
+    let error = download("nothing", "").unwrap_err().to_string();
+    assert!(error.contains("SWARM_BOX=URL vagrant up"), "{error}");
+    assert_eq!(download("nothing", "https://example.org/a").unwrap(), "https://example.org/a\n");
+}
+
 #[test]
 fn lima_template_uses_documented_fields() {
     if !has_tool("ruby") {

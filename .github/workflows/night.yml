@@ -10,7 +10,14 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        command: [test --all, vm host, chaos, chaos --days 365, chaos --days 365 --managers 1, audit]
+        command:
+          - test --all
+          - vm host --optimized
+          - vm fleet --optimized
+          - chaos
+          - chaos --days 365
+          - chaos --days 365 --managers 1
+          - audit
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v6

@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::Result;
 
 use crate::build::{self, cargo, root, run, succeeds_quietly};
-use crate::{arm, macos, packages, tidy};
+use crate::{cross, macos, packages, tidy};
 
 /// The version of cargo-deny that `deny.toml` is written for.
 const DENY_VERSION: &str = "0.19.0";
@@ -57,14 +57,14 @@ fn check_arm() -> Result<()> {
         );
         Ok(())
     };
-    let Some(compiler) = arm::Compiler::find()? else { return skip("a Rust compiler for it") };
+    let Some(compiler) = cross::Compiler::find()? else { return skip("a Rust compiler for it") };
     // Even a type check runs the build scripts, and some of them compile C for the target.
     if let Some(package) = packages::first_missing(packages::ARM_C_COMPILER) {
         return skip(package);
     }
     eprintln!("Checking the code for ARM");
     let mut command = build::cargo_with_progress("check");
-    command.args(["--workspace", "--all-targets", "--target", arm::TARGET]);
+    command.args(["--workspace", "--all-targets"]);
     compiler.select(&mut command);
     build::executables(&mut command).map(drop)
 }

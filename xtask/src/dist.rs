@@ -6,6 +6,7 @@
 
 mod deb;
 mod help;
+mod options;
 mod quick;
 mod rpm;
 pub(crate) mod site;
@@ -20,7 +21,8 @@ use std::process::Command;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::build::{self, BIN_DIR_VAR, output};
-use crate::{arm, packages};
+use crate::{cross, packages};
+use options::Options;
 use tree::Layout;
 
 /// The programs that a node needs. Each has the name of its cargo package.
@@ -51,6 +53,10 @@ struct Release {
     is_archive_only: bool,
     /// Whether to pack the unoptimized programs of the demo.
     is_quick: bool,
+    /// Whether the archive has the command `demo`.
+    has_demo: bool,
+    /// The same programs for this machine. They print the help much faster than emulated ones.
+    native_programs: Option<PathBuf>,
     /// The URL and the public key of a published release. `swarmctl` contains them, and the programs
     /// report their version without the commit.
     site: Option<(String, String)>,
@@ -67,9 +73,16 @@ impl Release {
             compression: 6,
             is_archive_only: false,
             is_quick: false,
+            has_demo: true,
+            native_programs: None,
             site: None,
             installer: std::fs::read_to_string(build::root().join("deploy/install.sh"))?,
         })
+    }
+
+    /// The name of the archive without its extension, and of the directory in it.
+    fn archive_name(&self) -> String {
+        format!("{NAME}-{}-{}", self.version, self.architecture)
     }
 
     /// Rust's name of the architecture.
@@ -93,11 +106,6 @@ impl Release {
         self.architecture != std::env::consts::ARCH
     }
 
-    /// Whether the programs are for ARM, and this machine is not.
-    fn is_arm_cross_build(&self) -> bool {
-        self.is_foreign() && self.architecture == "aarch64"
-    }
-
     /// The command for a program of the release, with an emulator if necessary.
     fn command(&self, program: &Path) -> Command {
         if !self.is_foreign() {
@@ -106,6 +114,14 @@ impl Release {
         let mut emulator = Command::new(format!("qemu-{}-static", self.architecture));
         emulator.arg(program);
         emulator
+    }
+
+    /// Like [`Self::command`], for reading the help of the program.
+    fn help_command(&self, program: &Path) -> Command {
+        match (&self.native_programs, program.file_name()) {
+            (Some(directory), Some(name)) => Command::new(directory.join(name)),
+            _ => self.command(program),
+        }
     }
 
     /// The version that package managers compare, for programs whose `--version` prints `reported`.
@@ -131,8 +147,8 @@ impl Release {
     fn install_tools(&self) {
         let tools = if self.is_archive_only { packages::DIST_ARCHIVE } else { packages::DIST };
         packages::install(tools);
-        if self.is_arm_cross_build() {
-            packages::install(packages::ARM_DIST);
+        if self.is_foreign() {
+            packages::install(cross::FOREIGN.tools);
         }
     }
 
@@ -146,39 +162,42 @@ impl Release {
     }
 }
 
-/// Runs `dist [ARCHITECTURE] [--archive] [--quick] [--output=DIRECTORY]`.
-pub(crate) fn run(options: &[&str]) -> Result<()> {
-    let mut release = Release::new(std::env::consts::ARCH)?;
-    let mut directory = target_directory()?.join(OUTPUT_DIR);
-    if std::env::var_os(BIN_DIR_VAR).is_some() {
-        // These are usually the large programs of the tests.
-        release.compression = 1;
-    }
-    for &option in options {
-        match option {
-            _ if option.starts_with("--output=") => directory = option["--output=".len()..].into(),
-            "--archive" => release.is_archive_only = true,
-            "--quick" => release.is_quick = true,
-            _ if ARCHITECTURES.contains(&option) => option.clone_into(&mut release.architecture),
-            _ => bail!(
-                "unknown option {option:?}: valid are x86_64, aarch64, --archive, --quick and --output=DIRECTORY"
-            ),
+/// Runs `dist [ARCHITECTURE...] [--archive] [--quick] [--output=DIRECTORY]`.
+pub(crate) fn run(words: &[&str]) -> Result<()> {
+    let options = Options::parse(words)?;
+    ensure!(
+        options.architectures.len() == 1 || std::env::var_os(BIN_DIR_VAR).is_none(),
+        "the programs in {BIN_DIR_VAR} have one architecture: name only that one"
+    );
+    let directory = match options.output {
+        Some(directory) => std::path::absolute(directory)?,
+        None => target_directory()?.join(OUTPUT_DIR),
+    };
+    let mut native_programs = None;
+    for architecture in &options.architectures {
+        let release =
+            Release { native_programs: native_programs.clone(), ..options.release(architecture)? };
+        let programs = build_programs(&release)?;
+        print_sizes(&pack_and_check(&programs, &directory, &release)?)?;
+        if !release.is_foreign() {
+            print_sizes(&[unpack_client(&directory, &release)?])?;
+            native_programs = Some(programs);
         }
     }
-    if release.is_quick {
-        ensure!(
-            !release.is_foreign(),
-            "--quick only builds for this machine: use --archive for {}",
-            release.architecture
-        );
-        release.is_archive_only = true;
-        release.compression = 1;
-    }
-    print_sizes(&create(&release, &std::path::absolute(directory)?)?)?;
-    if release.is_quick {
+    if options.is_quick {
         eprintln!("{}", quick::WARNING);
     }
     Ok(())
+}
+
+/// Puts the `swarmctl` of the archive next to it, where it finds the files of all architectures.
+fn unpack_client(directory: &Path, release: &Release) -> Result<PathBuf> {
+    let name = release.archive_name();
+    let member = format!("{name}/root/usr/local/bin/swarmctl");
+    let mut tar = Command::new("tar");
+    tar.current_dir(directory).args(["-xzf", &format!("{name}.tar.gz"), "--no-same-owner"]);
+    build::run(tar.arg(format!("--strip-components={}", member.matches('/').count())).arg(member))?;
+    Ok(directory.join("swarmctl"))
 }
 
 /// Cargo's directory `target`, three levels above the program `TRIPLE/PROFILE/xtask`.
@@ -201,34 +220,65 @@ fn print_sizes(files: &[PathBuf]) -> Result<()> {
     Ok(())
 }
 
-/// Builds, packs and checks the programs for one architecture. Returns the created files. If
-/// [`BIN_DIR_VAR`] is set, it packs the programs in that directory instead of building them.
+/// Builds, packs and checks the programs for one architecture. Returns the created files.
 fn create(release: &Release, directory: &Path) -> Result<Vec<PathBuf>> {
+    pack_and_check(&build_programs(release)?, directory, release)
+}
+
+/// Returns the directory of the programs. If [`BIN_DIR_VAR`] names one, nothing is built.
+fn build_programs(release: &Release) -> Result<PathBuf> {
     release.install_tools();
-    let programs = match std::env::var_os(BIN_DIR_VAR) {
-        Some(dir) => PathBuf::from(dir),
-        None if release.is_quick => build::programs()?,
-        None => compile(release)?,
-    };
+    match std::env::var_os(BIN_DIR_VAR) {
+        Some(dir) => Ok(PathBuf::from(dir)),
+        None if release.is_quick && release.is_foreign() => compile_foreign_unoptimized(),
+        None if release.is_quick => build::programs(),
+        None => compile(release),
+    }
+}
+
+fn pack_and_check(programs: &Path, directory: &Path, release: &Release) -> Result<Vec<PathBuf>> {
     if release.is_quick {
         // Packing begins with the removal of the previous archive.
-        quick::check_version(&programs)?;
+        quick::check_version(programs, release)?;
     }
-    let files = pack(&programs, directory, release)?;
+    let files = pack(programs, directory, release)?;
     if !release.is_archive_only {
         check_package(&files, release)?;
     }
     Ok(files)
 }
 
-/// Builds an archive like `dist ARCHITECTURE --archive`, and returns its path. Its checksum and the
-/// archives of other architectures are next to it.
-pub(crate) fn archive_for_vm(architecture: &str) -> Result<PathBuf> {
-    let release = Release { is_archive_only: true, ..Release::new(architecture)? };
+/// How the programs for virtual machines are compiled.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Profile {
+    /// Like the programs of the tests.
+    Dev,
+    Release,
+}
+
+/// Writes an archive without the demo to `directory`, with its checksum and its version, and returns
+/// its path. `tested` is the directory with the programs of the tests.
+pub(crate) fn archive_for_vm(
+    architecture: &str,
+    profile: Profile,
+    tested: &Path,
+    directory: &Path,
+) -> Result<PathBuf> {
+    let release = Release {
+        // Higher levels take longer than the machines need for the larger file.
+        compression: 1,
+        is_archive_only: true,
+        has_demo: false,
+        native_programs: Some(tested.to_owned()),
+        ..Release::new(architecture)?
+    };
     release.install_tools();
-    let directory = target_directory()?.join("vm/archives");
-    let files = pack(&compile(&release)?, &directory, &release)?;
-    files.into_iter().next().context("there is an archive")
+    let programs = match profile {
+        Profile::Dev if release.is_foreign() => compile_foreign_unoptimized()?,
+        Profile::Dev => tested.to_owned(),
+        Profile::Release => compile(&release)?,
+    };
+    pack(&programs, directory, &release)?.into_iter().next().context("there is an archive")
 }
 
 /// Builds a Debian package from the programs of the tests. It is not compressed, because
@@ -275,7 +325,6 @@ fn compile(release: &Release) -> Result<PathBuf> {
     eprintln!("Building {} with the release profile", PROGRAMS.join(", "));
     let target = release.target();
     let mut cargo = build::cargo_with_progress("build");
-    cargo.args(["--target", &target]);
     // The result must not depend on the directories of this machine.
     let cargo_home = std::env::var_os("CARGO_HOME")
         .map(PathBuf::from)
@@ -287,11 +336,10 @@ fn compile(release: &Release) -> Result<PathBuf> {
         serde_json::Value::from(flag).to_string()
     });
     cargo.args(["--config", &format!("target.{target}.rustflags=[{}]", remappings.join(","))]);
-    if release.is_arm_cross_build() {
-        arm::Compiler::install()?.select(&mut cargo);
-    } else if release.is_foreign() {
-        let linker = format!("target.{target}.linker={:?}", release.tool("gcc"));
-        cargo.args(["--config", &linker]);
+    if release.is_foreign() {
+        cross::Compiler::install()?.select(&mut cargo);
+    } else {
+        cargo.args(["--target", &target]);
     }
     if let Some((url, key)) = &release.site {
         name_site(&mut cargo, url, key);
@@ -302,6 +350,16 @@ fn compile(release: &Release) -> Result<PathBuf> {
         cargo.args(["--config", "profile.release.strip=false"]);
     }
     cargo.args(["--bins", "--release"]).args(package_options());
+    build::programs_directory(&build::executables(&mut cargo)?)
+}
+
+/// Builds the programs of a node for the other architecture with the dev profile, and returns their
+/// directory.
+fn compile_foreign_unoptimized() -> Result<PathBuf> {
+    eprintln!("Building {} for {}", PROGRAMS.join(", "), cross::FOREIGN.target);
+    let mut cargo = build::cargo_with_progress("build");
+    cross::Compiler::install()?.select(&mut cargo);
+    cargo.arg("--bins").args(PROGRAMS.into_iter().flat_map(|name| ["-p", name]));
     build::programs_directory(&build::executables(&mut cargo)?)
 }
 
@@ -329,20 +387,22 @@ fn release_time() -> Result<u64> {
 /// Packs the directory `programs` into `output_dir`. Returns the created files, the archive first.
 fn pack(programs: &Path, output_dir: &Path, release: &Release) -> Result<Vec<PathBuf>> {
     remove_previous(output_dir, release)?;
-    let Release { version, architecture, .. } = release;
-    let name = format!("{NAME}-{version}-{architecture}");
+    let architecture = &release.architecture;
+    let name = release.archive_name();
     let temporary = output_dir.join(format!("{name}-temporary"));
     let stripped = temporary.join("programs");
     let debug = output_dir.join(format!("{name}-debug"));
     split_debug_information(programs, &stripped, &debug, release)?;
     if release.is_quick {
-        quick::mark_programs(&stripped)?;
+        quick::mark_programs(&stripped, release)?;
     }
 
     let archive_dir = output_dir.join(&name);
     tree::write(&archive_dir.join("root"), &stripped, &Layout::LOCAL, release)?;
     tree::add_installer(&archive_dir, release)?;
-    add_demo(programs, &archive_dir, release)?;
+    if release.has_demo {
+        add_demo(programs, &archive_dir, release)?;
+    }
 
     let mut files = vec![compress(&archive_dir, release)?];
     if !release.is_archive_only {

@@ -5,12 +5,12 @@ use std::process::ExitCode;
 use anyhow::{Result, bail};
 
 mod architecture;
-mod arm;
 mod bench;
 mod build;
 mod chaos;
 mod check;
 mod circles;
+mod cross;
 mod demo;
 mod dist;
 mod docs;
@@ -69,7 +69,9 @@ Usage: cargo xtask COMMAND
                     fleet          Only add, upgrade, reboot and remove machines from a client
                     HOST...        Only run on these hosts: host_ufw, host_firewalld, host_docker,
                                    host_linux_5_10, host_lxc, host_arm, or host for all.
+                                   host_ufw_tutorial only runs the tutorial's application.
                                    SWARM_ARM_ARCHIVE=FILE saves the build for Arm
+                    --optimized    Give the hosts and the fleet the programs of a release
                     --release=R    Only on this release: bookworm, bullseye or trixie
                     --basic        Only run the tests that `test --all` runs
                     --keep         Leave the machines running and print how to use them
@@ -80,12 +82,14 @@ Usage: cargo xtask COMMAND
   fix             Format the code, apply clippy's suggestions, generate code from .proto files
   docs            Build the manual as a site in target/manual, and check its links. Installs mdBook
                   in target unless it is on the PATH
-  dist            Build the programs for a release and pack them in target/dist
-                    aarch64        Build for 64-bit ARM, with rustup's target if it is installed, or
-                                   else with Debian's compiler, which is unpacked in target
+  dist            Build the programs for a release and pack them in target/dist, beside a swarmctl
+                  that installs them
+                    x86_64 aarch64 Build for one or both of these architectures [default: that of
+                                   this machine]. The other one uses rustup's target if it is
+                                   installed, or else Debian's compiler, which is unpacked in target
                     --archive      Only the archive, without packages and debug information
-                    --quick        Only an archive with the unoptimized programs of the demo
-                    --output=DIR   Write to this directory, and replace its files of that architecture
+                    --quick        Only the archive, with unoptimized programs like those of the demo
+                    --output=DIR   Write to this directory, and replace its files of those architectures
   release         Write target/release-site, which a web server or release page can offer: the files
                   of `dist` for x86-64 and ARM, the manual, signed checksums and the installer.
                   Needs a work tree without changes, and a dated section in the changelog

@@ -143,16 +143,18 @@ pub(crate) const DIST: &[Tool] = &[OBJCOPY, DPKG, RPM, LINTIAN];
 /// The tools that compile C for ARM on machines of another architecture.
 pub(crate) const ARM_C_COMPILER: &[Tool] = &[AARCH64_GCC, AARCH64_LIBC];
 
-/// The tools of `cargo xtask dist aarch64` on machines of another architecture.
-pub(crate) const ARM_DIST: &[Tool] = &[
-    AARCH64_GCC,
-    AARCH64_LIBC,
-    tool(
-        "qemu-aarch64-static",
-        "qemu-user-static",
-        "runs these programs to create their man pages",
-    ),
+/// The tools of `cargo xtask dist aarch64` on x86-64.
+pub(crate) const ARM_DIST: &[Tool] =
+    &[AARCH64_GCC, AARCH64_LIBC, tool("qemu-aarch64-static", "qemu-user-static", EMULATES)];
+
+/// The tools of `cargo xtask dist x86_64` on ARM.
+pub(crate) const X86_DIST: &[Tool] = &[
+    tool("x86_64-linux-gnu-gcc", "gcc-x86-64-linux-gnu", "links programs for x86-64"),
+    tool("/usr/x86_64-linux-gnu/lib/libc.a", "libc6-dev-amd64-cross", "is their C library"),
+    tool("qemu-x86_64-static", "qemu-user-static", EMULATES),
 ];
+
+const EMULATES: &str = "runs these programs to read their version and help";
 
 /// Installs the missing tools if possible. Tests that need a missing tool are skipped.
 pub(crate) fn install(tools: &[Tool]) {

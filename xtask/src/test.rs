@@ -9,6 +9,7 @@ mod jobs;
 mod results;
 mod skips;
 
+use std::process::Command;
 use std::time::Instant;
 
 use anyhow::Result;
@@ -16,6 +17,7 @@ use anyhow::Result;
 use self::jobs::{Size, Tests};
 use self::results::{Environment, Obstacle, Results};
 use crate::build::{self, Benchmarks, Executable};
+use crate::dist::Profile;
 use crate::selection::{self, Selection};
 use crate::{check, packages, vm};
 
@@ -119,7 +121,8 @@ fn build_selected(selection: &Selection<'_>) -> Result<Tests> {
 
 /// The tests on virtual machines, or the reason why they cannot run here.
 enum VmTests {
-    Ready(vm::TestFiles),
+    /// Each command, and the name of the file for its output.
+    Ready(Vec<(Command, &'static str)>),
     Skipped(Obstacle, String),
 }
 
@@ -136,17 +139,22 @@ fn prepare_vms(built: &[Executable]) -> Result<VmTests> {
     let files = vm::TestFiles::pack(built)?;
     // If this fails, the tests try to create the disk again and report the reason.
     let _ = files.create_disk();
-    Ok(VmTests::Ready(files))
+    let mut basic = files.command();
+    basic.arg("--basic");
+    let tutorial = vm::Servers::new(built, Profile::Dev)?.prepare_hosts(&[vm::TUTORIAL_HOST])?;
+    Ok(VmTests::Ready(vec![(basic, "vm"), (tutorial, "vm-host")]))
 }
 
-/// Runs the subset `--basic` of the tests on virtual machines. No other test runs at the same time,
-/// because the emulated processors use all cores.
+/// Runs the subset `--basic` of the tests on virtual machines, and the tutorial's application on a
+/// host. No other test runs at the same time, because the emulated processors use all cores.
 fn run_on_vms(vm_tests: VmTests) -> Result<Results> {
     let name = "cargo xtask vm";
     match vm_tests {
-        VmTests::Ready(files) => {
-            let mut results =
-                jobs::run_command(name, files.command().arg("--basic"), "vm", jobs::LONG_TIME_MAX)?;
+        VmTests::Ready(commands) => {
+            let mut results = Results::default();
+            for (mut command, file_stem) in commands {
+                results.add(jobs::run_command(name, &mut command, file_stem, jobs::LONG_TIME_MAX)?);
+            }
             for test in &mut results.failed {
                 *test = format!("{name} {test}");
             }

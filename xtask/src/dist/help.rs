@@ -174,7 +174,7 @@ pub(super) fn man_pages(
 ) -> Result<Vec<(String, String)>> {
     let program_name = program.file_name().context("a program has a name")?;
     let mut pages = Vec::new();
-    for (mut words, help) in Help::with_subcommands(&|| release.command(program), &[])? {
+    for (mut words, help) in Help::with_subcommands(&|| release.help_command(program), &[])? {
         words.insert(0, program_name.display().to_string());
         let name = words.join("-");
         pages.push((format!("{name}.{man_section}"), help.man_page(&name, man_section, date)));
@@ -184,7 +184,7 @@ pub(super) fn man_pages(
 
 /// Creates the daemon's configuration file. It lists the options that have only a long form.
 pub(super) fn daemon_options(release: &Release, program: &Path) -> Result<String> {
-    let help = Help::of(release.command(program), &[])?;
+    let help = Help::of(release.help_command(program), &[])?;
     let mut file = String::from(
         "# Options of the swarm daemon. Restart the service after a change: containers keep running.\n\
          SWARMD_OPTIONS=\"\"\n\n# Available options:\n",

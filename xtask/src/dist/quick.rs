@@ -10,35 +10,39 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
+use super::Release;
 use crate::build::output;
 
 pub(super) const WARNING: &str = "\
 warning: these programs are not optimized, so they are slow and need more memory. To replace them,
-run `cargo xtask dist --archive`, and then `swarmctl upgrade --release target/dist`.";
+repeat this command with --archive instead of --quick, and run `target/dist/swarmctl upgrade`.";
 
 /// The programs that contain the commit.
 const VERSIONED_PROGRAMS: [&str; 2] = ["swarmd", "swarmctl"];
 
 /// Fails for the programs of a tagged release, whose version has no room for the mark.
-pub(super) fn check_version(directory: &Path) -> Result<()> {
-    marked_version(&read_version(&directory.join("swarmd"))?).map(drop)
+pub(super) fn check_version(directory: &Path, release: &Release) -> Result<()> {
+    marked_version(&read_version(&directory.join("swarmd"), release)?).map(drop)
 }
 
 /// Changes the version of the programs in `directory`.
-pub(super) fn mark_programs(directory: &Path) -> Result<()> {
+pub(super) fn mark_programs(directory: &Path, release: &Release) -> Result<()> {
     for name in VERSIONED_PROGRAMS {
         let program = directory.join(name);
-        let old = read_version(&program)?;
+        let old = read_version(&program, release)?;
         let new = marked_version(&old)?;
         let script = format!("s/{}/{new}/g", old.replace('.', r"\."));
         output(Command::new("sed").env("LC_ALL", "C").args(["-i", &script]).arg(&program))?;
-        ensure!(read_version(&program)? == new, "failed to change the version of {name} to {new}");
+        ensure!(
+            read_version(&program, release)? == new,
+            "failed to change the version of {name} to {new}"
+        );
     }
     Ok(())
 }
 
-fn read_version(program: &Path) -> Result<String> {
-    let line = output(Command::new(program).arg("--version"))?;
+fn read_version(program: &Path, release: &Release) -> Result<String> {
+    let line = output(release.command(program).arg("--version"))?;
     Ok(line.split_whitespace().nth(1).context("a program prints its name and version")?.to_owned())
 }
 
@@ -70,14 +74,15 @@ mod tests {
         // A file that this process writes could be open in a child of another test, and so be busy.
         output(Command::new("cp").current_dir(built).args(VERSIONED_PROGRAMS).arg(&copies.path))
             .unwrap();
-        let version = read_version(&copies.join("swarmd")).unwrap();
-        let result = mark_programs(&copies.path);
+        let release = Release::new(std::env::consts::ARCH).unwrap();
+        let version = read_version(&copies.join("swarmd"), &release).unwrap();
+        let result = mark_programs(&copies.path, &release);
         let Ok(expected) = marked_version(&version) else {
             return assert!(result.is_err(), "a tagged release is refused");
         };
         result.unwrap();
         for name in VERSIONED_PROGRAMS {
-            assert_eq!(read_version(&copies.join(name)).unwrap(), expected);
+            assert_eq!(read_version(&copies.join(name), &release).unwrap(), expected);
         }
     }
 }

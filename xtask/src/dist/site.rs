@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 use super::{ARCHITECTURES, Release, output, remove_dir_if_exists, tree};
 use crate::build::{self, BIN_DIR_VAR};
-use crate::{arm, docs, macos, packages, versions};
+use crate::{cross, docs, macos, packages, versions};
 
 /// The directory with the results, in `target`. The name `release` is taken by cargo's profile.
 const SITE_DIR: &str = "release-site";
@@ -73,8 +73,8 @@ pub(crate) fn for_tests(programs: &Path, parent: &Path, url: &str) -> Result<Pat
     let key = parent.join("release.key");
     create_key(&key)?;
     let site = Site::new(url, &key)?;
-    let release =
-        Release { compression: 1, is_archive_only: true, ..site.release(std::env::consts::ARCH)? };
+    let native = site.release(std::env::consts::ARCH)?;
+    let release = Release { compression: 1, is_archive_only: true, has_demo: false, ..native };
     let directory = parent.join(SITE_DIR);
     site.write(&directory, |staging| super::pack(programs, staging, &release).map(drop))?;
     Ok(directory)
@@ -147,10 +147,7 @@ fn prepare_cross_build(release: &Release) -> Result<(), String> {
     if std::env::var_os(BIN_DIR_VAR).is_some() {
         return Err(format!("a run without {BIN_DIR_VAR}"));
     }
-    if release.architecture != "aarch64" {
-        return Err("a machine of this architecture".to_owned());
-    }
-    arm::Compiler::install().map(drop).map_err(|error| format!("a compiler: {error:#}"))
+    cross::Compiler::install().map(drop).map_err(|error| format!("a compiler: {error:#}"))
 }
 
 impl Site {

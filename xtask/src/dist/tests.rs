@@ -98,6 +98,17 @@ fn results_for_other_architectures_stay() {
 }
 
 #[test]
+fn client_of_the_archive_replaces_the_one_beside_it() {
+    let directory = TempDir::new("client");
+    let files = directory.join(release().archive_name());
+    tree::create(&files.join("root/usr/local/bin/swarmctl"), b"new", 0o755).unwrap();
+    compress(&files, &release()).unwrap();
+    std::fs::write(directory.join("swarmctl"), "old").unwrap();
+    let client = unpack_client(&directory.path, &release()).unwrap();
+    assert_eq!(std::fs::read(client).unwrap(), b"new");
+}
+
+#[test]
 fn shell_scripts_pass_shellcheck() {
     if !has_tool("shellcheck") {
         return;

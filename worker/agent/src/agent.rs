@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use types::Timestamp;
 
+use crate::assignments::ApplyMode;
 use crate::endpoint_store::EndpointStore;
 use crate::managers::Managers;
 use crate::session::{self, Context, Ended};
@@ -165,6 +166,8 @@ async fn keep_session(
         let Ok(connection) = found else {
             context.tasks.unassign_all();
             context.refused_as_copy.cancel();
+            // With its saved peers, this machine would keep gossiping in the name of the node.
+            context.endpoints.apply(vec![], ApplyMode::Replace).await;
             let reporting =
                 copy::report(dialer, context.managers.addrs(), &context.description.hostname);
             shutdown.run_until_cancelled(reporting).await;

@@ -2,7 +2,7 @@
 //! certificate authority and a mirror of Docker Hub. The tutorial and the tests of pages use them.
 
 mod guestbook;
-mod images;
+pub mod images;
 mod packages;
 mod screenshots;
 

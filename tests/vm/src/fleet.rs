@@ -134,7 +134,7 @@ impl Fleet {
         manager.run(&format!(
             "set -e
             cat > compose.yaml << 'END'\n{NFS_EXAMPLE}END
-            NFS_SERVER={} BUSYBOX_IMAGE={image} swarmctl deploy nfs
+            NFS_SERVER={} BUSYBOX_IMAGE={image} swarmctl deploy --yes nfs
             swarmctl exec nfs_web.1 busybox sh -c 'echo kept > /files/note'
             swarmctl service update --force --quiet nfs_web",
             server.address()

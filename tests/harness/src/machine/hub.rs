@@ -86,6 +86,11 @@ impl Hub {
         Ok(format!("{REGISTRY}/busybox:{tag}"))
     }
 
+    /// Adds the image in an archive to the registry, under a name such as `library/redis:7`.
+    pub fn add_image(&self, name: &str, archive: &Path) -> Result<()> {
+        self.registry.add_layout(name, archive).map(drop)
+    }
+
     /// Whether a machine has requested a blob since the last image was added.
     pub fn has_served_blob(&self, client: IpAddr) -> bool {
         let mut requests = self.registry.requests().into_iter();

@@ -17,7 +17,8 @@ use crate::image::write_image;
 use crate::layer::{Layer, LayerFiles};
 use crate::run;
 
-pub(super) const IMAGES: [(&str, &str); 4] = [
+/// The name of each image in the mirror, and its file in [`directory`].
+pub const IMAGES: [(&str, &str); 4] = [
     ("library/busybox:1.37", "busybox.tar"),
     ("library/nginx:1.29", "nginx.tar"),
     ("library/redis:7", "redis.tar"),
@@ -26,7 +27,7 @@ pub(super) const IMAGES: [(&str, &str); 4] = [
 
 /// The directory with the archives of [`IMAGES`], and with the files `s3.crt` and `s3.key` of the S3
 /// server, which the image of restic trusts. It is created once, and kept with other downloads.
-pub(super) fn directory() -> Result<PathBuf> {
+pub fn directory() -> Result<PathBuf> {
     let downloads = clients::directory()?;
     let lock = File::create(downloads.join("playground.lock"))?;
     lock.lock()?;

@@ -22,8 +22,9 @@ const PEER_PORT: u16 = 7946;
 /// The time after which a connection counts as dropped.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Timeout of the installation. It starts thousands of processes, which is slow under emulation.
-const INSTALL_TIMEOUT: Duration = Duration::from_mins(15);
+/// Timeout of long steps. The installation starts thousands of processes, which is slow under
+/// emulation.
+const LONG_TIMEOUT: Duration = Duration::from_mins(15);
 
 pub(super) struct Node {
     pub(super) host: &'static Host,
@@ -40,6 +41,11 @@ impl Node {
     /// Runs a script on the node. It ends at the first error.
     pub(super) fn run(&self, script: &str) -> Result<String> {
         self.machine.run(&self.command(script)).context(self.host.name)
+    }
+
+    /// Like [`Self::run`], for a script that can take minutes.
+    pub(super) fn run_long(&self, script: &str) -> Result<String> {
+        self.machine.run_within(&self.command(script), LONG_TIMEOUT).context(self.host.name)
     }
 
     /// Repeats a script on the node until it succeeds.
@@ -71,7 +77,7 @@ impl Node {
             curl -fsS http://{HUB}/$(uname -m).tar | tar -x --no-same-owner
             swarmd-*/install.sh"
         );
-        self.machine.run_within(&self.command(&install), INSTALL_TIMEOUT).map(drop)
+        self.run_long(&install).map(drop)
     }
 
     /// Checks that the host still has the properties that distinguish its kind, and that its
@@ -86,13 +92,14 @@ impl Node {
         Ok(())
     }
 
-    /// The state of the node and the end of its logs, after a failure.
-    pub(super) fn diagnosis(&self) -> String {
-        let node_report = self.run(
+    /// The state of the node and the end of its logs after a failure, with the output of `commands`.
+    pub(super) fn diagnosis(&self, commands: &str) -> String {
+        let node_report = self.run_long(&format!(
             "set +e; exec 2>&1
-            systemctl --failed --no-legend; swarmctl doctor; swarmctl service ps --no-trunc web
-            journalctl --unit swarmd --lines 30 -o cat",
-        );
+            systemctl --failed --no-legend; uptime; free -m; timeout 60 swarmctl doctor
+            {commands}
+            journalctl --unit swarmd --lines 60 -o cat"
+        ));
         // The node may be an LXC container, which cannot read the kernel's log, so use the machine.
         let kernel_log = self.machine.run("dmesg | tail");
         let parts = [node_report, kernel_log]

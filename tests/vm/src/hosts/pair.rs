@@ -38,8 +38,10 @@ pub(super) struct Pair<'a> {
 
 impl Pair<'_> {
     pub(super) fn test(&self) -> Result<()> {
-        self.run_steps().map_err(|error| {
-            anyhow!("{error:#}\n{}", self.nodes.each_ref().map(Node::diagnosis).concat())
+        let diagnosis = |node: &Node| node.diagnosis("swarmctl service ps --no-trunc web");
+        let result = self.run_steps();
+        result.map_err(|error| {
+            anyhow!("{error:#}\n{}", self.nodes.each_ref().map(diagnosis).concat())
         })
     }
 
@@ -96,7 +98,12 @@ impl Pair<'_> {
         let address = manager.machine.address();
         manager.run(&format!("swarmctl init --advertise-addr {address} {RELAXED_TIMEOUTS}"))?;
         let token = manager.run("swarmctl join-token --quiet worker")?;
-        worker.run(&format!("swarmctl join --token {} {address}:{MANAGER_PORT}", token.trim()))?;
+        // The client stops waiting after 20 s, but the node continues to join.
+        worker.run(&format!(
+            "swarmctl join --token {} {address}:{MANAGER_PORT} ||
+            test $(swarmctl info --format '{{{{.Swarm.LocalNodeState}}}}') != inactive",
+            token.trim()
+        ))?;
         let secrets = SECRETS.join(" ");
         // With this constraint, the worker serves routes too.
         let create = format!(
@@ -148,11 +155,11 @@ impl Pair<'_> {
     }
 }
 
-fn measure(name: &str, step: impl FnOnce() -> Result<()>) -> Result<()> {
+pub(super) fn measure<T>(name: &str, step: impl FnOnce() -> Result<T>) -> Result<T> {
     let start = Instant::now();
-    step().with_context(|| name.to_owned())?;
+    let value = step().with_context(|| name.to_owned())?;
     print_duration(name, start);
-    Ok(())
+    Ok(value)
 }
 
 /// Builds an image with a step that needs the network, and runs it.

@@ -7,12 +7,18 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use types::Timestamp;
+
 /// Why this machine needs a reboot, if it does.
 pub(crate) fn reason() -> Option<&'static str> {
     let system = rustix::system::uname();
-    let now = SystemTime::now();
+    let now = now();
     let since_boot = boot_time().unwrap_or(now)..=now;
     reason_below(Path::new("/"), &system.release().to_string_lossy(), &since_boot)
+}
+
+fn now() -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_nanos(Timestamp::now().0)
 }
 
 fn boot_time() -> Option<SystemTime> {
@@ -138,7 +144,7 @@ mod tests {
     #[test]
     fn updates_since_the_boot_need_a_reboot() {
         let hour = Duration::from_secs(3600);
-        let now = SystemTime::now();
+        let now = now();
         let both = "lib/modules/6.1/modules.dep lib/modules/6.2/modules.dep";
         // The last two columns are for files that were written after the boot, and before it.
         for (files, if_new, if_old) in [

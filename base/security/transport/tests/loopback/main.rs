@@ -10,4 +10,5 @@ mod fixture;
 mod joining;
 mod local_socket;
 mod mutual_tls;
+mod other_addresses;
 mod rotation;

@@ -1,5 +1,6 @@
 //! End-to-end tests of membership, failures, recovery and upgrades.
 
+mod addresses;
 mod certificates;
 mod ipv6;
 mod links;

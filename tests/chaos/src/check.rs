@@ -3,6 +3,7 @@
 mod books;
 mod containers;
 mod durability;
+mod laptop;
 mod limits;
 mod linearizability;
 mod managers;
@@ -56,6 +57,7 @@ const CHECKERS: &[(&str, Checker)] = &[
     ("migrations", books::check),
     ("wiki", wiki::check),
     ("work", work::check),
+    ("context", laptop::check),
     ("progress", progress),
     ("convergence", convergence),
     ("leaks", leaks),

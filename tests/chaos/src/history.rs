@@ -62,6 +62,8 @@ pub struct History {
     pub books: Books,
     #[serde(default)]
     pub truth: Truth,
+    #[serde(default)]
+    pub laptop: Laptop,
     /// The audit log of each manager at the end.
     pub audit: BTreeMap<usize, Vec<AuditEntry>>,
     pub end: FinalObservations,
@@ -152,8 +154,8 @@ pub struct Work {
     pub kind: WorkKind,
     /// The manager that received the commands.
     pub manager: usize,
-    /// The node that is drained, promoted, demoted, removed or joined, receives the volume, or has
-    /// the local container.
+    /// The node that is drained, promoted, demoted, removed or joined, receives the volume or an
+    /// address, or has the local container.
     pub node: Option<usize>,
     pub span: Span,
     pub outcome: Outcome,
@@ -296,6 +298,22 @@ pub struct Books {
 pub enum MigrationRow {
     Begin(u64),
     Schema(u64),
+}
+
+/// The user with one context, who works after [`History::finished`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Laptop {
+    /// The managers of that time. Each is off in turn.
+    pub managers: Vec<usize>,
+    pub commands: Vec<LaptopCommand>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct LaptopCommand {
+    pub at: Time,
+    /// The manager that was off.
+    pub off: usize,
+    pub outcome: Outcome,
 }
 
 /// The result of a query for the leader, about once per second.

@@ -3,6 +3,7 @@
 //! One thread injects the faults, two simulate an administrator (the *operator*), and the others
 //! are clients. All run in the network namespace of the lab's hub, the bridge between the nodes.
 
+mod addresses;
 mod application;
 mod books;
 mod clients;
@@ -13,6 +14,7 @@ mod end;
 mod failover;
 mod faults;
 mod installation;
+mod laptop;
 mod lost_disk;
 mod machine;
 mod notifications;
@@ -36,7 +38,7 @@ use self::faults::Injector;
 use self::operator::{Duty, Operator};
 use self::wiki::Author;
 use crate::history::{History, Subject};
-use crate::schedule::Schedule;
+use crate::schedule::{FaultKind, Schedule};
 
 pub use self::year::run_year;
 
@@ -77,6 +79,14 @@ fn finish(cluster: &Cluster, executed: Result<()>, dir: &Path) -> Result<History
 }
 
 fn execute(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
+    run_with_notifications(cluster, schedule)?;
+    // A machine without power costs timeouts and a boot, for which the shortest run has no time.
+    let outage = if is_long(schedule) { FaultKind::PowerLoss } else { FaultKind::KillDaemon };
+    cluster.record_error("the laptop", laptop::work_without_each_manager(cluster, outage));
+    cluster.ensure_not_aborted()
+}
+
+fn run_with_notifications(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
     // With notifications, each new leader verifies and repairs the networks, which can hide an error
     // from the check at the end. Every third seed therefore runs without them.
     if schedule.seed.is_multiple_of(3) {

@@ -124,6 +124,9 @@ pub enum FaultKind {
     FullDisk,
     /// The node's clock jumps. The lab cannot inject this, and records it as skipped.
     ClockJump,
+    /// The advertised address of a manager is closed, until [`WorkKind::Advertise`] has replaced it.
+    /// It is no step of its own.
+    LostAddress,
 }
 
 /// Planned work of the operator. To *try* a version is to deploy it as a canary, with a share of
@@ -160,6 +163,8 @@ pub enum WorkKind {
     UpgradeNode,
     /// Runs `swarmctl node reboot`. The reboot itself is a loss of power.
     RebootNode,
+    /// Closes the address of a manager, and runs `swarmctl swarm advertise` with another one.
+    Advertise,
     MoveVolume,
     Promote,
     Demote,

@@ -111,6 +111,7 @@ fn is_stopped_by_work(history: &History, container: &Container, at: Time, work: 
         | WorkKind::Prune
         | WorkKind::Backup
         | WorkKind::UpgradeNode
+        | WorkKind::Advertise
         | WorkKind::StartLocal => false,
     };
     can_stop_it

@@ -29,6 +29,8 @@ pub(super) fn effect(fault: &Fault) -> Effect {
         Kind::PowerLoss | Kind::Partition | Kind::OneWayPartition | Kind::ChangingPartition => {
             Effect::Unreachable
         }
+        // The data path follows the advertised address, so other nodes lose that too.
+        Kind::LostAddress => Effect::Unreachable,
         Kind::KillDaemon | Kind::StopDaemon | Kind::PauseDaemon | Kind::Upgrade => Effect::NoDaemon,
         Kind::KillDataPath | Kind::PauseDataPath => Effect::NoDatapath,
         Kind::Loss | Kind::Delay => Effect::Lossy,
@@ -41,7 +43,8 @@ pub(super) fn effect(fault: &Fault) -> Effect {
 
 /// Whether a fault disturbs connections but fails no node, so that the swarm keeps using its nodes.
 pub(super) fn is_partial(fault: &Fault) -> bool {
-    fault.kind == FaultKind::ChangingPartition || effect(fault) == Effect::Lossy
+    matches!(fault.kind, FaultKind::ChangingPartition | FaultKind::LostAddress)
+        || effect(fault) == Effect::Lossy
 }
 
 /// The periods of the faults with one of these effects on a node.

@@ -4,6 +4,7 @@
 use super::Problems;
 use super::outages;
 use crate::history::{History, Outcome, Span};
+use crate::schedule::WorkKind;
 
 /// Work may only fail around a fault, and each kind must succeed at least once. At the end of a
 /// run, the operator repeats each kind that has only failed, so this also finds a mistyped command.
@@ -16,7 +17,10 @@ pub(super) fn check(history: &History) -> Problems {
     let mut problems = Vec::new();
     for work in history.work.iter().filter(|work| work.outcome != Outcome::Done) {
         let mut same_kind = history.work.iter().filter(|other| other.kind == work.kind);
-        if !disturbances.iter().any(|span| span.overlaps(work.span)) {
+        if work.kind == WorkKind::Advertise && matches!(work.outcome, Outcome::Unknown(_)) {
+            // Its own fault is no excuse, and the operator has repeated it beyond all others.
+            problems.push((work.span.end, format!("a manager has no address: {work}")));
+        } else if !disturbances.iter().any(|span| span.overlaps(work.span)) {
             problems.push((work.span.end, format!("without a fault, {work}")));
         } else if !same_kind.any(|other| other.outcome == Outcome::Done) {
             problems.push((work.span.end, format!("it never succeeded: {work}")));
@@ -29,7 +33,7 @@ pub(super) fn check(history: &History) -> Problems {
 mod tests {
     use super::*;
     use crate::check::testing::{accepts, add_fault, add_work, unknown};
-    use crate::schedule::{FaultKind, WorkKind};
+    use crate::schedule::FaultKind;
 
     #[test]
     fn work_fails_only_around_faults_and_not_always() {
@@ -46,6 +50,18 @@ mod tests {
                 add_work(history, later_kind, node, 60, 61);
             });
             assert_eq!(is_accepted, is_valid, "{at} {later_kind:?}");
+        }
+    }
+
+    #[test]
+    fn change_of_an_address_must_succeed() {
+        for (outcome, is_valid) in [(Outcome::Done, true), (unknown(), false)] {
+            let is_accepted = accepts(check, |history| {
+                add_fault(history, FaultKind::LostAddress, 0, 10, 20);
+                add_work(history, WorkKind::Advertise, 0, 10, 20).outcome = outcome.clone();
+                add_work(history, WorkKind::Advertise, 0, 60, 61);
+            });
+            assert_eq!(is_accepted, is_valid, "{outcome}");
         }
     }
 }

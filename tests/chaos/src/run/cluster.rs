@@ -63,6 +63,8 @@ pub(super) struct Roles {
     /// Nodes that the simulated administrator has removed, or has begun to.
     pub(super) absent: BTreeSet<usize>,
     pub(super) full_disks: BTreeSet<usize>,
+    /// Nodes that advertise their second address.
+    pub(super) readdressed: BTreeSet<usize>,
     /// Whether the database's volume is being moved or its disk is lost, which must not overlap.
     pub(super) is_volume_busy: bool,
 }

@@ -102,7 +102,7 @@ fn check_image_copies(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-fn check_nodes(cluster: &Cluster, nodes: &[ListedNode]) -> Result<()> {
+pub(super) fn check_nodes(cluster: &Cluster, nodes: &[ListedNode]) -> Result<()> {
     let count = nodes.len();
     let expected = cluster.addresses.len();
     ensure!(count == expected, "{count} of {expected} nodes are listed");

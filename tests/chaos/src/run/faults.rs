@@ -87,6 +87,20 @@ impl<'a> Injector<'a> {
         }
     }
 
+    /// Keeps a fault on a node while `work` runs. Its daemon may still be starting afterward.
+    pub(super) fn with_fault(
+        &mut self,
+        kind: FaultKind,
+        node: usize,
+        work: impl FnOnce() -> Result<()>,
+    ) -> Result<()> {
+        let step = self.cluster.history().schedule.unused_step_id();
+        // However short a fault is, it lasts until the next `advance`.
+        self.start(step, kind, Target::Node(node), Duration::ZERO, Random::new(0));
+        let worked = work();
+        worked.and(self.advance())
+    }
+
     /// Restarts the daemons and machines that an upgrade or a reboot has asked for.
     fn serve_requests(&mut self) {
         let cluster = self.cluster;
@@ -178,6 +192,7 @@ impl<'a> Injector<'a> {
             Kind::FullDisk => {
                 nodes.iter().try_for_each(|&node| machine::fill_disk(cluster, node))?
             }
+            Kind::LostAddress => bail!("only the operator knows the next address"),
             Kind::ClockJump => {
                 bail!("all nodes share the kernel's date, which no time namespace can shift");
             }

@@ -221,6 +221,7 @@ impl<'a> Operator<'a> {
                 && match kind {
                     WorkKind::Promote => is_worker && !cluster.is_behind_nat(node.index),
                     WorkKind::Demote => node.is_manager && has_spare_manager,
+                    WorkKind::Advertise => node.is_manager && node.raft == Membership::Reachable,
                     WorkKind::Remove => is_worker && absent.is_empty(),
                     WorkKind::MoveVolume => node.is_active && Some(node.index) != database_node,
                     WorkKind::RebootNode => node.is_ready && Some(node.index) != database_node,

@@ -70,6 +70,7 @@ impl Schedule {
             generator.add_work(minutes);
             generator.add_faults(minutes, &parse_faults(faults)?);
             generator.add_maintenance(minutes);
+            generator.add_address_changes(minutes);
         }
         let mut steps = generator.steps;
         steps.sort_by_key(|step| step.at);
@@ -162,6 +163,14 @@ impl Generator {
         for minute in (0..minutes).filter(|minute| minute % 3 != 0) {
             let kind = MAINTENANCE[self.draw(&mut deck, MAINTENANCE.len())];
             self.push_work(Duration::from_secs(minute * 60), kind);
+        }
+    }
+
+    /// Gives a manager another address during the first group of faults of each cycle but the first.
+    /// The change excuses all failed requests, which would leave little to check in a short run.
+    fn add_address_changes(&mut self, minutes: u64) {
+        for minute in (3..minutes).step_by(3) {
+            self.push_work(Duration::from_secs(minute * 60 + 10), WorkKind::Advertise);
         }
     }
 
@@ -283,7 +292,9 @@ mod tests {
             for (name, kind) in FAULTS {
                 assert!(injected.contains(&kind), "seed {seed} lacks {name}");
             }
-            for expected in WORK.concat().into_iter().chain(MAINTENANCE) {
+            for expected in
+                WORK.concat().into_iter().chain(MAINTENANCE).chain([WorkKind::Advertise])
+            {
                 let is_scheduled = schedule.steps.iter().any(
                     |step| matches!(step.action, Action::Work { kind, .. } if kind == expected),
                 );

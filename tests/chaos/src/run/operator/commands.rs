@@ -6,11 +6,11 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use super::{Operator, Order};
-use crate::history::node_name;
+use crate::history::{Fault, Span, node_name};
 use crate::run::application::{self, Defect, Deployment, VOLUME, WAIT_FLAG, WORK_TIMEOUT};
 use crate::run::cluster::{ListedNode, Membership};
-use crate::run::{clients, installation};
-use crate::schedule::{WEB_REPLICAS_MAX, WEB_REPLICAS_MIN, WorkKind};
+use crate::run::{addresses, clients, installation};
+use crate::schedule::{FaultKind, WEB_REPLICAS_MAX, WEB_REPLICAS_MIN, WorkKind};
 
 const CONFLICT_RETRY_TIME: Duration = Duration::from_secs(5);
 /// An upgrade or a reboot has several steps, each of which waits for the end of an outage.
@@ -55,6 +55,7 @@ impl Operator<'_> {
             }
             WorkKind::UpgradeNode => self.upgrade(order),
             WorkKind::RebootNode => self.reboot(node),
+            WorkKind::Advertise => self.change_address(order),
             WorkKind::MoveVolume => {
                 self.run_ctl(manager, &format!("volume move {VOLUME} --to {}", node_name(node)))
             }
@@ -176,6 +177,20 @@ impl Operator<'_> {
         rebooted.map(drop)
     }
 
+    fn change_address(&self, order: Order) -> Result<()> {
+        let cluster = self.cluster;
+        let start = cluster.clock.now();
+        let changed = addresses::change(cluster, order.node);
+        cluster.history().faults.push(Fault {
+            step: order.step,
+            kind: FaultKind::LostAddress,
+            nodes: vec![order.node],
+            span: Span::new(start, cluster.clock.now()),
+            container: None,
+        });
+        changed
+    }
+
     pub(super) fn activate(&self, node: usize) -> Result<()> {
         self.update(self.cluster.manager()?, "nodes", &node_name(node), |spec| {
             spec["Availability"] = json!("active");
@@ -244,11 +259,11 @@ impl Operator<'_> {
             let own_address = if cluster.is_behind_nat(node) {
                 harness::nat::PRIVATE_ADDRESS
             } else {
-                cluster.addresses[node]
+                addresses::advertised(cluster, node)
             };
-            let remote = cluster.addresses[manager];
+            let remote = addresses::manager_addr(cluster, manager);
             let token = token.trim();
-            let join = format!("join --token {token} --advertise-addr {own_address} {remote}:2377");
+            let join = format!("join --token {token} --advertise-addr {own_address} {remote}");
             self.run_ctl(node, &join)?;
         }
         cluster.retry(WORK_TIMEOUT, || clients::request(cluster, node, "page"))?;

@@ -2,19 +2,23 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use ctl_client::connection::connect::Connection;
 use ctl_client::connection::context::{ContextStore, DEFAULT, Document, Endpoint};
 use ctl_client::connection::daemon_address::SshHost;
 use ctl_client::error::Error;
-use ctl_client::output;
+use ctl_client::{node_checks, output};
 use ctl_fleet::machine::Machine;
 use ctl_fleet::progress::Progress;
 use ctl_fleet::swarm::{OUTAGE_MAX, list_nodes, retry};
+use proto::control::GetClusterRequest;
 use proto::daemon::get_status_response::State;
-use proto::objects::NodeRole;
+use proto::daemon::{AdvertiseRequest, GetStatusResponse};
+use proto::objects::{Finding, NodeRole};
 use types::node::{NodeState, is_public};
+use types::{ClusterSpec, NodeId};
 
 use super::Init;
-use crate::commands::swarm::unlock_instructions;
+use crate::commands::swarm::{advertise, unlock_instructions};
 
 /// The part of a hostname that becomes the name of a context.
 const NAME_CHARS_MAX: usize = 40;
@@ -25,6 +29,7 @@ pub(super) async fn run(mut flags: Init, host: SshHost) -> Result<(), Error> {
     let name = host.to_string();
     let url = host.url();
     let mut unlock_key = String::new();
+    let mut warnings = vec![];
     let set_up = async {
         let machine = Machine::open(host).await?;
         let progress = Progress::new([name.clone()]);
@@ -50,14 +55,22 @@ pub(super) async fn run(mut flags: Init, host: SshHost) -> Result<(), Error> {
                 machine.local_address(),
                 machine.translated_address().await,
             );
-            unlock_key = flags.initialize(&machine.daemon().await?.0).await?.unlock_key;
+            let response = flags.initialize(&machine.daemon().await?.0).await?;
+            unlock_key = response.unlock_key;
+            warnings = response.warnings;
         } else {
             output::note(
                 "warning: the machine is already a manager, and its swarm keeps its settings",
             );
+            update_address(&machine, flags.advertise_addr).await?;
         }
         wait_until_ready(&machine).await?;
         progress.line(0).show(format_args!("manager {} is ready", machine.facts.hostname));
+        let (connection, status) = machine.daemon().await?;
+        // The swarm exists, so a failed check must not leave the user without a context.
+        if let Err(error) = report(&connection, &status, &warnings).await {
+            output::note(format_args!("warning: failed to check the manager: {error}"));
+        }
         Ok(machine.facts.hostname.clone())
     };
     let outcome = Box::pin(set_up).await;
@@ -70,6 +83,61 @@ pub(super) async fn run(mut flags: Init, host: SshHost) -> Result<(), Error> {
     contexts.use_context(&context)?;
     output::line(format!("Commands now use the context {context}. To add machines, run:"))?;
     Ok(output::text("\n    swarmctl node add ssh://USER@HOST")?)
+}
+
+/// Makes an existing manager advertise the `requested` address. Without one, warns if SSH has reached
+/// the machine at a public address that the manager does not list.
+async fn update_address(machine: &Machine, requested: Option<String>) -> Result<(), Error> {
+    let (connection, status) = machine.daemon().await?;
+    let listed = advertise::listed(&status);
+    let ip_of = |text: &String| text.parse().ok().map(|addr: SocketAddr| addr.ip());
+    match requested {
+        Some(addr) if addr.parse().ok() == ip_of(&status.advertise_addr) => {}
+        Some(addr) => {
+            let request =
+                AdvertiseRequest { addrs: vec![addr], list_own_addresses: listed.len() > 1 };
+            advertise::replace(&connection, &status, request).await?;
+        }
+        None => {
+            let ips: Vec<IpAddr> = listed.iter().filter_map(ip_of).collect();
+            if let Some(public) = machine.translated_address().await
+                && !ips.contains(&public)
+                && ips.iter().copied().any(is_public)
+            {
+                output::note(format_args!(
+                    "warning: the manager does not list {public}: if that is its new address, run \
+                     `swarmctl swarm advertise --all {public}`"
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Says how other machines reach the manager, and shows what `doctor` finds on it. `shown` are the
+/// warnings that the user has already seen.
+async fn report(
+    connection: &Connection,
+    status: &GetStatusResponse,
+    shown: &[Finding],
+) -> Result<(), Error> {
+    let cluster = connection.control().get_cluster(GetClusterRequest {}).await?.cluster;
+    let spec = ClusterSpec::try_from(cluster.unwrap_or_default().spec.unwrap_or_default())?;
+    let ports = if spec.network.mesh {
+        let port = spec.network.wireguard_port();
+        format!("The swarm is a mesh, so open that port and {port}/udp for everyone.")
+    } else {
+        "They need the ports in docs/howto/ports.md.".to_owned()
+    };
+    let addrs = advertise::listed(status).join(" or ");
+    output::note(format_args!("Other machines reach it at {addrs}. {ports}"));
+    let own: Vec<NodeId> = status.node_id.parse().into_iter().collect();
+    for (node, finding) in node_checks::of_nodes(connection, &own).await? {
+        if shown.iter().all(|warning| warning.problem != finding.problem) {
+            output::note(format_args!("warning: {node}: {}: {}", finding.problem, finding.remedy));
+        }
+    }
+    Ok(())
 }
 
 /// Waits until the manager lists its own node as ready. That node connects to the advertised address
@@ -96,6 +164,7 @@ async fn wait_until_ready(machine: &Machine) -> Result<(), Error> {
 fn choose_addresses(flags: &mut Init, local: Option<IpAddr>, translated: Option<IpAddr>) {
     if flags.advertise_addr.is_none() {
         flags.advertise_addr = translated.or(local).map(|address| address.to_string());
+        flags.has_chosen_address = true;
     }
     let text = flags.advertise_addr.as_deref().unwrap_or_default();
     let advertised =

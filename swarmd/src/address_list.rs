@@ -122,7 +122,7 @@ pub(crate) fn parse(
     Ok(list)
 }
 
-/// Returns `old` with another list. Without `texts`, the advertise address stays.
+/// Returns `old` with another list. Without `texts`, its stored addresses stay.
 pub(crate) fn replaced(
     old: &Settings,
     texts: &[String],
@@ -130,7 +130,8 @@ pub(crate) fn replaced(
     machine: &[InterfaceAddress],
 ) -> Result<Settings, Error> {
     let port = advertise::manager_port(old);
-    let kept = [old.advertise_addr.clone()];
+    let mut kept = vec![old.advertise_addr.clone()];
+    kept.extend(old.other_addrs.iter().take(LISTED_ADDRS_MAX - 1).map(ToString::to_string));
     let named = parse(if texts.is_empty() { &kept } else { texts }, port, machine)?;
     let (advertised, others) = named.split_first().expect("there is at least one text");
     let previous = old.advertise_addr.parse::<SocketAddr>().ok().map(|addr| addr.ip());
@@ -167,12 +168,13 @@ pub(crate) fn replaced(
     Ok(new)
 }
 
-/// The listen address of `old`, or that of all addresses if it does not cover `served`.
+/// The listen address of `old` if it is the only one in `served`, and otherwise that of all
+/// addresses of their families.
 fn listen_on_all(served: &[IpAddr], old: &Settings, machine: &[InterfaceAddress]) -> SocketAddr {
     let all = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), advertise::manager_port(old));
     let listen = old.listen_addr.parse().unwrap_or(all);
     let is_covered = |ip: &IpAddr| *ip == listen.ip() || address::is_foreign(*ip, machine);
-    let stays = listen.ip().is_unspecified() || served.iter().all(is_covered);
+    let stays = !listen.ip().is_unspecified() && served.iter().all(is_covered);
     address::listen_for(served.iter().copied(), if stays { listen } else { all })
 }
 
@@ -259,6 +261,19 @@ mod tests {
         }
         let moved = replace(&released("0.0.0.0:2377"), "198.51.100.1", Listed).unwrap();
         assert_eq!(moved.managers, ["198.51.100.1:2377"]);
+    }
+
+    #[test]
+    fn adding_own_addresses_keeps_that_of_the_nat() {
+        let other_addrs = vec!["198.51.100.1:2377".parse().unwrap()];
+        let old = Settings { other_addrs, ..released("0.0.0.0:2377") };
+        let all = replace(&old, "", OwnAddresses::Listed).unwrap();
+        assert_eq!(
+            text(&current(&all, &cloud())),
+            "10.0.0.1:2377 198.51.100.1:2377 [2001:db8::1]:2377"
+        );
+        let narrowed = replace(&all, "10.0.0.1", OwnAddresses::UnlessNamed).unwrap();
+        assert_eq!(narrowed.listen_addr, "0.0.0.0:2377");
     }
 
     #[test]

@@ -117,11 +117,11 @@ pub enum Error {
         #[source]
         source: transport::tls::Error,
     },
-    #[error("no manager responds at {0}: check its address and firewall")]
+    #[error("no manager of this swarm responds at {0}: check its address and firewall")]
     NoManagerAt(String),
     #[error(
         "the manager at {addr} has not accepted this node within {} s; the node keeps trying. Check \
-         that it is a manager of the same swarm, and that the swarm has a leader", after.as_secs()
+         that the swarm has a leader", after.as_secs()
     )]
     NoSession { addr: String, after: Duration },
     /// A manager rejected the request.

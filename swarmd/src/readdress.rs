@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
+use proto::ca::GetRootCertificateResponse;
 use proto::daemon::AdvertiseResponse;
+use transport::identity::RootBundle;
+use types::Timestamp;
 
 use crate::address_list::{self, OwnAddresses};
 use crate::advertise::{machine_addresses, manager_port};
@@ -22,6 +25,9 @@ impl Membership {
         texts: Vec<String>,
         own: OwnAddresses,
     ) -> Result<AdvertiseResponse, Error> {
+        if self.environment.files.is_locked()? {
+            return Err(Error::Locked);
+        }
         let machine = machine_addresses()?;
         let change = {
             let texts = texts.clone();
@@ -30,8 +36,11 @@ impl Membership {
         };
         let settings = self.change_settings(Box::new(change)).await?;
         self.wait_until_ready().await?;
-        let named = address_list::parse(&texts, manager_port(&settings), &machine)?;
-        let foreign = named.iter().filter(|addr| address::is_foreign(addr.ip(), &machine));
+        let port = manager_port(&settings);
+        let named = address_list::parse(&texts, port, &machine)?;
+        let foreign = named
+            .iter()
+            .filter(|addr| addr.port() != port || address::is_foreign(addr.ip(), &machine));
         let listed = address_list::current(&settings, &machine);
         Ok(AdvertiseResponse {
             listed_addrs: listed.iter().map(ToString::to_string).collect(),
@@ -43,15 +52,20 @@ impl Membership {
     /// The node keeps its identity, and TLS only accepts managers of its own swarm.
     #[boxed::future]
     pub(crate) async fn reconnect(&self, texts: Vec<String>) -> Result<(), Error> {
-        if self.status().borrow().member.is_none() {
-            return Err(Error::NotMember);
-        }
         if self.environment.files.is_locked()? {
             return Err(Error::Locked);
         }
+        let identity = self.environment.files.load()?.ok_or(Error::NotMember)?;
         let addrs = manager_choice::resolve_all(&texts).await?;
         let tried = manager_choice::describe(&addrs);
-        if manager_choice::responding(&addrs, &|_| true).await.is_none() {
+        // The root CA may have been replaced while this node was lost.
+        let is_own_swarm = |introduction: &GetRootCertificateResponse| {
+            let offered = RootBundle::from_pem(introduction.bundle_pem.clone());
+            let follow =
+                |roots| identity.roots().follow(&introduction.lineage, roots, Timestamp::now());
+            offered.and_then(follow).is_ok()
+        };
+        if manager_choice::responding(&addrs, &is_own_swarm).await.is_none() {
             return Err(Error::NoManagerAt(tried));
         }
         let change = move |old: &Settings| {

@@ -163,8 +163,11 @@ impl NodeActor {
         let to_dial = |addr: &String| reachable_addr(addr, &self.tls, &self.settings);
         let mut managers: Vec<String> = self.manager_addrs().iter().map(to_dial).collect();
         // Without a valid certificate, a connection only tries the address that it is given.
-        let others = self.settings.manager_addresses.iter().flat_map(|manager| &manager.others);
-        managers.extend(others.map(ToString::to_string));
+        let is_expired = self.identity().is_ok_and(|own| own.is_expired(Timestamp::now()));
+        if is_expired || self.facts.rejection.is_some() {
+            let others = self.settings.manager_addresses.iter().flat_map(|manager| &manager.others);
+            managers.extend(others.map(ToString::to_string));
+        }
         match certificate::renew(&self.tls, &managers).await {
             Ok(issued) => self.adopt_issued(issued).await,
             Err(RenewError::Removed(reason)) => {

@@ -17,7 +17,8 @@ use proto::objects::NodeRole;
   swarmctl swarm advertise --all 203.0.113.7     The public address has changed
   swarmctl -H ssh://root@m2 swarm advertise 10.0.0.2 2001:db8::2
 
-Nodes try all addresses, and prefer the first. Containers keep running during a change.")]
+Nodes try all addresses, and prefer the first. The manager listens on all of them, whatever its
+--listen-addr was. Containers keep running during a change.")]
 pub(crate) struct Advertise {
     /// The new list [default: display the current one]
     #[arg(value_name = "IP|INTERFACE[:PORT]")]
@@ -65,7 +66,7 @@ pub(super) async fn replace(
     let response = connection.daemon()?.advertise(request).await?;
     for addr in &response.foreign_addrs {
         output::note(format_args!(
-            "note: the machine does not have the address {addr}, so a NAT must forward it"
+            "note: the machine does not listen at {addr}, so a NAT must forward it"
         ));
     }
     // A worker has no control API, and only uses its list once it is promoted.
@@ -77,8 +78,8 @@ pub(super) async fn replace(
                 return Ok(());
             }
             Err(Error::Failed(
-                "the manager uses the new addresses, but the other managers do not reach it there: \
-                 open its port, or repeat this command with other addresses"
+                "the manager uses the new addresses, but the swarm has not stored them: let the \
+                 other managers reach the first one, and upgrade them if they are older"
                     .to_owned(),
             ))
         })

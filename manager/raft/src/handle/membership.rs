@@ -142,8 +142,11 @@ impl Inner {
         if self.shared.is_removed(id) {
             return Err(Error::MemberRemoved { id });
         }
-        let plan = membership::plan_addition(&self.core.status().members, id, addr);
-        if plan != Addition::Nothing {
+        let members = self.core.status().members;
+        let plan = membership::plan_addition(&members, id, addr);
+        // The address of a NAT is often unreachable from behind it, and a single member needs none.
+        let is_only_member = members.iter().all(|member| member.id == id);
+        if plan != Addition::Nothing && !is_only_member {
             self.health_check(id, addr).await?;
         }
         let promote = match plan {

@@ -11,6 +11,7 @@
 //! ```
 
 use std::fmt;
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,6 +37,9 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long only the advertised address of a manager is tried.
 const HEAD_START: Duration = Duration::from_millis(250);
+/// The additional time once that address has accepted the connection. A busy manager thus keeps it,
+/// and sees this node at the same source address as always.
+const HANDSHAKE_HEAD_START: Duration = Duration::from_millis(1250);
 /// Time limit for TCP at the other addresses. Some of them never respond, and would otherwise delay
 /// the next attempt to reach a manager that is restarting.
 const OTHER_TCP_TIMEOUT: Duration = Duration::from_millis(750);
@@ -251,6 +255,14 @@ enum Trust {
     Fixed(Arc<ClientConfig>, Option<ClusterId>),
 }
 
+/// Waits for as long as only the advertised address of a manager is tried.
+async fn head_start(accepted: &CancellationToken) {
+    tokio::time::sleep(HEAD_START).await;
+    if accepted.is_cancelled() {
+        tokio::time::sleep(HANDSHAKE_HEAD_START).await;
+    }
+}
+
 impl Connector {
     async fn dial(self) -> Result<TokioIo<Stream>, Error> {
         let stream = self.within(self.options.connect_timeout, self.connect()).await??;
@@ -259,37 +271,52 @@ impl Connector {
 
     async fn connect(&self) -> Result<Stream, Error> {
         let others = self.for_other_addresses();
-        let advertised_failed = CancellationToken::new();
-        let mut attempts = FuturesUnordered::new();
-        for (position, connector) in std::iter::once(self).chain(&others).enumerate() {
-            let advertised_failed = &advertised_failed;
-            attempts.push(async move {
-                if position > 0 {
-                    // Either outcome ends the head start.
-                    let _ = timeout(HEAD_START, advertised_failed.cancelled()).await;
+        if others.is_empty() {
+            return self.handshake(self.open_tcp().await?).await;
+        }
+        let accepted = CancellationToken::new();
+        let failed = CancellationToken::new();
+        let attempt = |connector: Self, is_advertised: bool| {
+            let accepted = &accepted;
+            let failed = &failed;
+            async move {
+                if !is_advertised {
+                    failed.run_until_cancelled(head_start(accepted)).await;
                 }
-                (position, connector, connector.open_tcp().await)
-            });
-        }
-        let mut errors = vec![];
-        // No attempt advances during a handshake. A busy manager thus keeps the connection to its
-        // advertised address, and always sees this node at the same source address.
-        while let Some((position, connector, opened)) = attempts.next().await {
-            let result = match opened {
-                Ok(tcp) => connector.handshake(tcp).await,
-                Err(error) => Err(error),
-            };
-            match result {
-                Ok(stream) => return Ok(stream),
-                Err(error) => errors.push((position, error)),
+                let opened = connector.open_tcp().await;
+                if is_advertised {
+                    accepted.cancel();
+                }
+                let result = match opened {
+                    Ok(tcp) => connector.handshake(tcp).await,
+                    Err(error) => Err(error),
+                };
+                if is_advertised {
+                    failed.cancel();
+                }
+                (is_advertised, result)
             }
-            advertised_failed.cancel();
+        };
+        let mut attempts: FuturesUnordered<_> = [attempt(self.clone(), true)].into_iter().collect();
+        attempts.extend(others.into_iter().map(|other| attempt(other, false)));
+        let mut advertised_error = None;
+        let mut rejection = None;
+        while let Some(outcome) = attempts.next().await {
+            match outcome {
+                (_, Ok(stream)) => return Ok(stream),
+                (true, Err(error)) => advertised_error = Some(error),
+                (false, Err(error)) if refusal(&error).is_some() => rejection = Some(error),
+                (false, Err(_)) => {}
+            }
         }
-        // A rejected certificate says the most, because the node must then renew its own.
-        let best = errors
-            .into_iter()
-            .min_by_key(|(position, error)| (refusal(error).is_none(), *position));
-        Err(best.expect("the advertised address was tried").1)
+        let error = advertised_error.expect("the advertised address was tried");
+        // After a rejection, the node renews its certificate. Another swarm at a private address
+        // also rejects it, so that only counts if the advertised address is out of reach.
+        let is_out_of_reach = match &error {
+            Error::Connect { source, .. } => source.kind() != ErrorKind::ConnectionRefused,
+            other => matches!(other, Error::Timeout { .. }),
+        };
+        Err(rejection.filter(|_| is_out_of_reach).unwrap_or(error))
     }
 
     /// Connectors for the other addresses of the manager that advertises `addr`. A private address

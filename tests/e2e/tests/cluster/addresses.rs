@@ -144,7 +144,7 @@ fn invalid_input_changes_nothing(lab: &Lab) {
     for (arguments, problem) in [
         ("0.0.0.0".to_owned(), "use an address that other nodes can reach"),
         ("10.0.0.256".to_owned(), "10.0.0.256"),
-        (worker.address().to_string(), "no manager responds"),
+        (worker.address().to_string(), "no manager of this swarm responds"),
         (format!("--token secret {own}"), "--token"),
     ] {
         worker.refuses(&format!("join --reconnect {arguments}"), problem);

@@ -59,7 +59,6 @@ async fn resolve(text: &str) -> Result<Vec<SocketAddr>, Error> {
 
 /// The address of a manager whose introduction passes `is_wanted`, preferably the first one. A
 /// private address can belong to another swarm in the network of this machine.
-#[boxed::future]
 pub(crate) async fn responding(
     addrs: &[SocketAddr],
     is_wanted: &(dyn Fn(&GetRootCertificateResponse) -> bool + Sync),

@@ -18,7 +18,7 @@ use crate::address::{self, InterfaceAddress};
 use crate::state_dir::Settings;
 use crate::{Error, address_change, advertise};
 
-/// What a list contains besides the addresses that were named.
+/// The content of a list besides the addresses that were named.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OwnAddresses {
     /// The addresses of the machine are only listed if no address was named.

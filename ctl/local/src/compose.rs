@@ -27,7 +27,7 @@ mod port;
 mod project;
 mod ps;
 mod registry;
-pub(crate) mod remote;
+mod remote;
 mod restart;
 mod run;
 mod top;

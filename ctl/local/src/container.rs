@@ -20,6 +20,7 @@ mod run;
 mod start;
 mod stop;
 pub(crate) mod task;
+pub(crate) mod unsent;
 mod update;
 
 use clap::Subcommand;

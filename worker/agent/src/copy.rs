@@ -1,4 +1,4 @@
-//! What the agent does after the leader has found another machine with the identity of this node.
+//! The reaction of the agent after the leader has found another machine with the identity of this node.
 //!
 //! It does not register again before the daemon restarts. It would otherwise take the node as soon
 //! as the other machine reboots, and run its tasks with outdated volumes.

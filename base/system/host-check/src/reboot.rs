@@ -1,7 +1,7 @@
 //! Finds the updates that need a reboot.
 //!
 //! Only changes of kernels since the last boot count. A machine that boots an older kernel on
-//! purpose, or one of its provider, therefore reboots once for each update, and not for ever.
+//! purpose, or one of its provider, therefore reboots once for each update, and not forever.
 
 use std::ops::RangeInclusive;
 use std::path::Path;

@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 
 use compose::Service;
 use ctl_client::connection::connect::Host;
-use ctl_client::connection::daemon_address::DaemonAddress;
 use ctl_client::error::Error;
 use ctl_client::output;
-use types::container_spec::{Mount, MountKind};
+use types::container_spec::MountKind;
 
 use super::application::Application;
+use crate::container::unsent::is_this_machine;
 
 impl Application {
     /// A node looks for the source of a mount among its own files, and creates a missing one as an
@@ -50,36 +50,6 @@ impl Application {
     }
 }
 
-/// The same warning for a container without a project. Its files are usually in the current
-/// directory.
-pub(crate) fn warn_of_unsent_mounts(host: &Host, mounts: &[Mount]) -> Result<(), Error> {
-    if is_this_machine(host)? {
-        return Ok(());
-    }
-    let own = [std::env::current_dir().ok(), std::env::var_os("HOME").map(PathBuf::from)];
-    for source in sources_below(mounts, &own) {
-        output::note(format_args!(
-            "warning: the container mounts {source:?} from the node, not from this machine: copy \
-             it there, or give it to a service as one of its configs (\"swarmctl config create\")"
-        ));
-    }
-    Ok(())
-}
-
-fn is_this_machine(host: &Host) -> Result<bool, Error> {
-    Ok(matches!(host.daemon()?, Some(DaemonAddress::Socket(_))) && host.selected_node().is_none())
-}
-
-/// The sources of the bind mounts in one of these directories. The root directory does not count.
-fn sources_below<'a>(mounts: &'a [Mount], directories: &[Option<PathBuf>]) -> Vec<&'a str> {
-    let is_below = |source: &&str| {
-        let mut directories = directories.iter().flatten();
-        directories.any(|dir| dir.parent().is_some() && Path::new(source).starts_with(dir))
-    };
-    let binds = mounts.iter().filter(|mount| mount.kind == MountKind::Bind);
-    binds.map(|mount| mount.source.as_str()).filter(is_below).collect()
-}
-
 /// Whether a path is in the project, beside it or in the home. Other paths, such as
 /// `/etc/localtime`, are meant to be those of the node.
 fn is_of_user(path: &Path, project: &Path, home: Option<&Path>) -> bool {
@@ -91,17 +61,6 @@ fn is_of_user(path: &Path, project: &Path, home: Option<&Path>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn single_containers_report_only_files_of_the_user() {
-        let mounts = ["/shop/app.conf", "/etc/localtime"].map(|source| Mount {
-            kind: MountKind::Bind,
-            source: source.to_owned(),
-            ..Mount::default()
-        });
-        let directories = [Some("/shop".into()), Some("/".into()), None];
-        assert_eq!(sources_below(&mounts, &directories), ["/shop/app.conf"]);
-    }
 
     #[test]
     fn paths_of_the_system_are_not_reported() {

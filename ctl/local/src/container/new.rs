@@ -19,7 +19,7 @@ use tonic::Code;
 use types::Timestamp;
 
 use super::flags::SpecFlags;
-use crate::compose::remote::warn_of_unsent_mounts;
+use super::unsent::warn_of_unsent_mounts;
 use crate::image;
 use crate::image::platform::PlatformFlag;
 use crate::network::scopes::Scopes;

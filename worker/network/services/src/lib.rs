@@ -11,6 +11,7 @@ mod networks;
 mod resolv_conf;
 mod routes;
 mod swarm_attachments;
+mod sysctls;
 mod wireguard_keys;
 
 pub use container_networks::{ContainerNetworks, InvalidNetworks, exposed_ports, split_link};
@@ -22,8 +23,9 @@ pub use network::{
 pub use networks::access_log::AccessLog;
 pub use networks::containers::PortConflict;
 pub use networks::local::{BridgeDefaults, LocalEndpoint, LocalNetwork, LocalNetworkError};
-pub use networks::{Networks, Options, attachments, default_sysctls};
+pub use networks::{Networks, Options, attachments};
 pub use resolv_conf::{
     forwarded_resolv_conf, host_resolv_conf, reachable_resolv_conf, user_resolv_conf,
 };
+pub use sysctls::default_sysctls;
 pub use wireguard_keys::KeyTiming;

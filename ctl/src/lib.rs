@@ -17,6 +17,7 @@ use std::process::ExitCode;
 use std::sync::atomic::Ordering;
 
 use clap::{ArgMatches, FromArgMatches as _};
+use ctl_client::connection::connect::finish_learning;
 use ctl_client::error::Error;
 use ctl_client::output;
 use trace::Span;
@@ -70,6 +71,7 @@ fn block_on<T>(command: impl Future<Output = Result<T, Error>>) -> Result<T, Err
         .build()
         .map_err(|error| Error::Failed(format!("failed to start the runtime: {error}")))?;
     let result = runtime.block_on(command);
+    runtime.block_on(finish_learning());
     // A normal shutdown would wait for a thread that may still be blocked on standard input.
     runtime.shutdown_background();
     result

@@ -83,7 +83,9 @@ impl Add {
             if version.is_some() && member.is_none() {
                 machine.install(&release, line).await?;
             }
-            joiner.join(machine, line).await
+            let node = joiner.join(machine, line).await?;
+            host.remember_login(node, machine.host());
+            Ok(node)
         };
         let adding = futures::stream::iter(lines.clone()).map(|entry| Box::pin(add(entry)));
         let results: Vec<Result<NodeId, Error>> = adding.buffered(INSTALLS_MAX).collect().await;
@@ -99,6 +101,7 @@ impl Add {
             }
         }
         if !added.is_empty() {
+            host.learn_managers(&swarm.connection().await?).await;
             errors.extend(check_paths(&swarm, &added).await.err());
         }
         Error::join(errors)

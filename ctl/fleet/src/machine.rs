@@ -1,8 +1,16 @@
 //! A machine on which the client runs commands as root through SSH.
 //!
-//! If sudo needs a password, the client prompts for it once, and sends it as the first line of each
-//! command's input. A remote terminal would let the machine write to the user's terminal directly.
+//! The user's shell can be any, so it only gets one simple line, which starts `sh` as root. Scripts
+//! travel on standard input:
+//!
+//! 1. If sudo needs a password, for which the client prompts once, the client sends it. It then waits
+//!    for the line `swarm-ready`, because some versions of sudo read more than the password.
+//! 2. The client sends the line `swarm-script`, and the script as one line with escapes.
+//! 3. The rest is the input of the script.
+//!
+//! A remote terminal for sudo would let the machine read what the user types.
 
+use std::cell::Cell;
 use std::io::IsTerminal as _;
 use std::net::IpAddr;
 use std::path::Path;
@@ -10,12 +18,14 @@ use std::time::Duration;
 
 use ctl_client::connection::connect::Connection;
 use ctl_client::connection::daemon_address::SshHost;
-use ctl_client::connection::ssh::{SharedSsh, shell_quote};
+use ctl_client::connection::ssh::{Login, SharedSsh, await_daemon, shell_quote, skip_past};
 use ctl_client::error::Error;
 use ctl_client::flags::secret_input;
 use proto::daemon::get_status_response::State;
 use proto::daemon::{GetStatusRequest, GetStatusResponse};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{
+    AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader,
+};
 use tokio::process::Child;
 use types::Timestamp;
 use types::node::is_public;
@@ -28,9 +38,21 @@ use crate::swarm::retry;
 
 /// sudo and the shells of other users lack some of these directories.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-/// Prints the user and the addresses of the connection, and whether sudo needs no password.
-const LOGIN: &str =
-    r#"echo "swarm-login $(id -u) $(id -un) $SSH_CONNECTION"; [ "$(id -u)" = 0 ] || sudo -n true"#;
+/// Prints how the user becomes root, the user, and the addresses of the connection.
+const LOGIN: &str = concat!(
+    r#"if [ "$(id -u)" = 0 ]; then way=root; elif sudo -n true 2> /dev/null; then way=sudo; "#,
+    r#"elif command -v sudo > /dev/null; then way=password; else way=none; fi; "#,
+    r#"echo "swarm-login $way $(id -un) $SSH_CONNECTION""#,
+);
+/// Reads a script and runs it. A password that sudo has not read is skipped. Like [`LOGIN`], it has
+/// no line break, `!`, `\` or `'`, which csh or fish would change.
+const RUN_SCRIPT: &str = concat!(
+    r#"echo swarm-ready; until [ "$line" = swarm-script ]; do read -r line || exit; done; "#,
+    r#"IFS= read -r script || exit; eval "$(printf %b "$script")""#,
+);
+/// With `-k`, sudo always reads the password.
+const SUDO_WITH_PASSWORD: &str = "sudo -k -S -p '' ";
+const SUDO_TIMEOUT: Duration = Duration::from_secs(60);
 const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 /// Number of lines at the end of a command's error output that explain its failure.
 const ERROR_LINES: usize = 3;
@@ -44,11 +66,21 @@ pub struct Machine {
     /// The name of the user, unless that is root.
     user: Option<String>,
     sudo_password: Option<Zeroizing<String>>,
+    /// Whether the user has got a group, which only a new login has.
+    has_new_group: Cell<bool>,
     /// The address of the machine's own interface on which the connection has arrived.
     local_address: Option<IpAddr>,
     pub facts: Facts,
     /// The status of its daemon before any change; `None` if none responds.
     pub status: Option<GetStatusResponse>,
+}
+
+impl Drop for Machine {
+    fn drop(&mut self) {
+        if self.has_new_group.get() {
+            self.ssh.close();
+        }
+    }
 }
 
 /// The result of a remote command.
@@ -92,28 +124,31 @@ impl Machine {
     /// Logs in, and reads the facts. Changes nothing. It can prompt, so machines take turns.
     #[boxed::local_future]
     pub async fn open(host: SshHost) -> Result<Self, Error> {
-        let ssh = SharedSsh::new(host)?;
-        let login = finish(ssh.spawn(&format!("sh -c {}", shell_quote(LOGIN)))?, None).await?;
-        let line = login.output.lines().find_map(|line| line.strip_prefix("swarm-login "));
-        let words: Vec<&str> = line.unwrap_or_default().split(' ').collect();
-        let [uid, name, ref connection @ ..] = words[..] else {
-            let problem = login.check().err().map(|error| error.to_string());
-            return Err(Error::Failed(format!(
-                "cannot log in with ssh: {}",
-                problem.unwrap_or_default()
-            )));
+        let ssh = SharedSsh::new(host).await?;
+        let line = log_in(&ssh).await?;
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let [way, name, ref connection @ ..] = words[..] else {
+            return Err(Error::Failed("cannot log in with ssh: `id -un` names no user".to_owned()));
         };
+        if way == "none" {
+            return Err(Error::Failed(format!(
+                "user {name} is not root, and the machine has no sudo: install it, or log in as root"
+            )));
+        }
         let mut machine = Self {
             ssh,
-            user: (uid != "0").then(|| name.to_owned()),
+            user: (way != "root").then(|| name.to_owned()),
             sudo_password: None,
+            has_new_group: Cell::new(false),
             // The variable has the address and the port of the client, and then of the server.
             local_address: connection.get(2).and_then(|address| address.parse().ok()),
             facts: Facts::default(),
             status: None,
         };
-        if login.code != Some(0) {
-            machine.sudo_password = Some(prompt_for_sudo(name, &machine.name())?);
+        if way == "password" {
+            let password = prompt_for_sudo(name, &machine.name())?;
+            check_password(&machine.ssh, &password).await?;
+            machine.sudo_password = Some(password);
         }
         let output = machine.run(include_str!("probe.sh"), &[]).await?;
         machine.facts = Facts::parse(&output, Timestamp::now());
@@ -124,6 +159,10 @@ impl Machine {
     /// The host as the user has named it.
     pub fn name(&self) -> String {
         self.ssh.host.to_string()
+    }
+
+    pub fn host(&self) -> &SshHost {
+        &self.ssh.host
     }
 
     /// The status before any change, if the machine is in a swarm.
@@ -142,7 +181,7 @@ impl Machine {
     #[boxed::local_future]
     pub async fn translated_address(&self) -> Option<IpAddr> {
         let local = self.local_address().filter(|address| !is_public(*address))?;
-        let host = self.ssh.real_host().await?;
+        let host = self.ssh.real_host()?;
         let addresses = tokio::net::lookup_host((host, 0)).await.ok()?;
         let mut ips = addresses.map(|address| address.ip());
         ips.find(|address| is_public(*address) && address.is_ipv4() == local.is_ipv4())
@@ -197,6 +236,7 @@ impl Machine {
     #[boxed::local_future]
     pub async fn admit_user(&self) -> Result<(), Error> {
         let Some(user) = &self.user else { return Ok(()) };
+        self.has_new_group.set(true);
         self.run(include_str!("group.sh"), &[user]).await.map(drop)
     }
 
@@ -217,7 +257,7 @@ impl Machine {
             let child =
                 self.spawn(&format!("exec {} system dial-stdio", host.swarmctl()), &[]).await?;
             let connection =
-                Connection::over_ssh(host.await_daemon(child).await?, &host.host).await?;
+                Connection::over_ssh(await_daemon(child, host).await?, &host.host).await?;
             let status = connection.daemon()?.get_status(GetStatusRequest {}).await?;
             Ok((connection, status))
         };
@@ -234,20 +274,58 @@ impl Machine {
         let sudo = match (&self.user, &self.sudo_password) {
             (None, _) => "",
             (Some(_), None) => "sudo -n ",
-            // With `-k`, sudo always reads the password, which therefore never reaches the script.
-            (Some(_), Some(_)) => "sudo -k -S -p '' ",
+            (Some(_), Some(_)) => SUDO_WITH_PASSWORD,
         };
-        // The second word after `-c` is the name of the script in the messages of the shell.
-        let words = [script, "swarmctl"].into_iter().chain(arguments.iter().copied());
-        let quoted: Vec<String> = words.map(shell_quote).collect();
-        let mut child =
-            self.ssh.spawn(&format!("{sudo}env PATH={PATH} sh -c {}", quoted.join(" ")))?;
-        if let (Some(password), Some(stdin)) = (&self.sudo_password, &mut child.stdin) {
-            // If `ssh` has ended, its exit code explains why.
+        // The last word is the name of the script in the messages of the shell.
+        let command = format!("{sudo}env PATH={PATH} sh -c '{RUN_SCRIPT}' swarmctl");
+        let mut child = self.ssh.spawn(&command).await?;
+        let (Some(stdin), Some(stdout)) = (&mut child.stdin, &mut child.stdout) else {
+            return Err(Error::Connect("ssh has no standard output".to_owned()));
+        };
+        // If `ssh` has ended, writes fail, and its exit code explains why.
+        if let Some(password) = &self.sudo_password {
             drop(stdin.write_all(password.as_bytes()).await);
+            let ready = tokio::time::timeout(SUDO_TIMEOUT, skip_past(stdout, b"swarm-ready")).await;
+            ready.map_err(|_| Error::Failed("sudo no longer accepts the password".to_owned()))?;
         }
+        drop(stdin.write_all(encode(script, arguments).as_bytes()).await);
         Ok(child)
     }
+}
+
+/// Returns what [`LOGIN`] prints after its first word.
+async fn log_in(ssh: &SharedSsh) -> Result<String, Error> {
+    let command = format!("sh -c '{LOGIN}'");
+    let stream =
+        ssh.start(&command, b"swarm-login ", Login::ATTENDED).await?.map_err(|failure| {
+            let host = &ssh.host;
+            Error::Failed(if failure.is_of_ssh() {
+                format!("cannot log in with ssh: try `ssh {host}`")
+            } else {
+                format!("the login works, but runs no commands: try `ssh {host} id`")
+            })
+        })?;
+    let mut line = String::new();
+    let read = BufReader::new(stream.take(OUTPUT_BYTES_MAX)).read_line(&mut line).await;
+    read.map_err(|error| Error::Connect(format!("ssh: {error}")))?;
+    Ok(line)
+}
+
+/// After a wrong password, sudo waits for another. Here, it gets the end of its input instead.
+async fn check_password(ssh: &SharedSsh, password: &str) -> Result<(), Error> {
+    let mut child = ssh.spawn(&format!("{SUDO_WITH_PASSWORD}true")).await?;
+    if let Some(stdin) = &mut child.stdin {
+        // If `ssh` has ended, its exit code explains why.
+        drop(stdin.write_all(password.as_bytes()).await);
+    }
+    finish(child, None).await?.check().map(drop)
+}
+
+/// The lines from which [`RUN_SCRIPT`] reads a script with its arguments.
+fn encode(script: &str, arguments: &[&str]) -> String {
+    let quoted: Vec<String> = arguments.iter().copied().map(shell_quote).collect();
+    let text = format!("set -- {}; {script}", quoted.join(" "));
+    format!("swarm-script\n{}\n", text.replace('\\', r"\\").replace('\n', r"\n"))
 }
 
 /// Returns the password with its line break.
@@ -290,4 +368,34 @@ async fn read_text(pipe: Option<impl AsyncRead + Unpin>) -> String {
         drop(pipe.take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes).await);
     }
     String::from_utf8_lossy(&bytes).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+    use std::process::{Command, Stdio};
+
+    use super::*;
+
+    #[test]
+    fn commands_mean_the_same_in_all_shells() {
+        for command in [LOGIN, RUN_SCRIPT] {
+            assert!(!command.contains(['\n', '!', '\\', '\'']), "{command}");
+        }
+    }
+
+    #[test]
+    fn script_gets_its_arguments_and_the_rest_of_the_input() {
+        let script = "#!/bin/sh\n# It's a comment.\nprintf '[%s]\\n' \"$@\"\ncat\nexit 3\n";
+        for unread_password in ["", "exit 9\n"] {
+            let mut shell = Command::new("sh");
+            shell.args(["-c", RUN_SCRIPT]).stdin(Stdio::piped()).stdout(Stdio::piped());
+            let mut child = shell.spawn().unwrap();
+            let input = format!("{unread_password}{}rest", encode(script, &["it's \\n!", ""]));
+            child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
+            let output = child.wait_with_output().unwrap();
+            assert_eq!(output.stdout, b"swarm-ready\n[it's \\n!]\n[]\nrest");
+            assert_eq!(output.status.code(), Some(3));
+        }
+    }
 }

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::connection::daemon_address::DaemonAddress;
-use ctl_client::connection::ssh::SharedSsh;
 use ctl_client::error::Error;
 use futures::future::join_all;
 use proto::control::{GetClusterRequest, GetUnlockKeyRequest, ListNodesRequest};
@@ -28,7 +27,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const CLAIM_WAIT_MAX: Duration = Duration::from_secs(12);
 const CLAIM_RENEWAL_PERIOD: Duration = Duration::from_secs(2);
 
-/// Repeats an attempt until it succeeds. After `limit`, it returns the last error.
+/// Repeats an attempt until it succeeds. After `limit`, it returns the last error. Attempts
+/// that need a new login are slower, because SSH connections pause between failing logins.
 pub async fn retry<T>(
     limit: Duration,
     mut attempt: impl AsyncFnMut() -> Result<T, Error>,
@@ -45,28 +45,22 @@ pub async fn retry<T>(
 }
 
 pub struct Swarm {
+    /// It is quiet, because failing connections are expected while machines restart.
     host: Host,
-    /// Set if the daemon is reached through SSH.
-    ssh: Option<SharedSsh>,
     /// `None` after an interruption.
     connection: RefCell<Option<Connection>>,
     /// Identifies this client in claims.
     client_id: String,
     pub cluster_id: String,
     pub spec: ClusterSpec,
-    /// The addresses of the managers, starting with the leader.
-    pub(crate) managers: Vec<String>,
 }
 
 impl Swarm {
     #[boxed::local_future]
     pub async fn open(host: &Host) -> Result<Self, Error> {
-        let ssh = match host.daemon()? {
-            Some(DaemonAddress::Ssh(remote)) => Some(SharedSsh::new(remote)?),
-            Some(DaemonAddress::Socket(_)) | None => None,
-        };
-        let connection = match connect(host, ssh.as_ref()).await {
-            Err(Error::Connect(problem)) if ssh.is_none() => {
+        let uses_ssh = matches!(host.daemon()?, Some(DaemonAddress::Ssh(_)));
+        let connection = match host.connect().await {
+            Err(Error::Connect(problem)) if !uses_ssh => {
                 return Err(Error::Connect(format!(
                     "{problem}; from another computer, begin with `swarmctl init ssh://USER@HOST` or `swarmctl context use`"
                 )));
@@ -80,13 +74,11 @@ impl Swarm {
             .cluster
             .unwrap_or_default();
         Ok(Self {
-            host: host.clone(),
-            ssh,
+            host: host.quiet(),
             connection: RefCell::new(Some(connection)),
             client_id: format!("{:x}{:x}", failure::random(), failure::random()),
             cluster_id: cluster.id,
             spec: cluster.spec.unwrap_or_default().try_into()?,
-            managers: cluster.managers,
         })
     }
 
@@ -97,7 +89,7 @@ impl Swarm {
         if let Some(connection) = current {
             return Ok(connection);
         }
-        let connection = Box::pin(connect(&self.host, self.ssh.as_ref())).await?;
+        let connection = self.host.connect().await?;
         self.connection.replace(Some(connection.clone()));
         Ok(connection)
     }
@@ -242,12 +234,6 @@ impl Swarm {
         release_all().await;
         result
     }
-}
-
-async fn connect(host: &Host, ssh: Option<&SharedSsh>) -> Result<Connection, Error> {
-    let Some(ssh) = ssh else { return host.connect().await };
-    let child = ssh.spawn(&format!("{} system dial-stdio", ssh.host.swarmctl()))?;
-    Connection::over_ssh(ssh.host.await_daemon(child).await?, &ssh.host.host).await
 }
 
 #[boxed::local_future]

@@ -7,6 +7,8 @@ use std::time::Duration;
 use ctl_client::connection::connect::Connection;
 use ctl_client::connection::context::{self, ContextStore};
 use ctl_client::error::Error;
+use futures::stream::FuturesOrdered;
+use futures::{StreamExt as _, TryFutureExt as _};
 use proto::control::{
     ListNetworksRequest, ListNodesRequest, ListServicesRequest, ListTasksRequest,
 };
@@ -36,10 +38,14 @@ pub(super) async fn list(kinds: &[NameKind], selection: &Selection) -> BTreeSet<
             names.extend(ContextStore::of_user()?.names()?);
             return Ok(());
         }
-        let connection = selection.target()?.host()?.connect().await?;
-        for &kind in kinds {
-            let mut local = on_machine(&connection, kind).await.unwrap_or_default();
-            names.extend(in_swarm(&connection, kind).await.unwrap_or_default());
+        let connection = &selection.target()?.host()?.quiet().connect().await?;
+        let lists = kinds.iter().map(|&kind| async move {
+            (kind, tokio::join!(on_machine(connection, kind), in_swarm(connection, kind)))
+        });
+        let mut answers: FuturesOrdered<_> = lists.collect();
+        while let Some((kind, (of_machine, of_swarm))) = answers.next().await {
+            let mut local = of_machine.unwrap_or_default();
+            names.extend(of_swarm.unwrap_or_default());
             if kind == NameKind::Task {
                 // The container of a task has the name of the task, followed by its ID.
                 local.retain(|name| {
@@ -129,10 +135,13 @@ async fn in_swarm(connection: &Connection, kind: NameKind) -> Result<Vec<String>
             all.filter_map(|mut service| service.spec.labels.remove(STACK_LABEL)).collect()
         }
         NameKind::Task => {
-            let by_id: HashMap<_, _> =
-                services(connection).await?.map(|service| (service.id, service)).collect();
-            let tasks =
-                connection.control().list_tasks(ListTasksRequest::default()).await?.into_tasks()?;
+            let control = connection.control();
+            let (all, list) = tokio::try_join!(
+                services(connection),
+                control.list_tasks(ListTasksRequest::default()).err_into(),
+            )?;
+            let by_id: HashMap<_, _> = all.map(|service| (service.id, service)).collect();
+            let tasks = list.into_tasks()?;
             let runnable = tasks.iter().filter(|task| task.is_runnable());
             runnable.map(|task| report::tasks::name(by_id.get(&task.service_id), task)).collect()
         }

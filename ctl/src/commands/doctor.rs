@@ -54,7 +54,13 @@ impl Doctor {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         // The flag is kept as a text, because it can be passed on over SSH.
         let format = self.format.as_deref().map(str::parse::<Format>).transpose()?;
-        if let Some(DaemonAddress::Ssh(remote)) = host.daemon()? {
+        let mut stand_in = None;
+        if matches!(host.daemon()?, Some(DaemonAddress::Ssh(_))) && host.has_other_managers() {
+            stand_in = host.connect().await.ok().filter(Connection::is_remote);
+        }
+        if let Some(DaemonAddress::Ssh(remote)) = host.daemon()?
+            && stand_in.is_none()
+        {
             // The checks read files of the machine, so `swarmctl` has to run there.
             let quoted_format = self.format.map(|format| shell_quote(&format));
             let mut arguments = vec!["doctor"];
@@ -63,7 +69,11 @@ impl Doctor {
             }
             return remote.run(&arguments).await;
         }
-        let (scope, findings) = match host.connect().await {
+        let connected = match stand_in {
+            Some(connection) => Ok(connection),
+            None => host.connect().await,
+        };
+        let (scope, findings) = match connected {
             Ok(connection) => check(&connection).await?,
             // A dead local socket is a finding. Missing permissions or an unreachable remote
             // manager say nothing about this machine, so the command fails.

@@ -76,7 +76,7 @@ async fn find_any(connection: &Connection, key: String, with_size: bool) -> Resu
             // No object of this type matches, or the node is a worker and cannot look it up.
             Err(error) if error.is_missing() || error.needs_manager() => {}
             // A remote manager does not offer the local objects of a node.
-            Err(Error::Usage(_)) if connection.is_remote() => {}
+            Err(Error::Usage(_) | Error::Connect(_)) if connection.is_remote() => {}
             // The key matches several objects of this type, which matters if no other type has it.
             Err(Error::Refused(status)) if status.code() == Code::FailedPrecondition => {
                 ambiguity.get_or_insert(Error::Refused(status));

@@ -62,10 +62,25 @@ impl Ssh {
         Some(Self { dir })
     }
 
+    /// Ends the shared connections of this home directory.
+    fn close_connections(&self) {
+        for entry in std::fs::read_dir(self.dir.path().join(".swarm/ssh")).into_iter().flatten() {
+            let mut ssh = Command::new(self.dir.path().join("ssh"));
+            ssh.arg("-S").arg(entry.unwrap().path()).args(["-O", "exit", "manager"]);
+            ssh.output().unwrap();
+        }
+    }
+
     /// Runs swarmctl, which uses the `ssh` wrapper of this directory.
     fn run(&self, arguments: &[&str]) -> Output {
         let path = format!("{}:/usr/bin:/bin", self.dir.path().display());
         command_with_home(self.dir.path()).args(arguments).env("PATH", path).output().unwrap()
+    }
+}
+
+impl Drop for Ssh {
+    fn drop(&mut self) {
+        self.close_connections();
     }
 }
 
@@ -98,8 +113,8 @@ fn unreachable_daemons_are_explained() {
     assert!(text.contains("socket /run/no.sock does not exist"), "{text}");
     assert!(text.contains("cannot connect to the daemon on manager"), "{text}");
 
-    // Without the private key of the user, the login fails.
+    // Without the private key of the user, the login to another machine fails.
     std::fs::remove_file(ssh.dir.path().join("user")).unwrap();
-    let refused = ssh.run(&["-H", "ssh://root@manager", "node", "ls"]);
-    assert!(stderr_of(&refused).contains("try `ssh manager`"), "{}", stderr_of(&refused));
+    let refused = ssh.run(&["-H", "ssh://root@other", "node", "ls"]);
+    assert!(stderr_of(&refused).contains("try `ssh other`"), "{}", stderr_of(&refused));
 }

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod certificates;
+mod contexts;
 mod ipv6;
 mod links;
 mod liveness;

@@ -1,5 +1,7 @@
 //! Connections to a daemon through its Unix socket, also over SSH, or to remote managers.
 
+mod failover;
+
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::{Arc, Once};
@@ -31,9 +33,12 @@ use types::access::ClientRole;
 use types::feature_level::MACHINE_REQUESTS_LEVEL;
 use types::{NodeId, Timestamp};
 
-use crate::connection::context::{self, Document};
-use crate::connection::daemon_address::{DaemonAddress, HOST_DEFAULT};
-use crate::connection::ssh::SshStream;
+pub use self::failover::finish_learning;
+use self::failover::{SshContext, StandIn};
+use crate::connection::context::managers::KnownFile;
+use crate::connection::context::{self, ContextStore, Document};
+use crate::connection::daemon_address::{DaemonAddress, HOST_DEFAULT, SshHost};
+use crate::connection::ssh::{Audience, Login, SharedSsh, SshStream};
 use crate::connection::stale::ControlChannel;
 use crate::error::Error;
 use crate::output;
@@ -53,6 +58,7 @@ pub struct Host {
     permits_stale: bool,
     /// The node that the user has selected for commands about containers, images and volumes.
     node: Option<String>,
+    audience: Audience,
 }
 
 #[derive(Clone)]
@@ -82,7 +88,12 @@ impl Host {
     }
 
     fn new(transport: Transport) -> Self {
-        Self { transport, permits_stale: false, node: None }
+        Self { transport, permits_stale: false, node: None, audience: Audience::User }
+    }
+
+    /// The same host, whose connections print nothing. `ssh` can still ask for a password.
+    pub fn quiet(&self) -> Self {
+        Self { audience: Audience::Prompts, ..self.clone() }
     }
 
     pub fn with_stale(self, permits_stale: bool) -> Self {
@@ -125,14 +136,60 @@ impl Host {
         DaemonAddress::parse(host).map(Some)
     }
 
+    /// What the context has learned. `None` for a plain address, and for a daemon on this machine.
+    fn known_file(&self) -> Option<KnownFile> {
+        let Transport::Context(document) = &self.transport else { return None };
+        let is_local = matches!(self.daemon(), Ok(Some(DaemonAddress::Socket(_))));
+        ContextStore::of_user().ok().filter(|_| !is_local).map(|store| store.known_file(document))
+    }
+
+    /// Whether the context knows a manager that could answer in place of its own.
+    pub fn has_other_managers(&self) -> bool {
+        self.known_file().is_some_and(|file| file.read().other_managers().next().is_some())
+    }
+
+    /// Lets the context reach a node through this login whenever that node is a manager.
+    pub fn remember_login(&self, node: NodeId, login: &SshHost) {
+        if let Some(file) = self.known_file() {
+            file.change(|known| drop(known.logins.insert(node.to_string(), login.url())));
+        }
+    }
+
+    /// Lets the context learn the managers again, after a command has changed them.
+    #[boxed::future]
+    pub async fn learn_managers(&self, connection: &Connection) {
+        if let Some(file) = self.known_file() {
+            failover::learn(connection, &file).await;
+        }
+    }
+
+    async fn to_daemon(&self, address: &str) -> Result<Connection, Error> {
+        let audience = self.audience;
+        match (DaemonAddress::parse(address)?, self.known_file()) {
+            (DaemonAddress::Socket(path), _) => {
+                let stream = open_socket(&path).await?;
+                let reconnect = move || UnixStream::connect(path.clone());
+                Connection::on_channel(connect_with(stream, reconnect).await, address)
+            }
+            (DaemonAddress::Ssh(own), Some(file)) => {
+                let context = SshContext { name: self.flag().1, own: &own, file: &file, audience };
+                Box::pin(context.connect()).await
+            }
+            (DaemonAddress::Ssh(host), None) => {
+                let ssh = SharedSsh::new(host).await?;
+                Connection::to_ssh(&ssh, Login { audience, ..Login::ATTENDED }).await
+            }
+        }
+    }
+
     #[boxed::future]
     pub async fn connect(&self) -> Result<Connection, Error> {
         let established = match &self.transport {
-            Transport::Address(host) => Connection::to_daemon(host).await?,
+            Transport::Address(host) => self.to_daemon(host).await?,
             Transport::Context(document) => match &document.endpoint {
-                context::Endpoint::Socket { host } => Connection::to_daemon(host).await?,
+                context::Endpoint::Socket { host } => self.to_daemon(host).await?,
                 context::Endpoint::Remote { managers, .. } => {
-                    Connection::to_managers(document, managers).await?
+                    failover::to_managers(document, managers, self.known_file().as_ref()).await?
                 }
             },
         };
@@ -190,46 +247,21 @@ pub struct Connection {
     channel: Channel,
     /// Name of the context if the server is a remote manager.
     remote_context: Option<String>,
+    /// Set if that manager answers in place of the machine of an SSH context.
+    stand_in: Option<Arc<StandIn>>,
     permits_stale: bool,
     /// The selected node. Otherwise, requests concern the machine of the daemon.
     node: Option<String>,
 }
 
 impl Connection {
-    /// Connects to the first manager that responds.
-    async fn to_managers(document: &Document, managers: &[String]) -> Result<Self, Error> {
-        let Some(credential) = document.endpoint.credential()? else {
-            return Err(Error::Failed("the context has no certificate".to_owned()));
-        };
-        warn_of_expiry(&document.name, credential.identity().cert_not_after);
-        let mut problems = vec![];
-        for addr in managers {
-            match transport::tls::client_channel(addr, &credential).await {
-                Ok(channel) => {
-                    let remote_context = Some(document.name.clone());
-                    return Ok(Self { channel, remote_context, permits_stale: false, node: None });
-                }
-                Err(error) => problems.push(failure::chain(&error)),
-            }
-        }
-        Err(Error::Connect(format!(
-            "cannot connect to any manager of context {}: {}",
-            document.name,
-            problems.join("; ")
-        )))
+    fn new(channel: Channel) -> Self {
+        Self { channel, remote_context: None, stand_in: None, permits_stale: false, node: None }
     }
 
-    async fn to_daemon(host: &str) -> Result<Self, Error> {
-        let connected = match DaemonAddress::parse(host)? {
-            DaemonAddress::Socket(path) => {
-                let stream = open_socket(&path).await?;
-                connect_with(stream, move || UnixStream::connect(path.clone())).await
-            }
-            DaemonAddress::Ssh(ssh_host) => {
-                return Self::over_ssh(ssh_host.connect().await?, host).await;
-            }
-        };
-        Self::on_channel(connected, host)
+    async fn to_ssh(ssh: &SharedSsh, login: Login) -> Result<Self, Error> {
+        let stream = ssh.dial(login).await?.map_err(|failure| failure.into_error(&ssh.host))?;
+        Self::over_ssh(stream, &ssh.host.url()).await
     }
 
     /// Uses a stream to the daemon of `host`. It is not opened again after an interruption.
@@ -245,7 +277,7 @@ impl Connection {
         let channel = connected.map_err(|error| {
             Error::Connect(format!("the daemon at {host} closed the connection: {error}"))
         })?;
-        Ok(Self { channel, remote_context: None, permits_stale: false, node: None })
+        Ok(Self::new(channel))
     }
 
     pub fn control(&self) -> ControlClient {
@@ -260,6 +292,12 @@ impl Connection {
         Self { permits_stale: true, ..self }
     }
 
+    /// The same connection, on which a manager that stands in may also build images.
+    pub fn on_any_manager(&self) -> Self {
+        Self { stand_in: None, ..self.clone() }
+    }
+
+    /// Whether the server is just one of the managers, and not a machine that the user has chosen.
     pub fn is_remote(&self) -> bool {
         self.remote_context.is_some()
     }
@@ -267,10 +305,11 @@ impl Connection {
     /// Fails if the daemon is too old to forward requests to other nodes: it would change its own
     /// objects instead. Remote managers need no check, because old ones deny such requests.
     pub async fn check_reaches_nodes(&self) -> Result<(), Error> {
-        if self.is_remote() {
+        if self.is_remote() && self.stand_in.is_none() {
             return Ok(());
         }
-        let status = self.daemon()?.get_status(GetStatusRequest {}).await?;
+        let status =
+            DaemonClient::new(self.channel.clone()).get_status(GetStatusRequest {}).await?;
         if status.feature_level >= MACHINE_REQUESTS_LEVEL {
             return Ok(());
         }
@@ -309,6 +348,7 @@ impl Connection {
         if self.node.is_some() {
             return self.images();
         }
+        self.refuse_stand_in()?;
         let client = ImagesClient::new(self.channel_to(Target(None)));
         Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
     }
@@ -317,7 +357,7 @@ impl Connection {
     pub fn builds(&self, node: Option<&str>) -> Result<BuildsClient, Error> {
         let target = match node {
             Some(node) => Target::new(proto::NODE_KEY, node)?,
-            None => Target(None),
+            None => self.refuse_stand_in().map(|()| Target(None))?,
         };
         let client = BuildsClient::new(self.channel_to(target));
         Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
@@ -353,7 +393,7 @@ impl Connection {
 
     /// Client for `commit` and `export` of the container of a task, wherever it runs.
     pub fn files_of_task(&self, key: &str) -> Result<LocalContainersClient, Error> {
-        Ok(self.local_containers_at(Target::new(proto::CONTAINER_KEY, key)?))
+        Ok(self.local_containers_at(self.container_target(key)?))
     }
 
     fn local_containers_at(&self, target: Target) -> LocalContainersClient {
@@ -367,7 +407,7 @@ impl Connection {
 
     /// Client for a container, wherever it runs.
     pub fn container(&self, key: &str) -> Result<ContainersClient, Error> {
-        Ok(self.containers_at(Target::new(proto::CONTAINER_KEY, key)?))
+        Ok(self.containers_at(self.container_target(key)?))
     }
 
     pub fn containers_of(&self, node: &str) -> Result<ContainersClient, Error> {
@@ -388,9 +428,24 @@ impl Connection {
         rpc::Channel::new(InterceptedService::new(self.channel.clone(), target))
     }
 
+    fn container_target(&self, key: &str) -> Result<Target, Error> {
+        match &self.stand_in {
+            Some(stand_in) if stand_in.has_container(key) => Err(stand_in.refusal()),
+            Some(_) | None => Target::new(proto::CONTAINER_KEY, key),
+        }
+    }
+
+    /// Fails if a request for the machine of the context would reach another one.
+    fn refuse_stand_in(&self) -> Result<(), Error> {
+        self.stand_in.as_ref().map_or(Ok(()), |stand_in| Err(stand_in.refusal()))
+    }
+
     /// The selected node, or else the machine of the daemon. A remote context has several managers
     /// and therefore no default node, so it fails without a selected one.
     fn machine_target(&self) -> Result<Target, Error> {
+        if matches!(self.node(), None | Some("self")) {
+            self.refuse_stand_in()?;
+        }
         match (&self.node, &self.remote_context) {
             (Some(node), _) => Target::new(proto::NODE_KEY, node),
             (None, None) => Ok(Target(None)),
@@ -403,6 +458,7 @@ impl Connection {
 
     /// Fails for a remote context, because requests about the daemon must be sent to its socket.
     fn check_is_local(&self) -> Result<(), Error> {
+        self.refuse_stand_in()?;
         match &self.remote_context {
             None => Ok(()),
             Some(context) => Err(Error::Usage(format!(

@@ -1,6 +1,7 @@
 //! Contexts: saved endpoints and credentials of clusters.
 
 mod document;
+pub(crate) mod managers;
 mod store;
 
 pub use document::{Document, Endpoint, LEN_MAX};

@@ -60,6 +60,10 @@ impl<'a> Joiner<'a> {
     pub(super) async fn join(&self, machine: &Machine, line: Line<'_>) -> Result<NodeId, Error> {
         let is_manager = self.flags.role == RoleFlag::Manager;
         let _turn = if is_manager { Some(self.manager_turn.lock().await) } else { None };
+        // This restarts the daemon, which could lock a machine that is a manager already.
+        if is_manager && machine.membership().is_none() && !machine.facts.has_membership {
+            machine.admit_user().await?;
+        }
         let (daemon, status) = machine.daemon().await?;
         let token_name = token_name(&machine.facts.hostname);
         // An interrupted command can have left the token.

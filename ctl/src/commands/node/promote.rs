@@ -41,6 +41,7 @@ impl Promote {
                 ));
             }
         }
+        host.learn_managers(&connection).await;
         Ok(())
     }
 }

@@ -23,19 +23,24 @@ const UNINSTALL: &str = "sh /usr/local/lib/swarmd/install.sh --uninstall";
 const LIST_FILES: &str = "find /usr/local /var/lib -name '*swarm*' -o -name other";
 const OTHER_FILES: &str = "/usr/local/bin/other\n/var/lib/other\n";
 
-#[test]
-fn uninstalling_deletes_programs_and_volumes() {
+/// Machines with a running daemon, and the volume `data`.
+pub(super) fn installed_machines(count: usize) -> Option<Fleet> {
     if !harness::has_package("sshd", "openssh-server") {
-        return;
+        return None;
     }
-    let Some(lab) = harness::lab() else { return };
-    let fleet = Fleet::new(lab, 2).unwrap();
+    let fleet = Fleet::new(harness::lab()?, count).unwrap();
     for (index, node) in fleet.lab.nodes().iter().enumerate() {
         let write = |name, script| std::fs::write(node.dir().join(name), script).unwrap();
         write("install.sh", include_str!("../../../../deploy/install.sh"));
         write("cleanup", include_str!("../../../../deploy/cleanup.sh"));
         fleet.shell(index, INSTALL).unwrap();
     }
+    Some(fleet)
+}
+
+#[test]
+fn uninstalling_deletes_programs_and_volumes() {
+    let Some(fleet) = installed_machines(2) else { return };
     let address = fleet.lab.node(0).address();
     fleet.shell(0, &format!("swarmctl init --advertise-addr {address}")).unwrap();
     let token = fleet.shell(0, "swarmctl join-token -q worker").unwrap();

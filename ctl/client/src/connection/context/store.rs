@@ -10,6 +10,7 @@ use types::FormatVersion;
 
 use super::Document;
 use super::document::{Endpoint, LEN_MAX};
+use super::managers::KnownFile;
 use crate::connection::daemon_address::HOST_DEFAULT;
 use crate::error::Error;
 use crate::home;
@@ -128,6 +129,8 @@ impl ContextStore {
             }
             removed => removed.map_err(|source| Error::File { path, source })?,
         }
+        let known = self.managers_path(name);
+        files::remove(&known).map_err(|source| Error::File { path: known, source })?;
         if is_current {
             self.use_context(DEFAULT)?;
         }
@@ -154,6 +157,15 @@ impl ContextStore {
         self.read(name)?;
         self.make_dirs()?;
         files::replace(&path, format!("{name}\n").as_bytes()).map_err(failed)
+    }
+
+    /// The file with what a context has learned about its managers.
+    pub(crate) fn known_file(&self, document: &Document) -> KnownFile {
+        KnownFile { path: self.managers_path(&document.name), context_address: document.address() }
+    }
+
+    fn managers_path(&self, name: &str) -> PathBuf {
+        self.dir.join("managers").join(format!("{name}.json"))
     }
 
     fn contexts_dir(&self) -> PathBuf {

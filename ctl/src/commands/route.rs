@@ -161,11 +161,18 @@ async fn without_certificate(
 ) -> Result<Vec<RouteStatus>, Error> {
     let listed = connection.control().list_routes(ListRoutesRequest { checks_dns: false }).await?;
     let mut routes = RouteList::try_from(listed)?.routes;
-    routes.retain(|status| {
-        // Without a certificate, `not_after` is zero, and so counts as expired.
-        status.route.tls != Tls::Off && status.not_after <= now && belongs_to(status, specs)
-    });
+    routes.retain(|status| lacks_certificate(status, specs, now));
     Ok(routes)
+}
+
+/// Whether this is a route of these services that needs a certificate, and has no valid one.
+pub(crate) fn lacks_certificate(
+    status: &RouteStatus,
+    specs: &[ServiceSpec],
+    now: Timestamp,
+) -> bool {
+    // Without a certificate, `not_after` is zero, and so counts as expired.
+    status.route.tls != Tls::Off && status.not_after <= now && belongs_to(status, specs)
 }
 
 /// Prints a warning for each route of these services that lacks a valid certificate.

@@ -15,6 +15,7 @@ mod predecessors;
 mod progress;
 mod promote;
 mod ps;
+mod read_ahead;
 mod report;
 mod request;
 mod rm;

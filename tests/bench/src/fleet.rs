@@ -58,7 +58,7 @@ fn install_and_upgrade(programs: &Programs, results: &mut Results) -> Result<()>
     })?;
     results.add("fleet.broken_release_gone", "s", vec![seconds]);
     results.add("fleet.failed_requests", "requests", vec![count(load.stop()?.lost.len())]);
-    Ok(())
+    crate::fleet_latency::measure(&fleet, results)
 }
 
 /// Two workers have a direct path, until a rule drops all packets between them.

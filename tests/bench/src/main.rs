@@ -25,6 +25,7 @@ mod events;
 mod exec;
 mod failures;
 mod fleet;
+mod fleet_latency;
 mod growth;
 mod idle;
 mod images;

@@ -28,19 +28,23 @@ pub(super) async fn read(
         is_reader: host.role()? == Some(types::access::ClientRole::Reader),
         ..Snapshot::default()
     };
-    // A remote client has no local daemon.
-    if let Ok(daemon) = connection.daemon() {
-        let status = daemon.get_status(GetStatusRequest {}).await?;
+    let read_status = async {
+        // A remote client has no local daemon.
+        let Ok(daemon) = connection.daemon() else { return Ok(None) };
+        Ok::<_, Error>(Some(daemon.get_status(GetStatusRequest {}).await?))
+    };
+    let read_objects = async {
+        if is_manager { Box::pin(add_objects(connection, &mut snapshot)).await } else { Ok(()) }
+    };
+    if let (Some(status), ()) = tokio::try_join!(read_status, read_objects)? {
         snapshot.own_node = status.node_id.parse().ok();
         let mut findings = doctor::node::check(&status);
         // On a manager, the check of the whole swarm reports the ignored settings.
         if !is_manager {
             findings.extend(doctor::node::ignored_settings(&status));
         }
-        snapshot.findings.extend(findings.into_iter().map(|finding| (Subject::Daemon, finding)));
-    }
-    if is_manager {
-        Box::pin(add_objects(connection, &mut snapshot)).await?;
+        let of_daemon = findings.into_iter().map(|finding| (Subject::Daemon, finding));
+        snapshot.findings.splice(..0, of_daemon);
     }
     snapshot.prepare();
     Ok(snapshot)

@@ -40,25 +40,40 @@ pub(crate) struct StoredObjects {
 impl StoredObjects {
     pub(crate) async fn read(connection: &Connection, purpose: Purpose) -> Result<Self, Error> {
         let control = connection.control();
-        let (cluster, nodes, service_list, clients, backups, volumes) = tokio::try_join!(
+        let services_and_tasks = async {
+            let listing = async {
+                Ok::<_, Error>(
+                    control.list_services(ListServicesRequest::default()).await?.into_views()?,
+                )
+            };
+            match purpose {
+                Purpose::Diagnosis => {
+                    let services = listing.await?;
+                    let tasks = needed_tasks(connection, &services).await?;
+                    Ok::<_, Error>((services, tasks))
+                }
+                Purpose::Display => {
+                    let all_tasks = control.list_tasks(ListTasksRequest::default()).err_into();
+                    let (services, tasks) = tokio::try_join!(listing, all_tasks)?;
+                    Ok((services, tasks.into_tasks()?))
+                }
+            }
+        };
+        let route_list = async {
+            match purpose {
+                Purpose::Diagnosis => route::list_with_dns(connection).await,
+                Purpose::Display => route::list(connection).await,
+            }
+        };
+        let (cluster, nodes, (services, tasks), routes, clients, backups, volumes) = tokio::try_join!(
             control.get_cluster(GetClusterRequest {}).err_into(),
             control.list_nodes(ListNodesRequest::default()).err_into(),
-            control.list_services(ListServicesRequest::default()).err_into(),
+            Box::pin(services_and_tasks),
+            route_list,
             clients(connection),
             backup::ls::list(connection),
             ctl_local::volume::all_nodes::of_managers(connection),
         )?;
-        let services = service_list.into_views()?;
-        let tasks = match purpose {
-            Purpose::Diagnosis => needed_tasks(connection, &services).await?,
-            Purpose::Display => {
-                control.list_tasks(ListTasksRequest::default()).await?.into_tasks()?
-            }
-        };
-        let routes = match purpose {
-            Purpose::Diagnosis => route::list_with_dns(connection).await?,
-            Purpose::Display => route::list(connection).await?,
-        };
         let failing_routes =
             if routes.routes.is_empty() { vec![] } else { route::failing(connection).await };
         Ok(Self {

@@ -54,7 +54,7 @@ pub(crate) async fn wait(
 
 /// Whether an image has exactly one copy and a second one can be expected: all managers support
 /// image copies, and another node can receive it.
-fn awaits_second_copy(image: &Reference, nodes: &[Node]) -> bool {
+pub(crate) fn awaits_second_copy(image: &Reference, nodes: &[Node]) -> bool {
     let holders = Holders::of(image, nodes);
     holders.available().count() == 1
         && unsupporting_manager(nodes, IMAGE_COPIES_LEVEL).is_none()

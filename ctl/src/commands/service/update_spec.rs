@@ -78,7 +78,8 @@ async fn build_request(
     let rollback_to = match update {
         SpecUpdate::Change(change) => {
             change(&mut spec)?;
-            settings::check_settings_supported(connection, std::slice::from_ref(&spec)).await?;
+            settings::check_settings_supported(connection, std::slice::from_ref(&spec), None)
+                .await?;
             None
         }
         SpecUpdate::Previous => None,

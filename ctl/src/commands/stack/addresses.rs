@@ -13,20 +13,33 @@ use types::node::{NodeState, is_public};
 use types::route::RouteList;
 use types::{Node, Service, Task, TaskState};
 
+use super::read_ahead::Unchanged;
 use crate::commands::route;
 
 /// Maximum number of addresses of one service. A range can have thousands of ports.
 const SHOWN_MAX: usize = 8;
 
 /// Prints one line for each address. Only makes the requests that these services need.
-pub(super) async fn print(connection: &Connection, services: &[Service]) -> Result<(), Error> {
+pub(super) async fn print(
+    connection: &Connection,
+    services: &[Service],
+    known: Option<&Unchanged>,
+) -> Result<(), Error> {
     let routes = async {
         let has_routes = services.iter().any(|service| service.spec.has_routes());
-        if has_routes { route::list(connection).await } else { Ok(RouteList::default()) }
+        match known {
+            _ if !has_routes => Ok(RouteList::default()),
+            Some(known) => Ok(known.routes.clone()),
+            None => route::list(connection).await,
+        }
     };
     let nodes = async {
         let has_ports = services.iter().any(|service| !service.spec.endpoint.ports.is_empty());
-        if has_ports { node::nodes(connection).await } else { Ok(vec![]) }
+        match known {
+            _ if !has_ports => Ok(vec![]),
+            Some(known) => Ok(known.nodes.clone()),
+            None => node::nodes(connection).await,
+        }
     };
     let (routes, nodes, tasks) =
         tokio::try_join!(routes, nodes, tasks_with_host_ports(connection, services))?;

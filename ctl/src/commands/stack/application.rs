@@ -14,9 +14,10 @@ use types::stack::Rules;
 use super::deployment::{Deployment, Question};
 use super::files::StackName;
 use super::progress::WaitFlags;
+use super::read_ahead::Unchanged;
 use super::request::DeployFlags;
 use super::stored::{Choice, RulesName, Stored};
-use super::{addresses, all_services, failure, plan, report};
+use super::{addresses, failure, plan, report};
 use crate::commands::service::Operation;
 
 /// Deploy the application of a Compose file, and wait until it runs
@@ -71,7 +72,8 @@ impl DeployApplication {
         let Some(flags) = self.waiting.flags(&name) else { return Ok(()) };
         deployment.wait(flags, &changes).await?;
         let result = report::has_changes(&changes).then_some("deployed");
-        print_result(&deployment.connection, &name, result, &deployment.leftovers()).await
+        let known = deployment.unchanged.fresh();
+        print_result(&deployment.connection, &name, result, &deployment.leftovers(), known).await
     }
 }
 
@@ -119,7 +121,7 @@ impl RollBackApplication {
         report::print_changes(&connection, &name, &changes).await?;
         let Some(flags) = self.waiting.flags(&name) else { return Ok(()) };
         Box::pin(flags.wait(&connection, &name, &changes, Operation::Rollback)).await?;
-        print_result(&connection, &name, Some("rolled back"), &BTreeSet::new()).await
+        print_result(&connection, &name, Some("rolled back"), &BTreeSet::new(), None).await
     }
 }
 
@@ -155,14 +157,14 @@ async fn print_result(
     name: &str,
     result: Option<&str>,
     leftovers: &BTreeSet<&str>,
+    known: Option<&Unchanged>,
 ) -> Result<(), Error> {
-    let views = all_services(connection, name).await?;
-    let mut services = Vec::from_iter(views.into_iter().map(|view| view.service));
+    let mut services = Unchanged::services_or_read(known, connection, name).await?;
     if services.iter().any(|service| service.open_trial().is_some()) {
         output::line(format!("Stack {name} waits for `swarmctl stack promote {name}`."))?;
     } else if let Some(result) = result {
         output::line(format!("Stack {name} is {result}."))?;
     }
     services.retain(|service| !leftovers.contains(service.spec.name.as_str()));
-    addresses::print(connection, &services).await
+    addresses::print(connection, &services, known).await
 }

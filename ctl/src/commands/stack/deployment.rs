@@ -24,9 +24,10 @@ use types::access::ClientRole;
 use types::node::NodeState;
 use types::risk::{Risk, RiskKind};
 use types::stack::Rules;
-use types::{ChangePlan, ServiceSpec, StackSpec};
+use types::{ChangePlan, ServiceSpec, StackSpec, Timestamp};
 
 use super::progress::WaitFlags;
+use super::read_ahead::{ForRequest, ReadAhead, Unchanged};
 use super::request::{DeployFlags, plan_or_problems};
 use super::stored::{Choice, Stored};
 use super::transfer::{IfChanged, Transfer};
@@ -60,6 +61,8 @@ pub(super) struct Deployment<'f> {
     deployed: Vec<ServiceSpec>,
     /// The ID of the node for each volume with mounted paths, as the preview has selected it.
     volume_nodes: BTreeMap<String, String>,
+    for_request: ReadAhead<ForRequest>,
+    pub(super) unchanged: ReadAhead<Unchanged>,
 }
 
 impl<'f> Deployment<'f> {
@@ -71,11 +74,12 @@ impl<'f> Deployment<'f> {
         let mut files = flags.files(choice)?;
         let lookup = async {
             let connection = host.connect().await?;
-            let stored = files.find_stack(&connection).await?;
-            Ok::<_, Error>((connection, stored))
+            let (stored, for_request) =
+                tokio::join!(files.find_stack(&connection), ForRequest::read(&connection));
+            Ok::<_, Error>((connection, stored?, for_request))
         };
         let found = Box::pin(lookup).await;
-        let (connection, stored) = match found {
+        let (connection, stored, for_request) = match found {
             Ok(found) => found,
             // Errors in the files are also reported without a swarm.
             Err(error) => {
@@ -113,6 +117,8 @@ impl<'f> Deployment<'f> {
             predecessors,
             deployed,
             volume_nodes: BTreeMap::new(),
+            for_request,
+            unchanged: ReadAhead::NONE,
         })
     }
 
@@ -128,7 +134,8 @@ impl<'f> Deployment<'f> {
             && self.new_paths().is_empty()
             && self.predecessors.is_empty()
         {
-            let changes = self.store(self.request().await?).await?;
+            let request = self.request().await?;
+            let changes = self.store(request).await?;
             report::print_changes(&self.connection, &self.project.name, &changes).await?;
             return Ok(changes);
         }
@@ -221,14 +228,32 @@ impl<'f> Deployment<'f> {
         !self.is_first() || !matches!(risk.kind, RiskKind::UnkeptData | RiskKind::SplitVolume)
     }
 
-    async fn store(&self, request: DeployStackRequest) -> Result<ChangePlan, Error> {
-        let response = self.connection.control().deploy_stack(request).await?;
-        plan_or_problems(&self.project, response)
+    async fn store(&mut self, request: DeployStackRequest) -> Result<ChangePlan, Error> {
+        let control = self.connection.control();
+        let read_ahead = async {
+            if self.is_first() {
+                return ReadAhead::NONE;
+            }
+            Box::pin(Unchanged::read(&self.connection, &self.project.name)).await
+        };
+        let (response, unchanged) = tokio::join!(control.deploy_stack(request), read_ahead);
+        let changes = plan_or_problems(&self.project, response?)?;
+        if !report::has_changes(&changes) {
+            self.unchanged = unchanged;
+        }
+        Ok(changes)
     }
 
     pub(super) async fn wait(&self, flags: WaitFlags, changes: &ChangePlan) -> Result<(), Error> {
         let name = &self.project.name;
-        Box::pin(flags.wait(&self.connection, name, changes, Operation::Update)).await?;
+        let known = &self.unchanged;
+        Box::pin(flags.wait_knowing(&self.connection, name, changes, Operation::Update, known))
+            .await?;
+        let lacks_certificate =
+            |status| route::lacks_certificate(status, &self.spec.services, Timestamp::now());
+        if known.fresh().is_some_and(|known| !known.routes.routes.iter().any(lacks_certificate)) {
+            return Ok(());
+        }
         // A route is only usable once it has a certificate, so the wait includes certificates.
         let certificates = route::wait_for_certificates(&self.connection, &self.spec.services);
         let progress_command = "route ls";
@@ -287,13 +312,17 @@ impl<'f> Deployment<'f> {
         Ok(DeployStackRequest {
             changes_rules: self.changes_rules,
             volume_nodes: self.volume_nodes.clone(),
-            ..self.flags.request(&self.connection, self.spec.clone()).await?
+            ..self
+                .flags
+                .request(&self.connection, self.spec.clone(), self.for_request.fresh())
+                .await?
         })
     }
 
     /// Builds the images of the services that need it, and pins them to their digests.
     async fn build_images(&mut self) -> Result<(), Error> {
-        let connection = &self.connection;
+        // Other nodes get the images from whichever node has built them.
+        let connection = &self.connection.on_any_manager();
         let project = &self.project;
         let flags: &[&str] = &[];
         // An image that is the base of several services is only built once.

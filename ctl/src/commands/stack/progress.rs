@@ -25,8 +25,9 @@ use types::{ChangePlan, Service};
 
 use self::board::{Board, SERVICES_SHOWN_MAX, ServiceLine};
 use super::failure::{Failure, RollbackCommand, with_present_state};
+use super::is_service;
+use super::read_ahead::{ReadAhead, Unchanged};
 use super::rm::DetachFlags;
-use super::{all_services, is_service};
 use crate::commands::service::progress::Progress;
 use crate::commands::service::wait::{ProgressDisplay as _, watch};
 use crate::commands::service::{Operation, image_copies, last_output};
@@ -62,8 +63,21 @@ impl WaitFlags {
         plan: &ChangePlan,
         operation: Operation,
     ) -> Result<(), Error> {
+        self.wait_knowing(connection, stack, plan, operation, &ReadAhead::NONE).await
+    }
+
+    /// Like [`Self::wait`], without the requests that `known` answers.
+    pub(super) async fn wait_knowing(
+        self,
+        connection: &Connection,
+        stack: &str,
+        plan: &ChangePlan,
+        operation: Operation,
+        known: &ReadAhead<Unchanged>,
+    ) -> Result<(), Error> {
         let unfinished = RefCell::default();
-        let convergence = self.watch_services(connection, stack, plan, operation, &unfinished);
+        let convergence =
+            self.watch_services(connection, stack, plan, operation, known, &unfinished);
         let result = self.unless_detached(convergence, &format!("stack ps {stack}")).await;
         let Err(error @ (Error::Failed(_) | Error::Several(_))) = result else { return result };
         let unfinished = unfinished.into_inner();
@@ -99,6 +113,7 @@ impl WaitFlags {
         stack: &str,
         plan: &ChangePlan,
         operation: Operation,
+        known: &ReadAhead<Unchanged>,
         unfinished: &RefCell<Vec<Service>>,
     ) -> Result<(), Error> {
         let services_of_plan = plan.objects.iter().filter(|object| is_service(object));
@@ -106,8 +121,7 @@ impl WaitFlags {
             services_of_plan.map(|object| (object.name.as_str(), object.effect)).collect();
         let mut pending = vec![];
         let mut images = vec![];
-        for view in all_services(connection, stack).await? {
-            let service = view.service;
+        for service in Unchanged::services_or_read(known.fresh(), connection, stack).await? {
             images.extend(service.spec.task.image_without_registry().cloned());
             // A job with a schedule starts at its next time, and a skipped migration not at all.
             if service.spec.schedule.is_some() || service.stage() == Stage::Skipped {
@@ -158,6 +172,9 @@ impl WaitFlags {
                 self.rollback,
             ))
             .await);
+        }
+        if let Some(known) = known.fresh() {
+            images.retain(|image| image_copies::awaits_second_copy(image, &known.nodes));
         }
         // Images that no registry has must also reach a second node. The future is large.
         Box::pin(image_copies::wait(connection, images, self.quiet)).await

@@ -19,6 +19,7 @@ use types::stack::STACK_IMAGE_LABEL;
 use types::{ChangePlan, ServiceSpec, StackSpec};
 
 use super::files::{FileFlags, Files};
+use super::read_ahead::ForRequest;
 use super::stored::Choice;
 use crate::commands::secret::{seal_key, seal_with};
 use crate::commands::service::settings::check_settings_supported;
@@ -85,11 +86,15 @@ impl DeployFlags {
         &self,
         connection: &Connection,
         mut spec: StackSpec,
+        known: Option<&ForRequest>,
     ) -> Result<DeployStackRequest, Error> {
         let credentials = self.registry_credentials(&spec)?;
         let mut sealed_credentials = BTreeMap::new();
         if !spec.secrets.is_empty() || !credentials.is_empty() {
-            let key = seal_key(connection).await?;
+            let key = match known {
+                Some(known) => known.seal_key,
+                None => seal_key(connection).await?,
+            };
             for secret in &mut spec.secrets {
                 if let Some(data) = secret.data.take() {
                     let sealed = seal_with(key, &secret.spec.name, data.bytes().to_vec())?;
@@ -105,7 +110,8 @@ impl DeployFlags {
             ResolveImage::Changed => ResolveImages::Changed,
             ResolveImage::Never => ResolveImages::Never,
         };
-        check_settings_supported(connection, &spec.services).await?;
+        let nodes = known.map(|known| known.nodes.as_slice());
+        check_settings_supported(connection, &spec.services, nodes).await?;
         let request = DeployStackRequest {
             spec: Some((&spec).into()),
             prune: self.prune,

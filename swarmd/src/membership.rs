@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use failure::chain;
 use manager::InitialState;
+use tokio::net::TcpListener;
 use tokio::sync::{Mutex, MutexGuard, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use transport::identity::{FilesError, JoinToken, KeyFileError, UnlockKey};
@@ -13,6 +14,7 @@ use types::node::Availability;
 use types::{ClusterSpec, NodeId, NodeRole, System};
 use worker::Files;
 
+use crate::address::InterfaceAddress;
 use crate::address_list::{self, OwnAddresses};
 use crate::advertise::{self, Addresses, bind_listener, manager_port};
 use crate::certificate::{self, Issued, JOIN_TIMEOUT};
@@ -277,31 +279,7 @@ impl Membership {
         let choosing = canceled.run_until_cancelled(choose_manager(&request, &token));
         let manager_addr = choosing.await.ok_or(Error::Stopping)??;
         let machine = interfaces::interface_addresses().unwrap_or_default();
-        let data_path_addrs = address::parse_data_path(&request.data_path_addr, &machine)?;
-        let requested = address::parse_listen(&request.listen_addr, &machine)?;
-        let choose = |listen| {
-            let data_path = data_path_addrs.clone();
-            JoinAddresses::choose(
-                &request.advertise_addr,
-                data_path,
-                listen,
-                manager_addr,
-                &machine,
-            )
-        };
-        let listen = request.own_addresses.listen_for(
-            &request.advertise_addr,
-            choose(requested)?.advertise,
-            requested,
-            &machine,
-        );
-        // The port is bound before the join, but an error only counts for a manager.
-        let listener = bind_listener(&listen.to_string());
-        let bound = match &listener {
-            Ok(listener) => listener.local_addr().unwrap_or(listen),
-            Err(_) => listen,
-        };
-        let addresses = choose(bound)?;
+        let (listener, bound, addresses) = bind_for_join(&request, manager_addr, &machine)?;
         let other_addrs = address_list::parse(&request.other_addrs, bound.port(), &machine)?;
         let check = |response: &proto::ca::GetRootCertificateResponse| {
             if response.is_mesh {
@@ -324,7 +302,7 @@ impl Membership {
             manager_addresses,
             ..addresses.settings(bound, &response, &machine)
         };
-        if request.own_addresses.are_listed(&request.advertise_addr, requested) {
+        if request.own_addresses.are_listed(&request.advertise_addr, bound) {
             let translated = addresses.translated(&response, &machine);
             settings.other_addrs.extend(translated.map(|ip| SocketAddr::new(ip, bound.port())));
             address_list::add_own_addresses(&mut settings, &machine);
@@ -437,6 +415,28 @@ impl Membership {
         }
         erased
     }
+}
+
+/// Chooses the addresses of a joining node, and binds its port. Returns the listener with its
+/// address. An error of the listener only counts if the node becomes a manager.
+fn bind_for_join(
+    request: &Join,
+    manager: SocketAddr,
+    machine: &[InterfaceAddress],
+) -> Result<(Result<TcpListener, Error>, SocketAddr, JoinAddresses), Error> {
+    let advertise = &request.advertise_addr;
+    let data_path = address::parse_data_path(&request.data_path_addr, machine)?;
+    let requested = address::parse_listen(&request.listen_addr, machine)?;
+    let choose =
+        |listen| JoinAddresses::choose(advertise, data_path.clone(), listen, manager, machine);
+    let chosen = choose(requested)?.advertise;
+    let listen = request.own_addresses.listen_for(advertise, chosen, requested, machine);
+    let listener = bind_listener(&listen.to_string());
+    let bound = match &listener {
+        Ok(listener) => listener.local_addr().unwrap_or(listen),
+        Err(_) => listen,
+    };
+    Ok((listener, bound, choose(bound)?))
 }
 
 /// The address through which a machine joins. A single one is not probed, because the join itself

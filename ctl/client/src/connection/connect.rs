@@ -136,7 +136,7 @@ impl Host {
         DaemonAddress::parse(host).map(Some)
     }
 
-    /// What the context has learned. `None` for a plain address, and for a daemon on this machine.
+    /// The managers that the context has learned. `None` for a plain address, and for a daemon on this machine.
     fn known_file(&self) -> Option<KnownFile> {
         let Transport::Context(document) = &self.transport else { return None };
         let is_local = matches!(self.daemon(), Ok(Some(DaemonAddress::Socket(_))));

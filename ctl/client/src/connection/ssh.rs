@@ -85,8 +85,8 @@ pub(crate) enum Audience {
     /// The user only answers questions.
     Prompts,
     /// The login fails instead of asking.
-    Nobody,
-    /// Like `Nobody`, for a destination that the user has never named. Its host key must be known,
+    Unattended,
+    /// Like `Unattended`, for a destination that the user has never named. Its host key must be known,
     /// even if the user's settings accept new ones.
     Guess,
 }
@@ -175,7 +175,7 @@ impl SshHost {
 /// The connection to a machine that all commands share. It ends five minutes after the last one.
 pub struct SharedSsh {
     pub host: SshHost,
-    /// What `ssh -G` prints: the settings for this machine, after the user's configuration.
+    /// The output of `ssh -G`: the settings for this machine, after the user's configuration.
     settings: String,
     /// Its name depends on the settings, so an alias that now means another machine gets another.
     socket: Option<PathBuf>,
@@ -266,8 +266,8 @@ impl SharedSsh {
         }
         // If the master fails, `ssh` logs in by itself. A proxy that fails prevents that.
         let ssh = self.ssh(as_options(&["ControlMaster=no", "ProxyCommand=false"]));
-        let child = spawn(ssh, command, Audience::Nobody)?;
-        let starting = await_marker(child, marker, Audience::Nobody);
+        let child = spawn(ssh, command, Audience::Unattended)?;
+        let starting = await_marker(child, marker, Audience::Unattended);
         let answer = timeout(REUSE_TIMEOUT, starting).await.ok().transpose()?;
         let result = answer.filter(|result| !result.as_ref().is_err_and(Failure::is_of_ssh));
         if result.is_none() {
@@ -317,7 +317,7 @@ impl SharedSsh {
         }
         match login.audience {
             Audience::User | Audience::Prompts => {}
-            Audience::Nobody => settings.push("BatchMode=yes"),
+            Audience::Unattended => settings.push("BatchMode=yes"),
             Audience::Guess => settings.extend(["BatchMode=yes", "StrictHostKeyChecking=yes"]),
         }
         self.ssh(as_options(&settings))
@@ -344,7 +344,7 @@ fn spawn(mut ssh: Command, command: &str, audience: Audience) -> Result<Child, E
     ssh.spawn().map_err(cannot_run_ssh)
 }
 
-/// An `ssh` that is ended on drop, as when nobody waits for its login any more.
+/// An `ssh` that is ended on drop, as when the command no longer waits for its login.
 struct Starting(Option<Pid>);
 
 impl Drop for Starting {

@@ -1,4 +1,4 @@
-//! What a deployment reads beside another request, so that a distant client waits less often.
+//! Objects that a deployment reads beside another request, so that a distant client waits less often.
 //!
 //! Nothing depends on these reads. If one fails or is no longer fresh, the step that needs it makes
 //! its own request, and reports the error.
@@ -33,7 +33,7 @@ impl<T> ReadAhead<T> {
     }
 }
 
-/// What the request of a deployment needs.
+/// The objects for the request of a deployment.
 pub(super) struct ForRequest {
     pub(super) seal_key: SealKey,
     pub(super) nodes: Vec<Node>,
@@ -46,7 +46,7 @@ impl ForRequest {
     }
 }
 
-/// What the wait and the result need. It is only valid if the deployment has changed nothing.
+/// The objects for the wait and the result. They are only valid if the deployment has changed nothing.
 pub(super) struct Unchanged {
     pub(super) services: Vec<Service>,
     pub(super) nodes: Vec<Node>,

@@ -34,7 +34,9 @@ use types::Timestamp;
 
 use super::{Connection, warn_of_expiry};
 use crate::connection::context::Document;
-use crate::connection::context::managers::{Destination, Detour, Known, KnownFile, Manager};
+use crate::connection::context::managers::{
+    Destination, Detour, KnownFile, KnownManagers, Manager,
+};
 use crate::connection::daemon_address::SshHost;
 use crate::connection::ssh::{Audience, Login, Patience, REUSE_TIMEOUT, SharedSsh};
 use crate::error::Error;
@@ -155,7 +157,11 @@ impl SshContext<'_> {
     }
 
     /// Returns the manager that has just stood in, if the context's machine still seems to be down.
-    async fn continue_detour(&self, known: &Known, others: &[Destination]) -> Option<Reached> {
+    async fn continue_detour(
+        &self,
+        known: &KnownManagers,
+        others: &[Destination],
+    ) -> Option<Reached> {
         let detour = known.detour.as_ref()?;
         if Timestamp::now().since(Timestamp(detour.since)) > DETOUR_TIME {
             return None;
@@ -169,9 +175,13 @@ impl SshContext<'_> {
         is_down.then_some(reached)
     }
 
-    async fn to_other(&self, destination: &Destination, known: &Known) -> Result<Reached, Error> {
+    async fn to_other(
+        &self,
+        destination: &Destination,
+        known: &KnownManagers,
+    ) -> Result<Reached, Error> {
         let host = destination.host.clone();
-        let audience = if destination.is_guess { Audience::Guess } else { Audience::Nobody };
+        let audience = if destination.is_guess { Audience::Guess } else { Audience::Unattended };
         let ssh = SharedSsh::new(host.clone()).await?;
         let direct =
             Connection::to_ssh(&ssh, Login { audience, patience: Patience::Medium }).await?;
@@ -215,7 +225,7 @@ impl SshContext<'_> {
         reached.connection
     }
 
-    fn no_manager(&self, own_error: &Error, known: &Known, problems: &[Error]) -> Error {
+    fn no_manager(&self, own_error: &Error, known: &KnownManagers, problems: &[Error]) -> Error {
         let names = Vec::from_iter(known.other_managers().map(|manager| manager.hostname.as_str()));
         let problems = Vec::from_iter(problems.iter().map(Error::to_string));
         Error::Connect(format!(

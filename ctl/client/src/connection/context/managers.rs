@@ -1,4 +1,4 @@
-//! What a context has learned about the managers of its swarm.
+//! The managers of its swarm that a context has learned.
 //!
 //! This is a cache in `~/.swarm/managers`. Without it, a context only knows its own addresses, so
 //! a file that cannot be read or written is no error.
@@ -14,7 +14,7 @@ use crate::connection::daemon_address::SshHost;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(crate) struct Known {
+pub(crate) struct KnownManagers {
     /// The address of the context when it learned the rest. With another one, that is void.
     context_address: String,
     /// The ID of the node at the SSH address of the context.
@@ -59,7 +59,7 @@ pub(crate) struct Destination {
     pub(crate) is_guess: bool,
 }
 
-impl Known {
+impl KnownManagers {
     pub(crate) fn other_managers(&self) -> impl Iterator<Item = &Manager> {
         self.managers.iter().filter(|manager| Some(&manager.id) != self.own_node.as_ref())
     }
@@ -111,16 +111,19 @@ pub(crate) struct KnownFile {
 }
 
 impl KnownFile {
-    pub(crate) fn read(&self) -> Known {
+    pub(crate) fn read(&self) -> KnownManagers {
         let bytes = std::fs::read(&self.path).ok();
-        let stored = bytes.and_then(|bytes| serde_json::from_slice::<Known>(&bytes).ok());
+        let stored = bytes.and_then(|bytes| serde_json::from_slice::<KnownManagers>(&bytes).ok());
         stored.filter(|known| known.context_address == self.context_address).unwrap_or_else(|| {
-            Known { context_address: self.context_address.clone(), ..Known::default() }
+            KnownManagers {
+                context_address: self.context_address.clone(),
+                ..KnownManagers::default()
+            }
         })
     }
 
     /// Only writes the file if `edit` changes something.
-    pub(crate) fn change(&self, edit: impl FnOnce(&mut Known)) {
+    pub(crate) fn change(&self, edit: impl FnOnce(&mut KnownManagers)) {
         let old = self.read();
         let mut new = old.clone();
         edit(&mut new);
@@ -138,13 +141,17 @@ mod tests {
     use super::*;
 
     /// Three managers, of which the first is that of the context.
-    fn known(second_hostname: &str) -> Known {
+    fn known(second_hostname: &str) -> KnownManagers {
         let managers = [(1, "m1"), (2, second_hostname), (3, "m3")].map(|(number, name)| Manager {
             id: number.to_string(),
             hostname: name.to_owned(),
             addresses: vec![format!("10.0.0.{number}:2377")],
         });
-        Known { own_node: Some("1".to_owned()), managers: managers.into(), ..Known::default() }
+        KnownManagers {
+            own_node: Some("1".to_owned()),
+            managers: managers.into(),
+            ..KnownManagers::default()
+        }
     }
 
     #[test]

@@ -158,6 +158,7 @@ impl Session {
                     panic!("the node received an image of another node's task")
                 }
                 Message::ContainerPermission(_)
+                | Message::ConfirmPresence(_)
                 | Message::ConfirmEndpoints(_)
                 | Message::ContainersAttached(_)
                 | Message::EventsAck(_) => panic!("nothing requested this"),

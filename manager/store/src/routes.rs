@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use types::certificate::key_context;
 use types::feature_level::ROUTE_LEVEL;
 use types::network::{Protocol, PublishedPort};
 use types::route::{ProxySettings, Route, Tls};
-use types::secret::{ContentId, ContentKey};
-use types::{Node, Service, ServiceId, ServiceSpec, Version};
+use types::secret::ContentId;
+use types::{Node, Service, ServiceId, ServiceSpec};
 
 use crate::conflict::{Checked, conflict};
 use crate::{Kind, RefusalReason, State};
@@ -34,42 +33,7 @@ impl RouteIndex {
     }
 }
 
-/// An X.509 certificate chain with its key, encrypted with the key that also protects secrets.
-pub struct SealedChain<'a> {
-    pub sealed: &'a [u8],
-    /// Authenticated data of the encryption.
-    pub context: Vec<u8>,
-    /// Version of the object that contains it.
-    pub version: Version,
-}
-
 impl State {
-    /// The certificate that a route has now.
-    pub fn chain(&self, route: &Route) -> Option<SealedChain<'_>> {
-        match &route.tls {
-            Tls::Off => None,
-            Tls::Auto => {
-                let certificate = self.certificate(&route.host)?;
-                Some(SealedChain {
-                    sealed: certificate.issued.as_ref()?.pem.bytes(),
-                    context: key_context(&route.host),
-                    version: certificate.meta.version,
-                })
-            }
-            Tls::Secret(name) => {
-                let secret = self.secret_by_name(name)?;
-                let newest = secret.versions.last()?;
-                // The data of a stored secret is the same for all tasks.
-                let key = ContentKey { id: secret.id.into(), version: newest.number, task: None };
-                Some(SealedChain {
-                    sealed: newest.data.bytes(),
-                    context: key.context(),
-                    version: secret.meta.version,
-                })
-            }
-        }
-    }
-
     /// Removes the routes of a service from the index until its next write, so that another service
     /// can claim them. Only for a private copy of the state, on which changes are drafted.
     pub fn release_routes(&mut self, service: &Service) {

@@ -59,8 +59,8 @@ fn suspect(
     views: &[ServiceView],
     now: Timestamp,
 ) -> Option<String> {
-    use RequestFailure::{NoTask, Overloaded, Unreachable};
-    if matches!(failing.failure, NoTask | Overloaded | Unreachable) {
+    use RequestFailure::{MissingPasswords, NoTask, Overloaded, Unreachable};
+    if matches!(failing.failure, MissingPasswords | NoTask | Overloaded | Unreachable) {
         return None;
     }
     let stack = service.spec.labels.get(STACK_LABEL);
@@ -125,6 +125,10 @@ fn of_route(service: &Service, failing: &FailingRoute) -> Option<Finding> {
         RequestFailure::Abandoned => (
             "the tasks do not respond before their visitors give up".to_owned(),
             format!("{logs}, and the slow paths in {requests}"),
+        ),
+        RequestFailure::MissingPasswords => (
+            "the proxy answers 503, because it lacks the passwords of the route".to_owned(),
+            format!("create or repair the secret {}", route.auth.as_deref().unwrap_or("of auth")),
         ),
         RequestFailure::Refused => (
             "the route has worked before, but now only gets responses from 400 to 499".to_owned(),

@@ -32,6 +32,7 @@ use crate::cluster::REPLACE_AFTER_DEFAULT;
 use crate::container_spec::{HostAddress, Mount, MountKind, Privileges};
 use crate::deployer::CONFINED_LABEL;
 use crate::resources::{BlockIoKind, ResourceRequirements, Resources};
+use crate::route::Route;
 use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 
 /// The highest feature level of this daemon. It rises in every release that stores something new.
@@ -51,7 +52,12 @@ use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 /// | 11 | scheduled backups, restores and leases |
 /// | 12 | deployers, notifications |
 /// | 13 | the firewall for the containers of deployers, stacks with Compose's rules, one-off jobs, the heartbeat, the port of WireGuard, the retention of logs; on nodes also the logs of removed tasks, the history of usage, the origins of tags, spare copies, and loads and saves for clients |
-pub const FEATURE_LEVEL: u32 = 13;
+/// | 14 | redirects, protections, compression and error pages of routes; certificates by DNS |
+pub const FEATURE_LEVEL: u32 = 14;
+
+/// The feature level that managers and nodes need for the options of routes beyond the
+/// [basic ones](crate::route::Route::basic), and for certificates by DNS.
+pub const ROUTE_OPTIONS_LEVEL: u32 = 14;
 
 /// The feature level that managers and nodes need to [block destinations](crate::blocked).
 pub const FIREWALL_LEVEL: u32 = 13;
@@ -210,6 +216,7 @@ pub fn required_level(spec: &ServiceSpec) -> u32 {
         (RELEASE_LEVEL, settings.autoscale.is_some()),
         (RELEASE_LEVEL, settings.rebalances),
         (ROUTE_LEVEL, !settings.routes.is_empty()),
+        (ROUTE_OPTIONS_LEVEL, settings.routes.iter().any(Route::has_later_options)),
         (BACKUP_LEVEL, settings.backup.is_some()),
         (BACKUP_OPTIONS_LEVEL, settings.backup.is_some_and(|backup| backup.is_in_place)),
         (task_level(&spec.task), true),

@@ -37,6 +37,8 @@ pub enum RiskKind {
     NoNode,
     /// A service that has run without a memory limit gets the default of deployers.
     AddedLimit,
+    /// Visitors reach without its password or list of addresses what a route has protected.
+    Unprotected,
     /// A kind that only a newer manager knows.
     Other,
 }

@@ -1,6 +1,8 @@
 //! Routes: HTTP requests for a host and a path reach a service through the proxies of the cluster.
 
 mod of_cluster;
+mod options;
+mod protection;
 mod settings;
 mod status;
 
@@ -8,13 +10,14 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use ipnet::IpNet;
+pub use options::{PAGE_BYTES_MAX, page_key, passwords_key};
+pub use protection::{keep_protections, serving};
 pub use settings::{ProxySettings, RouteSettings};
 pub use status::{
     FailingRoute, LoggedRequest, ProxyStatus, RequestCounts, RequestFailure, RequestReport,
     RouteList, RouteStatus,
 };
-
-use crate::duration;
 
 /// Maximum number of routes of a service.
 const ROUTES_MAX: usize = 100;
@@ -23,7 +26,6 @@ const DNS_LABEL_BYTES_MAX: usize = 63;
 const PATH_BYTES_MAX: usize = 255;
 const PORT_DEFAULT: u16 = 80;
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
-const TIMEOUT_MAX: Duration = Duration::from_hours(24);
 
 /// A route such as `shop.example.com/api,port=9000`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +43,17 @@ pub struct Route {
     pub strips: bool,
     /// Time limit until the headers of a response. As in `timeout=0`, zero means unlimited.
     pub timeout: Duration,
+    /// The host to which visitors are sent. The route then reaches no task.
+    pub redirect: Option<String>,
+    /// The name of the secret with the users and their passwords.
+    pub auth: Option<String>,
+    /// The networks from which visitors may come; empty for all.
+    pub allow: Vec<IpNet>,
+    pub compresses: bool,
+    /// The name of the config with the page that replaces the proxy's own 502, 503 and 504.
+    pub error_page: Option<String>,
+    /// Whether all visitors get 503, except those that `allow` names.
+    pub is_in_maintenance: bool,
 }
 
 /// The source of a route's certificate.
@@ -48,9 +61,19 @@ pub struct Route {
 pub enum Tls {
     /// The ACME authority of the cluster.
     Auto,
+    /// The same authority, which validates the host through a DNS record.
+    Dns,
     Off,
     /// The newest version of the secret with this name. Like all options, the name is lowercased.
     Secret(String),
+}
+
+impl Tls {
+    /// Whether the cluster gets the certificate from its authority.
+    #[must_use]
+    pub fn is_ordered(&self) -> bool {
+        matches!(self, Self::Auto | Self::Dns)
+    }
 }
 
 /// Parses routes that are separated by white space.
@@ -102,6 +125,51 @@ pub fn host_and_path(text: &str) -> Result<(String, String), String> {
 }
 
 impl Route {
+    /// A route with the default options.
+    fn new(host: String, path: String) -> Self {
+        Self {
+            host,
+            path,
+            port: PORT_DEFAULT,
+            tls: Tls::Auto,
+            is_h2c: false,
+            strips: false,
+            timeout: TIMEOUT_DEFAULT,
+            redirect: None,
+            auth: None,
+            allow: vec![],
+            compresses: false,
+            error_page: None,
+            is_in_maintenance: false,
+        }
+    }
+
+    /// The same route with only the options that all releases with routes can parse.
+    #[must_use]
+    pub fn basic(&self) -> Self {
+        let tls = match &self.tls {
+            // These releases refuse `tls=auto` for a wildcard.
+            Tls::Dns | Tls::Auto if !self.is_in_dns() => Tls::Off,
+            Tls::Dns => Tls::Auto,
+            other => other.clone(),
+        };
+        let Self { port, is_h2c, strips, timeout, .. } = *self;
+        Self {
+            port,
+            tls,
+            is_h2c,
+            strips,
+            timeout,
+            ..Self::new(self.host.clone(), self.path.clone())
+        }
+    }
+
+    /// Whether it needs [`crate::feature_level::ROUTE_OPTIONS_LEVEL`].
+    #[must_use]
+    pub fn has_later_options(&self) -> bool {
+        *self != self.basic()
+    }
+
     /// Host and path, which identify it.
     #[must_use]
     pub fn name(&self) -> String {
@@ -113,7 +181,7 @@ impl Route {
     pub fn url(&self, [http_port, https_port]: [u16; 2]) -> String {
         let (scheme, port) = match self.tls {
             Tls::Off => ("http", Some(http_port).filter(|port| *port != 80)),
-            Tls::Auto | Tls::Secret(_) => ("https", Some(https_port).filter(|port| *port != 443)),
+            _ => ("https", Some(https_port).filter(|port| *port != 443)),
         };
         let port = port.map(|port| format!(":{port}")).unwrap_or_default();
         format!("{scheme}://{}{port}{}", self.host, self.path)
@@ -131,9 +199,12 @@ impl Route {
         self.port == other.port && self.is_h2c == other.is_h2c
     }
 
-    /// The same route with the port and protocol of `other`.
+    /// The same route with the port and protocol of `other`, unless one of them is a redirect.
     #[must_use]
     pub fn with_target_of(self, other: &Self) -> Self {
+        if self.redirect.is_some() || other.redirect.is_some() {
+            return self;
+        }
         Self { port: other.port, is_h2c: other.is_h2c, ..self }
     }
 
@@ -141,49 +212,12 @@ impl Route {
     /// `localhost`, or an IPv4 address, which is recognized by a number as its last label.
     #[must_use]
     pub fn is_in_dns(&self) -> bool {
-        let is_domain = |tld: &str| tld != "localhost" && tld.parse::<u64>().is_err();
-        !self.host.starts_with('*')
-            && self.host.rsplit_once('.').is_some_and(|(_, tld)| is_domain(tld))
+        is_domain(&self.host) && !self.host.starts_with('*')
     }
+}
 
-    fn set_option(&mut self, key: &str, value: &str) -> Result<(), &'static str> {
-        match (key, value) {
-            ("port", _) => {
-                let port = value.parse().ok().filter(|port| *port > 0);
-                self.port = port.ok_or("port must be a number from 1 to 65535")?;
-            }
-            ("tls", "auto") => self.tls = Tls::Auto,
-            ("tls", "off") => self.tls = Tls::Off,
-            ("tls", _) => {
-                let is_name = |name: &&str| {
-                    !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_graphic())
-                };
-                let name = value.strip_prefix("secret:").filter(is_name);
-                self.tls =
-                    Tls::Secret(name.ok_or("tls must be auto, off or secret:NAME")?.to_owned());
-            }
-            ("protocol", "http" | "h2c") => self.is_h2c = value == "h2c",
-            ("protocol", _) => return Err("protocol must be http or h2c"),
-            // A bare `strip` has an empty value, and means true.
-            ("strip", "" | "true" | "false") => self.strips = value != "false",
-            ("strip", _) => return Err("strip must be true or false"),
-            ("timeout", _) => {
-                let is_valid = |time: &Duration| {
-                    let is_whole_millis = time.subsec_nanos().is_multiple_of(1_000_000);
-                    *time <= TIMEOUT_MAX && is_whole_millis
-                };
-                let time = duration::parse(value).ok().filter(is_valid);
-                self.timeout =
-                    time.ok_or("timeout must be 0 or a duration from 1ms to 24h, such as 60s")?;
-            }
-            _ => {
-                return Err(
-                    "the options are port, tls, protocol, strip and timeout, separated by commas without spaces",
-                );
-            }
-        }
-        Ok(())
-    }
+fn is_domain(host: &str) -> bool {
+    host.rsplit_once('.').is_some_and(|(_, tld)| tld != "localhost" && tld.parse::<u64>().is_err())
 }
 
 impl FromStr for Route {
@@ -192,15 +226,7 @@ impl FromStr for Route {
     fn from_str(text: &str) -> Result<Self, String> {
         let mut parts = text.trim().split(',');
         let (host, path) = host_and_path(parts.next().unwrap_or_default())?;
-        let mut route = Self {
-            host,
-            path,
-            port: PORT_DEFAULT,
-            tls: Tls::Auto,
-            is_h2c: false,
-            strips: false,
-            timeout: TIMEOUT_DEFAULT,
-        };
+        let mut route = Self::new(host, path);
         let mut seen_keys = vec![];
         for option in parts.map(str::to_ascii_lowercase) {
             let (key, value) = option.split_once('=').unwrap_or((&option, ""));
@@ -210,12 +236,7 @@ impl FromStr for Route {
             }
             seen_keys.push(key.to_owned());
         }
-        if route.tls == Tls::Auto && !route.is_in_dns() {
-            return Err(format!(
-                "no authority can validate {} over HTTP: add tls=off or tls=secret:NAME",
-                route.host
-            ));
-        }
+        route.check_combination(&seen_keys)?;
         Ok(route)
     }
 }
@@ -237,10 +258,29 @@ impl fmt::Display for Route {
             f.write_str(",strip=true")?;
         }
         match self.timeout {
-            time if time == TIMEOUT_DEFAULT => Ok(()),
-            time if time.subsec_nanos() == 0 => write!(f, ",timeout={}s", time.as_secs()),
-            time => write!(f, ",timeout={}ms", time.as_millis()),
+            time if time == TIMEOUT_DEFAULT => {}
+            time if time.subsec_nanos() == 0 => write!(f, ",timeout={}s", time.as_secs())?,
+            time => write!(f, ",timeout={}ms", time.as_millis())?,
         }
+        if let Some(host) = &self.redirect {
+            write!(f, ",redirect={host}")?;
+        }
+        if let Some(name) = &self.auth {
+            write!(f, ",auth=secret:{name}")?;
+        }
+        for (index, network) in self.allow.iter().enumerate() {
+            write!(f, "{}{network}", if index == 0 { ",allow=" } else { "+" })?;
+        }
+        if self.compresses {
+            f.write_str(",compress")?;
+        }
+        if let Some(name) = &self.error_page {
+            write!(f, ",error-page=config:{name}")?;
+        }
+        if self.is_in_maintenance {
+            f.write_str(",maintenance")?;
+        }
+        Ok(())
     }
 }
 
@@ -248,6 +288,7 @@ impl fmt::Display for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Auto => f.write_str("auto"),
+            Self::Dns => f.write_str("dns"),
             Self::Off => f.write_str("off"),
             Self::Secret(name) => write!(f, "secret:{name}"),
         }
@@ -269,10 +310,23 @@ mod tests {
                 "localhost,tls=off,protocol=h2c,timeout=0s",
             ),
             ("a.example,timeout=1.5s\r\n", "a.example,timeout=1500ms"),
+            ("*.a.example,tls=DNS", "*.a.example,tls=dns"),
+            ("www.a.example,redirect=A.example.", "www.a.example,redirect=a.example"),
+            ("a.example,compress=false,maintenance=false", "a.example"),
+            (
+                "a.example,maintenance=true,error-page=config:P,compress=true,auth=secret:S",
+                "a.example,auth=secret:s,compress,error-page=config:p,maintenance",
+            ),
+            (
+                "a.example,allow=192.0.2.7+2001:DB8::/32",
+                "a.example,allow=192.0.2.7/32+2001:db8::/32",
+            ),
         ] {
             let routes = list(text).unwrap();
             assert_eq!(routes[0].to_string(), canonical);
             assert_eq!(list(canonical).unwrap(), routes);
+            let basic = routes[0].basic();
+            assert_eq!(basic.to_string().parse().as_ref(), Ok(&basic));
         }
     }
 
@@ -297,6 +351,25 @@ mod tests {
             ("web.localhost", "tls=off"),
             ("10.0.0.1", "tls=off"),
             ("true", "tls=off"), // A host name with a single label.
+            ("*.localhost,tls=dns", "tls=off"),
+            ("*.com,tls=dns", "tls=off"),
+            ("a.example,redirect=a.example", "loop"),
+            ("a.example,redirect=https://b.example", "only a host name"),
+            ("a.example,redirect=b.example/x", "only a host name"),
+            ("a.example,redirect=*.b.example", "only a host name"),
+            ("a.example,redirect=b.example,port=80", "cannot have the option port"),
+            ("a.example,auth=secret:s,redirect=b.example", "cannot have the option auth"),
+            ("a.example,auth=anna:pw", "secret:NAME"),
+            ("a.example,allow=", "at least one"),
+            ("a.example,allow", "at least one"),
+            ("a.example,allow=10.0.0.0/8+", "\"\" is no network"),
+            ("a.example,allow=10.0.0.0/33", "\"10.0.0.0/33\" is no network"),
+            ("a.example,allow=10.0.0.1/8", "10.0.0.0/8"),
+            ("a.example,allow=::ffff:10.0.0.1", "as IPv4"),
+            ("a.example,allow=10.0.0.0/8,10.1.0.0/16", "with +"),
+            (&format!("a.example,allow=::1{}", "+::1".repeat(100)), "at most 100"),
+            ("a.example,error-page=secret:p", "config:NAME"),
+            ("a.example,compress=gzip", "true or false"),
             ("a.example A.example/", "twice"),
             ("a.example a.example/b,tls=off", "same tls"),
             (&"a.example ".repeat(101), "at most 100"),

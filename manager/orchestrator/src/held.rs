@@ -43,7 +43,7 @@ pub(crate) fn working_side(
 ) -> Service {
     // Tasks with the same spec version must have the same spec, but the working spec can have
     // received a new secret. It can also need the ingress network, which older tasks lack.
-    let routes = spec.routes();
+    let routes = spec.task_routes();
     let tasks_with_spec = tasks.iter().filter(|task| {
         task.spec_version <= max_version
             && task.spec == spec.task

@@ -64,7 +64,7 @@ impl TaskTemplate {
         let needs_labels = !spec.labels.is_empty()
             && feature_level >= SERVICE_LABELS_LEVEL
             && spec.task.may_use_service_labels();
-        let routes = spec.routes();
+        let routes = spec.task_routes();
         // Only the tasks of a version that has not worked yet must prove that they listen. If no
         // version has worked, that is only checked in an update, and not for a new service.
         let is_unproven = match service.rollout().working {

@@ -17,7 +17,7 @@ enums! {
 crate::same_variants! {
     RiskKind = control::RiskKind {
         SecondWriter, LeftData, UnkeptData, SplitVolume, Ended, Undone, UnknownLabel, NoNode,
-        AddedLimit, Other
+        AddedLimit, Unprotected, Other
     }
 }
 

@@ -4,6 +4,7 @@ use types::NetworkId;
 use types::endpoint_table::{
     EarlyClients, NetworkSettings, Peer, ProtectedNode, Routing, ServiceEndpoint, TaskEndpoint,
 };
+use types::route::Route;
 
 use super::ConvertError;
 use super::field::{Field, decode};
@@ -35,7 +36,37 @@ messages! {
         index, data_path_port, wireguard_port, gossip_keys, proxy, is_mesh, protected_nodes,
     }
     required ProtectedNode = dispatcher::ProtectedNode { index, addresses, host_ports, proxy }
-    omitted Routing = dispatcher::Routing { routes, shadow_share, matches, counted_since }
+}
+
+/// Routes that older nodes must not serve are in a field that those do not know.
+impl Field<Option<dispatcher::Routing>> for Routing {
+    fn encode(&self) -> Option<dispatcher::Routing> {
+        if *self == Self::default() {
+            return None;
+        }
+        let mut message = dispatcher::Routing {
+            routes: self.routes.encode(),
+            later_routes: vec![],
+            shadow_share: self.shadow_share.encode(),
+            matches: self.matches.encode(),
+            counted_since: self.counted_since.encode(),
+        };
+        if self.routes.iter().any(Route::has_later_options) {
+            message.later_routes = std::mem::take(&mut message.routes);
+        }
+        Some(message)
+    }
+
+    fn decode(message: Option<dispatcher::Routing>) -> Result<Self, ConvertError> {
+        let mut message = message.unwrap_or_default();
+        message.routes.append(&mut message.later_routes);
+        Ok(Self {
+            routes: decode("routes", message.routes)?,
+            shadow_share: decode("shadow_share", message.shadow_share)?,
+            matches: decode("matches", message.matches)?,
+            counted_since: decode("counted_since", message.counted_since)?,
+        })
+    }
 }
 
 /// An alias of a service: the network on which it applies, and its DNS name.
@@ -47,5 +78,21 @@ impl Field<dispatcher::NetworkAlias> for (NetworkId, String) {
 
     fn decode(alias: dispatcher::NetworkAlias) -> Result<Self, ConvertError> {
         Ok((decode("network_id", alias.network_id)?, alias.name))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn older_nodes_know_no_route_of_a_service_with_a_protected_one() {
+        for (label, known) in [("a.test a.test/x", 2), ("a.test a.test/x,auth=secret:s", 0)] {
+            let routing =
+                Routing { routes: types::route::list(label).unwrap(), ..Routing::default() };
+            let message: Option<dispatcher::Routing> = routing.encode();
+            assert_eq!(message.as_ref().unwrap().routes.len(), known);
+            assert_eq!(Routing::decode(message).unwrap(), routing);
+        }
     }
 }

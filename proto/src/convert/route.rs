@@ -46,11 +46,39 @@ messages! {
     required LoggedRequest = crate::containers::LoggedRequest {
         time, duration, client, method, host, path, status, service,
     }
-    required RouteStatus = control::RouteStatus {
-        route, service, running_tasks, desired_tasks, not_before, not_after, next_order_at,
-        certificate_problem, dns_problem,
-    }
     required ProxyStatus = control::ProxyStatus { hostname, addr, is_down, problem }
+}
+
+/// Older clients cannot parse all options of a route, so those are in a field of their own.
+impl Field<control::RouteStatus> for RouteStatus {
+    fn encode(&self) -> control::RouteStatus {
+        control::RouteStatus {
+            route: self.route.basic().encode(),
+            full_route: self.route.has_later_options().then(|| self.route.encode()),
+            service: self.service.clone(),
+            running_tasks: self.running_tasks.encode(),
+            desired_tasks: self.desired_tasks.encode(),
+            not_before: self.not_before.encode(),
+            not_after: self.not_after.encode(),
+            next_order_at: self.next_order_at.encode(),
+            certificate_problem: self.certificate_problem.clone(),
+            dns_problem: self.dns_problem.clone(),
+        }
+    }
+
+    fn decode(message: control::RouteStatus) -> Result<Self, ConvertError> {
+        Ok(Self {
+            route: super::decode("route", message.full_route.unwrap_or(message.route))?,
+            service: message.service,
+            running_tasks: super::decode("running_tasks", message.running_tasks)?,
+            desired_tasks: super::decode("desired_tasks", message.desired_tasks)?,
+            not_before: super::decode("not_before", message.not_before)?,
+            not_after: super::decode("not_after", message.not_after)?,
+            next_order_at: super::decode("next_order_at", message.next_order_at)?,
+            certificate_problem: message.certificate_problem,
+            dns_problem: message.dns_problem,
+        })
+    }
 }
 
 /// A reason that only a later release knows decodes as `Unknown`.
@@ -66,6 +94,7 @@ impl Field<Option<objects::RequestFailure>> for RequestFailure {
             Self::Timeout => (Kind::Timeout, 0),
             Self::Abandoned => (Kind::Abandoned, 0),
             Self::Refused => (Kind::Refused, 0),
+            Self::MissingPasswords => (Kind::MissingPasswords, 0),
         };
         Some(objects::RequestFailure { kind: kind.into(), status: status.into() })
     }
@@ -82,6 +111,7 @@ impl Field<Option<objects::RequestFailure>> for RequestFailure {
             Kind::Timeout => Self::Timeout,
             Kind::Abandoned => Self::Abandoned,
             Kind::Refused => Self::Refused,
+            Kind::MissingPasswords => Self::MissingPasswords,
         })
     }
 }

@@ -75,7 +75,7 @@ impl Ports {
         // A task without routes of its own is reached through the current routes of its service.
         if routed.is_empty() {
             let routes = service.iter().flat_map(|service| &service.routing.routes);
-            published.extend(routes.map(port_of));
+            published.extend(routes.filter(|route| route.redirect.is_none()).map(port_of));
         }
         let are_published = !published.is_empty();
         // Without a network, no client can reach the ports that are only exposed.

@@ -125,6 +125,8 @@ pub enum RequestFailure {
     Abandoned,
     /// The route has worked, but all responses since then have a status from 400 to 499.
     Refused,
+    /// The proxy has no valid content of the secret that the option `auth` names.
+    MissingPasswords,
 }
 
 /// An entry of the access log: a request that a proxy has answered.

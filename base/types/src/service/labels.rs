@@ -185,6 +185,13 @@ impl ServiceSpec {
         self.setting(ROUTE, route::list).unwrap_or_default()
     }
 
+    /// The routes that reach tasks, as these record them. The other options only concern proxies, and
+    /// an older node could not parse them.
+    #[must_use]
+    pub fn task_routes(&self) -> Vec<Route> {
+        self.routes().iter().filter(|route| route.redirect.is_none()).map(Route::basic).collect()
+    }
+
     pub fn set_routes(&mut self, routes: &[Route]) {
         let texts: Vec<String> = routes.iter().map(ToString::to_string).collect();
         if texts.is_empty() {

@@ -100,10 +100,10 @@ impl Service {
         // targets contradict those of the task.
         let working_routes = self
             .fallback()
-            .map(ServiceSpec::routes)
+            .map(ServiceSpec::task_routes)
             .filter(|routes| !has_other_target(routes, &task.routes))
             .unwrap_or_default();
-        let routes = self.spec.routes();
+        let routes = self.spec.task_routes();
         let as_in_task = |route: &Route| {
             find_by_name(&task.routes, route).or_else(|| find_by_name(&working_routes, route))
         };
@@ -165,7 +165,7 @@ impl ServiceSpec {
     /// Like [`Self::needs_other_tasks`], but a new need for the ingress network does not count.
     fn is_other_version(&self, new: &Self) -> bool {
         self.task != new.task
-            || has_other_target(&self.routes(), &new.routes())
+            || has_other_target(&self.task_routes(), &new.task_routes())
             || !host_ports(self).eq(host_ports(new))
     }
 
@@ -176,7 +176,8 @@ impl ServiceSpec {
         let mut other_task = TaskSpec::clone(&other.task);
         other_task.force_update = self.task.force_update;
         // `is_same_work` ignores the placement.
-        other_task.is_same_work(&self.task) && !has_other_target(&self.routes(), &other.routes())
+        other_task.is_same_work(&self.task)
+            && !has_other_target(&self.task_routes(), &other.task_routes())
     }
 
     /// Applies to this spec the changes from `old` to `new` that both sides share: all except a new
@@ -219,8 +220,10 @@ impl ServiceSpec {
         for route in new.iter().filter(|route| is_changed(route)) {
             // A new route with the same target as an existing route gets the target that the
             // existing route has on this side.
-            let mut siblings = old.iter().filter(|other| other.has_target_of(route));
+            let mut siblings =
+                old.iter().filter(|other| other.redirect.is_none() && other.has_target_of(route));
             let matching = find_by_name(&own, route)
+                .filter(|known| known.redirect.is_none())
                 .or_else(|| siblings.find_map(|other| find_by_name(&own, other)));
             // All routes of a host must have the same TLS setting.
             for other in routes.iter_mut().filter(|other| other.host == route.host) {

@@ -55,7 +55,13 @@ pub(crate) fn automatic_rollback(
     if !rolls_back {
         return Ok(None);
     }
-    let previous = usable_previous(context.state, service)?;
+    let mut previous = usable_previous(context.state, service)?;
+    // Nobody has asked for this rollback, so it must not open a route.
+    let earlier_routes = previous.routes();
+    let routes = types::route::keep_protections(&earlier_routes, &service.spec.routes());
+    if routes != earlier_routes {
+        previous.set_routes(&routes);
+    }
     Ok(Some(after_rollback(context, previous, cause)))
 }
 

@@ -39,6 +39,7 @@ mod events;
 pub mod harden;
 mod health;
 mod interfaces;
+mod internet;
 mod key_rotator;
 mod leave;
 mod local_socket;

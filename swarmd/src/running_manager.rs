@@ -66,6 +66,7 @@ pub(crate) struct Context {
     pub(crate) image_registry: Option<worker::registry::Client>,
     /// Looks up the ID of an image in the store of this machine.
     pub(crate) own_images: manager::control_api::OwnImages,
+    pub(crate) internet: Arc<dyn manager::acme::Internet>,
     pub(crate) nodes: Arc<dyn manager::NodeDialer>,
     /// Whether the machine of a node answers gossip, which continues without its daemon.
     pub(crate) answers_gossip: manager::Answers,
@@ -91,7 +92,7 @@ impl RunningManager {
         bootstrap: Bootstrap,
     ) -> Result<Self, Error> {
         let parts = Parts {
-            internet: Arc::new(manager::acme::HostInternet),
+            internet: context.internet,
             node_id: context.node_id,
             events: Some(event_options(&context.files, &context.raft_dir).await?),
             raft: raft_options(&context.files, context.raft_dir, context.timing).await?,

@@ -27,11 +27,25 @@ pub fn findings(list: &RouteList, now: Timestamp) -> Vec<NamedFinding> {
                 Finding::warning(Check::Dns, &status.dns_problem, remedy),
             ));
         }
-        if let Some(finding) = check_certificate(status, now) {
+        if let Some(finding) = check_certificate(status, now)
+            && !shares_certificate(list, status)
+        {
             findings.push((Subject::Host(host.clone()), finding));
         }
     }
     findings
+}
+
+/// Whether a host uses the certificate of its wildcard, whose problem is then only reported once.
+fn shares_certificate(list: &RouteList, status: &RouteStatus) -> bool {
+    let parent = status.route.host.split_once('.').filter(|(first, _)| *first != "*");
+    let Some((_, parent)) = parent.filter(|_| status.route.tls.is_ordered()) else { return false };
+    list.routes.iter().any(|other| {
+        other.route.tls == Tls::Dns
+            && other.route.host.strip_prefix("*.") == Some(parent)
+            && other.not_after == status.not_after
+            && other.certificate_problem == status.certificate_problem
+    })
 }
 
 /// The problems of the proxies. If there is none, that is reported once, for the first host.
@@ -74,6 +88,11 @@ fn check_certificate(status: &RouteStatus, now: Timestamp) -> Option<Finding> {
     let has_failed = !has_certificate && !status.certificate_problem.is_empty();
     let remedy = match &status.route.tls {
         Tls::Secret(name) => format!("store a new one with `swarmctl secret update {name} FILE`"),
+        Tls::Dns => format!(
+            "check the credentials of the DNS provider and its zone, then run `swarmctl route \
+             retry '{}'`",
+            status.route.host
+        ),
         Tls::Auto | Tls::Off => format!(
             "let the authority reach port 80 at all addresses of the host, then run `swarmctl \
              route retry {}`",
@@ -129,6 +148,29 @@ pub fn certificate(status: &RouteStatus, now: Timestamp) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn problem_of_a_wildcard_is_reported_once() {
+        let failed = |(route, problem): (&str, &str)| RouteStatus {
+            route: route.parse().unwrap(),
+            service: String::new(),
+            running_tasks: 0,
+            desired_tasks: 0,
+            not_before: Timestamp::default(),
+            not_after: Timestamp::default(),
+            next_order_at: Timestamp::default(),
+            certificate_problem: problem.to_owned(),
+            dns_problem: String::new(),
+        };
+        let routes = [("*.a.test,tls=dns", "zone"), ("b.a.test", "zone"), ("c.a.test", "port 80")];
+        let list = RouteList {
+            routes: routes.map(failed).into(),
+            proxies: vec![],
+            settings: types::route::ProxySettings::default(),
+        };
+        let shared = list.routes.iter().map(|status| shares_certificate(&list, status));
+        assert_eq!(shared.collect::<Vec<_>>(), [false, true, false]);
+    }
 
     #[test]
     fn certificate_is_a_problem_if_it_has_failed_or_is_in_its_last_sixth() {

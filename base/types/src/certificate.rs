@@ -6,6 +6,10 @@ use std::net::IpAddr;
 
 use crate::{CertificateId, Meta, SecretBytes, Timestamp};
 
+/// The directory of lego in its container, and the read-only one in it with [`LegoCall::files`].
+pub const LEGO_DIR: &str = "/lego";
+pub const LEGO_FILES_DIR: &str = "/lego/accounts";
+
 /// The certificate of a host, with the state that a new leader needs to continue its renewal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
@@ -76,6 +80,29 @@ pub struct RouteKeys {
     pub thumbprint: String,
     /// Chain and key in PEM format, by host.
     pub certificates: BTreeMap<String, SecretBytes>,
+}
+
+/// A run of lego in a container, which orders a certificate with the DNS-01 challenge.
+#[derive(Clone, Debug)]
+pub struct LegoCall {
+    pub image: String,
+    pub args: Vec<String>,
+    pub variables: BTreeMap<String, SecretBytes>,
+    /// Contents by their paths below [`LEGO_FILES_DIR`]. Like the variables, they stay in memory.
+    pub files: BTreeMap<String, SecretBytes>,
+    /// The path below [`LEGO_DIR`] at which lego writes the certificate chain.
+    pub chain_file: String,
+}
+
+/// The result of a [`LegoCall`]. It lacks `Debug`, because `output` can contain credentials.
+pub struct LegoOutcome {
+    /// The name of the image, with its digest if it is from a registry.
+    pub image: String,
+    pub code: i32,
+    /// The end of what lego has printed.
+    pub output: String,
+    /// Empty if lego has written none.
+    pub chain: Vec<u8>,
 }
 
 /// The context of the encryption of a key: associated data (AEAD) that binds it to its host.

@@ -238,6 +238,7 @@ pub fn cluster_level(spec: &ClusterSpec) -> u32 {
         (WIREGUARD_PORT_LEVEL, spec.network.wireguard_port.is_some()),
         (NOTIFICATION_LEVEL, spec.notifies_through().is_some()),
         (HEARTBEAT_LEVEL, spec.beats_through().is_some()),
+        (ROUTE_OPTIONS_LEVEL, spec.acme_dns().is_some()),
     ])
 }
 

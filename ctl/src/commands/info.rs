@@ -172,6 +172,13 @@ fn cluster_lines(summary: &ClusterSummary) -> Vec<String> {
         lines.push(format!("  Log Retention: {}", output::human::go_duration(retention)));
     }
     lines.extend(summary.route_settings.iter().flat_map(super::route::settings));
+    if let Some(dns) = summary.route_settings.as_ref().and_then(|routes| routes.acme_dns.as_ref()) {
+        lines.push(format!("  DNS Provider: {}", dns.provider));
+        lines.push(format!("   Secret: {}", dns.secret));
+        lines.push(format!("   Image: {}", dns.image));
+        lines.push(format!("   Tested With: {}", dns.domain));
+        lines.extend(dns.resolvers.iter().map(|resolver| format!("   Resolver: {resolver}")));
+    }
     lines.extend(summary.wireguard_port.map(|port| format!(" WireGuard Port: {port}")));
     lines.push(" Raft:".to_owned());
     lines.push(format!("  Timeout Factor: {}", summary.timeout_factor));

@@ -18,7 +18,7 @@ use types::certificate::AcmeAccount;
 use types::route::RouteSettings;
 use types::{SecretBytes, System, Timestamp};
 
-use crate::{Error, Internet, internet};
+use crate::{Error, Internet, internet, lego};
 
 /// Binds the encrypted key of the account to its purpose.
 const ACCOUNT_CONTEXT: &[u8] = b"ACME account";
@@ -28,8 +28,8 @@ const ROOT_BYTES_MAX: usize = 64 << 10;
 /// Longest accepted `Retry-After`. The longest quota of Let's Encrypt is that of a week.
 const RETRY_AFTER_MAX: Duration = Duration::from_hours(7 * 24);
 
-/// Checks the directory URL and the root certificate of an authority, without contacting it. An
-/// empty URL turns ACME off.
+/// Checks the directory URL and the root certificate of an authority, and the settings for DNS,
+/// without contacting anybody. An empty URL turns ACME off.
 pub fn check_settings(settings: &RouteSettings) -> Result<(), Error> {
     let url = &settings.acme_directory;
     let is_https = url.parse::<Uri>().is_ok_and(|uri| uri.scheme_str() == Some("https"));
@@ -45,7 +45,7 @@ pub fn check_settings(settings: &RouteSettings) -> Result<(), Error> {
     if !root.is_empty() {
         internet::trust_anchors(Some(root.as_str())).map_err(Error::invalid)?;
     }
-    Ok(())
+    settings.acme_dns.as_ref().filter(|dns| !dns.is_off()).map_or(Ok(()), lego::check_settings)
 }
 
 /// Registers the `existing` account or a new one, and so accepts the terms of service. Returns the
@@ -78,10 +78,10 @@ pub async fn register(
 pub(crate) struct Authority {
     internet: Arc<dyn Internet>,
     system: System,
-    directory_url: String,
+    pub(crate) directory_url: String,
     /// The certificates to trust instead of those of the system.
-    root_pem: Option<String>,
-    account_key: Arc<Plain>,
+    pub(crate) root_pem: Option<String>,
+    pub(crate) account_key: Arc<Plain>,
     /// The [`Timestamp`] from the last `Retry-After`, in nanoseconds; 0 if there was none.
     retry_after: Arc<AtomicU64>,
 }

@@ -58,6 +58,6 @@ pub(crate) fn detail(problem: &Problem) -> String {
     shortened(text.map_or("the authority gives no reason", String::as_str))
 }
 
-fn shortened(text: &str) -> String {
+pub(crate) fn shortened(text: &str) -> String {
     text.chars().take(DETAIL_CHARS_MAX).collect()
 }

@@ -15,13 +15,14 @@ use tls_client::{PemFile, PemFileError, TrustedCertificates};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::lookup_host;
 use tokio_rustls::TlsConnector;
+use types::certificate::{LegoCall, LegoOutcome};
 
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
 
 pub(crate) type HttpResult = io::Result<Response<Bytes>>;
 
-/// The access of a manager to HTTP servers and to DNS.
+/// The access of a manager to HTTP servers, to DNS, and through lego to DNS providers.
 #[boxed::future]
 pub trait Internet: Send + Sync + 'static {
     /// Sends a request to its URL, without a time limit. Trusts the certificates in `root_pem`, or
@@ -30,6 +31,11 @@ pub trait Internet: Send + Sync + 'static {
 
     /// The addresses of a host; none if DNS fails.
     async fn resolve(&self, host: String) -> BTreeSet<IpAddr>;
+
+    /// Runs lego to its end, or until the future is dropped. Fails if its container does not start.
+    async fn run_lego(&self, _call: LegoCall) -> Result<LegoOutcome, String> {
+        Err("lego needs a manager that runs containers".to_owned())
+    }
 }
 
 /// Fails every request, and resolves no host.

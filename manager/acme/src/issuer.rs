@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use store::{Action, Event, Kind, LoopMonitor, ObjectId, Propose, State, Store, Watch};
 use tokio::task::JoinSet;
-use types::route::Tls;
+use types::route::{Route, Tls};
 use types::{Certificate, System, Timestamp, Version};
 
 use crate::job::Attempt;
@@ -58,6 +58,7 @@ impl Issuer {
                     && last.versions == versions(&state, host)
             });
             due.retain(|host, _| !busy_hosts.contains(host));
+            keep_one_for_lego(&state, &mut due, &busy_hosts, &last_jobs);
             let mut delay = None;
             for (start_at, host) in
                 by_start_time(due, &last_jobs).into_iter().take(JOBS_MAX - jobs.len())
@@ -134,9 +135,33 @@ impl Issuer {
     }
 }
 
-/// Whether a route of the host needs a certificate from the authority.
+/// Whether a route of the host needs a certificate of its own from the authority.
 pub(crate) fn is_needed(state: &State, host: &str) -> bool {
-    state.routes_of_host(host).any(|(route, _)| route.tls == Tls::Auto)
+    state.routes_of_host(host).any(|(route, _)| has_own_order(state, route))
+}
+
+fn has_own_order(state: &State, route: &Route) -> bool {
+    route.tls.is_ordered() && state.certificate_host(route) == route.host
+}
+
+pub(crate) fn needs_lego(state: &State, host: &str) -> bool {
+    state.routes_of_host(host).any(|(route, _)| route.tls == Tls::Dns)
+}
+
+/// Postpones hosts so that only one lego runs at a time. `example.com` and `*.example.com` need the
+/// same DNS record, and a slow provider must not occupy all jobs.
+fn keep_one_for_lego(
+    state: &State,
+    due: &mut BTreeMap<String, Timestamp>,
+    busy_hosts: &BTreeSet<String>,
+    last_jobs: &BTreeMap<String, LastJob>,
+) {
+    let waiting = due.extract_if(.., |host, _| needs_lego(state, host)).collect();
+    if !busy_hosts.iter().any(|host| needs_lego(state, host))
+        && let Some((start_at, host)) = by_start_time(waiting, last_jobs).pop_first()
+    {
+        due.insert(host, start_at);
+    }
 }
 
 /// Time until which a certificate without a route is kept. A route that returns finds its
@@ -153,7 +178,9 @@ fn due_times(state: &State, now: Timestamp) -> BTreeMap<String, Timestamp> {
     let mut times: BTreeMap<_, _> =
         unused.map(|certificate| (certificate.host.clone(), kept_until(certificate))).collect();
     if let Some(settings) = state.cluster().and_then(|cluster| cluster.acme()) {
-        for (route, _) in state.routes().filter(|(route, _)| route.tls == Tls::Auto) {
+        let can_order = |route: &Route| route.tls != Tls::Dns || settings.acme_dns.is_some();
+        let own = state.routes().filter(|(route, _)| has_own_order(state, route));
+        for (route, _) in own.filter(|(route, _)| can_order(route)) {
             let due = state
                 .certificate(&route.host)
                 .filter(|certificate| schedule::redated(certificate, now).is_none())

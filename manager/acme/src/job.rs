@@ -13,6 +13,9 @@
 //! valid        download the chain, check it, and store it with the key
 //! invalid      record the failure; `schedule` decides when a new order starts
 //! ```
+//!
+//! With `tls=dns`, one run of [`Lego`] replaces these steps. Its order is not stored, so the next
+//! leader starts another one.
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -24,19 +27,21 @@ use instant_acme::{
     Account, CertificateIdentifier, ChallengeStatus, ChallengeType, Identifier, NewOrder, Order,
     OrderStatus,
 };
-use rcgen::{CertificateParams, DistinguishedName, KeyPair};
+use rcgen::{CertificateParams, CertificateSigningRequest, DistinguishedName, KeyPair};
 use seal::{Plain, StoreKey};
 use store::{Action, State};
 use tokio::time::{sleep, timeout};
 use types::certificate::{Failures, Issued, OpenOrder, key_context};
 use types::node::NodeState;
+use types::route::DnsSettings;
 use types::{Certificate, CertificateId, SecretBytes, Timestamp};
 
 use crate::authority::Authority;
 use crate::chain::from_unix;
 use crate::error::detail;
-use crate::issuer::is_needed;
-use crate::{Chain, Error, Issuer, schedule};
+use crate::issuer::{is_needed, needs_lego};
+use crate::lego::Lego;
+use crate::{Chain, Credentials, Error, Issuer, schedule};
 
 /// Time limit for an attempt. The next one continues its order.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_mins(3);
@@ -64,6 +69,8 @@ pub(crate) struct Attempt<'a> {
     /// The hash of the account's key, with which every answer to a challenge ends.
     thumbprint: String,
     http_port: u16,
+    /// Only set for a host with `tls=dns`.
+    dns: Option<DnsSettings>,
     /// The certificate object with the changes of this attempt.
     certificate: Certificate,
     /// The object as it was last read or stored.
@@ -110,6 +117,7 @@ impl<'a> Attempt<'a> {
             store_key,
             thumbprint: account.thumbprint.clone(),
             http_port: settings.proxy.http_port,
+            dns: cluster.spec.acme_dns().filter(|_| needs_lego(state, host)).cloned(),
             certificate,
             saved: state.certificate(host).map(|certificate| Certificate::clone(certificate)),
         })
@@ -121,12 +129,18 @@ impl<'a> Attempt<'a> {
             self.request_window().await;
             return self.save().await;
         }
-        let has_address = self.refresh_addresses().await;
-        if has_address && self.certificate.failures.next_at <= self.now() {
+        if self.dns.is_some() {
+            self.forget_http_attempts();
+        }
+        let can_order = self.dns.is_some() || self.refresh_addresses().await;
+        if can_order && self.certificate.failures.next_at <= self.now() {
             let too_slow = "the authority did not finish the order in time";
-            let result = timeout(ATTEMPT_TIMEOUT, Box::pin(self.order()))
-                .await
-                .unwrap_or_else(|_| Err(Error::Unavailable(too_slow.to_owned())));
+            let result = match self.dns.clone() {
+                Some(dns) => Box::pin(self.order_by_dns(&dns)).await,
+                None => timeout(ATTEMPT_TIMEOUT, Box::pin(self.order()))
+                    .await
+                    .unwrap_or_else(|_| Err(Error::Unavailable(too_slow.to_owned()))),
+            };
             match result {
                 Ok(()) => tracing::info!(host = self.certificate.host, "received a certificate"),
                 // Recording this failure would need the store, too.
@@ -194,6 +208,28 @@ impl<'a> Attempt<'a> {
         true
     }
 
+    /// After a change from `tls=auto` to `tls=dns`, brings the next attempt forward. The addresses
+    /// are removed, because a certificate would no longer show that they lead to a proxy.
+    fn forget_http_attempts(&mut self) {
+        self.certificate.order = None;
+        if !std::mem::take(&mut self.certificate.addresses).is_empty() {
+            schedule::record_new_addresses(&mut self.certificate.failures);
+        }
+    }
+
+    async fn order_by_dns(&mut self, dns: &DnsSettings) -> Result<(), Error> {
+        let credentials =
+            Credentials::read(&self.issuer.store.state(), &dns.secret, &self.store_key)?;
+        let lego = Lego {
+            internet: &*self.issuer.internet,
+            authority: &self.authority,
+            dns,
+            credentials: &credentials,
+        };
+        let obtained = lego.order(&self.certificate.host).await?;
+        self.record_issued(obtained.pem)
+    }
+
     fn record_failure(&mut self, error: &Error) {
         let text = failure::chain(error);
         let now = self.now();
@@ -222,7 +258,11 @@ impl<'a> Attempt<'a> {
             }
         };
         let chain_pem = self.await_chain(&mut order, &private_key).await?;
-        let pem = Plain::new([chain_pem.as_bytes(), b"\n", &private_key].concat());
+        self.record_issued(Plain::new([chain_pem.as_bytes(), b"\n", &private_key].concat()))
+    }
+
+    /// Checks a new chain with its key, and schedules its renewal.
+    fn record_issued(&mut self, pem: Plain) -> Result<(), Error> {
         let Chain { not_before, not_after, .. } = Chain::check(&pem, &self.certificate.host)?;
         self.certificate.issued = Some(Issued {
             pem: self.seal(pem)?,
@@ -339,10 +379,8 @@ impl<'a> Attempt<'a> {
 
     async fn finalize(&self, order: &mut Order, key: &[u8]) -> Result<(), Error> {
         let key = KeyPair::from_pem(str::from_utf8(key).map_err(Error::invalid)?)?;
-        let mut request = CertificateParams::new([self.certificate.host.clone()])?;
-        // By default, `rcgen` adds a common name that is not the host.
-        request.distinguished_name = DistinguishedName::new();
-        Ok(order.finalize_csr(request.serialize_request(&key)?.der()).await?)
+        let request = certificate_request(&self.certificate.host, &key)?;
+        Ok(order.finalize_csr(request.der()).await?)
     }
 
     fn seal(&self, plain: Plain) -> Result<SecretBytes, Error> {
@@ -369,6 +407,17 @@ impl<'a> Attempt<'a> {
         self.saved = Some(self.certificate.clone());
         Ok(())
     }
+}
+
+/// The request for a certificate with only this name.
+pub(crate) fn certificate_request(
+    host: &str,
+    key: &KeyPair,
+) -> Result<CertificateSigningRequest, Error> {
+    let mut request = CertificateParams::new([host.to_owned()])?;
+    // By default, `rcgen` adds a common name that is not the host.
+    request.distinguished_name = DistinguishedName::new();
+    Ok(request.serialize_request(key)?)
 }
 
 /// Why an order is invalid. It is for one host, and so has only one authorization.

@@ -1,6 +1,7 @@
 //! Tests the issuer against a fake ACME authority in simulated time, and the check of certificates.
 
 mod authority;
+mod dns;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use types::{
     ServiceId, System, Timestamp, testing,
 };
 
-use self::authority::{LATENCY, TestAuthority, URL};
+use self::authority::{LATENCY, LEGO_TIME, TestAuthority, URL};
 use crate::{Chain, Issuer, register};
 
 const MINUTE: Duration = Duration::from_mins(1);

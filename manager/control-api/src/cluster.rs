@@ -1,5 +1,6 @@
 //! The settings of the cluster and its join tokens.
 
+mod dns;
 mod settings;
 
 pub use settings::ClusterUpdate;

@@ -1,8 +1,9 @@
 //! Lists routes with the state of their certificates and proxies. A route is a host name and path
 //! that lead to a service, and a proxy is the process on a node that serves routes. With
-//! `tls=auto`, the leader orders the certificate of a route from an ACME authority.
+//! `tls=auto` or `tls=dns`, the leader orders the certificate of a route from an ACME authority.
 
 pub(crate) mod check;
+pub(crate) mod files;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,7 +14,7 @@ use futures::StreamExt as _;
 use store::{Action, State};
 use types::node::NodeState;
 use types::route::{
-    FailingRoute, ProxySettings, ProxyStatus, Route, RouteList, RouteStatus, Tls, host_and_path,
+    FailingRoute, ProxySettings, ProxyStatus, Route, RouteList, RouteStatus, host_and_path,
 };
 use types::{Certificate, Node, Timestamp};
 
@@ -72,15 +73,18 @@ impl ControlApi {
         let (host, _) = host_and_path(host).map_err(|problem| Invalid::new("Host", problem))?;
         let state = self.state();
         let now = self.system.now();
-        if !state.routes_of_host(&host).any(|(route, _)| route.tls == Tls::Auto) {
-            return Err(Error::Precondition(format!("{host} has no route with tls=auto")));
-        }
-        if self.stored_cluster()?.acme().is_none() {
-            return Err(Error::Precondition(check::NO_AUTHORITY.to_owned()));
-        }
-        let Some(failed) =
-            state.certificate(&host).filter(|certificate| !certificate.failures.error.is_empty())
+        let Some((route, _)) =
+            state.routes_of_host(&host).find(|(route, _)| route.tls.is_ordered())
         else {
+            return Err(Error::Precondition(format!(
+                "{host} has no route with tls=auto or tls=dns"
+            )));
+        };
+        if let Some(problem) = check::missing_setting(&state, route) {
+            return Err(Error::Precondition(problem.to_owned()));
+        }
+        let certificate = state.certificate(&state.certificate_host(route));
+        let Some(failed) = certificate.filter(|found| !found.failures.error.is_empty()) else {
             return Err(Error::Precondition(format!("no order for {host} has failed")));
         };
         let allowed_at = schedule::earliest(&failed.failures);
@@ -140,7 +144,7 @@ fn route_status(state: &State, route: &Route, view: &ServiceView) -> RouteStatus
         certificate_problem: String::new(),
         dns_problem: String::new(),
     };
-    if route.tls == Tls::Auto {
+    if route.tls.is_ordered() {
         describe_ordered_certificate(state, &mut status);
         return status;
     }
@@ -155,16 +159,16 @@ fn route_status(state: &State, route: &Route, view: &ServiceView) -> RouteStatus
 
 /// Fills in the validity, the next order and the last error of a certificate from the authority.
 fn describe_ordered_certificate(state: &State, status: &mut RouteStatus) {
-    let certificate = state.certificate(&status.route.host);
-    if let Some(issued) = certificate.and_then(|certificate| certificate.issued.as_ref()) {
+    let served = state.served_certificate(&status.route);
+    if let Some(issued) = served.and_then(|certificate| certificate.issued.as_ref()) {
         status.not_before = issued.not_before;
         status.not_after = issued.not_after;
     }
-    let Some(settings) = state.cluster().and_then(|cluster| cluster.acme()) else {
-        check::NO_AUTHORITY.clone_into(&mut status.certificate_problem);
-        return;
-    };
-    if let Some(certificate) = certificate {
+    if let Some(problem) = check::missing_setting(state, &status.route) {
+        problem.clone_into(&mut status.certificate_problem);
+    } else if let Some(settings) = state.cluster().and_then(|cluster| cluster.acme())
+        && let Some(certificate) = state.certificate(&state.certificate_host(&status.route))
+    {
         status.next_order_at = schedule::order_at(certificate, &settings.acme_directory);
         status.certificate_problem.clone_from(&certificate.failures.error);
     }

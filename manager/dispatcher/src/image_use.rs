@@ -40,7 +40,11 @@ pub(crate) fn removable(
         live.flat_map(|task| mounted_images(&task.spec).chain([task.spec.container.image.clone()]));
     // Any node may have to restore a backup, also while the registry of restic is unreachable.
     let of_backups = state.backups().map(|backups| backups.image.as_str().into());
-    for position in of_tasks.chain(of_backups).filter_map(|name| position_of(&name)) {
+    // The same holds for lego, which a leader only runs every few months.
+    let dns = state.cluster().and_then(|cluster| cluster.spec.acme_dns());
+    let of_lego = dns.map(|dns| dns.image.as_str().into());
+    for position in of_tasks.chain(of_backups).chain(of_lego).filter_map(|name| position_of(&name))
+    {
         is_needed[position] = true;
     }
     for service in state.services() {

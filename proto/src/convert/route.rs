@@ -2,8 +2,8 @@
 
 use types::certificate::{AcmeAccount, Certificate, Failures, Issued, OpenOrder};
 use types::route::{
-    FailingRoute, LoggedRequest, ProxySettings, ProxyStatus, RequestCounts, RequestFailure,
-    RequestReport, RouteList, RouteSettings, RouteStatus,
+    DnsSettings, FailingRoute, LoggedRequest, ProxySettings, ProxyStatus, RequestCounts,
+    RequestFailure, RequestReport, RouteList, RouteSettings, RouteStatus,
 };
 
 use super::ConvertError;
@@ -17,7 +17,10 @@ use crate::{control, dispatcher, objects};
 // decodes as `Default`, and `omitted` does not send that value. After `;` come renamed fields.
 messages! {
     default RouteSettings = objects::RouteSettings {
-        proxy, constraints, acme_directory, acme_root, acme_terms,
+        proxy, constraints, acme_directory, acme_root, acme_terms, acme_dns,
+    }
+    required DnsSettings = objects::DnsSettings {
+        provider, image, secret, domain, resolvers, is_proven,
     }
     default ProxySettings = objects::ProxySettings { http_port, https_port, trusted_proxies }
     omitted RequestCounts = objects::RequestCounts {

@@ -341,6 +341,7 @@ impl NodeActor {
                     Some(image.to_string())
                 })
             },
+            internet: Arc::new(crate::internet::NodeInternet(Arc::downgrade(&self.environment))),
             nodes: Arc::new(self.environment.peers.clone()),
             containers: self.environment.containers.clone(),
             events: self.environment.events.clone(),

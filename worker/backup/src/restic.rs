@@ -23,6 +23,7 @@ pub use listing::{Listing, select};
 use output::{LOCKED_CODE, Output, Patience};
 use types::Timestamp;
 use types::backup::{Repository, Snapshot};
+use types::certificate::{LegoCall, LegoOutcome};
 pub(crate) use upkeep::{CHECK_PARTS, Extent};
 
 const VOLUMES_DIR: &str = "/volumes";
@@ -114,6 +115,11 @@ impl Restic {
     /// node keeps its name.
     pub async fn pin_image(&self, name: &str) -> Result<String, Error> {
         self.containers.pin_image(name).await
+    }
+
+    /// Runs lego for a manager. It shares the runtime of restic, which also removes its leftovers.
+    pub async fn run_lego(&self, call: LegoCall) -> Result<LegoOutcome, Error> {
+        self.containers.run_lego(call).await
     }
 
     /// Runs a command, and after a lock has stopped it, once more without the stale locks. `saved` has

@@ -1,9 +1,17 @@
 //! The route settings of a cluster, and the nodes that they select.
 
-use super::{ProxySettings, RouteSettings};
+use super::{DnsSettings, ProxySettings, RouteSettings};
 use crate::constraint::all_match;
 use crate::feature_level::{ROUTE_LEVEL, supports};
-use crate::{Cluster, Node, NodeRole};
+use crate::{Cluster, ClusterSpec, Node, NodeRole};
+
+impl ClusterSpec {
+    /// The settings for certificates by DNS, unless those are off.
+    #[must_use]
+    pub fn acme_dns(&self) -> Option<&DnsSettings> {
+        self.routes.as_ref()?.acme_dns.as_ref().filter(|dns| !dns.is_off())
+    }
+}
 
 impl Cluster {
     /// The settings of the proxies; the defaults if the cluster has no route settings.

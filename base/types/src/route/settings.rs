@@ -1,5 +1,7 @@
 //! Settings of the cluster for the HTTP proxies that serve its routes, and for their certificates.
 
+use std::net::IpAddr;
+
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +23,35 @@ pub struct RouteSettings {
     /// authority, and ignore the value of a user.
     #[serde(rename = "ACMETerms")]
     pub acme_terms: String,
+    /// In an update, `None` keeps the stored settings, because older clients do not know them.
+    #[serde(rename = "ACMEDNS", skip_serializing_if = "Option::is_none")]
+    pub acme_dns: Option<DnsSettings>,
+}
+
+/// How the leader runs lego for routes with `tls=dns`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct DnsSettings {
+    /// The code of the DNS provider in lego, such as `cloudflare`.
+    pub provider: String,
+    /// Managers add the digest that the image has during the test order.
+    pub image: String,
+    /// The name of the secret with the variables of the provider.
+    pub secret: String,
+    /// The host of the test order. If it is empty, managers choose that of a route.
+    pub domain: String,
+    /// The DNS servers in which lego looks for the zone and its record; empty for the node's.
+    pub resolvers: Vec<IpAddr>,
+    /// Managers set it after the test order. A client clears it to have the order repeated.
+    pub is_proven: bool,
+}
+
+impl DnsSettings {
+    /// Whether this is the value with which an update removes the settings.
+    #[must_use]
+    pub fn is_off(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,11 +6,14 @@ use std::net::IpAddr;
 
 use clap::Args;
 use ctl_client::error::Error;
+use ctl_client::flags::edit::set;
 use ipnet::IpNet;
-use types::route::RouteSettings;
+use types::route::{DnsSettings, RouteSettings, host_and_path};
 
 /// Managers accept less than this of a root certificate, so they reject a truncated file.
 const ROOT_BYTES_MAX: u64 = 128 << 10;
+/// The official image of lego. Managers store the digest that this name has during the set-up.
+const LEGO_IMAGE: &str = "goacme/lego:v4";
 
 #[derive(Args, Debug, Default, PartialEq)]
 pub(super) struct RouteFlags {
@@ -21,6 +24,8 @@ pub(super) struct RouteFlags {
     /// Trust this root certificate for the URL of --acme
     #[arg(long, value_name = "FILE", requires = "acme", value_parser = read_root)]
     acme_root: Option<String>,
+    #[command(flatten)]
+    dns: DnsFlags,
     /// Ports on which proxies accept HTTP and HTTPS (default 80,443)
     #[arg(long, value_name = "HTTP,HTTPS", value_parser = parse_ports)]
     route_ports: Option<(u16, u16)>,
@@ -32,7 +37,57 @@ pub(super) struct RouteFlags {
     route_trusted_proxy: Vec<Vec<IpNet>>,
 }
 
+#[derive(Args, Debug, Default, PartialEq)]
+struct DnsFlags {
+    /// Get certificates for routes with tls=dns through this DNS provider of lego, or off. Each
+    /// --acme-dns option orders a test certificate first
+    #[arg(long = "acme-dns", value_name = "PROVIDER")]
+    provider: Option<String>,
+    /// Secret with the variables of the DNS provider, as NAME=value lines
+    #[arg(long = "acme-dns-secret", value_name = "SECRET")]
+    secret: Option<String>,
+    /// Image with lego 4 (default goacme/lego:v4)
+    #[arg(long = "acme-dns-image", value_name = "IMAGE")]
+    image: Option<String>,
+    /// Host name of the test certificate (default: the previous one, or that of a route)
+    #[arg(long = "acme-dns-domain", value_name = "HOST", value_parser = parse_host)]
+    domain: Option<String>,
+    /// Replace the DNS servers in which lego looks for its records; empty selects those of the node
+    #[arg(long = "acme-dns-resolver", value_name = "IP", value_parser = parse_addresses)]
+    resolvers: Vec<Vec<IpAddr>>,
+}
+
+impl DnsFlags {
+    fn is_off(&self) -> bool {
+        matches!(self.provider.as_deref(), Some("off" | ""))
+    }
+
+    fn apply(&self, settings: &mut Option<DnsSettings>) {
+        if self.is_off() {
+            *settings = Some(DnsSettings::default());
+        } else if *self != Self::default() {
+            let dns = settings.get_or_insert_with(|| DnsSettings {
+                image: LEGO_IMAGE.to_owned(),
+                ..DnsSettings::default()
+            });
+            set(&mut dns.provider, self.provider.as_deref().map(str::to_ascii_lowercase));
+            set(&mut dns.secret, self.secret.clone());
+            set(&mut dns.image, self.image.clone());
+            set(&mut dns.domain, self.domain.clone());
+            if !self.resolvers.is_empty() {
+                dns.resolvers = self.resolvers.concat();
+            }
+            dns.is_proven = false;
+        }
+    }
+}
+
 impl RouteFlags {
+    /// Whether the manager orders a test certificate before it responds.
+    pub(super) fn sets_up_dns(&self) -> bool {
+        self.dns != DnsFlags::default() && !self.dns.is_off()
+    }
+
     pub(super) fn apply(&self, settings: &mut Option<RouteSettings>) {
         // Without any of these flags, absent settings must stay absent.
         if *self == Self::default() {
@@ -43,6 +98,7 @@ impl RouteFlags {
             settings.acme_directory.clone_from(directory);
             settings.acme_root = self.acme_root.clone().unwrap_or_default();
         }
+        self.dns.apply(&mut settings.acme_dns);
         if let Some(ports) = self.route_ports {
             (settings.proxy.http_port, settings.proxy.https_port) = ports;
         }
@@ -76,6 +132,21 @@ fn read_root(path: &str) -> io::Result<String> {
     if text.is_empty() { Err(io::Error::other("the file is empty")) } else { Ok(text) }
 }
 
+/// Parses `--acme-dns-domain`. An empty value lets the manager choose.
+fn parse_host(text: &str) -> Result<String, &'static str> {
+    match host_and_path(text) {
+        Ok((host, path)) if path.is_empty() => Ok(host),
+        _ if text.is_empty() => Ok(String::new()),
+        _ => Err("it must be a host name such as example.com or *.example.com"),
+    }
+}
+
+fn parse_addresses(text: &str) -> Result<Vec<IpAddr>, &'static str> {
+    let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
+    let addresses = parts.map(str::parse::<IpAddr>);
+    addresses.collect::<Result<_, _>>().map_err(|_| "it must be an IP address without a port")
+}
+
 fn parse_ports(text: &str) -> Result<(u16, u16), &'static str> {
     let ports = text
         .split_once(',')
@@ -105,4 +176,47 @@ pub(super) fn confirm_stored(
         ctl_client::output::line(format!("Accepted the terms of service: {terms}"))?;
     }
     Ok(())
+}
+
+/// Reports the test order of `--acme-dns`, given the settings that the manager has returned.
+pub(super) fn confirm_dns(new: Option<&proto::objects::RouteSettings>) -> Result<(), Error> {
+    let problem = "this manager does not support --acme-dns: upgrade all managers first";
+    let dns = new.and_then(|settings| settings.acme_dns.as_ref());
+    let Some(dns) = dns else { return Err(Error::Failed(problem.to_owned())) };
+    if !dns.image.contains('@') {
+        ctl_client::output::note(format!(
+            "warning: {} is from no registry, so each manager needs its own copy",
+            dns.image
+        ));
+    }
+    Ok(ctl_client::output::line(format!("Received a test certificate for {}.", dns.domain))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dns_flags_keep_other_settings_and_repeat_the_proof() {
+        let stored = DnsSettings {
+            provider: "desec".to_owned(),
+            image: "lego:1".to_owned(),
+            is_proven: true,
+            ..DnsSettings::default()
+        };
+        let provider =
+            |name: &str| DnsFlags { provider: Some(name.to_owned()), ..DnsFlags::default() };
+        let repeated = DnsSettings { is_proven: false, ..stored.clone() };
+        let first = DnsSettings { image: LEGO_IMAGE.to_owned(), ..repeated.clone() };
+        for (flags, mut settings, expected) in [
+            (DnsFlags::default(), None, None),
+            (DnsFlags::default(), Some(stored.clone()), Some(stored.clone())),
+            (provider("deSEC"), None, Some(first)),
+            (provider("desec"), Some(stored.clone()), Some(repeated)),
+            (provider("off"), Some(stored), Some(DnsSettings::default())),
+        ] {
+            flags.apply(&mut settings);
+            assert_eq!(settings, expected, "{flags:?}");
+        }
+    }
 }

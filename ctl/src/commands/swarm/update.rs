@@ -27,6 +27,7 @@ const NAME_LETTERS_MAX: usize = 64;
 #[command(after_help = "Examples:
   swarmctl update --cert-expiry 720h         Applies at the next renewal
   swarmctl update --acme letsencrypt         Get certificates for routes
+  swarmctl update --acme-dns cloudflare --acme-dns-secret dns --acme-dns-domain example.com
   swarmctl update --autolock=true            Print the new unlock key
   swarmctl update --log-retention 30d        Keep the logs of removed tasks
   swarmctl update --rotate-data-keys         Re-encrypt the Raft logs
@@ -88,6 +89,9 @@ pub(crate) struct Update {
 impl Update {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
+        if self.routes.sets_up_dns() {
+            output::note("ordering a test certificate through DNS, which can take minutes");
+        }
         // The cluster object can change between the read and the write, because the leader also
         // writes it, for example after an upgrade of all managers.
         retry_if_stale(async || self.update(&connection).await).await
@@ -121,6 +125,9 @@ impl Update {
                 .unwrap_or_default();
             if spec.routes.is_some() {
                 super::routes::confirm_stored(stored.routes.as_ref(), updated.routes.clone())?;
+            }
+            if self.routes.sets_up_dns() {
+                super::routes::confirm_dns(updated.routes.as_ref())?;
             }
             self.check_nothing_dropped(&spec, &updated)?;
         }

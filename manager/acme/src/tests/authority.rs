@@ -12,6 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 use rcgen::{CertificateParams, CertificateSigningRequestParams, KeyPair};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
+use types::certificate::{LegoCall, LegoOutcome};
 use types::{System, Timestamp};
 
 use crate::internet::{HttpResult, Internet};
@@ -19,6 +20,8 @@ use crate::internet::{HttpResult, Internet};
 pub(super) const URL: &str = "https://ca.test";
 /// Time that a response needs. Meanwhile, the manager that waits for it can lose its leadership.
 pub(super) const LATENCY: Duration = Duration::from_millis(10);
+/// Time that a run of lego needs.
+pub(super) const LEGO_TIME: Duration = Duration::from_secs(5);
 
 pub(super) struct TestAuthority {
     pub(super) system: System,
@@ -37,6 +40,9 @@ pub(super) struct Records {
     pub(super) window: Option<Range<Timestamp>>,
     pub(super) request_times: Vec<Timestamp>,
     pub(super) orders: Vec<Order>,
+    /// If set, lego fails with this message.
+    pub(super) lego_error: Option<&'static str>,
+    pub(super) lego_calls: Vec<(Timestamp, LegoCall)>,
 }
 
 pub(super) struct Order {
@@ -107,7 +113,9 @@ impl Records {
                 let order = &mut self.orders[index];
                 assert_eq!(order.status, "ready");
                 order.status = "valid";
-                order.chain = Some(sign(decode(&payload["csr"]), now));
+                let der = decode(&payload["csr"]);
+                let request = CertificateSigningRequestParams::from_der(&der.into()).unwrap();
+                order.chain = Some(sign(request, now));
             }
             "order" | "authorization" => {}
             _ => panic!("unknown resource {resource}"),
@@ -144,8 +152,7 @@ fn decode(text: &Value) -> Vec<u8> {
 }
 
 /// Signs a certificate request for 90 days, with a new issuer.
-fn sign(csr_der: Vec<u8>, now: Timestamp) -> String {
-    let mut request = CertificateSigningRequestParams::from_der(&csr_der.into()).unwrap();
+fn sign(mut request: CertificateSigningRequestParams, now: Timestamp) -> String {
     request.params.not_before = OffsetDateTime::from_unix_timestamp_nanos(now.0.into()).unwrap();
     request.params.not_after = request.params.not_before + 90 * super::DAY;
     // Requests for renewal information identify a certificate with this extension.
@@ -164,5 +171,19 @@ impl Internet for TestAuthority {
 
     async fn resolve(&self, _host: String) -> BTreeSet<IpAddr> {
         self.records().addresses.clone()
+    }
+
+    async fn run_lego(&self, call: LegoCall) -> Result<LegoOutcome, String> {
+        self.records().lego_calls.push((self.system.now(), call.clone()));
+        tokio::time::sleep(LEGO_TIME).await;
+        let pem = str::from_utf8(call.files["request.pem"].bytes()).unwrap();
+        let request = CertificateSigningRequestParams::from_pem(pem).unwrap();
+        let error = self.records().lego_error;
+        Ok(LegoOutcome {
+            image: call.image.clone(),
+            code: i32::from(error.is_some()),
+            output: error.unwrap_or_default().to_owned(),
+            chain: sign(request, self.system.now()).into_bytes(),
+        })
     }
 }

@@ -34,6 +34,7 @@ impl ControlApi {
             self.check_feature_level(cluster_level(spec))?;
             account = self.register_acme_account(spec, version).await?;
             self.try_heartbeat(spec).await?;
+            self.set_up_dns(spec, version).await?;
             notifications = self.change_receiver(spec, *version).await?;
         }
         // The key is generated even if it stays unused, so that `updated_cluster` is pure.

@@ -14,8 +14,11 @@ use types::{Service, ServiceSpec, Timestamp};
 use crate::Invalid;
 
 /// The problem of a route with `tls=auto` in a cluster without an ACME authority.
-pub(super) const NO_AUTHORITY: &str = "the swarm has no authority for certificates: accept the \
+pub(crate) const NO_AUTHORITY: &str = "the swarm has no authority for certificates: accept the \
                                        terms of one with `swarmctl update --acme letsencrypt`";
+/// The problem of a route with `tls=dns` in a cluster without a DNS provider.
+const NO_PROVIDER: &str = "the swarm has no DNS provider for certificates: set one with `swarmctl \
+                           update --acme-dns PROVIDER --acme-dns-secret NAME`";
 /// Maximum length of each of the lists `constraints` and `trusted_proxies` in the settings.
 const LIST_MAX: usize = 100;
 /// The validity of a new certificate may begin this far in the future, because clocks differ.
@@ -36,18 +39,19 @@ pub(crate) fn routes_problem(
         return Some(format!("proxies cannot reach tasks on network {}", network.target));
     }
     let stored_routes = stored.map(|stored| stored.spec.routes()).unwrap_or_default();
-    let stable_routes = service.stable_spec().routes();
-    let has_authority = state.cluster().is_some_and(|cluster| cluster.acme().is_some());
+    let stable_routes = service.stable_spec().task_routes();
     // During a trial (a canary deployment) the old, "stable" tasks also get requests. They need a
     // route with the same port, or with the same host and path.
     let lacks_stable_target = |route: &Route| {
         service.open_trial().is_some()
+            && route.redirect.is_none()
             && !stable_routes.iter().any(|old| old.port == route.port || old.has_name_of(route))
     };
     spec.routes().iter().find_map(|route| match &route.tls {
         // A route that exists already must not block other updates of its service.
-        Tls::Auto if !has_authority && !stored_routes.contains(route) => {
-            Some(format!("{NO_AUTHORITY}, or add tls=off or tls=secret:NAME"))
+        _ if missing_setting(state, route).is_some() && !stored_routes.contains(route) => {
+            missing_setting(state, route)
+                .map(|problem| format!("{problem}, or add tls=off or tls=secret:NAME"))
         }
         Tls::Secret(name) if state.secret_by_name(name).is_none() => {
             Some(match spec.labels.get(STACK_LABEL) {
@@ -65,6 +69,16 @@ pub(crate) fn routes_problem(
         // The certificate in the secret, if there is one, must match the host.
         _ => secret_chain(state, route).err(),
     })
+}
+
+/// What the cluster lacks to order the certificate of a route.
+pub(super) fn missing_setting(state: &State, route: &Route) -> Option<&'static str> {
+    match state.cluster().and_then(|cluster| cluster.acme()) {
+        None => route.tls.is_ordered().then_some(NO_AUTHORITY),
+        Some(settings) => {
+            (route.tls == Tls::Dns && settings.acme_dns.is_none()).then_some(NO_PROVIDER)
+        }
+    }
 }
 
 /// The certificate chain in the secret of a route. `None` if the route uses no secret, or if the
@@ -92,7 +106,10 @@ pub(crate) fn check_new_content(
     stack: Option<&String>,
     now: Timestamp,
 ) -> Result<(), Invalid> {
-    for (route, service) in state.routes_with(id) {
+    super::files::check_new_content(state, id, pem)?;
+    let ContentId::Secret(secret) = id else { return Ok(()) };
+    let tls = state.secret(secret).map(|secret| Tls::Secret(secret.spec.name.to_lowercase()));
+    for (route, service) in state.routes().filter(|(route, _)| Some(&route.tls) == tls.as_ref()) {
         let is_stored_valid =
             || matches!(secret_chain(state, route), Ok(Some(stored)) if stored.is_valid_at(now));
         let is_valid =

@@ -4,6 +4,8 @@
 //! The password and the variables reach it like secrets, and its files are on a tmpfs, so no
 //! credential is on a disk or in a command line.
 
+mod lego;
+
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -16,7 +18,7 @@ use runtime::spec::{
     CapabilityChanges, LogOptions, MountSource, Namespace, Propagation, Relabel, Resources,
     RuntimeMount,
 };
-use runtime::{Container, ProgramSource, Runtime, RuntimeOptions, RuntimeSpec};
+use runtime::{Container, ExecProcess, ProgramSource, Runtime, RuntimeOptions, RuntimeSpec};
 use tokio::sync::OnceCell;
 use tokio_util::task::TaskTracker;
 use types::TaskId;
@@ -109,7 +111,7 @@ impl Drop for Guard {
 }
 
 fn failed(error: impl std::error::Error + 'static) -> Error {
-    Error::Failed(format!("failed to run restic: {}", chain(&error)))
+    Error::Failed(format!("failed to run a container: {}", chain(&error)))
 }
 
 impl Containers {
@@ -211,16 +213,16 @@ impl Containers {
             let command = command.clone();
             blocking(move || prepare_directory(&repository, &command)).await?;
         }
-        let runtime = self.runtime().await?.clone();
+        // Opening the runtime removes old files, so it precedes those of this command.
+        self.runtime().await?;
         let (_name, image) = self.image(&repository.image).await?;
-        let config = self.images.config(&image).map_err(failed)?;
         let dir = self.dir.clone();
         let machine = self.machine.get_or_init(|| blocking(move || locks::machine_id(&dir))).await;
         let (repository_use, hostname, seccomp) =
             self.users.enter(&repository.name, &command, *machine).await;
         let id = TaskId::generate(&mut OsRandom);
         let background_tasks = self.background_tasks.clone();
-        let mut guard = Guard {
+        let guard = Guard {
             container: None,
             repository_use: Some(repository_use),
             files_dir: self.files_dir.join(id.as_str()),
@@ -228,28 +230,12 @@ impl Containers {
         };
 
         let mut spec = RuntimeSpec { hostname, seccomp, ..base_spec(&call) };
-        spec.layers = self.images.layers(&image).map_err(failed)?;
-        spec.env = config.env.into_iter().chain(spec.env).collect();
-        spec.args = if config.entrypoint.is_empty() {
-            vec!["restic".to_owned()]
-        } else {
-            config.entrypoint
-        };
+        self.add_image(&mut spec, &image, "restic")?;
         self.add_repository(&mut spec, repository, &guard.files_dir).map_err(failed)?;
         spec.args.extend(call.args);
         let secrets = ContainerSecrets { env: secret_variables(repository), mounts: vec![] };
 
-        // A separate task creates the container, so that a cancellation cannot interrupt that.
-        let creating = self.background_tasks.spawn(async move {
-            let created = runtime.create_with(id.as_str(), &spec, secrets).await;
-            guard.container = created.as_ref().ok().cloned();
-            (guard, created)
-        });
-        let stopping = || Error::Failed("the daemon is stopping".to_owned());
-        let (mut guard, created) = background::joined(creating.await).ok_or_else(stopping)?;
-        let container = created.map_err(failed)?;
-        let process = container.attach(false).await.map_err(failed)?;
-        container.start().await.map_err(failed)?;
+        let (mut guard, container, process) = self.start(id, spec, secrets, guard).await?;
         let output = output::read(process, call.patience, on_progress).await;
         if output.code.is_none() {
             // The caller is about to change or remove the directories that restic reads.
@@ -259,6 +245,44 @@ impl Containers {
         guard.repository_use = None;
         drop(guard);
         Ok(output)
+    }
+
+    /// Adds the layers, the variables and the entrypoint of an image. Without one, `program` runs.
+    fn add_image(
+        &self,
+        spec: &mut RuntimeSpec,
+        image: &image::ImageId,
+        program: &str,
+    ) -> Result<(), Error> {
+        let config = self.images.config(image).map_err(failed)?;
+        spec.layers = self.images.layers(image).map_err(failed)?;
+        spec.env = config.env.into_iter().chain(std::mem::take(&mut spec.env)).collect();
+        spec.args =
+            if config.entrypoint.is_empty() { vec![program.to_owned()] } else { config.entrypoint };
+        Ok(())
+    }
+
+    /// Creates and starts a container, which the returned guard removes.
+    async fn start(
+        &self,
+        id: TaskId,
+        spec: RuntimeSpec,
+        secrets: ContainerSecrets,
+        mut guard: Guard,
+    ) -> Result<(Guard, Container, ExecProcess), Error> {
+        let runtime = self.runtime().await?.clone();
+        // A separate task creates the container, so that a cancellation cannot interrupt that.
+        let creating = self.background_tasks.spawn(async move {
+            let created = runtime.create_with(id.as_str(), &spec, secrets).await;
+            guard.container = created.as_ref().ok().cloned();
+            (guard, created)
+        });
+        let stopping = || Error::Failed("the daemon is stopping".to_owned());
+        let (guard, created) = background::joined(creating.await).ok_or_else(stopping)?;
+        let container = created.map_err(failed)?;
+        let process = container.attach(false).await.map_err(failed)?;
+        container.start().await.map_err(failed)?;
+        Ok((guard, container, process))
     }
 
     /// Adds the mounts and the options with which restic reaches a repository.
@@ -330,16 +354,14 @@ fn prepare_directory(repository: &Repository, command: &str) -> Result<(), Error
 }
 
 fn base_spec(call: &Call<'_>) -> RuntimeSpec {
-    let temporary = MountSource::Tmpfs { size_bytes: None, mode: None };
-    let mut mounts =
-        vec![RuntimeMount { target: "/tmp".to_owned(), source: temporary, readonly: false }];
+    let mut spec = confined_spec();
     let mut capabilities: &[&str] = &[];
     if let Some((access, directories)) = call.volumes {
         let parent = if access == Access::Read { "" } else { RESTORE_DIR };
         let volume = |(name, path): (&String, &PathBuf)| {
             bind(path, &format!("{parent}{VOLUMES_DIR}/{name}"), access)
         };
-        mounts.extend(directories.iter().map(volume));
+        spec.mounts.extend(directories.iter().map(volume));
         // Attributes such as `trusted.*` and `security.NTACL` need `SYS_ADMIN`.
         capabilities = match access {
             Access::Read => &["DAC_READ_SEARCH", "SYS_ADMIN"],
@@ -348,15 +370,25 @@ fn base_spec(call: &Call<'_>) -> RuntimeSpec {
             }
         };
     }
-    let add = capabilities.iter().map(|&name| name.to_owned()).collect();
+    spec.capabilities.add = capabilities.iter().map(|&name| name.to_owned()).collect();
+    // Without a terminal, restic would only report its progress once a minute.
+    spec.env.push("RESTIC_PROGRESS_FPS=1".to_owned());
+    spec
+}
+
+/// A container without capabilities, which can only write to `/tmp`.
+fn confined_spec() -> RuntimeSpec {
+    let temporary = MountSource::Tmpfs { size_bytes: None, mode: None };
     RuntimeSpec {
-        // Without a terminal, restic would only report its progress once a minute.
-        env: vec!["RESTIC_PROGRESS_FPS=1".to_owned()],
         // `restic repair packs` writes to its working directory.
         cwd: "/tmp".to_owned(),
         readonly_rootfs: true,
-        mounts,
-        capabilities: CapabilityChanges { add, drop: vec!["ALL".to_owned()] },
+        mounts: vec![RuntimeMount {
+            target: "/tmp".to_owned(),
+            source: temporary,
+            readonly: false,
+        }],
+        capabilities: CapabilityChanges { add: vec![], drop: vec!["ALL".to_owned()] },
         no_new_privileges: true,
         network: Namespace::Host,
         resources: Resources {

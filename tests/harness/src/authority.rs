@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::Result;
 use serde_json::json;
@@ -33,6 +34,24 @@ impl Authority {
 
     /// Starts both servers. The DNS server resolves only `hosts`, all of them to `address`.
     pub fn start(lab: &Lab, hosts: &[&str], address: IpAddr) -> Result<Self> {
+        // The empty values disable the default answers, and the servers for other challenges.
+        let dns_command = format!(
+            "pebble-challtestsrv -dns01={}:53 \
+             -defaultIPv4= -defaultIPv6= -http01= -https01= -tlsalpn01=",
+            lab.dns_server()
+        );
+        let authority = Self::with_dns_server(lab, &dns_command, None)?;
+        hosts.iter().try_for_each(|host| Self::point(lab, host, address))?;
+        Ok(authority)
+    }
+
+    /// Starts pebble, and a DNS server with this shell command. Without a `lifetime`, certificates
+    /// last for years.
+    pub(crate) fn with_dns_server(
+        lab: &Lab,
+        dns_command: &str,
+        lifetime: Option<Duration>,
+    ) -> Result<Self> {
         let dir = lab.dir();
         let [hub_address, _ipv6] = lab.outside_addresses();
         let dns = lab.dns_server();
@@ -46,6 +65,7 @@ impl Authority {
             "certificate": "pebble.crt",
             "privateKey": "pebble.key",
             "httpPort": 80,
+            "certificateValidityPeriod": lifetime.unwrap_or_default().as_secs(),
         }});
         std::fs::write(dir.join("pebble.json"), config.to_string())?;
         // The variables disable pebble's random delays and its random rejection of nonces.
@@ -53,14 +73,9 @@ impl Authority {
             "PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 \
              pebble -config pebble.json -dnsserver {dns}:53"
         );
-        // The empty values disable the default answers, and the servers for other challenges.
-        let dns_command = format!(
-            "pebble-challtestsrv -dns01={dns}:53 \
-             -defaultIPv4= -defaultIPv6= -http01= -https01= -tlsalpn01="
-        );
         let authority = Self {
             pebble: lab.outside(|| Server::start(dir, "pebble", &pebble_command))?,
-            _dns: lab.outside(|| Server::start(dir, "dns", &dns_command))?,
+            _dns: lab.outside(|| Server::start(dir, "dns", dns_command))?,
             consent: format!(
                 "update --acme https://{acme}/dir --acme-root {}",
                 api_certificate.display()
@@ -69,7 +84,6 @@ impl Authority {
         };
         // Saves the root certificate, and waits until the ACME directory responds too.
         curl(lab, &format!("-o root.crt https://{management}/roots/0 https://{acme}/dir"))?;
-        hosts.iter().try_for_each(|host| Self::point(lab, host, address))?;
         Ok(authority)
     }
 

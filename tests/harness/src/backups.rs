@@ -143,8 +143,8 @@ fn endpoint(lab: &Lab) -> SocketAddr {
     SocketAddr::new(lab.outside_addresses()[0], PORT)
 }
 
-/// The C library of this host and its loader. Like `true`, restic needs no other library.
-fn c_library() -> Result<LayerFiles> {
+/// The C library of this host and its loader. Like `true`, restic and lego need no other library.
+pub(crate) fn c_library() -> Result<LayerFiles> {
     let mut files = LayerFiles::default();
     let listed = run(Command::new("ldd").arg("/bin/true"))?;
     for path in listed.split_whitespace().filter_map(|word| word.strip_prefix('/')) {

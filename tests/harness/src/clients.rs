@@ -50,6 +50,9 @@ pub enum Client {
     Minio,
     /// restic for machines without micromamba.
     DebianRestic,
+    /// The program that orders certificates by DNS, and a root file system with a DNS server.
+    Lego,
+    Knot,
     /// A receiver of notifications.
     Ntfy,
     /// These check workflows for GitHub and GitLab.
@@ -101,6 +104,8 @@ impl Client {
             Self::Caddy => (CondaForge("caddy=2.11.2"), "bin/caddy"),
             Self::Restic => (CondaForge("restic=0.18.1"), "bin/restic"),
             Self::DebianRestic => (DebianUnstable("restic"), "usr/bin/restic"),
+            Self::Lego => (DebianUnstable("lego"), "usr/bin/lego"),
+            Self::Knot => (DebianSystem("knot"), ""),
             Self::Minio => (CondaForge("minio-server"), "bin/minio"),
             Self::Ntfy => (CondaForge("ntfy=2.21.0"), "bin/ntfy"),
             Self::Actionlint => (CondaForge("actionlint=1.7.12"), "bin/actionlint"),

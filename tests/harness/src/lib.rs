@@ -14,6 +14,7 @@ pub mod dashboard;
 pub mod debian;
 pub mod demo;
 pub mod developer_day;
+pub mod dns_provider;
 pub mod docker;
 pub mod docker_registry;
 pub mod dockerd;

@@ -1,5 +1,7 @@
 //! Real applications behind HTTPS routes: login, upload, redirects, the visitor's address in logs.
 
+mod dns;
+
 use anyhow::ensure;
 use harness::applications::{Packages, download};
 use harness::authority::self_signed;

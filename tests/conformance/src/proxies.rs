@@ -4,10 +4,12 @@
 //! A *case* combines shapes and is sent through each proxy. Its *facts* are what the client and the
 //! server behind the proxy have seen. Our proxy must show the facts on which nginx and Traefik, the
 //! *peers*, agree, unless `shapes.txt` gives a reason to differ for a shape of the case.
+//! The module `options` does the same for routes with passwords, address lists and other options.
 
 mod client;
 mod lab;
 mod message;
+mod options;
 mod shape;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,10 +23,13 @@ use self::lab::{Lab, Proxy};
 use self::shape::{Case, Shape};
 use crate::files;
 
+const SHAPES: &str = "proxies/shapes.txt";
 /// Each line has a case, a tab, and the facts on which the peers agree as JSON.
 const RECORDING: &str = "proxies/exchanges.recorded";
 /// Number of random cases in the recording, in addition to those with a single shape.
 const RANDOM_CASES: usize = 150;
+/// One of this many cases of the explorer is for the route without options. The others are faster.
+const TURNS: usize = 4;
 
 /// Values by their names, such as `status` with `200`, or `request.body` with `10 bytes`.
 type Facts = BTreeMap<String, String>;
@@ -47,7 +52,7 @@ fn differences(lab: &Lab, case: &Case<'_>, expected: &Facts) -> Result<Vec<Strin
 
 /// Records the facts on which the peers agree, for each shape alone and for random cases.
 pub fn record() -> Result<()> {
-    let shapes = shape::read()?;
+    let shapes = shape::read(SHAPES)?;
     let mut cases = shape::each_alone(&shapes);
     let fixed_seed = 1;
     let mut random = Random::new(fixed_seed);
@@ -61,13 +66,14 @@ pub fn record() -> Result<()> {
                 writeln!(text, "{case}\t{}", serde_json::to_string(&facts)?)?;
             }
         }
-        Ok(std::fs::write(files::path(RECORDING), text)?)
+        std::fs::write(files::path(RECORDING), text)?;
+        options::record(lab)
     })
 }
 
 /// Sends the recorded cases through our proxy. Returns how many of them show the recorded facts.
 pub fn replay() -> Result<usize> {
-    let shapes = shape::read()?;
+    let shapes = shape::read(SHAPES)?;
     let recording = files::read(RECORDING)?;
     // The shapes that have a reason to differ, but have not differed in any case yet.
     let mut unused_reasons: BTreeSet<&Shape> =
@@ -94,35 +100,53 @@ pub fn replay() -> Result<usize> {
     Ok(agreeing_count)
 }
 
-/// Compares random cases, and prints each distinct minimal case that shows a difference.
+/// The smallest form of a case that shows a difference, with its differences.
+fn minimal_difference(
+    mut case: Case<'_>,
+    compare: impl Fn(&Case<'_>) -> Result<Vec<String>>,
+) -> Result<Option<(String, Vec<String>)>> {
+    let mut case_differences = compare(&case)?;
+    // A difference must appear twice, because both peers can time out on a busy machine.
+    if case_differences.is_empty() || compare(&case)?.is_empty() {
+        return Ok(None);
+    }
+    // Removes each shape without which the case still shows a difference.
+    for index in (0..case.shapes.len()).rev() {
+        let mut smaller = case.clone();
+        smaller.shapes.remove(index);
+        let smaller_differences = compare(&smaller)?;
+        if !smaller_differences.is_empty() {
+            case = smaller;
+            case_differences = smaller_differences;
+        }
+    }
+    Ok(Some((case.to_string(), case_differences)))
+}
+
+/// Compares random cases for routes without and with options in turn, and prints each distinct
+/// minimal case that shows a difference.
 pub fn explore(seed: u64, duration: Duration) -> Result<()> {
-    let mut shapes = shape::read()?;
+    let mut shapes = shape::read(SHAPES)?;
     shapes.retain(|shape| shape.reason.is_none());
+    let option_shapes = shape::read(options::SHAPES)?;
     let mut random = Random::new(seed);
     let mut minimal_cases = BTreeSet::new();
-    let mut case_count = 0;
+    let mut case_count: usize = 0;
     lab::with_peers(|lab| {
-        let compare = |case: &Case<'_>| differences(lab, case, &agreed_facts(lab, case)?);
         let start = Instant::now();
         while start.elapsed() < duration {
-            let mut case = Case::random(&shapes, &mut random);
             case_count += 1;
-            let mut case_differences = compare(&case)?;
-            // A difference must appear twice, because both peers can time out on a busy machine.
-            if case_differences.is_empty() || compare(&case)?.is_empty() {
-                continue;
-            }
-            // Removes each shape without which the case still shows a difference.
-            for index in (0..case.shapes.len()).rev() {
-                let mut smaller = case.clone();
-                smaller.shapes.remove(index);
-                let smaller_differences = compare(&smaller)?;
-                if !smaller_differences.is_empty() {
-                    case = smaller;
-                    case_differences = smaller_differences;
-                }
-            }
-            if minimal_cases.insert(case.to_string()) {
+            let found = if case_count.is_multiple_of(TURNS) {
+                minimal_difference(Case::random(&shapes, &mut random), |case| {
+                    differences(lab, case, &agreed_facts(lab, case)?)
+                })?
+            } else {
+                let case = options::random_case(&option_shapes, &mut random);
+                minimal_difference(case, |case| options::compare(lab, case))?
+            };
+            if let Some((case, case_differences)) = found
+                && minimal_cases.insert(case.clone())
+            {
                 println!("{case}\n  {}", case_differences.join("\n  "));
             }
         }
@@ -137,7 +161,7 @@ pub fn explore(seed: u64, duration: Duration) -> Result<()> {
 mod tests {
     #[test]
     fn proxy_answers_as_nginx_and_traefik_did() {
-        if !harness::has_namespaces() {
+        if !harness::has_namespaces() || !harness::has_package("openssl", "openssl") {
             return;
         }
         assert!(super::replay().unwrap() >= 200, "the recording has too few agreeing cases");
@@ -146,7 +170,9 @@ mod tests {
     #[test]
     fn routes_page_quotes_the_reason_of_each_difference() {
         let page = crate::files::read("../../docs/design/routes.md").unwrap();
-        for reason in super::shape::read().unwrap().into_iter().filter_map(|shape| shape.reason) {
+        for reason in
+            super::shape::read(super::SHAPES).unwrap().into_iter().filter_map(|shape| shape.reason)
+        {
             assert!(page.contains(&reason), "{reason}");
         }
     }

@@ -1,17 +1,41 @@
 //! Sends the request of a test case to a proxy over HTTP/1 or HTTP/2, and reads the final response.
 //! Its part `upload` describes the body as `FRAMING LENGTH`, such as `chunked 100`.
 
-use std::io::{self, BufReader, Write as _};
-use std::net::TcpStream;
+use std::io::{self, BufReader, Read, Write};
+use std::net::{Ipv4Addr, TcpStream};
 use std::time::Duration;
 
 use anyhow::Result;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::message::{self, Message, Unframed};
 use super::shape::Case;
+
+/// The value of a shape that omits a header or the server name.
+pub(super) const NONE: &str = "(none)";
+
+/// Connects to a proxy from one of the addresses in 127.0.0.0/8.
+pub(super) async fn connect(source: Ipv4Addr, port: u16) -> io::Result<tokio::net::TcpStream> {
+    let socket = tokio::net::TcpSocket::new_v4()?;
+    // A bound socket cannot share its port, and closed connections would use up all of them.
+    if source != Ipv4Addr::LOCALHOST {
+        socket.bind((source, 0).into())?;
+    }
+    let stream = socket.connect((Ipv4Addr::LOCALHOST, port).into()).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+pub(super) fn blocking(stream: tokio::net::TcpStream, timeout: Duration) -> io::Result<TcpStream> {
+    let stream = stream.into_std()?;
+    stream.set_nonblocking(false)?;
+    stream.set_read_timeout(Some(timeout))?;
+    stream.set_write_timeout(Some(timeout))?;
+    Ok(stream)
+}
 
 pub(super) fn response_has_no_body(method: &str, status: &str) -> bool {
     method == "HEAD" || ["204", "304"].contains(&status)
@@ -19,25 +43,22 @@ pub(super) fn response_has_no_body(method: &str, status: &str) -> bool {
 
 /// Returns the final response. The statuses of 1xx responses are added to `interim`.
 pub(super) fn send_http1(
-    port: u16,
+    mut stream: impl Read + Write,
     case: &Case<'_>,
-    timeout: Duration,
     interim: &mut Vec<String>,
 ) -> io::Result<Message> {
     let method = case.value_or("method", "GET");
     let (framing_header, body) = message::framed(&case.value_or("upload", "none 0"));
     let target = case.value_or("target", "/");
     let version = case.value_or("version", "1.1");
-    let mut head = format!(
-        "{method} {target} HTTP/{version}\r\nHost: {}\r\n{framing_header}",
-        case.value_or("host", "a.test")
-    );
+    let host_header = match case.value_or("host", "a.test").as_str() {
+        NONE => String::new(),
+        host => format!("Host: {host}\r\n"),
+    };
+    let mut head = format!("{method} {target} HTTP/{version}\r\n{host_header}{framing_header}");
     head.extend(case.headers("header").into_iter().map(|line| line + "\r\n"));
-    let stream = TcpStream::connect(("127.0.0.1", port))?;
-    stream.set_read_timeout(Some(timeout))?;
-    stream.set_write_timeout(Some(timeout))?;
     // A proxy can refuse a request before its end. Then the write fails, but a response follows.
-    drop((&stream).write_all(&[head.as_bytes(), b"\r\n", &body].concat()));
+    drop(stream.write_all(&[head.as_bytes(), b"\r\n", &body].concat()));
     let mut input = BufReader::new(stream);
     loop {
         let mut response = Message::read_head(&mut input)?;
@@ -56,8 +77,14 @@ pub(super) fn send_http1(
 }
 
 /// Sends the request and returns the response. Fails if HTTP/2 or hyper cannot express the request.
-pub(super) async fn send_http2(port: u16, case: &Case<'_>, timeout: Duration) -> Result<Message> {
-    let url = format!("http://{}{}", case.value_or("host", "a.test"), case.value_or("target", "/"));
+pub(super) async fn send_http2(
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    case: &Case<'_>,
+    timeout: Duration,
+) -> Result<Message> {
+    let scheme = case.value_or("scheme", "http");
+    let url =
+        format!("{scheme}://{}{}", case.value_or("host", "a.test"), case.value_or("target", "/"));
     let mut request = http::Request::builder().method(&*case.value_or("method", "GET")).uri(url);
     for (name, value) in case.headers("header").iter().map(|line| message::split_header(line)) {
         request = request.header(name, value);
@@ -70,8 +97,6 @@ pub(super) async fn send_http2(port: u16, case: &Case<'_>, timeout: Duration) ->
         // All other framings send no `Content-Length`. Mapping hides the length from hyper.
         _ => bytes.map_frame(|frame| frame).boxed(),
     };
-    let stream = tokio::net::TcpStream::connect(("127.0.0.1", port)).await?;
-    stream.set_nodelay(true)?;
     let (mut sender, connection) =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
     // The set drives the connection, and aborts it when this function returns.

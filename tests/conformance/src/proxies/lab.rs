@@ -1,7 +1,7 @@
 //! Our proxy, its *peers* nginx and Traefik, and the server behind them, in one network namespace.
 
 use std::io::{self, BufReader, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
@@ -18,33 +18,36 @@ use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 
 use super::message::{self, Message, Unframed};
+use super::options::routes;
 use super::shape::Case;
 use super::{Facts, client};
+use crate::files;
 
-const SERVER_PORT: u16 = 9000;
+pub(super) const SERVER_PORT: u16 = 9000;
 /// nginx needs a separate port for HTTP/2 without TLS.
 const NGINX_HTTP2_PORT: u16 = 181;
 
-/// The settings for a reverse proxy that the manuals of web applications usually recommend. The
-/// ports here and for Traefik must match [`Proxy`] and the constants above.
-const NGINX_CONFIG: &str = "daemon off; user root; pid nginx.pid; events {} http {
-    access_log off; client_max_body_size 0; client_body_temp_path tmp; proxy_temp_path tmp;
-    fastcgi_temp_path tmp; uwsgi_temp_path tmp; scgi_temp_path tmp;
-    server { listen 81; listen 181 http2; location / {
-        proxy_pass http://127.0.0.1:9000; proxy_http_version 1.1; proxy_set_header Host $http_host;
-        proxy_set_header X-Forwarded-For $remote_addr; proxy_set_header X-Forwarded-Proto $scheme;
-        proxy_set_header X-Real-IP $remote_addr;
-    } } }";
-const TRAEFIK_CONFIG: &str = r#"{"http": {
-    "routers": {"a": {"rule": "Host(`a.test`)", "service": "a"}},
-    "services": {"a": {"loadBalancer": {"servers": [{"url": "http://127.0.0.1:9000"}]}}}}}"#;
-
-/// The value of each variant is the port on which that proxy listens.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// The value of each variant is the port on which that proxy listens for HTTP. The ports must match
+/// `proxies/nginx.conf` and the options of Traefik.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Proxy {
     Ours = 80,
     Nginx = 81,
     Traefik = 82,
+}
+
+impl Proxy {
+    pub(super) fn http_port(self, version: &str) -> u16 {
+        if self == Self::Nginx && version == "2" { NGINX_HTTP2_PORT } else { self as u16 }
+    }
+
+    pub(super) fn https_port(self) -> u16 {
+        match self {
+            Self::Ours => 443,
+            Self::Nginx => 444,
+            Self::Traefik => 445,
+        }
+    }
 }
 
 /// The response that the server sends next, and the request that it has received.
@@ -57,7 +60,7 @@ struct Exchange {
 }
 
 pub(super) struct Lab {
-    runtime: Runtime,
+    pub(super) runtime: Runtime,
     current_exchange: Arc<Mutex<Exchange>>,
     pub(super) versions: String,
 }
@@ -73,11 +76,16 @@ pub(super) fn with_peers(work: impl FnOnce(&Lab) -> Result<()> + Send) -> Result
         for package in packages {
             run(Command::new("dpkg-deb").arg("-x").arg(package).arg(dir))?;
         }
-        std::fs::write(dir.join("nginx.conf"), NGINX_CONFIG)?;
-        std::fs::write(dir.join("routers.yaml"), TRAEFIK_CONFIG)?;
+        for name in ["nginx.conf", "routers.yaml"] {
+            std::fs::write(dir.join(name), files::read(&format!("proxies/{name}"))?)?;
+        }
+        std::fs::write(dir.join("nginx.passwords"), routes::NGINX_PASSWORDS)?;
+        let trust = format!("forwardedheaders.trustedips={}", routes::TRUSTED_PROXY);
         let command = format!(
             "usr/sbin/nginx -e stderr -p $PWD -c nginx.conf & {} --global.checknewversion=false \
-             --entrypoints.web.address=:82 --providers.file.filename=routers.yaml",
+             --entrypoints.web.address=:82 --entrypoints.web.{trust} \
+             --entrypoints.tls.address=:445 --entrypoints.tls.{trust} \
+             --providers.file.filename=routers.yaml",
             traefik.display()
         );
         let peers = Server::start(dir, "peers", &command)?;
@@ -97,6 +105,7 @@ pub(super) fn with_peers(work: impl FnOnce(&Lab) -> Result<()> + Send) -> Result
 fn with_lab(work: impl FnOnce(&mut Lab, &Path) -> Result<()> + Send) -> Result<()> {
     let program = Programs::find()?.swarmd.with_file_name("swarm-proxy");
     let dir = tempfile::tempdir()?;
+    let keys = routes::keys(dir.path())?;
     Namespace::new()?.inside(|| {
         let mut lab = Lab {
             runtime: Runtime::new()?,
@@ -117,9 +126,13 @@ fn with_lab(work: impl FnOnce(&mut Lab, &Path) -> Result<()> + Send) -> Result<(
             socket: dir.path().join("proxy.sock"),
         });
         lab.runtime.spawn(service.run(CancellationToken::new()));
+        lab.runtime.block_on(proxy.set_keys(keys));
         // The error is ignored: a slow proxy gets the table later, and `wait_for` waits for that.
         drop(lab.runtime.block_on(proxy.set_table(Some(table()))));
-        let result = lab.wait_for(Proxy::Ours).and_then(|()| work(&mut lab, dir.path()));
+        let result = lab
+            .wait_for(Proxy::Ours)
+            .and_then(|()| super::options::wait_for_keys(&lab))
+            .and_then(|()| work(&mut lab, dir.path()));
         // Removing the table makes the proxy exit. A failure here must not hide `result`.
         drop(lab.runtime.block_on(proxy.set_table(None)));
         result
@@ -127,19 +140,17 @@ fn with_lab(work: impl FnOnce(&mut Lab, &Path) -> Result<()> + Send) -> Result<(
 }
 
 fn table() -> Table {
+    let plain = Route { host: "a.test".into(), port: SERVER_PORT.into(), ..Route::default() };
     let service = RoutedService {
-        routes: vec![Route { host: "a.test".into(), port: SERVER_PORT.into(), ..Route::default() }],
-        tasks: vec![Backend {
-            address: std::net::Ipv4Addr::LOCALHOST.into(),
-            ..Backend::default()
-        }],
+        routes: [vec![plain], routes::with_task()].concat(),
+        tasks: vec![Backend { address: Ipv4Addr::LOCALHOST.into(), ..Backend::default() }],
         ..RoutedService::default()
     };
     Table {
         http_port: Proxy::Ours as u32,
-        https_port: 443,
-        trusted_proxies: vec![],
-        services: vec![service],
+        https_port: Proxy::Ours.https_port().into(),
+        trusted_proxies: vec![format!("{}/32", routes::TRUSTED_PROXY)],
+        services: vec![service, routes::service_without_tasks()],
     }
 }
 
@@ -168,7 +179,7 @@ impl Lab {
     }
 
     /// Makes the server answer the next request as a case describes. Returns the status code.
-    fn prepare_response(&self, case: &Case<'_>) -> String {
+    pub(super) fn prepare_response(&self, case: &Case<'_>) -> String {
         let status = case.value_or("status", "200 OK");
         let (framing_header, body) = message::framed(&case.value_or("download", "length 10"));
         let mut head = String::new();
@@ -183,6 +194,11 @@ impl Lab {
         code.to_owned()
     }
 
+    /// The request that the server has received since [`Self::prepare_response`].
+    pub(super) fn take_request(&self) -> Option<Message> {
+        self.current_exchange.lock().request.take()
+    }
+
     /// Sends the request of a case through a proxy, and returns what client and server have seen.
     pub(super) fn exchange(&self, proxy: Proxy, case: &Case<'_>) -> Result<Facts> {
         let code = self.prepare_response(case);
@@ -191,19 +207,21 @@ impl Lab {
         // exceeds it, the case is merely not compared.
         let timeout = Duration::from_millis(if proxy == Proxy::Ours { 20_000 } else { 500 });
         let mut interim = vec![];
-        let response = if version == "2" {
-            let port = if proxy == Proxy::Nginx { NGINX_HTTP2_PORT } else { proxy as u16 };
-            self.runtime.block_on(client::send_http2(port, case, timeout)).ok()
-        } else {
-            client::send_http1(proxy as u16, case, timeout, &mut interim).ok()
-        };
+        let connecting = client::connect(Ipv4Addr::LOCALHOST, proxy.http_port(&version));
+        let response = self.runtime.block_on(connecting).ok().and_then(|stream| {
+            if version == "2" {
+                self.runtime.block_on(client::send_http2(stream, case, timeout)).ok()
+            } else {
+                client::send_http1(client::blocking(stream, timeout).ok()?, case, &mut interim).ok()
+            }
+        });
         // Whether the head of a response arrives before its connection ends depends on timing, so
         // an error and a missing body both count as incomplete.
         let Some(response) = response.filter(|response| response.body.is_some()) else {
             return Ok([("status".to_owned(), "incomplete".to_owned())].into());
         };
         let mut facts = Facts::from([("status".to_owned(), response.status().to_owned())]);
-        if let Some(request) = self.current_exchange.lock().request.take() {
+        if let Some(request) = self.take_request() {
             // `100 Continue` is optional unless the client waits for it to send a body.
             let awaits_100 = case.headers("header").iter().any(|line| line.starts_with("Expect"))
                 && version != "1.0"

@@ -15,10 +15,16 @@ const SEPARATOR: &str = " && ";
 /// One property of a request or response: a line `PART VALUE`, such as `method PUT`.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Shape {
-    part: String,
+    pub(super) part: String,
     value: String,
     /// Why our proxy differs from nginx and Traefik for this shape, if it does.
     pub(super) reason: Option<String>,
+}
+
+impl Shape {
+    pub(super) fn new(part: &str, value: &str) -> Self {
+        Self { part: part.to_owned(), value: value.to_owned(), reason: None }
+    }
 }
 
 /// One request with its response. Parts for which it has no shape keep their defaults.
@@ -28,9 +34,9 @@ pub(super) struct Case<'a> {
 }
 
 /// Reads the shapes, which are grouped by part. A line `  why REASON` belongs to the one above it.
-pub(super) fn read() -> Result<Vec<Shape>> {
+pub(super) fn read(file: &str) -> Result<Vec<Shape>> {
     let mut shapes: Vec<Shape> = vec![];
-    let text = files::read("proxies/shapes.txt")?;
+    let text = files::read(file)?;
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         if let Some(reason) = line.strip_prefix("  why ") {
             let shape = shapes.last_mut().context("a reason has no shape")?;
@@ -38,7 +44,7 @@ pub(super) fn read() -> Result<Vec<Shape>> {
         } else {
             let (part, value) =
                 line.split_once(' ').with_context(|| format!("{line:?} has no value"))?;
-            shapes.push(Shape { part: part.to_owned(), value: value.to_owned(), reason: None });
+            shapes.push(Shape::new(part, value));
         }
     }
     Ok(shapes)
@@ -93,6 +99,12 @@ impl<'a> Case<'a> {
     pub(super) fn value_or(&self, part: &str, default: &str) -> String {
         let shape = self.shapes.iter().find(|shape| shape.part == part);
         shape.map_or_else(|| default.to_owned(), |shape| expanded(&shape.value))
+    }
+
+    /// The values of all shapes of a part, as they are in the file.
+    pub(super) fn values(&self, part: &str) -> Vec<&'a str> {
+        let shapes = self.shapes.iter().copied().filter(|shape| shape.part == part);
+        shapes.map(|shape| shape.value.as_str()).collect()
     }
 
     /// The header lines of the request if `part` is `header`, or of the response for `response`. In

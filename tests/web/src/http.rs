@@ -3,8 +3,9 @@
 //! `GET /` returns a greeting, `/whoami` the client address, `/bytes/N` N bytes, and `/slow/MS` a
 //! response after MS milliseconds; `/busy/MS` uses a CPU for that time. `/health` returns the
 //! health of the service, and `/exit/N` responds and exits with code N. `PUT` returns the number of
-//! received bytes. All other requests return 404. A WebSocket at any path echoes its messages. A
-//! [`Fault`] of the service replaces every HTTP response.
+//! received bytes. All other requests return 404. A WebSocket at any path echoes its messages.
+//! `/events` is an event stream that stays open after one event. A [`Fault`] of the service replaces
+//! all other responses.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -54,6 +55,9 @@ pub(crate) fn serve(client: TcpStream, service: &Service) -> std::io::Result<Opt
         if let Some(key) = &request.websocket_key {
             return crate::websocket::echo(reader, key).map(|()| None);
         }
+        if request.line.starts_with("GET /events ") {
+            return send_event(&client).map(|()| None);
+        }
         let received_bytes =
             std::io::copy(&mut Read::take(&mut reader, request.body_bytes), &mut std::io::sink())?;
         let response = response_to(&request, received_bytes, peer, service);
@@ -64,6 +68,16 @@ pub(crate) fn serve(client: TcpStream, service: &Service) -> std::io::Result<Opt
             return Ok(response.exit_code);
         }
     }
+}
+
+/// Sends one event, and waits until the client closes the connection.
+fn send_event(mut client: &TcpStream) -> std::io::Result<()> {
+    client.write_all(
+        b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nConnection: close\r\n\r\n\
+          data: hello\n\n",
+    )?;
+    client.set_read_timeout(None)?;
+    std::io::copy(&mut client, &mut std::io::sink()).map(drop)
 }
 
 /// Returns false if the client closes or stays idle. The timeout is shorter during shutdown.

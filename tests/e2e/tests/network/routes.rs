@@ -1,6 +1,7 @@
 //! Routes as clients see them, while services, daemons and nodes change.
 
 mod certificates;
+mod options;
 mod slow;
 mod trials;
 

@@ -1,0 +1,345 @@
+//! Redirects, passwords, address lists, compression and error pages of routes.
+
+use anyhow::ensure;
+use harness::authority::Authority;
+use harness::browser::Browser;
+use harness::http::Response;
+use harness::wait_ok;
+
+use super::*;
+
+/// The user `alice` with the password `wonder`, and with `later`.
+const ALICE: &str = "Authorization: Basic YWxpY2U6d29uZGVy";
+const ALICE_LATER: &str = "Authorization: Basic YWxpY2U6bGF0ZXI=";
+/// The user `bob` with the password `builder`, and the line that `htpasswd -nB` has written for it.
+const BOB: &str = "Authorization: Basic Ym9iOmJ1aWxkZXI=";
+const BOB_LINE: &str = "bob:$2y$05$cybYXGN6B0LPiSMyh3CHh.Lks672nTYqQGXXaGtOsWZmTY1vRkVte";
+
+const STACK: &str = "
+services:
+  web:
+    image: web:1
+    deploy:
+      labels:
+        swarm.route: >-
+          example.com,port=8080,compress
+          www.example.com,redirect=example.com
+          example.com/admin,port=8080,auth=secret:staff,allow=203.0.113.0/24
+secrets:
+  staff:
+    file: ./staff
+";
+
+/// Writes a file, and returns its path.
+fn write(lab: &Lab, name: &str, content: &str) -> String {
+    let path = lab.dir().join(name);
+    std::fs::write(&path, content).unwrap();
+    path.display().to_string()
+}
+
+fn create_secret(lab: &Lab) {
+    lab.node(MANAGER).run(&format!("secret create staff {}", write(lab, "staff", "alice:wonder")));
+}
+
+/// Repeats a request through the first node until it has this status.
+#[track_caller]
+fn wait_status(lab: &Lab, site: &Site, call: &str, headers: &[&str], status: u16) -> Response {
+    wait_ok(&format!("{status} for {call} with {headers:?}"), || {
+        let response = lab.outside(|| site.request(lab.node(MANAGER).address(), call, headers))?;
+        ensure!(response.status == status, "{}\n{}", response.head, response.text());
+        Ok(response)
+    })
+}
+
+#[track_caller]
+fn status(lab: &Lab, site: &Site, call: &str, headers: &[&str]) -> u16 {
+    lab.outside(|| site.request(lab.node(MANAGER).address(), call, headers)).unwrap().status
+}
+
+#[test]
+fn stack_redirects_compresses_and_protects_a_path() {
+    if !Authority::is_installed() {
+        return;
+    }
+    let Some(lab) = swarm(1, 0) else { return };
+    let manager = lab.node(MANAGER);
+    let hosts = ["example.com", "www.example.com"];
+    let authority = Authority::start(&lab, &hosts, manager.address()).unwrap();
+    // The test acts as a load balancer, so that its visitors can have any address.
+    let [balancer, _ipv6] = lab.outside_addresses();
+    manager.run(&format!("{} --route-trusted-proxy {balancer}/32", authority.consent));
+    write(&lab, "staff", &format!("\u{feff}alice:wonder\r\n# From nginx\r\n{BOB_LINE}\r\n"));
+    let file = write(&lab, "shop.yaml", STACK);
+    manager.run(&format!("stack deploy --resolve-image never -c {file} shop"));
+    let [site, www] = hosts.map(|host| Site::https(host, &authority.root).unwrap());
+    site.wait(&lab, [MANAGER]).unwrap();
+
+    for origin in [www, Site::http("www.example.com")] {
+        let redirect = wait_status(&lab, &origin, "GET /a?b", &[], 308);
+        assert_eq!(redirect.headers("location").next(), Some("https://example.com/a?b"));
+    }
+    let page = wait_status(&lab, &site, "GET /bytes/50000", &["Accept-Encoding: gzip"], 200);
+    assert_eq!(page.headers("content-encoding").next(), Some("gzip"));
+    assert!(page.body.len() < 1000, "{} bytes", page.body.len());
+
+    // The example service answers PUT at any path.
+    let office = "X-Forwarded-For: 203.0.113.7";
+    wait_status(&lab, &site, "PUT /admin", &[office, ALICE], 200);
+    for (headers, expected) in [
+        (&[office, BOB][..], 200),
+        (&[office, ALICE_LATER], 401),
+        (&[office], 401),
+        (&["X-Forwarded-For: 203.0.113.7, 192.0.2.7", ALICE], 403),
+        (&[ALICE], 403),
+    ] {
+        assert_eq!(status(&lab, &site, "PUT /admin", headers), expected, "{headers:?}");
+    }
+    let list = manager.run("route ls");
+    for text in ["PROTECTION", "password, only 203.0.113.0/24", "to example.com"] {
+        assert!(list.contains(text), "{text}: {list}");
+    }
+
+    let tasks = manager.run("service ps -q shop_web");
+    manager.run(&format!("secret update -y -q shop_staff {}", write(&lab, "staff", "alice:later")));
+    wait_status(&lab, &site, "PUT /admin", &[office, ALICE_LATER], 200);
+    for login in [ALICE, BOB] {
+        assert_eq!(status(&lab, &site, "PUT /admin", &[office, login]), 401, "{login}");
+    }
+    assert_eq!(manager.run("service ps -q shop_web"), tasks);
+
+    // Without a terminal, `deploy` takes no risk.
+    write(&lab, "shop.yaml", &STACK.replace(",auth=secret:staff", ""));
+    let refused = manager.finish(&format!("deploy --resolve-image never -f {file} shop"), "");
+    let names_risk =
+        refused.text().contains("example.com/admin of service shop_web loses its password");
+    assert!(refused.code != 0 && names_risk, "{refused:#?}");
+    assert!(manager.run("route ls").contains("password"));
+}
+
+/// Needs the service `web` with a password in the secret `staff`, and `old.test` redirected to it.
+fn assert_bad_input_changes_nothing(lab: &Lab) {
+    let manager = lab.node(MANAGER);
+    let no_users = write(lab, "no-users", "# alice:wonder\r\n");
+    let malformed = write(lab, "malformed", "alice:later\nbob\n");
+    let large = write(lab, "large.html", &"x".repeat((64 << 10) + 1));
+    manager.run(&format!("secret create malformed {malformed}"));
+    manager.run(&format!("config create large {large}"));
+    let stored = || {
+        ["service inspect --format {{.Spec}} web", "secret inspect staff", "config inspect page"]
+            .map(|command| manager.run(command))
+    };
+    let before = stored();
+    let route =
+        |options: &str| format!("service update -d --route-add service,tls=off,{options} web");
+    for (command, cause) in [
+        (route("redirect=old.test"), "service -> old.test -> service form a loop"),
+        (route("allow="), "at least one"),
+        (route("allow=192.0.2.0/33"), "192.0.2.0/33"),
+        (route("auth=secret:missing"), "secret missing not found"),
+        (route("auth=secret:malformed"), "line 2"),
+        (route("error-page=config:large"), "at most 64 KiB"),
+        (format!("secret update -y staff {no_users}"), "has no user"),
+        (format!("secret update -y staff {malformed}"), "line 2"),
+        (format!("config update -y page {large}"), "at most 64 KiB"),
+    ] {
+        manager.refuses(&command, cause);
+    }
+    assert_eq!(stored(), before);
+    assert_eq!(status(lab, &Site::http("service"), "GET /", &[ALICE]), 200);
+}
+
+#[test]
+fn pages_and_redirects_need_no_task_and_bad_input_changes_nothing() {
+    let Some(lab) = swarm(1, 0) else { return };
+    let manager = lab.node(MANAGER);
+    let site = Site::http("service");
+    let html = "<h1>Back soon</h1>";
+    create_secret(&lab);
+    manager.run(&format!("config create page {}", write(&lab, "page.html", html)));
+    let redirect_route = "--route old.test,tls=off,redirect=service";
+    manager.run(&format!("{CREATE} -d --name old --replicas 0 {redirect_route} web:1"));
+    manager.run(&format!(
+        "{CREATE} --name web {PLAIN_ROUTE},auth=secret:staff,error-page=config:page web:1"
+    ));
+    wait_status(&lab, &site, "GET /", &[ALICE], 200);
+    let redirect = wait_status(&lab, &Site::http("old.test"), "GET /a?b", &[], 308);
+    assert_eq!(redirect.headers("location").next(), Some("http://service/a?b"));
+    assert_bad_input_changes_nothing(&lab);
+
+    let update =
+        "service update -q web --route-add service,port=8080,tls=off,error-page=config:page";
+    let assert_page = || {
+        let page = wait_status(&lab, &site, "GET /", &[], 503);
+        assert_eq!(page.text(), html);
+        assert!(page.headers("content-type").any(|value| value.starts_with("text/html")));
+    };
+    manager.run(&format!("{update},maintenance"));
+    assert_page();
+    assert!(manager.run("route ls").contains("maintenance"));
+    manager.run(&format!("{update},maintenance,allow={}", lab.outside_addresses()[0]));
+    site.wait(&lab, [MANAGER]).unwrap();
+    manager.run(update);
+    manager.run("service scale -q web=0");
+    assert_page();
+}
+
+#[test]
+fn new_password_holds_after_an_automatic_rollback_and_during_a_trial() {
+    let Some(lab) = swarm(1, 0) else { return };
+    let manager = lab.node(MANAGER);
+    let site = Site::http("service");
+    create_secret(&lab);
+    manager.run(&format!(
+        "{CREATE} --name web {PLAIN_ROUTE} --no-healthcheck --update-failure-action rollback web:1"
+    ));
+    site.wait(&lab, [MANAGER]).unwrap();
+    let open = "--route-add service,port=8080,tls=off";
+    let protect = format!("{open},auth=secret:staff");
+    let assert_protected = || {
+        assert!(manager.run("route ls").contains("password"));
+        wait_status(&lab, &site, "GET /", &[], 401);
+        assert!(wait_status(&lab, &site, "GET /", &[ALICE], 200).text().contains("version 1"));
+    };
+
+    // The new version listens on another port than that of the route.
+    let failing = "--env-add PORT=8081 --update-listen-timeout 2s";
+    let error = manager.try_run(&format!("service update {protect} {failing} web")).unwrap_err();
+    assert!(error.to_string().contains("rolled back"), "{error}");
+    assert_protected();
+
+    let opened = manager.finish(&format!("service update -q {open} web"), "");
+    assert!(opened.code == 0 && opened.text().contains("loses its password"), "{opened:#?}");
+    site.wait(&lab, [MANAGER]).unwrap();
+
+    let trial = "--env-add VERSION=2 --update-listen-timeout 1m --update-steps 50%";
+    manager.run(&format!("service update -q {protect} {trial} web"));
+    let candidate = "Cookie: swarm-trial=0";
+    wait_until("the candidate", || {
+        Ok(wait_status(&lab, &site, "GET /", &[candidate, ALICE], 200).text().contains("version 2"))
+    });
+    for cookie in [candidate, "Cookie: swarm-trial=99"] {
+        assert_eq!(status(&lab, &site, "GET /", &[cookie]), 401, "{cookie}");
+    }
+    manager.run("service rollback web");
+    wait_until("the end of the trial", || {
+        Ok(wait_status(&lab, &site, "GET /", &[candidate, ALICE], 200).text().contains("version 1"))
+    });
+    assert_protected();
+}
+
+#[test]
+fn chromium_logs_in_and_gets_a_websocket_a_compressed_page_and_events() {
+    if !Authority::is_installed() || !Browser::is_installed() {
+        return;
+    }
+    let Some(lab) = swarm(1, 0) else { return };
+    let manager = lab.node(MANAGER);
+    let host = "web.example.com";
+    let authority = Authority::start(&lab, &[host], manager.address()).unwrap();
+    manager.run(&authority.consent);
+    create_secret(&lab);
+    manager.run(&format!(
+        "{CREATE} --name web --route {host},port=8080,auth=secret:staff,compress web:1"
+    ));
+    wait_status(&lab, &Site::https(host, &authority.root).unwrap(), "GET /", &[ALICE], 200);
+    let browser = Browser::start(&lab, Some(&authority.root)).unwrap();
+    let evaluate = |expression: &str| browser.evaluate(expression).unwrap();
+    // Chromium answers the challenge with the password in the URL, and remembers it as if typed.
+    browser.open(&format!("https://alice:wonder@{host}/")).unwrap();
+    assert!(browser.text().unwrap().contains("version 1"));
+
+    browser.open(&format!("https://{host}/bytes/50000")).unwrap();
+    assert_eq!(browser.text().unwrap().trim().len(), 50_000);
+    browser.wait("performance.getEntriesByType('navigation')[0].decodedBodySize == 50000").unwrap();
+    assert_eq!(
+        evaluate("performance.getEntriesByType('navigation')[0].encodedBodySize < 1000"),
+        true
+    );
+
+    let echo = "new Promise((done, fail) => { const chat = new WebSocket('wss://' + location.host); \
+        chat.onopen = () => chat.send('echo'); chat.onmessage = event => done(event.data); \
+        chat.onerror = () => fail(new Error('no WebSocket')) })";
+    assert_eq!(evaluate(echo), "echo");
+    // The stream never ends, so its event only arrives if the proxy does not wait for more.
+    let event = "new Promise((done, fail) => { const events = new EventSource('/events'); \
+        events.onmessage = event => done(event.data); \
+        events.onerror = () => fail(new Error('no event stream')) })";
+    assert_eq!(evaluate(event), "hello");
+    let anonymous =
+        "fetch('/', {credentials: 'omit', cache: 'no-store'}).then(reply => reply.status)";
+    assert_eq!(evaluate(anonymous), 401);
+}
+
+mod slow {
+    use std::path::Path;
+
+    use harness::{released, skip};
+
+    use super::*;
+
+    const WORKER: usize = 1;
+
+    fn restart_worker(lab: &mut Lab, programs: &Programs) {
+        lab.node(WORKER).stop_daemon(Signal::TERM).unwrap();
+        lab.node_mut(WORKER).install(programs.clone());
+        lab.node(WORKER).start_daemon().unwrap();
+    }
+
+    #[test]
+    fn released_node_never_serves_a_protected_route_openly() {
+        if let Some(reason) = released::unavailable() {
+            skip(&reason);
+            return;
+        }
+        let Some(mut lab) = swarm(1, 1) else { return };
+        let new = lab.programs().clone();
+        let old = released::programs(&new, Path::new(env!("CARGO_TARGET_TMPDIR"))).unwrap();
+        let site = Site::http("service");
+        let worker = lab.node(WORKER).address();
+        let create = format!("{CREATE} --constraint node.role==manager");
+        create_secret(&lab);
+        restart_worker(&mut lab, &old);
+        lab.node(MANAGER).run(SERVE_ON_ALL_NODES);
+        lab.node(MANAGER).run(&format!("{create} --name web {PLAIN_ROUTE} web:1"));
+        site.wait(&lab, [MANAGER, WORKER]).unwrap();
+        // A proxy that only dropped the routes with these paths would serve them by the open route.
+        let protect = "service update -q --route-add service/admin,port=8080,tls=off,auth=secret:staff \
+            --route-add service/office,port=8080,tls=off,allow=203.0.113.0/24 \
+            --route-add service/closed,port=8080,tls=off,maintenance web";
+        lab.node(MANAGER).refuses(protect, "feature level 14");
+
+        restart_worker(&mut lab, &new);
+        wait_ok("the upgrade of the worker", || lab.node(MANAGER).try_run(protect));
+        let put = |lab: &Lab, path: &str, headers: &[&str]| {
+            let response = lab.outside(|| site.request(worker, &format!("PUT {path}"), headers));
+            response.ok().map(|response| response.status)
+        };
+        wait_until("the password", || Ok(put(&lab, "/admin", &[]) == Some(401)));
+
+        // The old daemon starts with the stored state of the new one, and without a manager.
+        let assert_closed = |lab: &Lab| {
+            for path in ["/admin", "/ADMIN", "/office", "/closed"] {
+                assert_ne!(put(lab, path, &[]), Some(200), "{path}");
+            }
+        };
+        lab.node(MANAGER).stop_daemon(Signal::TERM).unwrap();
+        restart_worker(&mut lab, &old);
+        assert_closed(&lab);
+        lab.node(MANAGER).start_daemon().unwrap();
+        // As soon as the worker serves a later route, it has also handled the protected ones.
+        let later = format!("{create} -d --name later --route later,port=8080,tls=off web:1");
+        wait_ok("the manager", || lab.node(MANAGER).try_run(&later));
+        wait_ok("the later route", || {
+            assert_closed(&lab);
+            lab.outside(|| Site::http("later").get(worker, "/", &[]))
+        });
+        assert_closed(&lab);
+        wait_status(&lab, &site, "PUT /admin", &[ALICE], 200);
+
+        restart_worker(&mut lab, &new);
+        wait_until("the password on the upgraded worker", || {
+            assert_closed(&lab);
+            Ok(put(&lab, "/admin", &[]) == Some(401) && put(&lab, "/admin", &[ALICE]) == Some(200))
+        });
+    }
+}

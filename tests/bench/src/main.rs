@@ -87,7 +87,11 @@ const MEASUREMENTS: &[Measurement] = &[
     Measurement { name: "volumes", peer: None, run: volumes::moves },
     Measurement { name: "releases", peer: None, run: releases::measure },
     Measurement { name: "routes", peer: Some(routes::load::with_all), run: routes::measure },
-    Measurement { name: "proxy", peer: None, run: routes::load::with_nginx },
+    Measurement {
+        name: "proxy",
+        peer: Some(routes::load::options::with_nginx),
+        run: routes::load::with_nginx,
+    },
     Measurement { name: "tenfold", peer: None, run: tenfold::measure },
     Measurement { name: "dashboard", peer: None, run: dashboard::all },
     Measurement { name: "events", peer: None, run: events::many_readers },

@@ -3,6 +3,8 @@
 //! All proxies run on one node and share the certificate `shop.crt` from [`deploy`]. Their backend
 //! is an nginx in the network namespace of a task, which answers with 1 KiB.
 
+pub(crate) mod options;
+
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
@@ -28,7 +30,8 @@ struct Performance {
     p99_ms: f64,
 }
 
-type Tool = fn(&Node, &str) -> Result<Performance>;
+/// Runs on a client, with a URL and the headers of each request.
+type Tool = fn(&Node, &str, &[&str]) -> Result<Performance>;
 const TOOLS: [(&str, Tool); 2] = [("wrk", wrk), ("h2load", h2load)];
 
 pub(crate) fn with_nginx(programs: &Programs, results: &mut Results) -> Result<()> {
@@ -55,11 +58,8 @@ fn compare(programs: &Programs, proxies: &[(&str, u16)], results: &mut Results) 
     let address = lab.node(0).address();
     lab.outside(|| wait_for("the backend", || site.get(address, "/kib", &[]).map(Ok)))?;
 
-    let ingress = lab.node(0).ctl_json(&["network", "inspect", "ingress"])?;
-    let subnet = ingress[0]["IPAM"]["Config"][0]["Subnet"].as_str().context("no subnet")?;
-    let mut peers = start_peers(&lab, SocketAddr::new(task.address_in(subnet)?, BACKEND_PORT))?;
-    let client_index = lab.add_node()?;
-    std::fs::write(lab.node(client_index).own_etc()?.join("hosts"), format!("{address} {HOST}\n"))?;
+    let mut peers = start_peers(&lab, backend_address(&lab, &task)?)?;
+    let client_index = add_client(&mut lab)?;
 
     let mut samples = BTreeMap::<_, Vec<f64>>::new();
     for (proxy, port) in proxies.repeat(RUNS) {
@@ -68,7 +68,8 @@ fn compare(programs: &Programs, proxies: &[(&str, u16)], results: &mut Results) 
             samples.entry((format!("{proxy}.{name}"), unit)).or_default().push(value)
         };
         for (name, tool) in TOOLS {
-            let performance = tool(lab.node(client_index), &format!("https://{HOST}:{port}/kib"))?;
+            let url = format!("https://{HOST}:{port}/kib");
+            let performance = tool(lab.node(client_index), &url, &[])?;
             add(name, "requests/s", performance.requests_per_second);
             add(&format!("{name}_p99"), "ms", performance.p99_ms);
         }
@@ -86,6 +87,33 @@ fn compare(programs: &Programs, proxies: &[(&str, u16)], results: &mut Results) 
     Ok(peers.wait().map(drop)?)
 }
 
+/// The address at which the node of the proxies reaches the backend.
+fn backend_address(lab: &Lab, task: &Probe) -> Result<SocketAddr> {
+    let ingress = lab.node(0).ctl_json(&["network", "inspect", "ingress"])?;
+    let subnet = ingress[0]["IPAM"]["Config"][0]["Subnet"].as_str().context("no subnet")?;
+    Ok(SocketAddr::new(task.address_in(subnet)?, BACKEND_PORT))
+}
+
+/// Adds a machine that resolves [`HOST`] to the node of the proxies. Returns its index.
+fn add_client(lab: &mut Lab) -> Result<usize> {
+    let hosts = format!("{} {HOST}\n", lab.node(0).address());
+    let index = lab.add_node()?;
+    std::fs::write(lab.node(index).own_etc()?.join("hosts"), hosts)?;
+    Ok(index)
+}
+
+/// The configuration of nginx as a proxy, whose `locations` can pass requests to `http://task`.
+fn nginx_proxy(backend: SocketAddr, locations: &str) -> String {
+    format!(
+        "upstream task {{ server {backend}; keepalive 128; keepalive_requests 1000000; }}
+         server {{
+           listen 8443 ssl http2; ssl_protocols TLSv1.3;
+           ssl_certificate shop.crt; ssl_certificate_key shop.key;
+           proxy_http_version 1.1; proxy_set_header Connection ''; {locations}
+         }}"
+    )
+}
+
 /// Unpacks and configures an nginx, and returns the command that starts it.
 fn prepare_nginx(lab: &Lab, name: &str, servers: &str) -> Result<String> {
     for package in Debian::open(&clients::directory()?.join("debian"))?.packages(&["nginx"])? {
@@ -96,7 +124,7 @@ fn prepare_nginx(lab: &Lab, name: &str, servers: &str) -> Result<String> {
         .map(|kind| format!("{kind}_temp_path {name}/tmp;"))
         .concat();
     let config = format!(
-        "daemon off; pid {name}.pid; worker_processes auto; events {{}}
+        "daemon off; user root; pid {name}.pid; worker_processes auto; events {{}}
          http {{ access_log off; keepalive_requests 1000000; {paths} {servers} }}"
     );
     std::fs::write(lab.dir().join(format!("{name}.conf")), config)?;
@@ -106,14 +134,7 @@ fn prepare_nginx(lab: &Lab, name: &str, servers: &str) -> Result<String> {
 /// Starts nginx, Caddy and Traefik, which end with the node. Each keeps enough idle connections to
 /// the backend for all clients.
 fn start_peers(lab: &Lab, backend: SocketAddr) -> Result<Child> {
-    let servers = format!(
-        "upstream task {{ server {backend}; keepalive 128; keepalive_requests 1000000; }}
-         server {{
-           listen 8443 ssl http2; ssl_protocols TLSv1.3;
-           ssl_certificate shop.crt; ssl_certificate_key shop.key;
-           location / {{ proxy_pass http://task; proxy_http_version 1.1; proxy_set_header Connection ''; }}
-         }}"
-    );
+    let servers = nginx_proxy(backend, "location / { proxy_pass http://task; }");
     let nginx = prepare_nginx(lab, "nginx", &servers)?;
     let caddy_config = format!(
         "{{\n admin off\n auto_https off\n}}\nhttps://{HOST}:8441 {{\n tls shop.crt shop.key\n \
@@ -152,15 +173,20 @@ fn word_at<'a>(output: &'a str, marker: &str, distance: isize) -> Result<&'a str
     word.copied().with_context(|| format!("no {marker} in {output}"))
 }
 
+fn header_options<'a>(headers: &[&'a str]) -> Vec<&'a str> {
+    headers.iter().flat_map(|header| ["-H", *header]).collect()
+}
+
 /// HTTP/1.1 on 64 connections. In the run for the latency, a script delays each connection's first
 /// request by 400 ms, because wrk would otherwise count its own TLS handshakes. The script lowers
 /// the rate, so a second run measures the rate without it.
-fn wrk(client: &Node, url: &str) -> Result<Performance> {
+fn wrk(client: &Node, url: &str, headers: &[&str]) -> Result<Performance> {
     let script = client.dir().join("wait.lua");
     std::fs::write(&script, "n = 0 function delay() n = n + 1 return n <= 64 and 400 or 0 end")?;
     let load = |options: &str| {
-        let output =
-            run(client.command("wrk")?.args(words("-t1 -c64 -d2s")).args(words(options)).arg(url))?;
+        let mut command = client.command("wrk")?;
+        command.args(words("-t1 -c64 -d2s")).args(words(options)).args(header_options(headers));
+        let output = run(command.arg(url))?;
         ensure!(!output.contains("Non-2xx") && !output.contains("errors"), "{output}");
         Ok(output)
     };
@@ -172,11 +198,12 @@ fn wrk(client: &Node, url: &str) -> Result<Performance> {
 }
 
 /// HTTP/2 on 8 connections with 8 streams each.
-fn h2load(client: &Node, url: &str) -> Result<Performance> {
+fn h2load(client: &Node, url: &str, headers: &[&str]) -> Result<Performance> {
     let log = client.dir().join("h2load.tsv");
     std::fs::write(&log, "")?; // h2load appends to the log.
-    let output =
-        run(client.command("h2load")?.args(words("-c8 -m8 -D3 --log-file")).arg(&log).arg(url))?;
+    let mut command = client.command("h2load")?;
+    command.args(words("-c8 -m8 -D3 --log-file")).arg(&log).args(header_options(headers));
+    let output = run(command.arg(url))?;
     ensure!(output.contains("protocol: h2") && word_at(&output, "failed,", -1)? == "0", "{output}");
     let requests = std::fs::read_to_string(log)?;
     // The third column is the duration of a request in microseconds.

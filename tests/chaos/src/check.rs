@@ -9,6 +9,7 @@ mod linearizability;
 mod managers;
 mod notifications;
 mod outages;
+mod passwords;
 mod releases;
 mod requests;
 #[cfg(test)]
@@ -50,6 +51,7 @@ const CHECKERS: &[(&str, Checker)] = &[
     ("replacements", containers::check_replacements),
     ("local", containers::check_local),
     ("requests", requests::check),
+    ("passwords", passwords::check),
     ("releases", releases::check),
     ("notifications", notifications::check),
     ("silence", truth::check_silence),

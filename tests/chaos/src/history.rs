@@ -45,6 +45,8 @@ pub struct History {
     /// The times and nodes of requests that a [`Role::Candidate`] has answered.
     #[serde(default)]
     pub candidate_answers: Vec<(Time, usize)>,
+    #[serde(default)]
+    pub intrusions: Vec<Intrusion>,
     /// The start of each request for a page, and the version that has answered it.
     #[serde(default)]
     pub versions: Vec<(Time, usize)>,
@@ -415,6 +417,14 @@ impl Subject {
             Self::Ledger => "late",
         }
     }
+}
+
+/// A request without the password of its route that a task has answered.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Intrusion {
+    pub at: Time,
+    pub node: usize,
+    pub request: String,
 }
 
 /// A request to a route.

@@ -19,6 +19,7 @@ mod lost_disk;
 mod machine;
 mod notifications;
 mod operator;
+mod passwords;
 mod resources;
 mod truth;
 mod wiki;

@@ -150,6 +150,7 @@ pub(super) fn install(cluster: &Cluster) -> Result<()> {
         build(cluster, cluster.addresses.len() - 1, version)?;
     }
     write_secret(cluster, "first")?;
+    super::passwords::write_file(cluster)?;
     // On a busy machine, the first deployment can take longer than `WORK_TIMEOUT`.
     cluster.retry(TIMEOUT, || Deployment::FIRST.deploy(cluster, FIRST_MANAGER))?;
     let dir = cluster.dir.display();

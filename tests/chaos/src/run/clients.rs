@@ -40,6 +40,7 @@ pub(super) fn start<'scope>(
     for node in cluster.nodes() {
         let send_request = move |turn| use_application(cluster, node, turn);
         scope.spawn(move || repeat(is_over, REQUEST_PAUSE, send_request));
+        scope.spawn(move || super::passwords::visit_without_password(cluster, node, is_over));
     }
     let seed = cluster.history().schedule.seed;
     for client in 0..STORE_CLIENTS {

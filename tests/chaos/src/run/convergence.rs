@@ -53,6 +53,8 @@ pub(super) fn check(cluster: &Cluster) -> Result<()> {
             .with_context(|| format!("a write through {}", node_name(node)))?;
         let page = cluster.site.get(cluster.addresses[node], "/", &[]);
         page.with_context(|| format!("the route through {}", node_name(node)))?;
+        super::passwords::check(cluster, node)
+            .with_context(|| format!("the protected route through {}", node_name(node)))?;
     }
     // No fault may make the swarm order a second certificate for its route from the ACME server.
     let issued = cluster.authority()?.issued();

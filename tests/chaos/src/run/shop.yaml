@@ -16,7 +16,9 @@ services:
     deploy:
       replicas: $REPLICAS
       labels:
-        swarm.route: shop.example.com,port=8080
+        swarm.route: >-
+          shop.example.com,port=8080
+          shop.example.com/staff,port=8080,auth=secret:staff
         swarm.update-listen-timeout: $LISTEN_TIMEOUT
       restart_policy: { delay: 1s }
       update_config: { order: start-first, monitor: 2s, failure_action: rollback }
@@ -65,3 +67,5 @@ volumes:
 secrets:
   key:
     file: ./key
+  staff:
+    file: ./staff

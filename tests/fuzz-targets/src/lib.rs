@@ -11,6 +11,7 @@ mod identity;
 mod images;
 mod records;
 mod requests;
+mod route_options;
 mod routes;
 
 /// A function that processes untrusted bytes.
@@ -39,6 +40,8 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("docker_target", docker::target),
     ("docker_body", docker::body),
     ("proxy_request", routes::proxy_request),
+    ("route_options", route_options::route_options),
+    ("password_file", route_options::password_file),
     ("copy", containers::copy),
     ("container_user", containers::container_user),
     ("seccomp_profile", containers::seccomp_profile),

@@ -79,6 +79,11 @@ pub(super) fn random_case<'a>(all: &'a [Shape], random: &mut Random) -> Case<'a>
             }
         }
     }
+    // Without its own host, the request would be for another protected route than that of its place.
+    let other_hosts = [case.values("authority"), case.values("header")].concat();
+    if other_hosts.iter().any(|value| value.ends_with("locked.test")) {
+        case.shapes.retain(|shape| shape.part != "host");
+    }
     // Without framing, a client of HTTP/1.0 cannot see whether a response was cut.
     if case.value_or("download", "").starts_with("cut") {
         case.shapes.retain(|shape| shape.part != "version");

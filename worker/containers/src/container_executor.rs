@@ -122,6 +122,7 @@ impl ContainerExecutor {
             contents: Mutex::default(),
             unassigned_ids: Mutex::default(),
             reported_networks: Mutex::default(),
+            network_locks: Mutex::default(),
             cleanup_lock: tokio::sync::Mutex::default(),
         };
         Ok(Self { shared: Arc::new(shared) })

@@ -76,6 +76,8 @@ pub(crate) struct Shared {
     pub(crate) unassigned_ids: Mutex<BTreeSet<TaskId>>,
     /// The last reported networks of running containers, from which later events are derived.
     pub(crate) reported_networks: Mutex<BTreeMap<TaskId, BTreeSet<NetworkId>>>,
+    /// Held while the networks of a running container are adjusted.
+    pub(crate) network_locks: Mutex<BTreeMap<TaskId, Arc<tokio::sync::Mutex<()>>>>,
     /// Locked while unknown containers are removed.
     pub(crate) cleanup_lock: tokio::sync::Mutex<()>,
 }

@@ -27,6 +27,10 @@ impl Shared {
         task: &Task,
         container: &Container,
     ) -> Result<(), Error> {
+        // The controller calls this just after the start. Without the lock, it could read the networks
+        // before a `network connect`, apply them afterward, and so remove the new interface.
+        let lock = Arc::clone(self.network_locks.lock().entry(task.id).or_default());
+        let _turn = lock.lock().await;
         // The first call notes the present networks, so that only later changes cause events.
         let current = networks_of(self.networks.sandbox(task.id).as_ref());
         self.reported_networks.lock().entry(task.id).or_insert(current);
@@ -97,6 +101,7 @@ impl Resource for Networks {
     async fn disconnect(&self, shared: &Arc<Shared>, task: TaskId) -> Result<(), Error> {
         let network_ids = networks_of(shared.networks.sandbox(task).as_ref());
         shared.reported_networks.lock().remove(&task);
+        shared.network_locks.lock().remove(&task);
         shared.networks.release(task).await?;
         report_events(shared, task, &network_ids, "disconnect");
         Ok(())

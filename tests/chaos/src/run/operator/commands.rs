@@ -155,7 +155,12 @@ impl Operator<'_> {
 
     fn drain(&self, order: Order) -> Result<()> {
         let flags = format!("--availability drain --move-volumes --wait {WAIT_FLAG}");
-        self.run_ctl(order.manager, &format!("node update {flags} {}", node_name(order.node)))
+        let update = format!("node update {flags} {}", node_name(order.node));
+        // The deployer's `service run` can just use a volume of the node. The refusal says to wait.
+        self.cluster.retry(WORK_TIMEOUT, || match self.run_ctl(order.manager, &update) {
+            Err(error) if format!("{error:#}").contains("wait for its end") => Err(error),
+            result => Ok(result),
+        })?
     }
 
     fn upgrade(&self, order: Order) -> Result<()> {

@@ -20,6 +20,7 @@ const STREAMS_DEPENDENCY: (&str, &str) = ("api/grpc/machine", "worker/runtime");
 const ALLOWED_INTERNAL: &[(&str, &[&str])] = &[
     ("swarm-types", &[]),
     ("swarm-seal", &[]),
+    ("swarm-passwords", &[]),
     ("swarm-template", &["swarm-types"]),
     ("swarm-dockerfile", &["swarm-types"]),
     ("swarm-bpf", &[]),
@@ -108,7 +109,13 @@ const ALLOWED_INTERNAL: &[(&str, &[&str])] = &[
     ("swarm-proxy-client", &["swarm-fd-socket", "swarm-failure"]),
     (
         "swarm-proxy",
-        &["swarm-proxy-client", "swarm-fd-socket", "swarm-failure", "swarm-tls-client"],
+        &[
+            "swarm-proxy-client",
+            "swarm-fd-socket",
+            "swarm-failure",
+            "swarm-passwords",
+            "swarm-tls-client",
+        ],
     ),
     // The daemon uses managers and workers through their top crates, not through their parts.
     (

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use types::route::Route;
 use types::stack::Rules;
 
 use crate::attachments::{ContentUse, DEFAULT_NETWORK};
@@ -65,14 +66,17 @@ fn read(context: &mut Context) -> Option<Project> {
     let used_configs = source_keys(services.iter().flat_map(|service| &service.configs));
     // Docker's rules create all secrets and configs, and Docker Compose only reads the used ones.
     let reads_all = !context.follows_compose();
-    let is_for_route = |key: &str| {
-        let explicit = tree.get("secrets").and_then(|all| all.get(key)?.get("name")?.text());
-        let secret = explicit.map_or_else(|| format!("{name}_{key}"), str::to_owned);
-        let mut labels = services.iter().flat_map(|service| service.spec.labels.values());
-        !context.is_local() && labels.any(|value| value.contains(&secret))
+    let routes: Vec<_> = services.iter().flat_map(|service| service.spec.routes()).collect();
+    let is_route_file = |section: &str, key: &str| {
+        let explicit = tree.get(section).and_then(|all| all.get(key)?.get("name")?.text());
+        let full = explicit.map_or_else(|| format!("{name}_{key}"), str::to_owned);
+        let uses = if section == "secrets" { Route::uses_secret } else { Route::uses_config };
+        !context.is_local() && routes.iter().any(|route| uses(route, key) || uses(route, &full))
     };
-    let needs_secret = |key: &str| reads_all || used_secrets.contains(key) || is_for_route(key);
-    let needs_config = |key: &str| reads_all || used_configs.contains(key);
+    let needs_secret =
+        |key: &str| reads_all || used_secrets.contains(key) || is_route_file("secrets", key);
+    let needs_config =
+        |key: &str| reads_all || used_configs.contains(key) || is_route_file("configs", key);
     let needs_all = |_: &str| true;
     let mut project = Project {
         directory,

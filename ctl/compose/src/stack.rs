@@ -128,11 +128,34 @@ impl Project {
         non_external.collect()
     }
 
+    /// Lets `auth` and `error-page` name a secret or config of the files by its key, because the name
+    /// of the stack can change, as for previews.
+    fn resolve_route_files(&self, spec: &mut ServiceSpec) {
+        let resolve = |name: &mut Option<String>, objects: &[Object<Content>]| {
+            let has_key = |object: &&Object<Content>| {
+                name.as_ref().is_some_and(|name| object.key.eq_ignore_ascii_case(name))
+            };
+            if let Some(object) = objects.iter().find(has_key) {
+                let full = self.object_name(objects, &object.key);
+                *name = Some(self.valid_name(full, names::content_name).to_lowercase());
+            }
+        };
+        let mut routes = spec.routes();
+        for route in &mut routes {
+            resolve(&mut route.auth, &self.secrets);
+            resolve(&mut route.error_page, &self.configs);
+        }
+        if routes != spec.routes() {
+            spec.set_routes(&routes);
+        }
+    }
+
     /// The lists of the spec are sorted, so that another order in the files is not a change.
     fn service_spec(&self, service: &Service) -> ServiceSpec {
         let mut spec = service.spec.clone();
         spec.name = self.service_name(&service.name);
         spec.labels = self.with_stack_label(&spec.labels);
+        self.resolve_route_files(&mut spec);
         spec.endpoint.ports.sort_by_key(|port| port.published_port);
         for dependency in &mut spec.depends_on {
             dependency.service = self.service_name(&dependency.service);

@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::output;
-use ctl_client::output::format::{Column, Format, hidden, print_list, row, shown};
+use ctl_client::output::format::{Format, hidden, print_list, row, shown};
 use findings::routes::{addresses, certificate, of_proxies};
 use proto::control::{
     ListFailingRoutesRequest, ListRoutesRequest, ListRoutesResponse, RetryCertificateRequest,
@@ -17,15 +17,6 @@ use proto::control::{
 use tonic::{Code, Status};
 use types::route::{RouteList, RouteSettings, RouteStatus, Tls};
 use types::{ServiceSpec, Timestamp};
-
-const COLUMNS: [Column; 6] = [
-    shown("Route", "ROUTE"),
-    shown("Service", "SERVICE"),
-    shown("Tasks", "TASKS"),
-    shown("Certificate", "CERTIFICATE"),
-    hidden("TLS", "TLS"),
-    hidden("Expires", "EXPIRES"),
-];
 
 const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -63,7 +54,7 @@ pub(crate) struct Retry {
     name: String,
 }
 
-/// List routes, their certificates, and the addresses for DNS
+/// List routes, their certificates and protections, and the addresses for DNS
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl route ls
@@ -84,19 +75,35 @@ impl Ls {
     async fn run(self, connection: &Connection) -> Result<(), Error> {
         let listed = list(connection).await?;
         let now = Timestamp::now();
+        let has_protection =
+            listed.routes.iter().any(|status| !status.route.protection().is_empty());
+        let protection_column = if has_protection { shown } else { hidden };
+        let columns = [
+            shown("Route", "ROUTE"),
+            shown("Service", "SERVICE"),
+            shown("Tasks", "TASKS"),
+            shown("Certificate", "CERTIFICATE"),
+            protection_column("Protection", "PROTECTION"),
+            hidden("TLS", "TLS"),
+            hidden("Expires", "EXPIRES"),
+        ];
         let rows = listed.routes.iter().map(|status| {
             let expires = status.not_after.is_set().then(|| status.not_after.to_string());
             let cells = [
                 status.route.name(),
-                format!("{}:{}", status.service, status.route.port),
+                match &status.route.redirect {
+                    Some(host) => format!("{} (to {host})", status.service),
+                    None => format!("{}:{}", status.service, status.route.port),
+                },
                 format!("{}/{}", status.running_tasks, status.desired_tasks),
                 certificate(status, now),
+                status.route.protection().join(", "),
                 status.route.tls.to_string(),
                 expires.unwrap_or_default(),
             ];
-            row(&COLUMNS, cells.map(Into::into))
+            row(&columns, cells.map(Into::into))
         });
-        print_list(&COLUMNS, rows.collect(), self.format.as_ref(), self.quiet)?;
+        print_list(&columns, rows.collect(), self.format.as_ref(), self.quiet)?;
         if self.format.is_none() && !self.quiet && !listed.proxies.is_empty() {
             output::text(format!("\nAddresses for DNS: {}", addresses(&listed)))?;
             let mut proxy_addresses = listed.proxies.iter().filter_map(|proxy| proxy.addr);
@@ -206,7 +213,7 @@ pub(crate) async fn wait_for_certificates(
         let now = Timestamp::now();
         let routes = without_certificate(connection, specs, now).await?;
         let cannot_get_certificate = |status: &&RouteStatus| {
-            status.route.tls != Tls::Auto || !status.certificate_problem.is_empty()
+            !status.route.tls.is_ordered() || !status.certificate_problem.is_empty()
         };
         if let Some(failed) = routes.iter().find(cannot_get_certificate) {
             return Err(Error::Failed(format!(

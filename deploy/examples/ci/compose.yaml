@@ -22,7 +22,7 @@ services:
       interval: 1s
     stop_signal: SIGKILL
     deploy:
-      replicas: ${REPLICAS:-2}
+      replicas: 2
       resources: {limits: {memory: 64m}}
       update_config: {order: start-first, failure_action: rollback, monitor: "${MONITOR:-5s}"}
       labels:

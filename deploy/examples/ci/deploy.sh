@@ -3,7 +3,7 @@
 # DEPLOY_CONTEXT has the content of the file that `swarmctl client create --role deployer` has written.
 #
 #   deploy.sh release STACK
-#   deploy.sh preview NUMBER    the stack pr-NUMBER at the host pr-NUMBER.$PREVIEW_DOMAIN
+#   deploy.sh preview NUMBER    the stack pr-NUMBER at the host pr-NUMBER.$PREVIEW_DOMAIN, for $PREVIEW_USERS
 #   deploy.sh remove NUMBER
 set -eu
 usage="usage: deploy.sh release STACK | preview NUMBER | remove NUMBER"
@@ -18,14 +18,15 @@ trap 'exit 1' INT TERM
 
 # After a failure, the command ends with the output of the failed task, the cause, and what runs now.
 deploy() {
-    swarmctl --context "$context" deploy --prune --wait-timeout 20m "$1"
+    swarmctl --context "$context" deploy --prune --wait-timeout 20m "$@"
 }
 
 case $action in
     release) deploy "$name" ;;
     preview)
-        export HOST="pr-$name.${PREVIEW_DOMAIN:?is not set}" REPLICAS=1 STEPS=""
-        deploy "pr-$name"
+        export HOST="pr-$name.${PREVIEW_DOMAIN:?is not set}"
+        : "${PREVIEW_USERS:?is not set: it needs a line user:password}"
+        deploy -f compose.yaml -f compose.preview.yaml "pr-$name"
         ;;
     remove) swarmctl --context "$context" stack rm --volumes "pr-$name" ;;
     *)

@@ -33,4 +33,5 @@ jobs:
           ACTION: ${{ github.event.action == 'closed' && 'remove' || 'preview' }}
           NUMBER: ${{ github.event.number }}
           PREVIEW_DOMAIN: preview.example.com
+          PREVIEW_USERS: ${{ secrets.PREVIEW_USERS }}
           DEPLOY_CONTEXT: ${{ secrets.PREVIEW_CONTEXT }}

@@ -1,6 +1,6 @@
 # Save as .gitlab-ci.yml. The variables SWARM_ARCHIVE and SWARM_SHA256 are the URL and the checksum of an
 # archive of the release that the swarm runs. Give DEPLOY_CONTEXT one value for preview/*, and a protected one
-# for the environment production: any branch can name that environment.
+# for the environment production: any branch can name that environment. PREVIEW_USERS has a line user:password.
 default:
   image: buildpack-deps:bookworm-curl
   before_script:

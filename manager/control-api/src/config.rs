@@ -47,6 +47,7 @@ impl ControlApi {
         let CheckedUpdate { stored, selected_services } = self.check_update(&update)?;
         if let Some(data) = &update.data {
             validate::data_size(data.len(), CONFIG_BYTES_MAX)?;
+            crate::route::files::check_new_content(&self.state(), stored.id.into(), data)?;
         }
         let newest_data = stored.versions.last().map(|newest| newest.data.bytes());
         let new_data = update.data.clone().filter(|data| newest_data != Some(data.as_slice()));

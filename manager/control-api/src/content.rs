@@ -166,8 +166,8 @@ impl ControlApi {
             uses(&service.spec.task.container, id)
                 || uses(&service.stable_spec().task.container, id)
         });
-        let users_as_certificate = state.routes_with(id).map(|(_route, service)| service);
-        let users = users_by_spec.chain(users_as_certificate);
+        let users_by_route = state.routes_with(id).map(|(_route, service)| service);
+        let users = users_by_spec.chain(users_by_route);
         let mut names: Vec<&str> = users.map(|service| service.spec.name.as_str()).collect();
         names.sort_unstable();
         names.dedup();

@@ -11,7 +11,7 @@
 //!
 //! For example, setting start-first on a database is a risk. Adding a label afterward is none. A new
 //! image is one again, because it replaces the task. Meanwhile, [`lasting`] shows the hazard to
-//! `swarmctl doctor`. [`settings`] and [`by_hand`] have the risks that concern no data.
+//! `swarmctl doctor`. [`settings`], [`routes`] and [`by_hand`] have the other risks.
 //! [`endings`] applies the same rules to the writes that end tasks without a new spec, as a drain does.
 
 mod by_hand;
@@ -19,6 +19,7 @@ mod endings;
 mod hazards;
 mod losses;
 mod paths;
+mod routes;
 mod settings;
 mod shifts;
 mod survey;
@@ -128,6 +129,12 @@ fn introduced(
     let after = Survey::new(write.after, declared, deployer).with_leftovers(write.leftovers);
     let mut risks = losses::of_returning_stack(&before, &after, write.services);
     for id in write.services {
+        if let Some(old) = before.service(*id) {
+            risks.extend(routes::opened(write.after, old));
+        }
+        if let Some(new) = after.service(*id) {
+            risks.extend(routes::bypassed(before.service(*id), new));
+        }
         match (before.service(*id), after.service(*id)) {
             (None, Some(new)) => {
                 risks.extend(settings::ineffective_labels(None, new));

@@ -74,7 +74,7 @@ impl ControlApi {
         {
             return Ok(None);
         }
-        // All routes that take their certificate from this secret must accept the new content.
+        // All routes that use this secret must accept the new content.
         let exempt_stack = None;
         check_new_content(&self.state(), id, &plain, exempt_stack, self.system.now())?;
         let next_number = stored.newest() + 1;

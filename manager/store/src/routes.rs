@@ -1,16 +1,20 @@
 //! The routes of all services, their certificates, and their conflicts with each other and ports.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use imbl::OrdMap;
 use types::feature_level::ROUTE_LEVEL;
 use types::network::{Protocol, PublishedPort};
-use types::route::{ProxySettings, Route, Tls};
+use types::route::{ProxySettings, Route, Tls, serving};
 use types::secret::ContentId;
 use types::{Node, Service, ServiceId, ServiceSpec};
 
 use crate::conflict::{Checked, conflict};
 use crate::{Kind, RefusalReason, State};
+
+/// Maximum number of redirects in a row. Browsers give up after 20, which include those of others.
+const REDIRECTS_MAX: usize = 10;
 
 /// Routes by host, path and service.
 #[derive(Clone, Debug, Default)]
@@ -45,19 +49,23 @@ impl State {
         self.routes_from(String::new())
     }
 
-    pub fn routes_of_host(&self, host: &str) -> impl Iterator<Item = (&Route, &Arc<Service>)> {
+    pub fn routes_of_host<'s>(
+        &'s self,
+        host: &str,
+    ) -> impl Iterator<Item = (&'s Route, &'s Arc<Service>)> {
         self.routes_from(host.to_owned()).take_while(move |(route, _)| route.host == host)
     }
 
-    /// The routes whose certificate is in this secret. A config contains none.
+    /// The routes that use this secret or config: for a certificate, passwords or an error page.
     pub fn routes_with(&self, content: ContentId) -> impl Iterator<Item = (&Route, &Arc<Service>)> {
-        let tls = match content {
+        self.routes().filter(move |(route, _)| match content {
             ContentId::Secret(id) => {
-                self.secret(id).map(|secret| Tls::Secret(secret.spec.name.to_lowercase()))
+                self.secret(id).is_some_and(|secret| route.uses_secret(&secret.spec.name))
             }
-            ContentId::Config(_) => None,
-        };
-        self.routes().filter(move |(route, _)| tls.as_ref().is_some_and(|tls| route.tls == *tls))
+            ContentId::Config(id) => {
+                self.config(id).is_some_and(|config| route.uses_config(&config.spec.name))
+            }
+        })
     }
 
     /// The routes of `host` and of all later hosts. None below the feature level for routes.
@@ -119,7 +127,45 @@ impl State {
             return conflict(text.to_owned());
         }
         self.check_proxy_ports(&settings, Some(id))?;
-        routes.iter().try_for_each(|route| self.check_route(id, route))
+        routes.iter().try_for_each(|route| self.check_route(id, route))?;
+        let mut redirects = routes.iter().filter(|route| route.redirect.is_some());
+        redirects.try_for_each(|route| self.check_redirect(id, &routes, route))
+    }
+
+    /// Follows the redirects from `start`, as they will be when the service `id` has the routes `own`.
+    ///
+    /// A request keeps its path, so a repeated host means a loop. But longer paths than that of `start`
+    /// can take another way. Each one that a route on the way names is therefore followed too.
+    fn check_redirect(&self, id: ServiceId, own: &[Route], start: &Route) -> Checked {
+        let mut paths = vec![start.path.as_str()];
+        let mut known_paths = BTreeSet::from([start.path.as_str()]);
+        while let Some(path) = paths.pop() {
+            let mut visited = vec![];
+            let mut next = Some(start.host.as_str());
+            while let Some(host) = next {
+                let is_loop = visited.contains(&host);
+                visited.push(host);
+                if is_loop || visited.len() > REDIRECTS_MAX + 1 {
+                    let what = if is_loop { "a loop" } else { "too long a chain" };
+                    let hosts = visited.join(" -> ");
+                    return conflict(format!(
+                        "the redirects {hosts} form {what}: let the last host reach a service"
+                    ));
+                }
+                let wildcard = format!("*.{}", host.split_once('.').unwrap_or_default().1);
+                let stored = self.routes_of_host(host).chain(self.routes_of_host(&wildcard));
+                let foreign = stored.filter(|(_, owner)| owner.id != id).map(|(route, _)| route);
+                let candidates: Vec<&Route> = foreign.chain(own).collect();
+                let longer = candidates
+                    .iter()
+                    .filter(|route| route.redirect.is_some() && route.path.starts_with(path));
+                let longer_paths = longer.map(|route| route.path.as_str());
+                paths.extend(longer_paths.filter(|path| known_paths.insert(path)));
+                let reached = serving(candidates.iter().copied(), host, path);
+                next = reached.and_then(|route| route.redirect.as_deref());
+            }
+        }
+        Ok(())
     }
 
     fn check_route(&self, id: ServiceId, route: &Route) -> Checked {

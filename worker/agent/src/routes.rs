@@ -37,7 +37,7 @@ pub(crate) fn receive_keys(
             Ok(plain) => {
                 keys.certificates.insert(host, SecretBytes::new(plain.to_vec()));
             }
-            Err(error) => tracing::error!(host, %error, "failed to decrypt a certificate"),
+            Err(error) => tracing::error!(host, %error, "failed to decrypt a route's file"),
         }
     }
     if !changes.has_more {

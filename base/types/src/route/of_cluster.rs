@@ -2,7 +2,7 @@
 
 use super::{DnsSettings, ProxySettings, RouteSettings};
 use crate::constraint::all_match;
-use crate::feature_level::{ROUTE_LEVEL, supports};
+use crate::feature_level::{ROUTE_LEVEL, ROUTE_OPTIONS_LEVEL, supports};
 use crate::{Cluster, ClusterSpec, Node, NodeRole};
 
 impl ClusterSpec {
@@ -28,7 +28,10 @@ impl Cluster {
             Some(routes) if !routes.constraints.is_empty() => all_match(&routes.constraints, node),
             Some(_) | None => node.role == NodeRole::Manager,
         };
-        is_selected && self.feature_level >= ROUTE_LEVEL && supports(node, ROUTE_LEVEL)
+        // An older proxy would not know a protected route, and give its requests to another one.
+        let may_protect = self.feature_level >= ROUTE_OPTIONS_LEVEL;
+        let needed = if may_protect { ROUTE_OPTIONS_LEVEL } else { ROUTE_LEVEL };
+        is_selected && self.feature_level >= ROUTE_LEVEL && supports(node, needed)
     }
 
     /// All route settings, but only if they name an ACME authority.

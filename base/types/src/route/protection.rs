@@ -62,12 +62,14 @@ pub fn keep_protections(earlier: &[Route], present: &[Route]) -> Vec<Route> {
     // Without a protected route of its own, a path would fall to a shorter one or to a wildcard.
     for protected in present.iter().filter(|route| route.is_protected()) {
         let cover = serving(earlier.iter(), &protected.host, &protected.path);
-        if let Some(cover) = cover.filter(|cover| !cover.has_name_of(protected)) {
+        let is_other = |cover: &&Route| cover.redirect.is_none() && !cover.has_name_of(protected);
+        if let Some(cover) = cover.filter(is_other) {
             let tls = if cover.host == protected.host { &cover.tls } else { &protected.tls };
             routes.push(Route {
                 host: protected.host.clone(),
                 path: protected.path.clone(),
                 tls: tls.clone(),
+                strips: cover.strips && !cover.path.is_empty(),
                 ..cover.clone()
             });
         }

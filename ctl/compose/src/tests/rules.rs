@@ -233,11 +233,25 @@ fn bridges_lose_the_settings_that_they_cannot_have() {
 
 #[test]
 fn secret_that_only_a_route_uses_is_deployed() {
-    let keys = "deploy: {labels: {swarm.route: 'host=a.example,tls=secret:app_cert'}}";
+    let keys = "deploy: {labels: {swarm.route: 'a.example,tls=secret:app_cert'}}";
     let source = file(keys, "secrets: {cert: {content: a}, other: {content: b}}");
     let secrets = source.load(COMPOSE_STACK).unwrap().stack().secrets;
     let names: Vec<_> = secrets.iter().map(|secret| secret.spec.name.as_str()).collect();
     assert_eq!(names, ["app_cert"]);
+}
+
+#[test]
+fn route_names_its_passwords_and_its_page_by_their_keys() {
+    let route = "a.example,auth=secret:Staff,error-page=config:page b.example,auth=secret:shared";
+    let keys = format!("deploy: {{labels: {{swarm.route: '{route}'}}}}");
+    let objects = "secrets: {Staff: {content: a}, shared: {external: true}}\n\
+                   configs: {page: {content: b}, other: {content: c}}";
+    let stack = file(&keys, objects).load(COMPOSE_STACK).unwrap().stack();
+    assert_eq!(
+        stack.services[0].labels["swarm.route"],
+        "a.example,auth=secret:app_staff,error-page=config:app_page b.example,auth=secret:shared"
+    );
+    assert_eq!((stack.secrets.len(), stack.configs.len()), (1, 1));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use maud::{Markup, html};
 use report::{NodeView, ServiceView, Snapshot};
 use syntax::human;
 use types::backup::BackupState;
-use types::route::{RouteStatus, Tls};
+use types::route::{Route, RouteStatus, Tls};
 use types::secret::{Content, ContentId};
 use types::{Labels, Node, Task, Timestamp};
 
@@ -187,13 +187,19 @@ pub(super) fn routes(view: &View<'_>) -> Option<Markup> {
     let routes = view.swarm.routes.iter().filter(|route| {
         view.shows(&[&route.status.route.name(), &route.status.service], &Labels::new())
     });
-    let route_table = table(&["Route", "Service", "Tasks", "Certificate", ""], routes, |route| {
+    let columns = ["Route", "Service", "Tasks", "Certificate", "Protection", ""];
+    let route_table = table(&columns, routes, |route| {
         let status = &route.status;
         html! { tr {
             td { (site_link(view.swarm, &status.route)) }
-            td { (link("services", &status.service)) ":" (status.route.port) }
+            td {
+                (link("services", &status.service))
+                @if let Some(host) = &status.route.redirect { " redirects to " (host) }
+                @else { ":" (status.route.port) }
+            }
             td { (states::replicas(view.swarm, [status.service.as_str()], status.running_tasks, status.desired_tasks)) }
             td.wide { (badge(certificate_tone(status, view.now), &route.certificate)) }
+            td.wide { (status.route.protection().join(", ")) }
             td.end { @if !view.swarm.is_reader {
                 a.button href=(crate::address::object_url("routes", &status.route.host)) { "Requests" }
             } }
@@ -247,11 +253,9 @@ fn contents<Id: Copy + ToString + Into<ContentId>>(
         let users = view.swarm.services.iter().filter(|service| {
             service.service.spec.task.container.contents().any(|used| used.id == content.id.into())
         });
-        // A route uses the secret that contains its certificate, and names it in lower case.
-        let tls = Tls::Secret(content.spec.name.to_lowercase());
-        let is_secret = verb == Verb::UpdateSecret;
+        let uses = if verb == Verb::UpdateSecret { Route::uses_secret } else { Route::uses_config };
         let routes =
-            view.swarm.routes.iter().filter(|route| is_secret && route.status.route.tls == tls);
+            view.swarm.routes.iter().filter(|route| uses(&route.status.route, &content.spec.name));
         let driver = content.spec.driver.as_ref();
         let newest_version = content.newest();
         html! { tr #(content.id.to_string()) {

@@ -3,6 +3,7 @@
 
 use acme::Credentials;
 use store::State;
+use types::feature_level::ROUTE_OPTIONS_LEVEL;
 use types::route::{DnsSettings, Tls};
 use types::{ClusterSpec, Version};
 
@@ -36,6 +37,8 @@ impl ControlApi {
         if settings.acme_directory.is_empty() {
             return Err(Error::Precondition(NO_AUTHORITY.to_owned()));
         }
+        // The settings raise the feature level, after which older nodes run no proxy.
+        crate::service::settings::check_nodes(&self.store.state(), ROUTE_OPTIONS_LEVEL)?;
         let key = self.store_key().await?;
         let credentials = Credentials::read(&self.store.state(), &dns.secret, &key)
             .map_err(|error| Error::Precondition(error.to_string()))?;

@@ -185,7 +185,8 @@ impl<'a> AllowList<'a> {
             ) => self.is_own(&stored.labels) || is_granted(&stored.name),
             (None, Stage::Request(request)) => {
                 let new = if kind == Kind::Secret { &request.secrets } else { &request.configs };
-                is_granted(name) || new.iter().any(|content| content.spec.name == name)
+                is_granted(name)
+                    || new.iter().any(|content| content.spec.name.eq_ignore_ascii_case(name))
             }
             // Only a version that has been replaced can refer to a removed object.
             (None, Stage::Stored | Stage::Planned | Stage::Restored) => true,

@@ -1,5 +1,7 @@
 //! Tests for routes, which services declare in a label, and for their conflicts.
 
+mod options;
+
 use store::Action;
 use types::feature_level::ROUTE_LEVEL;
 use types::network::PublishedPort;

@@ -4,9 +4,12 @@
 
 use store::State;
 use types::autoscale::Autoscale;
-use types::feature_level::{BACKUP_LEVEL, RELEASE_LEVEL, ROUTE_LEVEL, supports};
+use types::feature_level::{
+    BACKUP_LEVEL, RELEASE_LEVEL, ROUTE_LEVEL, ROUTE_OPTIONS_LEVEL, supports,
+};
 use types::network::{NetworkTarget, PublishMode, PublishedPort};
 use types::node::NodeState;
+use types::route::Route;
 use types::service::labels::{
     self, AUTOSCALE, BACKUP, REBALANCE, ROUTE, Settings, UPDATE_MATCH, UPDATE_MAX_ERROR_RATE,
     UPDATE_STEPS,
@@ -37,7 +40,8 @@ pub(crate) fn check(
         // tolerated if it is unchanged: it may have been stored for another program.
         let is_unchanged = stored.is_some_and(|stored| stored.spec.labels.get(key) == Some(value));
         let problem = match key.as_str() {
-            ROUTE if has_routes => crate::route::check::routes_problem(state, stored, service),
+            ROUTE if has_routes => crate::route::check::routes_problem(state, stored, service)
+                .or_else(|| crate::route::files::problem(state, stored, spec)),
             _ if needs_route(key, &settings) && !has_routes => {
                 Some("it needs a route (--route), because only proxies see requests".to_owned())
             }
@@ -74,6 +78,9 @@ pub(crate) fn check(
     }
     if has_routes && !stored.is_some_and(|stored| stored.spec.has_routes()) {
         check_nodes(state, ROUTE_LEVEL)?;
+    }
+    if gains(|service| service.spec.routes().iter().any(Route::has_later_options)) {
+        check_nodes(state, ROUTE_OPTIONS_LEVEL)?;
     }
     if gains(|service| service.spec.backup().is_some()) {
         check_nodes(state, BACKUP_LEVEL)?;
@@ -183,6 +190,7 @@ pub(crate) fn check_nodes(state: &State, level: u32) -> Result<(), Error> {
         .filter(|node| node.status.state != NodeState::Down && node.description.is_some());
     let features = match level {
         ROUTE_LEVEL => "routes",
+        ROUTE_OPTIONS_LEVEL => "the new options of routes and certificates",
         BACKUP_LEVEL => "backups",
         _ => "update steps and autoscaling",
     };

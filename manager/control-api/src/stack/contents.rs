@@ -37,7 +37,7 @@ impl Draft<'_> {
         changed.spec.labels.clone_from(&spec.labels);
         let mut reused = None;
         if let Some(plain) = plain {
-            // Routes that take their certificate from this secret must accept the new content.
+            // Routes that use this secret or config must accept the new content.
             check_new_content(&self.state, id, plain, Some(&self.stack), self.now)?;
             reused = self.reusable_version::<Id>(&stored, plain, vault)?;
             if reused.is_none() {
@@ -60,9 +60,9 @@ impl Draft<'_> {
         vault: &Vault,
     ) -> Result<Option<u64>, Error> {
         let id = stored.id.into();
-        // Routes always use the newest version, so only that qualifies for their certificate.
-        let is_certificate = self.state.routes_with(id).next().is_some();
-        let reusable_count = if is_certificate { 1 } else { stored.versions.len() };
+        // Routes always use the newest version, so only that qualifies for them.
+        let is_for_route = self.state.routes_with(id).next().is_some();
+        let reusable_count = if is_for_route { 1 } else { stored.versions.len() };
         for candidate in stored.versions.iter().rev().take(reusable_count) {
             if vault.has_content(id, candidate, plain)? {
                 return Ok(Some(candidate.number));

@@ -8,10 +8,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use http::header::{
-    CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, LOCATION, TRANSFER_ENCODING, UPGRADE,
+    AUTHORIZATION, CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT,
+    TRANSFER_ENCODING, UPGRADE, WWW_AUTHENTICATE,
 };
 use http::request::Parts;
-use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use hyper::body::{Body, Incoming};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
@@ -21,15 +22,17 @@ use crate::activity::OpenRequest;
 use crate::body::Download;
 use crate::exchange::Outgoing;
 use crate::forward::Forward;
+use crate::guard::{self, SlowCheck, WRONG_PASSWORD_DELAY};
 use crate::hash::hash_address;
 use crate::headers::{self, Origin};
 use crate::login::Logins;
+use crate::redirect::{self, Visit};
 use crate::refusal::Refusal;
 use crate::routes::{Host, Route, Routes};
 use crate::state::State;
-use crate::target;
 use crate::trial::{self, Decision, Side};
 use crate::upload::Upload;
+use crate::{gzip, target};
 
 /// How long a service has to answer an ACME challenge, before the proxy sends its own answer.
 const CHALLENGE_WAIT: Duration = Duration::from_secs(3);
@@ -53,6 +56,8 @@ enum Handling {
         is_https: bool,
         /// The proxy's own answer to an ACME challenge, if the service does not know it.
         solution: Option<String>,
+        /// The checks of passwords that must succeed first.
+        slow_checks: Vec<SlowCheck>,
     },
 }
 
@@ -69,9 +74,15 @@ pub(crate) fn answer(
     let mut logged = state.access_log.begin(&request, peer.address);
     let mut handling = decide(state, peer, request, &mut logged);
     async move {
-        // Matched by reference and with a boxed rare case, which keeps this future small.
+        // Matched by reference and with boxed rare cases, which keeps this future small.
+        if let Ok(Handling::Forward { slow_checks, .. }) = &mut handling
+            && !slow_checks.is_empty()
+            && let Err(refusal) = Box::pin(run_checks(state, std::mem::take(slow_checks))).await
+        {
+            handling = Err(refusal);
+        }
         let result = match &mut handling {
-            Ok(Handling::Forward { forward, is_https, solution }) => {
+            Ok(Handling::Forward { forward, is_https, solution, .. }) => {
                 let response = from_task(forward, *is_https);
                 match solution.take() {
                     None => response.await,
@@ -79,6 +90,10 @@ pub(crate) fn answer(
                 }
             }
             Ok(Handling::Respond(response)) => Ok(std::mem::take(response)),
+            Err(Refusal::WrongPassword) => {
+                Box::pin(tokio::time::sleep(WRONG_PASSWORD_DELAY)).await;
+                Err(Refusal::WrongPassword)
+            }
             Err(refusal) => Err(*refusal),
         };
         // After these refusals, the client's next bytes are not the start of a request.
@@ -87,7 +102,7 @@ pub(crate) fn answer(
             Err(Refusal::InvalidBody | Refusal::SlowUpload | Refusal::ConnectMethod)
         );
         let mut response =
-            result.unwrap_or_else(|refusal| text(refusal.status(), format!("{refusal}\n")));
+            result.unwrap_or_else(|refusal| refuse(state, refusal, logged.route.as_deref()));
         logged.status = response.status().as_u16();
         drop(logged);
         let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
@@ -110,7 +125,7 @@ pub(crate) fn answer(
 fn decide(
     state: &'static State,
     peer: &Peer,
-    request: Request<Incoming>,
+    mut request: Request<Incoming>,
     logged: &mut Pending,
 ) -> Result<Handling, Refusal> {
     if request.method() == Method::CONNECT {
@@ -150,11 +165,17 @@ fn decide(
     };
     let route = route?;
     let is_https = peer.is_tls || (is_trusted && headers::was_https(request.headers()));
+    if let Some(other_host) = &route.spec.redirect {
+        logged.route = Some(Arc::clone(route));
+        let visit = Visit { uri, has_outer_tls: is_https && !peer.is_tls };
+        return redirect::to_host(&routes, host, other_host, visit).map(Handling::Respond);
+    }
     if host.has_tls && !is_https && !has_challenge_route {
         // Without a certificate, the redirect would lead to a failing handshake.
         state.keys.load().get(&host.name, state).ok_or(Refusal::NoCertificate)?;
-        return redirect(&name, routes.https_port, uri).map(Handling::Respond);
+        return redirect::to_https(&routes, &name, uri).map(Handling::Respond);
     }
+    let slow_checks = pass_guards(state, &routes, (host, route), peer, &mut request, logged)?;
     logged.route = Some(Arc::clone(route));
     let visitor_text = visitor.and_then(|address| address.to_string().try_into().ok());
     let origin = Origin {
@@ -165,8 +186,51 @@ fn decide(
         is_trusted,
     };
     let outgoing = to_outgoing(request, route, &origin, &peer.logins)?;
+    let forward = to_forward(state, route, outgoing, logged);
+    Ok(Handling::Forward { forward, is_https, solution, slow_checks })
+}
+
+/// Checks a request against the guard of its route, and against that of a route whose path it
+/// resembles. After a refusal, `logged` has the route that has refused.
+fn pass_guards(
+    state: &State,
+    routes: &Routes,
+    (host, route): (&Host, &Arc<Route>),
+    peer: &Peer,
+    request: &mut Request<Incoming>,
+    logged: &mut Pending,
+) -> Result<Vec<SlowCheck>, Refusal> {
+    let own = Some(route).filter(|route| route.guard.is_some());
+    let lookalike = host.guarded_lookalike(request.uri().path());
+    let guarded = [own, lookalike.filter(|other| !Arc::ptr_eq(other, route))];
+    let mut slow_checks = vec![];
+    for route in guarded.into_iter().flatten() {
+        let headers = request.headers();
+        let address = headers::proven_address(headers, peer.address, |hop| routes.trusts(hop));
+        let checked = guard::check(state, route, address, headers);
+        slow_checks.extend(checked.inspect_err(|_| logged.route = Some(Arc::clone(route)))?);
+    }
+    if guarded.into_iter().flatten().any(|route| route.spec.passwords.is_some()) {
+        request.headers_mut().remove(AUTHORIZATION);
+    }
+    Ok(slow_checks)
+}
+
+async fn run_checks(state: &'static State, checks: Vec<SlowCheck>) -> Result<(), Refusal> {
+    for check in checks {
+        check.run(state).await?;
+    }
+    Ok(())
+}
+
+fn to_forward(
+    state: &'static State,
+    route: &Arc<Route>,
+    outgoing: Outgoing,
+    logged: &Pending,
+) -> Forward {
     let (decision, selector) = side_and_selector(route, &outgoing.head, logged.client);
-    let forward = Forward {
+    Forward {
         upload: outgoing.body.as_ref().and_then(Upload::progress),
         state,
         route: Arc::clone(route),
@@ -176,8 +240,7 @@ fn decide(
         start: logged.started_at,
         first_candidate: None,
         awaited: None,
-    };
-    Ok(Handling::Forward { forward, is_https, solution })
+    }
 }
 
 /// Whether a TLS connection may serve a host. Browsers reuse it for all hosts of its certificate.
@@ -293,6 +356,12 @@ async fn from_task(forward: &mut Forward, is_https: bool) -> Result<Response<Dow
     if let Some(cookie_value) = forward.decision.new_cookie {
         trial::set_cookie(headers, cookie_value, is_https);
     }
+    if forward.route.spec.compresses
+        && gzip::mark(&mut response)
+        && gzip::is_accepted(&forward.request.head)
+    {
+        forward.state.compressors.apply(&mut response);
+    }
     Ok(response)
 }
 
@@ -305,17 +374,27 @@ async fn relay(client: OnUpgrade, task: OnUpgrade, _download: Download) {
     }
 }
 
-fn redirect(host: &str, port: u32, uri: &Uri) -> Result<Response<Download>, Refusal> {
-    let target = target::without_prefix(uri, "")?; // Path and query, without scheme and host.
-    let location = match port {
-        443 => format!("https://{host}{target}"),
-        _ => format!("https://{host}:{port}{target}"),
-    };
-    Response::builder()
-        .status(StatusCode::PERMANENT_REDIRECT)
-        .header(LOCATION, location)
-        .body(Download::default())
-        .map_err(|_| Refusal::InvalidPath)
+/// The response for a refusal. `route` is `None` if the request was refused before it had one.
+fn refuse(state: &State, refusal: Refusal, route: Option<&Route>) -> Response<Download> {
+    let status = refusal.status();
+    let mut response = text(status, format!("{refusal}\n"));
+    let Some(route) = route else { return response };
+    if status == StatusCode::UNAUTHORIZED {
+        // The name of a route has no character that would need an escape.
+        let challenge = format!("Basic realm=\"{}\", charset=\"UTF-8\"", route.name());
+        response
+            .headers_mut()
+            .extend(challenge.try_into().ok().map(|value: HeaderValue| (WWW_AUTHENTICATE, value)));
+    } else if status.is_server_error()
+        && let Some(name) = &route.spec.error_page
+        && let Some(page) = state.keys.load().page(name)
+    {
+        *response.body_mut() = Download::from_text(page);
+        let headers = response.headers_mut();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));
+        headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    }
+    response
 }
 
 fn text(status: StatusCode, content: String) -> Response<Download> {

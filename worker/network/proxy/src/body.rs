@@ -12,6 +12,7 @@ use tokio::sync::SemaphorePermit;
 
 use crate::activity::OpenRequest;
 use crate::counters::Counters;
+use crate::gzip::Gzip;
 use crate::link::Link;
 use crate::login::Login;
 use crate::task::{Load, Task};
@@ -27,6 +28,7 @@ pub(crate) struct Download {
     has_ended: bool,
     /// Whether the next part has to come from the task.
     awaits_task: bool,
+    pub(crate) gzip: Option<Box<Gzip>>,
     pub(crate) tally: Option<Tally>,
     /// Keeps the client's connection from counting as idle.
     pub(crate) request: Option<OpenRequest>,
@@ -45,7 +47,7 @@ pub(crate) struct Source {
 }
 
 impl Download {
-    pub(crate) fn from_text(text: String) -> Self {
+    pub(crate) fn from_text(text: impl Into<Bytes>) -> Self {
         let mut download = Self::default();
         download.text = Some(text.into());
         download
@@ -56,14 +58,10 @@ impl Download {
         download.source = Some(source);
         download
     }
-}
 
-impl Body for Download {
-    type Data = Bytes;
-    type Error = hyper::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
+    /// The next frame, as it is before any compression.
+    pub(crate) fn poll_original(
+        &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
         let Some(source) = &mut self.source else {
@@ -87,12 +85,32 @@ impl Body for Download {
         Poll::Ready(next)
     }
 
-    fn is_end_stream(&self) -> bool {
+    pub(crate) fn is_original_complete(&self) -> bool {
         self.source.as_ref().map_or(self.text.is_none(), |source| source.body.is_end_stream())
+    }
+}
+
+impl Body for Download {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+        let Some(mut gzip) = self.gzip.take() else { return self.poll_original(cx) };
+        let polled = gzip.poll_frame(cx, &mut self);
+        self.gzip = Some(gzip);
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.gzip.as_ref().map_or_else(|| self.is_original_complete(), |gzip| gzip.has_ended())
     }
 
     fn size_hint(&self) -> SizeHint {
         match &self.source {
+            _ if self.gzip.is_some() => SizeHint::default(),
             Some(source) => source.body.size_hint(),
             None => SizeHint::with_exact(self.text.as_ref().map_or(0, Bytes::len) as u64),
         }

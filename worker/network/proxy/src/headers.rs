@@ -156,6 +156,24 @@ pub(crate) fn visitor(headers: &HeaderMap, is_trusted: impl Fn(IpAddr) -> bool) 
         .find(|&address| !is_trusted(address))
 }
 
+/// The address for which a list of networks decides. Unlike with [`visitor`], a visitor within the
+/// trusted networks has its own address, and one whose address is unreadable has none.
+pub(crate) fn proven_address(
+    headers: &HeaderMap,
+    peer: IpAddr,
+    is_trusted: impl Fn(IpAddr) -> bool,
+) -> Option<IpAddr> {
+    let mut hops = elements(headers, &FORWARDED_FOR, b',').rev();
+    let mut address = peer;
+    while is_trusted(address)
+        && let Some(hop) = hops.next()
+    {
+        // nginx and Traefik accept brackets only before a port.
+        address = parse_address(str::from_utf8(hop).ok().filter(|text| !text.ends_with(']'))?)?;
+    }
+    Some(address)
+}
+
 /// Parses an address, to which some load balancers add a port, or brackets for IPv6.
 fn parse_address(text: &str) -> Option<IpAddr> {
     let with_port = text.parse().map(|socket: SocketAddr| socket.ip());
@@ -175,7 +193,7 @@ pub(crate) fn elements<'a>(
         .map(<[u8]>::trim_ascii)
 }
 
-fn has_element(headers: &HeaderMap, name: &HeaderName, wanted: &[u8]) -> bool {
+pub(crate) fn has_element(headers: &HeaderMap, name: &HeaderName, wanted: &[u8]) -> bool {
     elements(headers, name, b',').any(|element| element.eq_ignore_ascii_case(wanted))
 }
 

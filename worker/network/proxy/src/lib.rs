@@ -1,9 +1,10 @@
 //! The HTTP proxy of a node: terminates TLS and forwards requests to tasks by host and path.
 //!
-//! A request passes through the modules `connection`, `answer`, `forward` and `exchange`. The main
-//! thread talks to the daemon and closes idle connections. The other threads run one async task for
-//! each listener, connection, HTTP/2 stream, upgraded connection and shadow copy (a request that is
-//! mirrored to a new version). They share a `State`, whose routes and keys are replaced as a whole.
+//! A request passes through the modules `connection`, `answer`, `guard`, `forward` and `exchange`.
+//! The main thread talks to the daemon and closes idle connections. The other threads run one async
+//! task for each listener, connection, HTTP/2 stream, upgraded connection and shadow copy (a request
+//! that is mirrored to a new version). They share a `State`, whose routes and keys are replaced as a
+//! whole.
 
 mod access_log;
 mod activity;
@@ -16,6 +17,8 @@ mod connection;
 mod counters;
 mod exchange;
 mod forward;
+mod guard;
+mod gzip;
 mod hash;
 pub mod headers;
 mod link;
@@ -23,6 +26,7 @@ mod login;
 mod preamble;
 mod privileges;
 pub mod process;
+mod redirect;
 pub mod refusal;
 pub mod routes;
 mod state;

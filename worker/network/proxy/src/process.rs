@@ -96,7 +96,11 @@ pub fn main(arguments: &[OsString]) -> Result<()> {
     runtime.block_on(async {
         detach::ignore_signals()?;
         let failure = control.as_ref().err().map(|error| format!("{error:#}"));
-        let greeting = Response { failure: failure.unwrap_or_default(), ..Response::default() };
+        let greeting = Response {
+            failure: failure.unwrap_or_default(),
+            knows_guards: true,
+            ..Response::default()
+        };
         message::send(&mut Channel::new(UnixStream::from_std(daemon)?), &greeting, &[]).await?;
         let process = Process::new(release)?;
         tokio::select! {
@@ -200,6 +204,7 @@ impl Process {
             keys: request.wants_handover.then(|| state.keys.load().export()),
             failure: String::new(),
             log: request.log_after.map(|after| state.access_log.read(after)),
+            knows_guards: true,
         };
         let handed_over: &[OwnedFd] = if request.wants_handover { &self.listeners } else { &[] };
         let descriptors: Vec<_> = handed_over.iter().map(AsFd::as_fd).collect();

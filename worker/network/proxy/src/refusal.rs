@@ -34,6 +34,18 @@ pub enum Refusal {
     Unavailable,
     #[error("the service did not respond in time")]
     Timeout,
+    #[error("your address may not use this route")]
+    ForbiddenAddress,
+    #[error("this route needs a user and a password")]
+    NoPassword,
+    #[error("the user or the password is wrong")]
+    WrongPassword,
+    #[error("too many passwords wait for their check")]
+    TooManyPasswords,
+    #[error("the proxy lacks the passwords of this route")]
+    MissingPasswords,
+    #[error("the site is down for maintenance")]
+    Maintenance,
 }
 
 impl Refusal {
@@ -45,7 +57,13 @@ impl Refusal {
             Self::NoTask => Some(FailureKind::NoTask),
             Self::Unavailable => Some(FailureKind::Overloaded),
             Self::Timeout => Some(FailureKind::Timeout),
-            Self::InvalidHost
+            Self::MissingPasswords => Some(FailureKind::MissingPasswords),
+            Self::ForbiddenAddress
+            | Self::NoPassword
+            | Self::WrongPassword
+            | Self::TooManyPasswords
+            | Self::Maintenance
+            | Self::InvalidHost
             | Self::InvalidPath
             | Self::InvalidBody
             | Self::NoRoute
@@ -60,15 +78,20 @@ impl Refusal {
     pub(crate) fn status(self) -> StatusCode {
         match self {
             Self::InvalidHost | Self::InvalidPath | Self::InvalidBody => StatusCode::BAD_REQUEST,
+            Self::NoPassword | Self::WrongPassword => StatusCode::UNAUTHORIZED,
+            Self::ForbiddenAddress => StatusCode::FORBIDDEN,
             Self::NoRoute => StatusCode::NOT_FOUND,
+            Self::TooManyPasswords => StatusCode::TOO_MANY_REQUESTS,
             Self::ConnectMethod => StatusCode::METHOD_NOT_ALLOWED,
             Self::SlowUpload => StatusCode::REQUEST_TIMEOUT,
             Self::Misdirected => StatusCode::MISDIRECTED_REQUEST,
             Self::LargeHeaders => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
             Self::NoResponse | Self::Unreachable => StatusCode::BAD_GATEWAY,
-            Self::NoTask | Self::NoCertificate | Self::Unavailable => {
-                StatusCode::SERVICE_UNAVAILABLE
-            }
+            Self::NoTask
+            | Self::NoCertificate
+            | Self::Unavailable
+            | Self::MissingPasswords
+            | Self::Maintenance => StatusCode::SERVICE_UNAVAILABLE,
             Self::Timeout => StatusCode::GATEWAY_TIMEOUT,
         }
     }

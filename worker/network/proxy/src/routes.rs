@@ -9,6 +9,7 @@ use proxy_client::{RouteCounts, Table};
 
 use crate::balancer::Balancer;
 use crate::counters::Counters;
+use crate::guard::Guard;
 use crate::refusal::Refusal;
 use crate::target;
 use crate::task::Task;
@@ -20,6 +21,7 @@ pub struct Routes {
     hosts: HashMap<String, Host>,
     /// By service ID.
     pub(crate) balancers: HashMap<String, Arc<Balancer>>,
+    pub(crate) http_port: u32,
     pub(crate) https_port: u32,
     trusted_proxies: Vec<IpNet>,
 }
@@ -31,6 +33,7 @@ pub struct Host {
     /// Whether any of its routes has TLS, and likewise ACME.
     pub(crate) has_tls: bool,
     pub(crate) has_acme: bool,
+    has_guard: bool,
     /// Sorted by path.
     routes: Vec<Arc<Route>>,
     /// Length of the longest path in `routes`, which limits the search for a prefix.
@@ -41,6 +44,8 @@ pub struct Route {
     pub spec: proxy_client::Route,
     pub(crate) balancer: Arc<Balancer>,
     pub(crate) counters: Arc<PerSide<Counters>>,
+    /// `None` if all visitors may pass.
+    pub(crate) guard: Option<Guard>,
 }
 
 impl Routes {
@@ -50,6 +55,7 @@ impl Routes {
         let mut next = Self {
             hosts: HashMap::with_capacity(self.hosts.len()),
             balancers: HashMap::with_capacity(table.services.len()),
+            http_port: table.http_port,
             https_port: table.https_port,
             trusted_proxies: trusted_proxies.collect(), // The daemon sends only valid networks.
         };
@@ -65,7 +71,9 @@ impl Routes {
                     .filter(|route| route.balancer.spec.id == balancer.spec.id);
                 let counters =
                     old_route.map_or_else(Arc::default, |route| Arc::clone(&route.counters));
-                next.insert(Route { spec, balancer: Arc::clone(&balancer), counters });
+                let old_guard = old_route.and_then(|route| route.guard.as_ref());
+                let guard = spec.is_guarded().then(|| Guard::new(&spec, old_guard));
+                next.insert(Route { spec, balancer: Arc::clone(&balancer), counters, guard });
             }
             next.balancers.insert(balancer.spec.id.clone(), balancer);
         }
@@ -80,6 +88,7 @@ impl Routes {
         host.name.clone_from(&route.spec.host);
         host.has_tls |= route.spec.tls;
         host.has_acme |= route.spec.acme;
+        host.has_guard |= route.guard.is_some();
         host.path_bytes_max = host.path_bytes_max.max(route.spec.path.len());
         host.routes.push(Arc::new(route));
     }
@@ -126,6 +135,25 @@ impl Host {
             return Err(Refusal::InvalidPath);
         }
         route.ok_or(Refusal::NoRoute)
+    }
+
+    /// The guarded route to which the most lenient server would assign a path. Express and ASP.NET
+    /// ignore case, Rails reads `/admin.json` as `/admin`, and others trim spaces and final dots.
+    pub(crate) fn guarded_lookalike(&self, path: &str) -> Option<&Arc<Route>> {
+        if !self.has_guard {
+            return None;
+        }
+        let normalized = target::normalized_path(path).ok().flatten();
+        let bytes = normalized.as_deref().unwrap_or(path.as_bytes());
+        // An open route below a guarded one only ends that guard for its own spelling.
+        let matches = |route: &&Arc<Route>| match route.guard {
+            Some(_) => target::resembles(bytes, &route.spec.path),
+            None => bytes
+                .strip_prefix(route.spec.path.as_bytes())
+                .is_some_and(|rest| rest.first().is_none_or(|byte| *byte == b'/')),
+        };
+        let rank = |route: &&Arc<Route>| (route.spec.path.len(), route.guard.is_some());
+        self.routes.iter().filter(matches).max_by_key(rank).filter(|route| route.guard.is_some())
     }
 
     /// A prefix ends at a segment boundary. The root's path is empty, and so matches everything.
@@ -202,6 +230,30 @@ mod tests {
         let ambiguous = ["*", "//api", "/api%2fv1", "/%61pi", "/api;x"];
         for path in dot_segments.into_iter().chain(ambiguous) {
             assert_eq!(find(&routes(), "a.test", path), Err(Refusal::InvalidPath), "{path}");
+        }
+    }
+
+    #[test]
+    fn other_spellings_of_a_path_meet_its_guard() {
+        let specs = ["", "/admin", "/admin/open", "/a/b"].map(|path| proxy_client::Route {
+            host: "a.test".into(),
+            path: path.into(),
+            is_in_maintenance: matches!(path, "/admin" | "/a/b"),
+            ..Default::default()
+        });
+        let service = proxy_client::RoutedService { routes: specs.into(), ..Default::default() };
+        let routes =
+            Routes::default().updated(Table { services: vec![service], ..Table::default() });
+        for (paths, expected) in [
+            ("/admin /ADMIN/x /admin.json /admin%20 /admin./x /%20admin /admin%a0", Some("/admin")),
+            ("/ADMIN/open /admin/open.json /admin/OPEN /%41dmin //Admin /admin%3f", Some("/admin")),
+            ("/A/b /a./b /a%20/B.json", Some("/a/b")),
+            ("/ /admins /admin-x /admin_x /x/admin /admin/open/x /a /a.x/b", None),
+        ] {
+            for path in paths.split(' ') {
+                let found = routes.host("a.test").unwrap().guarded_lookalike(path);
+                assert_eq!(found.map(|route| route.spec.path.as_str()), expected, "{path}");
+            }
         }
     }
 

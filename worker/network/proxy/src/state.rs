@@ -13,6 +13,7 @@ use tokio_util::task::TaskTracker;
 use crate::access_log::AccessLog;
 use crate::activity::Phase;
 use crate::clients::Clients;
+use crate::gzip::Compressors;
 use crate::routes::Routes;
 use crate::tls::Keyring;
 
@@ -27,12 +28,15 @@ const WARNING_PERIOD: Duration = Duration::from_secs(10);
 
 pub(crate) struct State {
     pub(crate) routes: ArcSwap<Routes>,
-    /// The TLS certificates with their private keys.
+    /// The TLS certificates with their private keys, the passwords and the error pages.
     pub(crate) keys: ArcSwap<Keyring>,
     pub(crate) clients: Clients,
     pub(crate) access_log: AccessLog,
     pub(crate) request_permits: Semaphore,
     pub(crate) shadow_copy_permits: Semaphore,
+    /// Its only permit belongs to the thread that runs bcrypt.
+    pub(crate) hashing: Semaphore,
+    pub(crate) compressors: Compressors,
     /// Whether a successor has the listening sockets.
     pub(crate) is_retired: AtomicBool,
     /// Whether the retired process no longer receives changes of the routes.
@@ -59,6 +63,8 @@ impl State {
             access_log: AccessLog::new(),
             request_permits: Semaphore::new(REQUESTS_MAX),
             shadow_copy_permits: Semaphore::new(SHADOW_COPIES_MAX),
+            hashing: Semaphore::new(1),
+            compressors: Compressors::default(),
             is_retired: AtomicBool::new(false),
             is_stale: AtomicBool::new(false),
             tracker: TaskTracker::new(),

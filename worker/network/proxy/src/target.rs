@@ -75,6 +75,29 @@ pub(crate) fn normalized_path(path: &str) -> Result<Option<Vec<u8>>, Refusal> {
     Ok(Some(normalized))
 }
 
+/// Whether a normalized path starts with the segments of `prefix`, in any case, and with spaces or
+/// final dots around each. After the last one, any suffix can follow that cannot continue a word.
+pub(crate) fn resembles(path: &[u8], prefix: &str) -> bool {
+    let is_in_word = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_~".contains(byte);
+    let mut segments = path.split(|byte| *byte == b'/');
+    let mut names = prefix.split('/').peekable();
+    while let Some(name) = names.next() {
+        let segment = segments.next().map(<[u8]>::trim_ascii_start);
+        let Some((start, rest)) = segment.and_then(|segment| segment.split_at_checked(name.len()))
+        else {
+            return false;
+        };
+        let ends = match names.peek() {
+            Some(_) => !rest.iter().any(is_in_word),
+            None => !rest.first().is_some_and(is_in_word),
+        };
+        if !(ends && start.eq_ignore_ascii_case(name.as_bytes())) {
+            return false;
+        }
+    }
+    true
+}
+
 /// Path and query, without a prefix of whole segments.
 pub fn without_prefix(uri: &Uri, prefix: &str) -> Result<Uri, Refusal> {
     let target = uri.path_and_query().ok_or(Refusal::InvalidPath)?;

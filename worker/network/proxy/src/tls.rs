@@ -1,9 +1,12 @@
-//! The certificates of hosts, and their selection in handshakes.
+//! The certificates of hosts, and their selection in handshakes. The passwords and error pages of
+//! routes arrive with them.
 
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
+use passwords::Users;
 use proxy_client::{Certificate, Keys};
 use rustls::ServerConfig;
 use rustls::crypto::ring::{Ticketer, default_provider};
@@ -25,7 +28,9 @@ pub(crate) struct Keyring {
 }
 
 struct Entry {
-    pem: Vec<u8>,
+    content: Bytes,
+    /// For a file of passwords. It remembers who has logged in, as long as the file is unchanged.
+    users: OnceLock<Result<Arc<Users>, passwords::Error>>,
     /// Filled at the first use: thousands of keys would delay the start by seconds.
     parsed: OnceLock<Result<Arc<CertifiedKey>, String>>,
 }
@@ -39,11 +44,18 @@ impl Keyring {
     pub(crate) fn updated(&self, keys: Keys) -> Self {
         let host_and_entry = |Certificate { host, pem }| match self.hosts.get(&host) {
             Some(known) if pem.is_empty() => (host, Arc::clone(known)),
-            _ => (host, Arc::new(Entry { pem, parsed: OnceLock::new() })),
+            _ => (
+                host,
+                Arc::new(Entry {
+                    content: pem.into(),
+                    users: OnceLock::new(),
+                    parsed: OnceLock::new(),
+                }),
+            ),
         };
         let hosts = keys.certificates.iter().map(|certificate| &certificate.host);
         Self {
-            default_host: hosts.min().cloned(),
+            default_host: hosts.filter(|host| !host.contains(':')).min().cloned(),
             thumbprint: keys.thumbprint,
             hosts: keys.certificates.into_iter().map(host_and_entry).collect(),
         }
@@ -54,7 +66,7 @@ impl Keyring {
         let certificates = self
             .hosts
             .iter()
-            .map(|(host, entry)| Certificate { host: host.clone(), pem: entry.pem.clone() });
+            .map(|(host, entry)| Certificate { host: host.clone(), pem: entry.content.to_vec() });
         Keys { thumbprint: self.thumbprint.clone(), certificates: certificates.collect() }
     }
 
@@ -64,10 +76,21 @@ impl Keyring {
         keys.is_some_and(|(key, other_key)| key.cert.first() == other_key.cert.first())
     }
 
+    /// `None` for an unknown file, and with a warning in `state` for an invalid one.
+    pub(crate) fn users(&self, name: &str, state: &State) -> Option<&Arc<Users>> {
+        let entry = self.hosts.get(name)?;
+        let parsed = entry.users.get_or_init(|| passwords::parse(&entry.content).map(Arc::new));
+        parsed.as_ref().inspect_err(|error| state.warn(format_args!("{name}: {error}"))).ok()
+    }
+
+    pub(crate) fn page(&self, name: &str) -> Option<Bytes> {
+        self.hosts.get(name).map(|entry| entry.content.clone())
+    }
+
     /// `None` for an unknown host, and with a warning in `state` for an invalid certificate.
     pub(crate) fn get(&self, host: &str, state: &State) -> Option<Arc<CertifiedKey>> {
         let entry = self.hosts.get(host)?;
-        let parsed = entry.parsed.get_or_init(|| parse(&entry.pem)).clone();
+        let parsed = entry.parsed.get_or_init(|| parse(&entry.content)).clone();
         let warn = |reason: &String| state.warn(format_args!("certificate of {host}: {reason}"));
         parsed.inspect_err(warn).ok()
     }

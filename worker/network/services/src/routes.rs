@@ -17,7 +17,7 @@ use types::NetworkId;
 use types::certificate::RouteKeys;
 use types::endpoint_table::{EndpointTable, ServiceEndpoint, TaskEndpoint};
 use types::network::Affinity;
-use types::route::{RequestFailure, Route, Tls};
+use types::route::{RequestFailure, Route, Tls, page_key, passwords_key};
 
 /// Interval at which the proxy's status is checked for problems.
 const CHECK_PERIOD: Duration = Duration::from_secs(2);
@@ -108,6 +108,7 @@ fn route_statistics(counts: RouteCounts) -> Option<RouteStatistics> {
         FailureKind::Overloaded => RequestFailure::Overloaded,
         FailureKind::Timeout => RequestFailure::Timeout,
         FailureKind::Abandoned => RequestFailure::Abandoned,
+        FailureKind::MissingPasswords => RequestFailure::MissingPasswords,
     };
     Some(RouteStatistics {
         last_failure,
@@ -258,6 +259,12 @@ fn proxy_route(route: &Route) -> proxy_client::Route {
         h2c: route.is_h2c,
         strip: route.strips,
         timeout_ms: route.timeout.as_millis().try_into().unwrap_or(u64::MAX),
+        redirect: route.redirect.clone(),
+        passwords: route.auth.as_deref().map(passwords_key),
+        allow: route.allow.iter().map(ToString::to_string).collect(),
+        compresses: route.compresses,
+        error_page: route.error_page.as_deref().map(page_key),
+        is_in_maintenance: route.is_in_maintenance,
     }
 }
 

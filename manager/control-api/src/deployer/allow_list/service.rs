@@ -86,24 +86,47 @@ impl AllowList<'_> {
     }
 
     fn check_route(&mut self, route: &Route) {
-        let Route { host, path: _, port: _, tls, is_h2c: _, strips: _, timeout: _ } = route;
+        let Route {
+            host,
+            path: _,
+            port: _,
+            tls,
+            is_h2c: _,
+            strips: _,
+            timeout: _,
+            // Its own tasks could send visitors to any host as well.
+            redirect: _,
+            auth,
+            allow: _,
+            compresses: _,
+            error_page,
+            is_in_maintenance: _,
+        } = route;
         // A longer path takes the traffic of a shorter one, and a host that of its wildcard. So a
-        // pattern covers only unused hosts.
+        // pattern covers only unused hosts. A wildcard with `tls=dns` does not use the hosts below
+        // it, because it provides their certificate.
         let pattern = format!("*.{}", host.split_once('.').unwrap_or_default().1);
         let is_unused = [host, &pattern].into_iter().all(|name| {
-            self.state.routes_of_host(name).all(|(_, other)| self.deployer.owns(&other.spec.labels))
+            self.state.routes_of_host(name).all(|(other, owner)| {
+                self.deployer.owns(&owner.spec.labels) || (name != host && other.tls == Tls::Dns)
+            })
         });
         let is_granted = (*host != pattern && self.deployer.has(&format!("route={host}")))
             || (is_unused && self.deployer.has(&format!("route={pattern}")));
         if !is_granted {
             self.refuse_without_grant("Labels", "route", host);
         }
-        match tls {
-            Tls::Auto | Tls::Off => {}
-            Tls::Secret(name) => {
-                let stored = self.state.secret_by_name(name).map(|secret| &secret.spec);
-                self.check_use("Labels", Kind::Secret, name, stored);
-            }
+        let certificate = match tls {
+            Tls::Auto | Tls::Dns | Tls::Off => None,
+            Tls::Secret(name) => Some(name),
+        };
+        for name in certificate.into_iter().chain(auth) {
+            let stored = self.state.secret_by_name(name).map(|secret| &secret.spec);
+            self.check_use("Labels", Kind::Secret, name, stored);
+        }
+        if let Some(name) = error_page {
+            let stored = self.state.config_by_name(name).map(|config| &config.spec);
+            self.check_use("Labels", Kind::Config, name, stored);
         }
     }
 

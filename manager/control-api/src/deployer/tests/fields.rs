@@ -284,6 +284,30 @@ async fn what_an_operator_has_added_closes_the_stack_and_its_history() {
 }
 
 #[tokio::test]
+async fn route_uses_only_own_or_granted_files() {
+    let fixture = swarm().await;
+    let name = "staff";
+    let users = fixture.api.seal_key().seal(name.as_bytes(), b"anna:pw".to_vec().into()).unwrap();
+    let secret = ContentSpec { name: name.to_owned(), ..ContentSpec::default() };
+    fixture.api.create_secret(secret, Some(users)).await.unwrap();
+    let routed = |options: &str| {
+        let mut spec = stack("shop");
+        set_label(&mut spec, "swarm.route", &format!("a.test,tls=off,{options}"));
+        spec
+    };
+    let api = deployer(&fixture, "route=a.test");
+    assert_refused(deploy(&api, routed("auth=secret:staff")).await, "secret=staff");
+    assert_refused(
+        deploy(&api, routed("error-page=config:shop_x_site")).await,
+        "secret=shop_x_site",
+    );
+    let own = "allow=::1,compress,maintenance,error-page=config:shop_site";
+    deploy(&api, routed(own)).await.unwrap();
+    let granted = deployer(&fixture, "route=a.test secret=staff");
+    deploy(&granted, routed("auth=secret:staff")).await.unwrap();
+}
+
+#[tokio::test]
 async fn hostname_cannot_take_a_name_on_a_shared_network() {
     let fixture = swarm().await;
     let api = deployer(&fixture, "network=shop_x_default");

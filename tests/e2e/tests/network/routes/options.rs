@@ -326,12 +326,10 @@ mod slow {
         restart_worker(&mut lab, &old);
         assert_closed(&lab);
         lab.node(MANAGER).start_daemon().unwrap();
-        // As soon as the worker serves a later route, it has also handled the protected ones.
-        let later = format!("{create} -d --name later --route later,port=8080,tls=off web:1");
-        wait_ok("the manager", || lab.node(MANAGER).try_run(&later));
-        wait_ok("the later route", || {
+        wait_until("the end of the worker's proxy", || {
             assert_closed(&lab);
-            lab.outside(|| Site::http("later").get(worker, "/", &[]))
+            let proxies = lab.node(MANAGER).try_run("route ls")?;
+            Ok(!proxies.contains(&worker.to_string()) && put(&lab, "/", &[]).is_none())
         });
         assert_closed(&lab);
         wait_status(&lab, &site, "PUT /admin", &[ALICE], 200);

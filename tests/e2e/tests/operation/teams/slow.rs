@@ -16,7 +16,7 @@ fn run_script(deployer: &Laptop, arguments: &str) -> Finished {
     script.env("DEPLOY_CONTEXT", fs::read_to_string(&deployer.context).unwrap());
     script.envs([("BUSYBOX_IMAGE", "busybox:1"), ("TLS", "off"), ("HOST", "shop.test")]);
     script.envs([("STEPS", "10%:2s"), ("MONITOR", "1s"), ("PREVIEW_DOMAIN", "preview.test")]);
-    Finished::run(&mut script, "")
+    Finished::run(script.env("PREVIEW_USERS", "anna:pw"), "")
 }
 
 #[test]
@@ -63,7 +63,12 @@ fn ci_script_migrates_tries_rolls_back_and_previews() {
 
     let previews = create("previews", "--stack pr-* --allow route=*.preview.test");
     assert_exit(&previews, "preview 7", 0, "Creating service pr-7_web");
-    assert!(page("pr-7.preview.test").contains("Shop"));
+    let preview = |headers: &[&str]| {
+        lab.outside(|| Site::http("pr-7.preview.test").get(lab.node(0).address(), "/", headers))
+    };
+    let login = ["Authorization: Basic YW5uYTpwdw=="]; // anna:pw
+    assert!(wait_ok("the preview", || preview(&login)).contains("Shop"));
+    assert!(preview(&[]).unwrap_err().to_string().contains("401"));
     assert_exit(&previews, "release shop", 1, "deployer");
     assert_exit(&previews, "remove 7", 0, "Removing service pr-7_web");
     assert_eq!(lab.node(0).run("stack ls --format {{.Name}}"), "shop\n");

@@ -11,6 +11,7 @@ pub struct Keys {
     /// Part of the answer to each HTTP-01 challenge; empty without an ACME account.
     #[prost(string, tag = "1")]
     pub thumbprint: String,
+    /// Also has the files with passwords and error pages, under the names that routes give them.
     #[prost(message, repeated, tag = "2")]
     pub certificates: Vec<Certificate>,
 }
@@ -19,7 +20,7 @@ pub struct Keys {
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub struct Certificate {
-    /// The host as its route names it, which can be a wildcard.
+    /// The host as its route names it, which can be a wildcard. The name of another file has a colon.
     #[prost(string, tag = "1")]
     pub host: String,
     /// Chain and private key, in any order. Empty if the process already has them.

@@ -81,6 +81,9 @@ pub struct Response {
     /// Absent if it was not requested, or if the process is of a release without an access log.
     #[prost(message, optional, tag = "6")]
     pub log: Option<LogPage>,
+    /// False for a process of a release that ignores the guards and redirects of routes.
+    #[prost(bool, tag = "7")]
+    pub knows_guards: bool,
 }
 
 /// A piece of a message, which may be larger than a frame. `Debug` is omitted: it can contain keys.

@@ -32,6 +32,8 @@ pub(crate) struct Process {
     pidfd: Option<OwnedFd>,
     /// Checksum of its program; empty before its first response.
     pub(crate) release: String,
+    /// See [`Response::knows_guards`].
+    knows_guards: bool,
     sent: Desired,
     /// The ports that were last sent to it, each with whether it is for TLS.
     listeners: Option<Vec<(u32, bool)>>,
@@ -53,6 +55,7 @@ impl Process {
             channel: Channel::new(stream),
             pidfd: pid.and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok()),
             release: String::new(),
+            knows_guards: false,
             sent: Desired::default(),
             listeners: None,
             warnings: Vec::new(),
@@ -69,7 +72,8 @@ impl Process {
         if !greeting.failure.is_empty() {
             return Err(io::Error::other(printable(&greeting.failure)));
         }
-        Self::find(socket)?.ok_or_else(|| io::Error::other("it exited immediately"))
+        let found = Self::find(socket)?.ok_or_else(|| io::Error::other("it exited immediately"))?;
+        Ok(Self { knows_guards: greeting.knows_guards, ..found })
     }
 
     /// Fetches the listening sockets and the keys that an earlier daemon gave it.
@@ -77,6 +81,7 @@ impl Process {
         let request = Request { wants_handover: true, ..Request::default() };
         let (response, listeners) = self.request(request, &[]).await?;
         ports.adopt(listeners);
+        self.knows_guards = response.knows_guards;
         self.sent.keys = response.keys.map(Arc::new);
         Ok(self.sent.keys.clone())
     }
@@ -87,8 +92,9 @@ impl Process {
         let is_first = previous.table.is_none();
         let wants_status = desired.status_call_number != previous.status_call_number;
         let sends_nodes = is_first || desired.unreachable_nodes != previous.unreachable_nodes;
+        let table = changed(&desired.table, &previous.table).cloned();
         let request = Request {
-            table: changed(&desired.table, &previous.table).cloned(),
+            table: if self.knows_guards { table } else { table.map(Table::without_guarded_hosts) },
             keys: changed(&desired.keys, &previous.keys)
                 .map(|keys| keys.without_known_pems(&previous.keys.unwrap_or_default())),
             lost: sends_nodes.then(|| LostNodes { nodes: desired.unreachable_nodes.to_vec() }),

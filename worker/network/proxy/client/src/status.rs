@@ -81,6 +81,7 @@ pub enum FailureKind {
     Overloaded = 5,
     Timeout = 6,
     Abandoned = 7,
+    MissingPasswords = 8,
 }
 
 impl RouteCounts {

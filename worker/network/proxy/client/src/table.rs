@@ -1,5 +1,7 @@
 //! The routes of a proxy, and the tasks behind them.
 
+use std::collections::HashSet;
+
 use prost::Message;
 
 /// Everything that a proxy needs apart from the TLS certificates and their keys.
@@ -82,6 +84,49 @@ pub struct Route {
     /// Limit between the end of a request and the response headers; 0 disables it.
     #[prost(uint64, tag = "8")]
     pub timeout_ms: u64,
+    /// The host to which visitors are sent instead of a task.
+    #[prost(string, optional, tag = "9")]
+    pub redirect: Option<String>,
+    /// The name of the file with its passwords in [`crate::Keys`].
+    #[prost(string, optional, tag = "10")]
+    pub passwords: Option<String>,
+    /// The networks from which visitors may come, in CIDR notation; empty for all.
+    #[prost(string, repeated, tag = "11")]
+    pub allow: Vec<String>,
+    #[prost(bool, tag = "12")]
+    pub compresses: bool,
+    /// The name of the file with its error page in [`crate::Keys`].
+    #[prost(string, optional, tag = "13")]
+    pub error_page: Option<String>,
+    /// Whether only the visitors in `allow` reach a task, and all others get 503.
+    #[prost(bool, tag = "14")]
+    pub is_in_maintenance: bool,
+}
+
+impl Route {
+    /// Whether it keeps some visitors from the tasks.
+    #[must_use]
+    pub fn is_guarded(&self) -> bool {
+        self.passwords.is_some() || !self.allow.is_empty() || self.is_in_maintenance
+    }
+}
+
+impl Table {
+    /// The table for a process that would ignore guards and redirects. It lacks their hosts, and the
+    /// wildcards to which requests for these hosts would fall.
+    pub(crate) fn without_guarded_hosts(mut self) -> Self {
+        let mut hosts = HashSet::new();
+        for route in self.services.iter().flat_map(|service| &service.routes) {
+            if route.is_guarded() || route.redirect.is_some() {
+                hosts.insert(route.host.clone());
+                hosts.extend(route.host.split_once('.').map(|(_, parent)| format!("*.{parent}")));
+            }
+        }
+        for service in &mut self.services {
+            service.routes.retain(|route| !hosts.contains(&route.host));
+        }
+        self
+    }
 }
 
 /// How requests are divided between stable tasks and candidates, which run the new version.
@@ -107,4 +152,22 @@ pub struct Match {
     pub name: String,
     #[prost(string, tag = "3")]
     pub value: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn older_process_has_no_route_for_a_protected_host() {
+        let route = |host: &str| Route { host: host.into(), ..Route::default() };
+        let admin = Route { path: "/admin".into(), passwords: Some("s".into()), ..route("a.test") };
+        let service = |routes| RoutedService { routes, ..RoutedService::default() };
+        let table = |services| Table { services, ..Table::default() };
+        let open = vec![route("a.test"), route("*.test"), route("b.test")];
+        assert_eq!(
+            table(vec![service(open), service(vec![admin])]).without_guarded_hosts(),
+            table(vec![service(vec![route("b.test")]), service(vec![])])
+        );
+    }
 }

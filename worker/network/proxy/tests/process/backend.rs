@@ -3,7 +3,8 @@
 //! A response names its task and the proxy's source port in the headers `task` and `peer`. By
 //! default, the body is `URI {HEADERS} N bytes`. Task N never answers `/hang?N`, and closes the
 //! connection at `/close?N`. `/refuse` and `/grpc?STATUS` end a gRPC call, `/break` and `/stall`
-//! send half a body, `/echo` returns the request's body, and `/socket` is an echoing WebSocket.
+//! send half a body, `/echo` returns the request's body, `/text` returns it as HTML, and `/socket`
+//! is an echoing WebSocket.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -87,6 +88,10 @@ impl Tasks {
                 };
                 let body = text_body("part").with_trailers(no_trailers).map_frame(|frame| frame);
                 response.header("content-length", 9).body(body.boxed())?
+            }
+            "/text" => {
+                let typed = response.header("content-type", "text/html").header("etag", "\"1\"");
+                typed.body(request.into_body().boxed())?
             }
             "/echo" => {
                 response.header("trailer", "grpc-status").body(request.into_body().boxed())?

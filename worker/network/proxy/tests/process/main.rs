@@ -17,6 +17,7 @@ mod bad_input;
 mod balancers;
 mod client;
 mod node;
+mod options;
 mod requests;
 mod streams;
 mod survival;

@@ -1,0 +1,118 @@
+//! Tests for redirects, protections and error pages.
+
+use types::risk::RiskKind;
+
+use super::*;
+
+fn routed(name: &str, routes: &str) -> ServiceSpec {
+    let without_tls = routes.split(' ').map(|route| format!("{route},tls=off"));
+    labeled(name, ROUTE, &Vec::from_iter(without_tls).join(" "))
+}
+
+fn named(name: &str) -> SecretSpec {
+    SecretSpec { name: name.to_owned(), ..SecretSpec::default() }
+}
+
+fn sealed(api: &ControlApi, name: &str, content: &[u8]) -> Vec<u8> {
+    api.seal_key().seal(name.as_bytes(), content.to_vec().into()).unwrap()
+}
+
+#[tokio::test]
+async fn loops_of_redirects_are_refused_across_services() {
+    let Fixture { api, .. } = upgraded_cluster().await;
+    let first = "a.test,redirect=b.test c.test/x,redirect=a.test c.test";
+    api.create_service(routed("first", first)).await.unwrap();
+    for (routes, problem) in [
+        ("b.test,redirect=a.test", "b.test -> a.test -> b.test form a loop"),
+        ("b.test/x/y,redirect=c.test", "b.test -> c.test -> a.test -> b.test form a loop"),
+        ("*.d.test,redirect=www.d.test", "*.d.test -> www.d.test -> www.d.test form a loop"),
+        // The loop only exists for the path of another route than the new one.
+        ("b.test,redirect=c.test", "form a loop"),
+    ] {
+        assert_refused(api.create_service(routed("second", routes)).await, problem);
+    }
+    let valid = "b.test/y,redirect=c.test *.d.test,redirect=www.d.test www.d.test";
+    api.create_service(routed("second", valid)).await.unwrap();
+}
+
+#[tokio::test]
+async fn files_of_a_route_stay_valid() {
+    let Fixture { api, .. } = upgraded_cluster().await;
+    let utf16: Vec<u8> = "\u{feff}anna:pw\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let create =
+        |name, content: &[u8]| api.create_secret(named(name), Some(sealed(&api, name, content)));
+    let staff = create("Staff", &utf16).await.unwrap();
+    create("bad", b"anna:pw\nben").await.unwrap();
+    let page = api.create_config(named("page"), b"<p>".into()).await.unwrap();
+    api.create_config(named("large"), vec![b'x'; 65_537]).await.unwrap();
+    for (options, problem) in [
+        ("auth=secret:missing", "secret missing not found"),
+        ("auth=secret:bad", "secret bad: line 2: it must have the form user:password"),
+        ("error-page=config:missing", "config missing not found"),
+        ("error-page=config:large", "at most 64 KiB"),
+    ] {
+        assert_refused(
+            api.create_service(routed("web", &format!("a.test,{options}"))).await,
+            problem,
+        );
+    }
+    let routes = "a.test,auth=secret:staff,error-page=config:page";
+    api.create_service(routed("web", routes)).await.unwrap();
+    assert_refused(api.remove_secret("staff").await, "in use by the following service: web");
+    assert_refused(api.remove_config("page").await, "in use by the following service: web");
+    let new_users = |content: &[u8]| UpdateContent {
+        id: staff.id,
+        version: staff.meta.version,
+        spec: named("Staff"),
+        data: Some(sealed(&api, "Staff", content)),
+        services: None,
+    };
+    assert_refused(api.update_secret(new_users(b"# nobody")).await, "it has no user");
+    assert_eq!(api.update_secret(new_users(b"ben:pw")).await.unwrap().services, []);
+    let new_page = UpdateContent {
+        id: page.id,
+        version: page.meta.version,
+        spec: named("page"),
+        data: Some(vec![b'x'; 65_537]),
+        services: None,
+    };
+    assert_refused(api.update_config(new_page).await, "route a.test of service web cannot use it");
+}
+
+#[tokio::test]
+async fn older_node_prevents_the_options() {
+    let fixture = upgraded_cluster().await;
+    let state = fixture.store.state();
+    let mut worker =
+        Node::clone(state.nodes().find(|node| node.role == types::NodeRole::Worker).unwrap());
+    worker.description.as_mut().unwrap().feature_level = ROUTE_LEVEL;
+    fixture.commit(Action::Update(worker.into())).await;
+    let protected = routed("web", "a.test,allow=::1");
+    assert_refused(fixture.api.create_service(protected).await, "upgrade all nodes first");
+}
+
+#[tokio::test]
+async fn opening_a_protected_path_is_a_risk() {
+    for (before, after, expected) in [
+        ("a.test,allow=::1", "a.test", Some("a.test of service web loses its list of addresses")),
+        ("a.test a.test/x,allow=::1", "a.test", Some("a.test/x of service web loses")),
+        ("a.test,allow=::1", "a.test,allow=::1 a.test/x", Some("a.test/x of service web loses")),
+        ("*.a.test b.a.test,allow=::1", "*.a.test", Some("b.a.test of service web loses")),
+        ("a.test,allow=::1", "a.test,allow=::2,maintenance", None),
+        ("a.test,allow=::1,maintenance", "a.test", None),
+        ("a.test,allow=::1", "a.test,redirect=b.test", None),
+        ("a.test,allow=::1", "b.test", None),
+    ] {
+        let Fixture { api, .. } = upgraded_cluster().await;
+        let web = api.create_service(routed("web", before)).await.unwrap().service;
+        let update = UpdateService::to(web.id, web.meta.version, routed("web", after));
+        let mut risks = api.update_service(update).await.unwrap().risks;
+        risks.retain(|risk| risk.kind == RiskKind::Unprotected);
+        assert_eq!(risks.len(), usize::from(expected.is_some()), "{before} to {after}");
+        assert!(risks.iter().zip(expected).all(|(risk, text)| risk.problem.starts_with(text)));
+    }
+    let Fixture { api, .. } = upgraded_cluster().await;
+    let labels = routed("web", "a.test,allow=::1").labels;
+    let created = api.create_service(ServiceSpec { labels, ..publishing("web", 8080) }).await;
+    assert!(created.unwrap().risks[0].problem.contains("get around the protection of a.test"));
+}

@@ -9,7 +9,7 @@ use types::{Secret, SecretId, SecretSpec};
 
 use crate::content::{self, CheckedUpdate, ContentChanged, UpdateContent, Vault};
 use crate::route::check::check_new_content;
-use crate::{ControlApi, Error, key, validate};
+use crate::{ControlApi, Error, Invalid, key, validate};
 
 impl ControlApi {
     /// Creates a secret. The content is sealed with [`ControlApi::seal_key`] and bound to the name
@@ -77,6 +77,11 @@ impl ControlApi {
         // All routes that use this secret must accept the new content.
         let exempt_stack = None;
         check_new_content(&self.state(), id, &plain, exempt_stack, self.system.now())?;
+        if self.has_dns_credentials(&stored.spec.name) {
+            acme::Credentials::parse(&plain).map_err(|error| {
+                Invalid::new("Data", format!("the DNS provider cannot use it: {error}"))
+            })?;
+        }
         let next_number = stored.newest() + 1;
         vault.encode(id, next_number, &plain).map(Some)
     }
@@ -106,6 +111,18 @@ impl ControlApi {
                 )));
             }
         }
+        if self.has_dns_credentials(name) {
+            return Err(Error::Precondition(format!(
+                "secret {name} is in use by the DNS provider: run `swarmctl update --acme-dns off`"
+            )));
+        }
         self.remove_content::<SecretId>(key).await
+    }
+
+    /// Whether the settings for certificates by DNS name this secret.
+    fn has_dns_credentials(&self, name: &str) -> bool {
+        let state = self.store.state();
+        let dns = state.cluster().and_then(|cluster| cluster.spec.acme_dns());
+        dns.is_some_and(|dns| dns.secret.eq_ignore_ascii_case(name))
     }
 }

@@ -1514,9 +1514,12 @@ pub struct ListFailingRoutesResponse {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RouteStatus {
-    /// As in the label `swarm.route`.
+    /// As in the label `swarm.route`, but without the options of feature level 14, which older clients cannot parse.
     #[prost(string, tag = "1")]
     pub route: ::prost::alloc::string::String,
+    /// The route with all options, if that differs from `route`.
+    #[prost(string, optional, tag = "20")]
+    pub full_route: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, tag = "2")]
     pub service: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
@@ -1604,6 +1607,7 @@ pub enum RiskKind {
     UnknownLabel = 7,
     NoNode = 8,
     AddedLimit = 9,
+    Unprotected = 10,
 }
 impl RiskKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1622,6 +1626,7 @@ impl RiskKind {
             Self::UnknownLabel => "RISK_KIND_UNKNOWN_LABEL",
             Self::NoNode => "RISK_KIND_NO_NODE",
             Self::AddedLimit => "RISK_KIND_ADDED_LIMIT",
+            Self::Unprotected => "RISK_KIND_UNPROTECTED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1637,6 +1642,7 @@ impl RiskKind {
             "RISK_KIND_UNKNOWN_LABEL" => Some(Self::UnknownLabel),
             "RISK_KIND_NO_NODE" => Some(Self::NoNode),
             "RISK_KIND_ADDED_LIMIT" => Some(Self::AddedLimit),
+            "RISK_KIND_UNPROTECTED" => Some(Self::Unprotected),
             _ => None,
         }
     }

@@ -846,6 +846,10 @@ pub struct Routing {
     /// Present if proxies must report the requests of the service, every second.
     #[prost(uint64, optional, tag = "4")]
     pub counted_since: ::core::option::Option<u64>,
+    /// Has all routes instead of `routes` if one of them has an option of feature level 14. An older node then knows no
+    /// route of the service, and so cannot serve a protected one openly.
+    #[prost(string, repeated, tag = "5")]
+    pub later_routes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// All routes whose requests fail at the proxy of the node. It is repeated every ten seconds while there are any.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -876,7 +880,8 @@ pub struct RequestReport {
 pub struct RouteKeys {
     #[prost(string, tag = "1")]
     pub thumbprint: ::prost::alloc::string::String,
-    /// Chain and key by host, encrypted with the key from Register. Empty removes the host.
+    /// Chain and key by host, encrypted with the key from Register. Empty removes the host. The entries `secret:NAME` and
+    /// `config:NAME` contain the passwords and the error pages of routes.
     #[prost(btree_map = "string, bytes", tag = "2")]
     pub certificates: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,

@@ -1862,6 +1862,7 @@ pub mod request_failure {
         Timeout = 6,
         Abandoned = 7,
         Refused = 8,
+        MissingPasswords = 9,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -1879,6 +1880,7 @@ pub mod request_failure {
                 Self::Timeout => "KIND_TIMEOUT",
                 Self::Abandoned => "KIND_ABANDONED",
                 Self::Refused => "KIND_REFUSED",
+                Self::MissingPasswords => "KIND_MISSING_PASSWORDS",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1893,6 +1895,7 @@ pub mod request_failure {
                 "KIND_TIMEOUT" => Some(Self::Timeout),
                 "KIND_ABANDONED" => Some(Self::Abandoned),
                 "KIND_REFUSED" => Some(Self::Refused),
+                "KIND_MISSING_PASSWORDS" => Some(Self::MissingPasswords),
                 _ => None,
             }
         }
@@ -1936,6 +1939,28 @@ pub struct RouteSettings {
     /// Only managers set it.
     #[prost(string, tag = "5")]
     pub acme_terms: ::prost::alloc::string::String,
+    /// In an update, an absent message keeps the stored settings, and an empty one removes them.
+    #[prost(message, optional, tag = "6")]
+    pub acme_dns: ::core::option::Option<DnsSettings>,
+}
+/// How the leader runs lego for routes with `tls=dns`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DnsSettings {
+    #[prost(string, tag = "1")]
+    pub provider: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub image: ::prost::alloc::string::String,
+    /// The name of the secret with the variables of the provider.
+    #[prost(string, tag = "3")]
+    pub secret: ::prost::alloc::string::String,
+    /// The host of the test order.
+    #[prost(string, tag = "4")]
+    pub domain: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "5")]
+    pub resolvers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Managers set it after the test order. A client clears it to have the order repeated.
+    #[prost(bool, tag = "6")]
+    pub is_proven: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProxySettings {

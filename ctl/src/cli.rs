@@ -71,7 +71,7 @@ pub(crate) enum Command {
     Join(swarm::join::Join),
     Leave(swarm::leave::Leave),
     JoinToken(swarm::join_token::JoinToken),
-    Update(swarm::update::Update),
+    Update(Box<swarm::update::Update>),
     Upgrade(upgrade::Upgrade),
     Unlock(swarm::unlock::Unlock),
     Backup(backup::Backup),

@@ -1,6 +1,7 @@
 //! Records and shows the deployments of services, and checks whether a rollback can return to one.
 //! A deployment is one change of what the tasks run. Deployments are numbered from 1.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use store::{Action, Earlier, Object, ObjectId, State};
@@ -244,6 +245,11 @@ pub(crate) fn check_references(state: &State, spec: &ServiceSpec) -> Result<(), 
             Some(versions) if versions.is_empty() => {}
             Some(versions) if versions.iter().any(|kept| kept.number == used.version) => {}
             Some(_) => gone.push(format!("version {} of {name}", used.version)),
+        }
+    }
+    for name in BTreeSet::from_iter(spec.routes().into_iter().filter_map(|route| route.auth)) {
+        if state.secret_by_name(&name).is_none() {
+            gone.push(format!("secret {name}"));
         }
     }
     for network in &spec.task.networks {

@@ -129,9 +129,7 @@ fn introduced(
     let after = Survey::new(write.after, declared, deployer).with_leftovers(write.leftovers);
     let mut risks = losses::of_returning_stack(&before, &after, write.services);
     for id in write.services {
-        if let Some(old) = before.service(*id) {
-            risks.extend(routes::opened(write.after, old));
-        }
+        risks.extend(routes::opened(write, *id));
         if let Some(new) = after.service(*id) {
             risks.extend(routes::bypassed(before.service(*id), new));
         }

@@ -206,6 +206,13 @@ fn dns_problem(state: &State, host: &str, found: &BTreeSet<IpAddr>) -> Option<St
         .flat_map(|node| node.addresses())
         .chain(validated.flat_map(|certificate| certificate.addresses.iter().copied()))
         .collect();
+    // No authority reaches a proxy for a certificate by DNS, so the address of a NAT stays unknown.
+    let is_by_dns = state
+        .routes_of_host(host)
+        .any(|(route, _)| route.tls == Tls::Dns || state.certificate_host(route) != route.host);
+    if is_by_dns && !known.iter().copied().any(types::node::is_public) {
+        return None;
+    }
     // One wrong record is a problem: browsers choose any record, and ACME authorities prefer AAAA.
     let wrong = found.difference(&known).next()?;
     Some(format!("{host} points to {wrong}, which is not the address of a node with a proxy"))

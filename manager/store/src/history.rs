@@ -48,7 +48,10 @@ impl State {
         {
             // 0 means that the number is unknown.
             restored_number = Some(previous_number).filter(|number| *number > 0);
-            service.rolled_back(working.clone(), now)
+            let mut spec = working.clone();
+            self.keep_protections(service, &mut spec);
+            // The adjusted spec must still count as the working version.
+            Service { previous_spec: Some(spec.clone()), ..service.clone() }.rolled_back(spec, now)
         } else {
             rolled_back_by_history(service, target, &history, now)
         };

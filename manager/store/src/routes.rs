@@ -58,14 +58,41 @@ impl State {
 
     /// The routes that use this secret or config: for a certificate, passwords or an error page.
     pub fn routes_with(&self, content: ContentId) -> impl Iterator<Item = (&Route, &Arc<Service>)> {
-        self.routes().filter(move |(route, _)| match content {
+        self.routes().filter(move |(route, _)| self.is_file_of(content, route))
+    }
+
+    pub fn is_file_of(&self, content: ContentId, route: &Route) -> bool {
+        match content {
             ContentId::Secret(id) => {
                 self.secret(id).is_some_and(|secret| route.uses_secret(&secret.spec.name))
             }
             ContentId::Config(id) => {
                 self.config(id).is_some_and(|config| route.uses_config(&config.spec.name))
             }
-        })
+        }
+    }
+
+    /// The route that gets the requests for a host and a path.
+    pub fn serving_route(&self, host: &str, path: &str) -> Option<(&Route, &Arc<Service>)> {
+        let wildcard = format!("*.{}", host.split_once('.').unwrap_or_default().1);
+        let candidates =
+            Vec::from_iter(self.routes_of_host(host).chain(self.routes_of_host(&wildcard)));
+        let found = serving(candidates.iter().map(|(route, _)| *route), host, path)?;
+        candidates.into_iter().find(|(route, _)| route.has_name_of(found))
+    }
+
+    /// Changes the `earlier` spec of a service so that a return to it opens nothing that is protected.
+    pub fn keep_protections(&self, service: &Service, earlier: &mut ServiceSpec) {
+        let mut routes = earlier.routes();
+        // A route that came back would take its requests from the protected one of another service.
+        routes.retain(|route| {
+            let now = self.serving_route(&route.host, &route.path);
+            !now.is_some_and(|(other, owner)| owner.id != service.id && other.is_protected())
+        });
+        let kept = types::route::keep_protections(&routes, &service.spec.routes());
+        if kept != earlier.routes() {
+            earlier.set_routes(&kept);
+        }
     }
 
     /// The routes of `host` and of all later hosts. None below the feature level for routes.

@@ -17,6 +17,16 @@ impl Route {
         self.auth.is_some() || self.restricts_addresses()
     }
 
+    /// Takes over the protections that `other` has.
+    fn protect_like(&mut self, other: &Self) {
+        if other.auth.is_some() {
+            self.auth.clone_from(&other.auth);
+        }
+        if other.restricts_addresses() {
+            self.allow.clone_from(&other.allow);
+        }
+    }
+
     /// What keeps visitors out, in words for a table, such as `password` and `2 networks`.
     #[must_use]
     pub fn protection(&self) -> Vec<String> {
@@ -55,33 +65,45 @@ pub fn serving<'r>(
     of_host.filter(is_prefix).max_by_key(|route| route.path.len())
 }
 
-/// The `earlier` routes, changed so that they open nothing that the `present` ones protect.
+/// The `earlier` routes of a service, changed so that they open nothing that its `present` ones protect.
 #[must_use]
 pub fn keep_protections(earlier: &[Route], present: &[Route]) -> Vec<Route> {
     let mut routes = earlier.to_vec();
-    // Without a protected route of its own, a path would fall to a shorter one or to a wildcard.
-    for protected in present.iter().filter(|route| route.is_protected()) {
-        let cover = serving(earlier.iter(), &protected.host, &protected.path);
-        let is_other = |cover: &&Route| cover.redirect.is_none() && !cover.has_name_of(protected);
-        if let Some(cover) = cover.filter(is_other) {
-            let tls = if cover.host == protected.host { &cover.tls } else { &protected.tls };
-            routes.push(Route {
-                host: protected.host.clone(),
-                path: protected.path.clone(),
-                tls: tls.clone(),
-                strips: cover.strips && !cover.path.is_empty(),
-                ..cover.clone()
-            });
-        }
-    }
     for route in routes.iter_mut().filter(|route| route.redirect.is_none()) {
         let Some(now) = serving(present.iter(), &route.host, &route.path) else { continue };
-        if now.auth.is_some() {
-            route.auth.clone_from(&now.auth);
+        // The program may have moved to another host, and have got its protection there.
+        let moved =
+            now.redirect.as_ref().and_then(|host| serving(present.iter(), host, &route.path));
+        route.protect_like(moved.unwrap_or(now));
+    }
+    // Without a route of its own, a protected path would fall to a shorter one or to a wildcard.
+    let inherited = routes.clone();
+    for added in present.iter().filter(|route| route.redirect.is_none()) {
+        let Some(cover) = serving(inherited.iter(), &added.host, &added.path) else { continue };
+        // One route of a host hides the wildcard for all of its paths, so the others are kept too.
+        let is_needed = if cover.host == added.host {
+            added.is_protected() && cover.path != added.path
+        } else {
+            present.iter().any(|other| other.host == added.host && other.is_protected())
+        };
+        if !is_needed || cover.redirect.is_some() {
+            continue;
         }
-        if now.restricts_addresses() {
-            route.allow.clone_from(&now.allow);
+        let mut route = Route { host: added.host.clone(), ..cover.clone() };
+        if cover.host != added.host {
+            route.tls = added.tls.clone();
         }
+        // A longer route would strip more than the tasks expect, so the whole shorter one is protected.
+        if !cover.strips || cover.path.is_empty() {
+            route.strips = false;
+            route.path.clone_from(&added.path);
+        }
+        let index =
+            routes.iter().position(|known| known.has_name_of(&route)).unwrap_or_else(|| {
+                routes.push(route);
+                routes.len() - 1
+            });
+        routes[index].protect_like(added);
     }
     routes
 }
@@ -106,6 +128,13 @@ mod tests {
             ("a.test/x", "a.test,allow=::1", "a.test/x,allow=::1"),
             ("a.test/xy", "a.test/x,allow=::1", "a.test/xy"),
             ("*.a.test,tls=off", "b.a.test,allow=::1", "*.a.test,tls=off b.a.test,allow=::1"),
+            (
+                "*.a.test,tls=off",
+                "b.a.test b.a.test/x,allow=::1",
+                "*.a.test,tls=off b.a.test b.a.test/x,allow=::1",
+            ),
+            ("a.test/x,strip", "a.test/x,strip a.test/x/y,allow=::1", "a.test/x,strip,allow=::1"),
+            ("a.test", "a.test,redirect=b.test b.test,allow=::1", "a.test,allow=::1"),
             ("a.test,redirect=b.test", "a.test,allow=::1", "a.test,redirect=b.test"),
         ] {
             let kept = keep_protections(&list(earlier).unwrap(), &list(present).unwrap());

@@ -1,28 +1,22 @@
 //! The risks that open what a password or a list of addresses protects.
 
-use store::State;
 use types::network::Protocol;
 use types::risk::{Risk, RiskKind};
-use types::route::{Route, serving};
-use types::{Service, ServiceSpec};
+use types::route::Route;
+use types::{Service, ServiceId, ServiceSpec};
 
-use super::risk;
+use super::{Write, risk};
 
-/// The hosts and paths that `old` has protected, and that are more open in the state `after`.
-pub(super) fn opened(after: &State, old: &Service) -> Vec<Risk> {
-    let earlier = old.spec.routes();
-    if !earlier.iter().any(Route::is_protected) {
-        return vec![];
-    }
-    let later = after.service(old.id).map(|service| service.spec.routes()).unwrap_or_default();
-    let to_risk = |place: &Route| {
-        let was = serving(earlier.iter(), &place.host, &place.path)?;
-        // The route can have moved to another service. If it has ended, another risk says so.
-        let mut of_host = after.routes_of_host(&place.host).map(|(route, _)| route);
-        let now = of_host
-            .find(|route| route.path == place.path)
-            .or_else(|| serving(later.iter(), &place.host, &place.path))
-            .filter(|route| route.redirect.is_none())?;
+/// The hosts and paths in the routes of the service `id` that a write leaves more open than they were.
+pub(super) fn opened(write: Write<'_>, id: ServiceId) -> Vec<Risk> {
+    let versions = || [write.before, write.after].into_iter().filter_map(|state| state.service(id));
+    let to_risk = |place: Route| {
+        let (was, owner) = write.before.serving_route(&place.host, &place.path)?;
+        let (now, service) = write.after.serving_route(&place.host, &place.path)?;
+        // If a route has ended, and its requests fall to another service, another risk says so.
+        if now.redirect.is_some() || !(now.has_name_of(&place) || service.id == owner.id) {
+            return None;
+        }
         let loses_password = was.auth.is_some() && now.auth.is_none();
         let loses_list = was.restricts_addresses() && now.allow.is_empty();
         let (lost, options) = match (loses_password, loses_list) {
@@ -34,11 +28,11 @@ pub(super) fn opened(after: &State, old: &Service) -> Vec<Risk> {
             (false, false) => return None,
         };
         let name = place.name();
-        let problem = format!("{name} of service {} loses {lost}", old.spec.name);
+        let problem = format!("{name} of service {} loses {lost}", service.spec.name);
         let remedy = format!("if that is a mistake, give the route {name} {options}");
-        Some(risk(RiskKind::Unprotected, old, &name, problem, &remedy))
+        Some(risk(RiskKind::Unprotected, service, &name, problem, &remedy))
     };
-    earlier.iter().chain(&later).filter_map(to_risk).collect()
+    versions().flat_map(|service| service.spec.routes()).filter_map(to_risk).collect()
 }
 
 /// The published ports through which visitors newly get around the protection of a route.

@@ -50,10 +50,12 @@ fn newest<'c, Id: Copy + Into<ContentId>>(
     found: Option<&'c Content<Id>>,
     spec: &ServiceSpec,
 ) -> Result<(ContentKey, &'c [u8]), String> {
-    let content = found.ok_or(if spec.labels.contains_key(STACK_LABEL) {
-        " not found: declare it at the top level of the Compose file"
-    } else {
-        " not found"
+    let content = found.ok_or_else(|| match spec.labels.get(STACK_LABEL) {
+        Some(stack) => format!(
+            " not found: declare it at the top level of the Compose file; Docker's clients need \
+             its full name, which starts with {stack}_"
+        ),
+        None => " not found".to_owned(),
     })?;
     let version = content.versions.last().filter(|_| !content.spec.templated);
     let version = version.ok_or(" has a driver or a template, but routes need stored content")?;

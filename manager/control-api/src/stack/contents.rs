@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use seal::Plain;
 use types::ContainerSpec;
+use types::route::Route;
 use types::secret::{Content, ContentId, ContentSpec};
 
 use super::draft::Draft;
@@ -14,11 +15,13 @@ use crate::{Error, Invalid};
 
 impl Draft<'_> {
     /// Creates or updates a secret or config. `plain` is its data, unless a driver provides that.
+    /// `routes` are those that the services of the stack will have.
     pub(super) fn deploy_content<Id: ContentKind>(
         &mut self,
         spec: &ContentSpec,
         plain: Option<&Plain>,
         vault: &Vault,
+        routes: &[Route],
     ) -> Result<(), Error> {
         let Some(stored) = Id::by_name(&self.state, &spec.name).cloned() else {
             let new = self.api.new_content::<Id>(&self.state, spec.clone(), plain, vault)?;
@@ -39,7 +42,7 @@ impl Draft<'_> {
         if let Some(plain) = plain {
             // Routes that use this secret or config must accept the new content.
             check_new_content(&self.state, id, plain, Some(&self.stack), self.now)?;
-            reused = self.reusable_version::<Id>(&stored, plain, vault)?;
+            reused = self.reusable_version::<Id>(&stored, plain, vault, routes)?;
             if reused.is_none() {
                 changed.push_version(self.now, vault.encode(id, stored.newest() + 1, plain)?);
             }
@@ -58,10 +61,12 @@ impl Draft<'_> {
         stored: &Content<Id>,
         plain: &Plain,
         vault: &Vault,
+        routes: &[Route],
     ) -> Result<Option<u64>, Error> {
         let id = stored.id.into();
         // Routes always use the newest version, so only that qualifies for them.
-        let is_for_route = self.state.routes_with(id).next().is_some();
+        let is_for_route = self.state.routes_with(id).next().is_some()
+            || routes.iter().any(|route| self.state.is_file_of(id, route));
         let reusable_count = if is_for_route { 1 } else { stored.versions.len() };
         for candidate in stored.versions.iter().rev().take(reusable_count) {
             if vault.has_content(id, candidate, plain)? {

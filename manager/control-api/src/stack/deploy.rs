@@ -28,14 +28,15 @@ pub(super) fn plan(draft: &mut Draft<'_>, inputs: &Inputs) -> Result<(), Error> 
     for spec in &inputs.networks {
         draft.attempt(Kind::Network, &spec.name, |draft| deploy_network(draft, spec));
     }
+    let routes: Vec<_> = inputs.services.iter().flat_map(|service| service.spec.routes()).collect();
     for (spec, data) in &inputs.secrets {
         draft.attempt(Kind::Secret, &spec.name, |draft| {
-            draft.deploy_content::<SecretId>(spec, data.as_ref(), &inputs.vault)
+            draft.deploy_content::<SecretId>(spec, data.as_ref(), &inputs.vault, &routes)
         });
     }
     for (spec, data) in &inputs.configs {
         draft.attempt(Kind::Config, &spec.name, |draft| {
-            draft.deploy_content::<ConfigId>(spec, data.as_ref(), &inputs.vault)
+            draft.deploy_content::<ConfigId>(spec, data.as_ref(), &inputs.vault, &routes)
         });
     }
     deploy_services(draft, inputs);

@@ -356,8 +356,10 @@ impl<'a> Draft<'a> {
             ObjectId::Config(config) => ContentId::Config(config),
             _ => return None,
         };
-        let uses =
-            |spec: &ServiceSpec| spec.task.container.contents().any(|used| used.id == content_id);
+        let uses = |spec: &ServiceSpec| {
+            spec.task.container.contents().any(|used| used.id == content_id)
+                || spec.routes().iter().any(|route| self.state.is_file_of(content_id, route))
+        };
         let service = stack_services(&self.state, &self.stack).find(|service| {
             service.spec.update_config.failure_action == FailureAction::Rollback
                 && matches!(service.phase(), Phase::Waiting | Phase::Rolling)

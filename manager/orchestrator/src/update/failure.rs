@@ -57,11 +57,7 @@ pub(crate) fn automatic_rollback(
     }
     let mut previous = usable_previous(context.state, service)?;
     // Nobody has asked for this rollback, so it must not open a route.
-    let earlier_routes = previous.routes();
-    let routes = types::route::keep_protections(&earlier_routes, &service.spec.routes());
-    if routes != earlier_routes {
-        previous.set_routes(&routes);
-    }
+    context.state.keep_protections(service, &mut previous);
     Ok(Some(after_rollback(context, previous, cause)))
 }
 

@@ -115,4 +115,6 @@ async fn opening_a_protected_path_is_a_risk() {
     let labels = routed("web", "a.test,allow=::1").labels;
     let created = api.create_service(ServiceSpec { labels, ..publishing("web", 8080) }).await;
     assert!(created.unwrap().risks[0].problem.contains("get around the protection of a.test"));
+    let below = api.create_service(routed("api", "a.test/api")).await.unwrap();
+    assert!(below.risks[0].problem.starts_with("a.test/api of service api loses"));
 }

@@ -1,5 +1,6 @@
 //! Checks a certificate chain with its key, from the authority or from a user's secret.
 
+use rcgen::{CertificateParams, CertificateSigningRequest, DistinguishedName, KeyPair};
 use rustls::pki_types::CertificateDer;
 use tls_client::PemFile;
 use types::Timestamp;
@@ -68,4 +69,15 @@ fn dns_names(certificate: &X509Certificate<'_>) -> Result<Vec<String>, Error> {
 /// Converts Unix seconds, clamped to the range of a [`Timestamp`].
 pub(crate) fn from_unix(secs: i64) -> Timestamp {
     Timestamp::from_secs(u64::try_from(secs).unwrap_or(0))
+}
+
+/// The request for a certificate with only this name.
+pub(crate) fn certificate_request(
+    host: &str,
+    key: &KeyPair,
+) -> Result<CertificateSigningRequest, Error> {
+    let mut request = CertificateParams::new([host.to_owned()])?;
+    // By default, `rcgen` adds a common name that is not the host.
+    request.distinguished_name = DistinguishedName::new();
+    Ok(request.serialize_request(key)?)
 }

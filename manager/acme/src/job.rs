@@ -27,7 +27,7 @@ use instant_acme::{
     Account, CertificateIdentifier, ChallengeStatus, ChallengeType, Identifier, NewOrder, Order,
     OrderStatus,
 };
-use rcgen::{CertificateParams, CertificateSigningRequest, DistinguishedName, KeyPair};
+use rcgen::KeyPair;
 use seal::{Plain, StoreKey};
 use store::{Action, State};
 use tokio::time::{sleep, timeout};
@@ -37,7 +37,7 @@ use types::route::DnsSettings;
 use types::{Certificate, CertificateId, SecretBytes, Timestamp};
 
 use crate::authority::Authority;
-use crate::chain::from_unix;
+use crate::chain::{certificate_request, from_unix};
 use crate::error::detail;
 use crate::issuer::{is_needed, needs_lego};
 use crate::lego::Lego;
@@ -407,17 +407,6 @@ impl<'a> Attempt<'a> {
         self.saved = Some(self.certificate.clone());
         Ok(())
     }
-}
-
-/// The request for a certificate with only this name.
-pub(crate) fn certificate_request(
-    host: &str,
-    key: &KeyPair,
-) -> Result<CertificateSigningRequest, Error> {
-    let mut request = CertificateParams::new([host.to_owned()])?;
-    // By default, `rcgen` adds a common name that is not the host.
-    request.distinguished_name = DistinguishedName::new();
-    Ok(request.serialize_request(key)?)
 }
 
 /// Why an order is invalid. It is for one host, and so has only one authorization.

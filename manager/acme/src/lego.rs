@@ -25,9 +25,9 @@ use types::route::{DnsSettings, RouteSettings, host_and_path};
 use types::{SecretBytes, System};
 
 use crate::authority::Authority;
+use crate::chain::certificate_request;
 use crate::credentials::is_file_content;
 use crate::error::shortened;
-use crate::job::certificate_request;
 use crate::{Chain, Credentials, Error, Internet, register};
 
 /// lego has a shorter limit for each provider, which is up to an hour.
@@ -191,7 +191,7 @@ fn ec_private_key(pkcs8: &[u8]) -> Result<SecretBytes, Error> {
     Ok(SecretBytes::new(lines.concat()))
 }
 
-/// What lego has printed after the last report of its progress, in one line without the time.
+/// The output of lego after the last report of its progress, in one line without the time.
 fn last_message(output: &str) -> String {
     let is_time = |word: &&str| {
         word.contains(['/', ':'])

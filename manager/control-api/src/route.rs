@@ -207,9 +207,9 @@ fn dns_problem(state: &State, host: &str, found: &BTreeSet<IpAddr>) -> Option<St
         .chain(validated.flat_map(|certificate| certificate.addresses.iter().copied()))
         .collect();
     // No authority reaches a proxy for a certificate by DNS, so the address of a NAT stays unknown.
-    let is_by_dns = state
-        .routes_of_host(host)
-        .any(|(route, _)| route.tls == Tls::Dns || state.certificate_host(route) != route.host);
+    let is_by_dns = state.routes_of_host(host).any(|(route, _)| {
+        route.tls == types::route::Tls::Dns || state.certificate_host(route) != route.host
+    });
     if is_by_dns && !known.iter().copied().any(types::node::is_public) {
         return None;
     }

@@ -76,6 +76,7 @@ impl ControlApi {
         }
         // All routes that use this secret must accept the new content.
         let exempt_stack = None;
+        crate::route::files::check_new_content(&self.state(), id, &plain)?;
         check_new_content(&self.state(), id, &plain, exempt_stack, self.system.now())?;
         if self.has_dns_credentials(&stored.spec.name) {
             acme::Credentials::parse(&plain).map_err(|error| {

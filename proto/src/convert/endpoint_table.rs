@@ -80,19 +80,3 @@ impl Field<dispatcher::NetworkAlias> for (NetworkId, String) {
         Ok((decode("network_id", alias.network_id)?, alias.name))
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn older_nodes_know_no_route_of_a_service_with_a_protected_one() {
-        for (label, known) in [("a.test a.test/x", 2), ("a.test a.test/x,auth=secret:s", 0)] {
-            let routing =
-                Routing { routes: types::route::list(label).unwrap(), ..Routing::default() };
-            let message: Option<dispatcher::Routing> = routing.encode();
-            assert_eq!(message.as_ref().unwrap().routes.len(), known);
-            assert_eq!(Routing::decode(message).unwrap(), routing);
-        }
-    }
-}

@@ -173,3 +173,24 @@ fn risk_of_a_newer_manager_is_kept() {
     let message = swarm_proto::control::Risk { kind: 999, ..Default::default() };
     assert_eq!(types::risk::Risk::try_from(message).unwrap().kind, types::risk::RiskKind::Other);
 }
+
+#[test]
+fn older_nodes_know_no_route_of_a_service_with_a_protected_one() {
+    use types::endpoint_table::{Routing, ServiceEndpoint};
+    for (label, known) in [("a.test a.test/x", 2), ("a.test a.test/x,auth=secret:s", 0)] {
+        let service = ServiceEndpoint {
+            service: types::ServiceId::from_number(1),
+            name: "web".to_owned(),
+            mode: types::network::EndpointMode::Vip,
+            affinity: types::network::Affinity::None,
+            ports: vec![],
+            virtual_ips: vec![],
+            aliases: vec![],
+            candidate_share: 0,
+            routing: Routing { routes: types::route::list(label).unwrap(), ..Routing::default() },
+        };
+        let message = dispatcher::ServiceEndpoint::from(&service);
+        assert_eq!(message.routing.as_ref().unwrap().routes.len(), known);
+        assert_eq!(ServiceEndpoint::try_from(message).unwrap(), service);
+    }
+}

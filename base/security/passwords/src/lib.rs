@@ -109,7 +109,7 @@ fn parse_line(line: &str) -> Result<(&str, User), Problem> {
     let plain = match password.strip_prefix("{PLAIN}") {
         Some(marked) => marked,
         None if password.starts_with("$$2") => return Err(Problem::DoubledDollars),
-        // Taken as a password, the hash would let in everybody who has seen the file.
+        // Taken as a password, the hash would let in each reader of the file.
         None if is_other_hash(password) => return Err(Problem::OtherHash),
         None => password,
     };

@@ -27,7 +27,7 @@ impl Route {
         }
     }
 
-    /// What keeps visitors out, in words for a table, such as `password` and `2 networks`.
+    /// Its protections and its maintenance in words, such as `password` and `only 2 networks`.
     #[must_use]
     pub fn protection(&self) -> Vec<String> {
         let networks = match self.allow.as_slice() {

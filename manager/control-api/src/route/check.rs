@@ -71,7 +71,7 @@ pub(crate) fn routes_problem(
     })
 }
 
-/// What the cluster lacks to order the certificate of a route.
+/// The setting that the cluster lacks to order the certificate of a route.
 pub(super) fn missing_setting(state: &State, route: &Route) -> Option<&'static str> {
     match state.cluster().and_then(|cluster| cluster.acme()) {
         None => route.tls.is_ordered().then_some(NO_AUTHORITY),
@@ -106,7 +106,6 @@ pub(crate) fn check_new_content(
     stack: Option<&String>,
     now: Timestamp,
 ) -> Result<(), Invalid> {
-    super::files::check_new_content(state, id, pem)?;
     let ContentId::Secret(secret) = id else { return Ok(()) };
     let tls = state.secret(secret).map(|secret| Tls::Secret(secret.spec.name.to_lowercase()));
     for (route, service) in state.routes().filter(|(route, _)| Some(&route.tls) == tls.as_ref()) {

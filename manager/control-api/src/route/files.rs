@@ -57,8 +57,8 @@ fn newest<'c, Id: Copy + Into<ContentId>>(
         ),
         None => " not found".to_owned(),
     })?;
-    let version = content.versions.last().filter(|_| !content.spec.templated);
-    let version = version.ok_or(" has a driver or a template, but routes need stored content")?;
+    let stored = content.versions.last().filter(|_| !content.spec.templated);
+    let version = stored.ok_or(" has a driver or a template, but routes need stored content")?;
     let key = ContentKey { id: content.id.into(), version: version.number, task: None };
     Ok((key, version.data.bytes()))
 }

@@ -41,6 +41,7 @@ impl Draft<'_> {
         let mut reused = None;
         if let Some(plain) = plain {
             // Routes that use this secret or config must accept the new content.
+            crate::route::files::check_new_content(&self.state, id, plain)?;
             check_new_content(&self.state, id, plain, Some(&self.stack), self.now)?;
             reused = self.reusable_version::<Id>(&stored, plain, vault, routes)?;
             if reused.is_none() {

@@ -56,7 +56,7 @@ pub(crate) fn automatic_rollback(
         return Ok(None);
     }
     let mut previous = usable_previous(context.state, service)?;
-    // Nobody has asked for this rollback, so it must not open a route.
+    // No user has asked for this rollback, so it must not open a route.
     context.state.keep_protections(service, &mut previous);
     Ok(Some(after_rollback(context, previous, cause)))
 }

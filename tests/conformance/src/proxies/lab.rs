@@ -18,12 +18,11 @@ use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 
 use super::message::{self, Message, Unframed};
-use super::options::routes;
+use super::options::routes::{self, SERVER_PORT};
 use super::shape::Case;
 use super::{Facts, client};
 use crate::files;
 
-pub(super) const SERVER_PORT: u16 = 9000;
 /// nginx needs a separate port for HTTP/2 without TLS.
 const NGINX_HTTP2_PORT: u16 = 181;
 
@@ -131,7 +130,7 @@ fn with_lab(work: impl FnOnce(&mut Lab, &Path) -> Result<()> + Send) -> Result<(
         drop(lab.runtime.block_on(proxy.set_table(Some(table()))));
         let result = lab
             .wait_for(Proxy::Ours)
-            .and_then(|()| super::options::wait_for_keys(&lab))
+            .and_then(|()| super::options::request::wait_for_keys(&lab))
             .and_then(|()| work(&mut lab, dir.path()));
         // Removing the table makes the proxy exit. A failure here must not hide `result`.
         drop(lab.runtime.block_on(proxy.set_table(None)));

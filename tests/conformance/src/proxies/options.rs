@@ -5,14 +5,14 @@
 //! `place http://p.test/admin && prefix /open/..` requests `/open/../admin`. Both peers answer 401,
 //! and our proxy 400, which the kind `dots` accepts. The module `verdict` has the rules.
 
-mod request;
+pub(super) mod request;
 pub(super) mod routes;
 mod verdict;
 
 use std::fmt::Write as _;
 
 use anyhow::Result;
-use harness::{Random, eventually};
+use harness::Random;
 
 use self::request::exchange;
 use self::verdict::{Expectation, judge};
@@ -89,13 +89,6 @@ pub(super) fn random_case<'a>(all: &'a [Shape], random: &mut Random) -> Case<'a>
         case.shapes.retain(|shape| shape.part != "version");
     }
     case
-}
-
-/// Waits until our proxy has the certificates and passwords, which arrive apart from the routes.
-pub(super) fn wait_for_keys(lab: &Lab) -> Result<()> {
-    let place = Shape::new("place", "https://t.test/page");
-    let case = Case { shapes: vec![&place] };
-    eventually("the keys", || Ok(exchange(lab, Proxy::Ours, &case)?.status() == "401"))
 }
 
 /// The breaches of a case, and its differences that no kind accepts.

@@ -22,7 +22,7 @@ use crate::activity::OpenRequest;
 use crate::body::Download;
 use crate::exchange::Outgoing;
 use crate::forward::Forward;
-use crate::guard::{self, SlowCheck, WRONG_PASSWORD_DELAY};
+use crate::guard::{SlowCheck, WRONG_PASSWORD_DELAY};
 use crate::hash::hash_address;
 use crate::headers::{self, Origin};
 use crate::login::Logins;
@@ -205,10 +205,19 @@ fn pass_guards(
     let guarded = [own, lookalike.filter(|other| !Arc::ptr_eq(other, route))];
     let mut slow_checks = vec![];
     for route in guarded.into_iter().flatten() {
+        let Some(guard) = &route.guard else { continue };
         let headers = request.headers();
         let address = headers::proven_address(headers, peer.address, |hop| routes.trusts(hop));
-        let checked = guard::check(state, route, address, headers);
-        slow_checks.extend(checked.inspect_err(|_| logged.route = Some(Arc::clone(route)))?);
+        let keys = state.keys.load();
+        let users = route.spec.passwords.as_ref().and_then(|file| keys.users(file, state));
+        let checked = guard.check(&route.spec, users, address, headers).inspect_err(|refusal| {
+            logged.route = Some(Arc::clone(route));
+            // A visitor without permission, or maintenance, is no failure of the route.
+            if refusal.failure().is_some() {
+                route.counters.stable.count_refusal(*refusal, Duration::ZERO);
+            }
+        });
+        slow_checks.extend(checked?);
     }
     if guarded.into_iter().flatten().any(|route| route.spec.passwords.is_some()) {
         request.headers_mut().remove(AUTHORIZATION);
@@ -218,7 +227,7 @@ fn pass_guards(
 
 async fn run_checks(state: &'static State, checks: Vec<SlowCheck>) -> Result<(), Refusal> {
     for check in checks {
-        check.run(state).await?;
+        check.run(&state.hashing).await?;
     }
     Ok(())
 }

@@ -21,8 +21,6 @@ use tokio::sync::{Mutex, Semaphore, oneshot};
 use crate::hash::hash_address;
 use crate::headers::has_element;
 use crate::refusal::Refusal;
-use crate::routes::Route;
-use crate::state::State;
 
 /// Time after which a wrong password is answered. It slows down a client that waits for its answers.
 pub(crate) const WRONG_PASSWORD_DELAY: Duration = Duration::from_millis(250);
@@ -67,48 +65,44 @@ impl Guard {
     /// It continues the queue of the `old` guard of the same route.
     pub(crate) fn new(spec: &proxy_client::Route, old: Option<&Self>) -> Self {
         Self {
-            // The daemon sends only valid networks. Any other one would allow nobody.
+            // The daemon sends only valid networks. Any other one would allow no visitor.
             allowed: spec.allow.iter().filter_map(|text| text.parse().ok()).collect(),
             queue: old.map_or_else(Arc::default, |old| Arc::clone(&old.queue)),
         }
     }
-}
 
-/// Checks a request of a visitor, whose `address` is `None` if it is unreadable. The request may pass
-/// as soon as the returned check has succeeded too.
-pub(crate) fn check(
-    state: &State,
-    route: &Route,
-    address: Option<IpAddr>,
-    headers: &HeaderMap,
-) -> Result<Option<SlowCheck>, Refusal> {
-    let Some(guard) = &route.guard else { return Ok(None) };
-    let spec = &route.spec;
-    let is_listed = address
-        .is_some_and(|address| guard.allowed.iter().any(|network| network.contains(&address)));
-    if spec.is_in_maintenance && !is_listed {
-        return Err(Refusal::Maintenance);
-    }
-    if !spec.allow.is_empty() && !is_listed {
-        return Err(Refusal::ForbiddenAddress);
-    }
-    let Some(file) = &spec.passwords else { return Ok(None) };
-    let keys = state.keys.load();
-    let Some(users) = keys.users(file, state) else {
-        // Other refusals of a guard are not counted, because they are no failures of the route.
-        route.counters.stable.count_refusal(Refusal::MissingPasswords, Duration::ZERO);
-        return Err(Refusal::MissingPasswords);
-    };
-    let credentials = basic_credentials(headers).ok_or(Refusal::NoPassword)?;
-    match users.check_quickly(&credentials) {
-        Verdict::Right => Ok(None),
-        Verdict::Wrong => Err(Refusal::WrongPassword),
-        Verdict::Unknown => Ok(Some(SlowCheck {
-            users: Arc::clone(users),
-            credentials,
-            queue: Arc::clone(&guard.queue),
-            lane: (address.map_or(0, hash_address) % LANES as u64) as usize,
-        })),
+    /// Checks a request of a visitor, whose `address` is `None` if it is unreadable. The request may
+    /// pass as soon as the returned check has succeeded too. `users` are those of the route `spec`.
+    pub(crate) fn check(
+        &self,
+        spec: &proxy_client::Route,
+        users: Option<&Arc<Users>>,
+        address: Option<IpAddr>,
+        headers: &HeaderMap,
+    ) -> Result<Option<SlowCheck>, Refusal> {
+        let is_listed = address
+            .is_some_and(|address| self.allowed.iter().any(|network| network.contains(&address)));
+        if spec.is_in_maintenance && !is_listed {
+            return Err(Refusal::Maintenance);
+        }
+        if !spec.allow.is_empty() && !is_listed {
+            return Err(Refusal::ForbiddenAddress);
+        }
+        if spec.passwords.is_none() {
+            return Ok(None);
+        }
+        let users = users.ok_or(Refusal::MissingPasswords)?;
+        let credentials = basic_credentials(headers).ok_or(Refusal::NoPassword)?;
+        match users.check_quickly(&credentials) {
+            Verdict::Right => Ok(None),
+            Verdict::Wrong => Err(Refusal::WrongPassword),
+            Verdict::Unknown => Ok(Some(SlowCheck {
+                users: Arc::clone(users),
+                credentials,
+                queue: Arc::clone(&self.queue),
+                lane: (address.map_or(0, hash_address) % LANES as u64) as usize,
+            })),
+        }
     }
 }
 
@@ -126,7 +120,8 @@ fn basic_credentials(headers: &HeaderMap) -> Option<Vec<u8>> {
 }
 
 impl SlowCheck {
-    pub(crate) async fn run(self, state: &'static State) -> Result<(), Refusal> {
+    /// `hashing` has one permit for the whole process.
+    pub(crate) async fn run(self, hashing: &'static Semaphore) -> Result<(), Refusal> {
         let Self { users, credentials, queue, lane } = self;
         let lane = &queue.lanes[lane];
         let _place = lane.places.try_acquire().map_err(|_| Refusal::TooManyPasswords)?;
@@ -135,7 +130,9 @@ impl SlowCheck {
         let is_right = match users.check_quickly(&credentials) {
             Verdict::Unknown => {
                 let _route_turn = queue.turn.lock().await;
-                hash(state, move || users.check(&credentials)).await.ok_or(Refusal::Unavailable)?
+                hash(hashing, move || users.check(&credentials))
+                    .await
+                    .ok_or(Refusal::Unavailable)?
             }
             known => known == Verdict::Right,
         };
@@ -145,10 +142,10 @@ impl SlowCheck {
 
 /// Runs `check` on a thread with a low priority, after all earlier ones. `None` if none can start.
 async fn hash(
-    state: &'static State,
+    hashing: &'static Semaphore,
     check: impl FnOnce() -> bool + Send + 'static,
 ) -> Option<bool> {
-    let permit = state.hashing.acquire().await.ok()?;
+    let permit = hashing.acquire().await.ok()?;
     let (sender, result) = oneshot::channel();
     // The thread owns the permit, because it continues if the visitor disconnects. It is a new one,
     // because a thread without privileges cannot raise its priority again.

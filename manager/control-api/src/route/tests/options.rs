@@ -67,7 +67,7 @@ async fn files_of_a_route_stay_valid() {
         data: Some(sealed(&api, "Staff", content)),
         services: None,
     };
-    assert_refused(api.update_secret(new_users(b"# nobody")).await, "it has no user");
+    assert_refused(api.update_secret(new_users(b"# no user")).await, "it has no user");
     assert_eq!(api.update_secret(new_users(b"ben:pw")).await.unwrap().services, []);
     let new_page = UpdateContent {
         id: page.id,

@@ -225,3 +225,10 @@ impl ServerCertVerifier for AnyCertificate {
         vec![SignatureScheme::ECDSA_NISTP256_SHA256]
     }
 }
+
+/// Waits until our proxy has the certificates and passwords, which arrive apart from the routes.
+pub(in crate::proxies) fn wait_for_keys(lab: &Lab) -> Result<()> {
+    let place = Shape::new("place", "https://t.test/page");
+    let case = Case { shapes: vec![&place] };
+    harness::eventually("the keys", || Ok(exchange(lab, Proxy::Ours, &case)?.status() == "401"))
+}

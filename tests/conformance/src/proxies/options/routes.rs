@@ -8,8 +8,7 @@ use harness::authority::self_signed;
 use percent_encoding::percent_decode_str;
 use proxy_client::{Certificate, Keys, Route, RoutedService};
 
-use crate::proxies::lab::SERVER_PORT;
-
+pub(in crate::proxies) const SERVER_PORT: u16 = 9000;
 pub(in crate::proxies) const TRUSTED_PROXY: &str = "127.0.0.2";
 pub(super) const PAGE: &str = "<h1>Back soon</h1>";
 const ALLOWED: [&str; 3] = ["127.0.0.3/32", "203.0.113.0/24", "2001:db8::/32"];

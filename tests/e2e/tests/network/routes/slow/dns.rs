@@ -8,7 +8,7 @@ use harness::dns_provider::{DnsProvider, SECRET_KEY};
 use harness::site::Site;
 use harness::{Lab, Node, Signal, swarm, wait_ok, wait_until};
 
-use crate::routes::CREATE;
+use crate::network::routes::CREATE;
 
 /// The leader renews a certificate after two thirds of this.
 const LIFETIME: Duration = Duration::from_mins(3);
@@ -61,7 +61,7 @@ fn swarm_without_port_80_gets_a_wildcard_and_a_new_leader_renews_it() {
     };
     for (line, cause) in [
         (set_up(image, "rfc2136", "wrong"), "bad authentication"),
-        (set_up(image, "nobody", "dns"), "unrecognized DNS provider: nobody"),
+        (set_up(image, "unknown", "dns"), "unrecognized DNS provider: unknown"),
         (set_up(image, "desec", "dns"), "DESEC_TOKEN"),
         (set_up(&format!("{image}0"), "rfc2136", "dns"), "failed to pull"),
     ] {

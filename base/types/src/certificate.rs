@@ -7,8 +7,8 @@ use std::net::IpAddr;
 use crate::{CertificateId, Meta, SecretBytes, Timestamp};
 
 /// The directory of lego in its container, and the read-only one in it with [`LegoCall::files`].
-pub const LEGO_DIR: &str = "/lego";
-pub const LEGO_FILES_DIR: &str = "/lego/accounts";
+pub const LEGO_DIR: &str = "/swarm";
+pub const LEGO_FILES_DIR: &str = "/swarm/accounts";
 
 /// The certificate of a host, with the state that a new leader needs to continue its renewal.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,10 +5,10 @@
 //! registered account, so it needs no mail address, and keeps nothing between two runs:
 //!
 //! ```text
-//! /lego/accounts/ca.example.com_443/swarm/account.json     in memory, read-only
-//! /lego/accounts/ca.example.com_443/swarm/keys/swarm.key
-//! /lego/accounts/request.pem, root.pem, files/VARIABLE
-//! /lego/certificates/_.preview.example.com.crt             the result, which is public
+//! /swarm/accounts/ca.example.com_443/swarm/account.json     in memory, read-only
+//! /swarm/accounts/ca.example.com_443/swarm/keys/swarm.key
+//! /swarm/accounts/request.pem, root.pem, files/VARIABLE
+//! /swarm/certificates/_.preview.example.com.crt             the result, which is public
 //! ```
 
 use std::net::SocketAddr;

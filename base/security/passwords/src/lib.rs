@@ -3,7 +3,7 @@
 //! ```text
 //! # The team
 //! anna:correct horse
-//! ben:$2y$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyoeW
+//! ben:$2y$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW
 //! ```
 //!
 //! A browser sends its password with each request, but bcrypt is slow on purpose. So each user keeps
@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     /// The hash of `U*U`, from the test vectors of Openwall's crypt_blowfish.
-    const HASH: &str = "$2y$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyoeW";
+    const HASH: &str = "$2y$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW";
 
     #[test]
     fn files_as_people_save_them_have_the_same_users() {

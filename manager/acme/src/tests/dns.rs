@@ -115,7 +115,7 @@ async fn failures_of_lego_are_delayed_and_show_no_credential() {
     assert!(!call.args.concat().contains("hidden"), "{call:?}");
     assert_eq!(call.variables["TOKEN"].bytes(), b"hidden-token");
     assert_eq!(call.variables["EXEC_PATH"].bytes(), b"/bin/x");
-    assert_eq!(call.variables["KEY_PATH"].bytes(), b"/lego/accounts/files/KEY_PATH");
+    assert_eq!(call.variables["KEY_PATH"].bytes(), b"/swarm/accounts/files/KEY_PATH");
     assert_eq!(call.files["files/KEY_PATH"].bytes(), b"hidden\nkey");
     let paths: Vec<&str> = call.files.keys().map(String::as_str).collect();
     let account = ["ca.test/swarm/account.json", "ca.test/swarm/keys/swarm.key"];

@@ -59,6 +59,11 @@ fn sealed(api: &ControlApi, name: &str, content: &str) -> Option<Vec<u8>> {
 
 async fn swarm() -> Fixture {
     let mut fixture = Fixture::single_manager().await;
+    for node in fixture.store.state().nodes() {
+        let mut upgraded = types::Node::clone(node);
+        upgraded.description.as_mut().unwrap().feature_level = ROUTE_OPTIONS_LEVEL;
+        fixture.commit(store::Action::Update(upgraded.into())).await;
+    }
     fixture.api = fixture.api.with_internet(Arc::new(Outside));
     for (name, content, stack) in [
         ("good", "TOKEN=correct", None),

@@ -16,8 +16,8 @@ use crate::node::{Node, service};
 
 /// The password of ben is `U*U`. Checking one of eve takes a quarter of a second.
 const USERS: &str = "anna:pw\r\n\
-                     ben:$2y$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyoeW\r\n\
-                     eve:$2y$12$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyoeW\r\n";
+                     ben:$2y$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW\r\n\
+                     eve:$2y$12$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW\r\n";
 
 fn login(credentials: &str) -> String {
     format!("authorization: Basic {}\n", BASE64_STANDARD.encode(credentials))

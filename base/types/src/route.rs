@@ -230,6 +230,10 @@ impl FromStr for Route {
         let mut seen_keys = vec![];
         for option in parts.map(str::to_ascii_lowercase) {
             let (key, value) = option.split_once('=').unwrap_or((&option, ""));
+            // An unset variable in `maintenance=${MAINTENANCE}` must not close the site.
+            if matches!(option.as_str(), "compress=" | "maintenance=") {
+                return Err(format!("{key} must be true or false, and not empty"));
+            }
             route.set_option(key, value)?;
             if seen_keys.iter().any(|known| known == key) {
                 return Err(format!("option {key} is there twice"));
@@ -370,6 +374,7 @@ mod tests {
             (&format!("a.example,allow=::1{}", "+::1".repeat(100)), "at most 100"),
             ("a.example,error-page=secret:p", "config:NAME"),
             ("a.example,compress=gzip", "true or false"),
+            ("a.example,maintenance=", "true or false"),
             ("a.example A.example/", "twice"),
             ("a.example a.example/b,tls=off", "same tls"),
             (&"a.example ".repeat(101), "at most 100"),

@@ -66,12 +66,14 @@ fn read(context: &mut Context) -> Option<Project> {
     let used_configs = source_keys(services.iter().flat_map(|service| &service.configs));
     // Docker's rules create all secrets and configs, and Docker Compose only reads the used ones.
     let reads_all = !context.follows_compose();
-    let routes: Vec<_> = services.iter().flat_map(|service| service.spec.routes()).collect();
+    let routed = services.iter().filter(|_| !context.is_local());
+    let routes: Vec<_> = routed.flat_map(|service| service.spec.routes()).collect();
+    let prefix = format!("{name}_");
     let is_route_file = |section: &str, key: &str| {
         let explicit = tree.get(section).and_then(|all| all.get(key)?.get("name")?.text());
-        let full = explicit.map_or_else(|| format!("{name}_{key}"), str::to_owned);
+        let full = explicit.map_or_else(|| format!("{prefix}{key}"), str::to_owned);
         let uses = if section == "secrets" { Route::uses_secret } else { Route::uses_config };
-        !context.is_local() && routes.iter().any(|route| uses(route, key) || uses(route, &full))
+        routes.iter().any(|route| uses(route, key) || uses(route, &full))
     };
     let needs_secret =
         |key: &str| reads_all || used_secrets.contains(key) || is_route_file("secrets", key);
@@ -96,6 +98,7 @@ fn read(context: &mut Context) -> Option<Project> {
     report_misplaced_services(&mut root);
     root.report_unknown_keys();
     check_references(context, &project);
+    check_route_files(context, &project, is_route_file);
     order::check_and_prune_dependencies(context, &mut project);
     if let Target::Stack(rules) = project.target {
         aliases::apply_links(context, &mut project);
@@ -105,6 +108,23 @@ fn read(context: &mut Context) -> Option<Project> {
         }
     }
     Some(project)
+}
+
+/// Refuses a file of a route that could only become a mount. Proxies would keep its earlier content.
+fn check_route_files(context: &Context, project: &Project, is_used: impl Fn(&str, &str) -> bool) {
+    for (section, objects, needed) in [
+        ("secrets", &project.secrets, "a certificate, or at least one line user:password"),
+        ("configs", &project.configs, "a page of at most 64 KiB"),
+    ] {
+        for object in objects.iter().filter(|object| is_used(section, &object.key)) {
+            if object.spec.as_ref().is_some_and(|content| content.mount_source.is_some()) {
+                let problem =
+                    format!("it is empty, too large or a directory, but a route needs {needed}");
+                let origin = origin::locate(&project.tree, &[section, &object.key], None);
+                context.problems.error(&origin.position, &origin.path, problem);
+            }
+        }
+    }
 }
 
 /// The secrets of a service and of its build.

@@ -84,6 +84,7 @@ impl Ls {
             shown("Tasks", "TASKS"),
             shown("Certificate", "CERTIFICATE"),
             protection_column("Protection", "PROTECTION"),
+            hidden("Redirect", "REDIRECT"),
             hidden("TLS", "TLS"),
             hidden("Expires", "EXPIRES"),
         ];
@@ -98,6 +99,7 @@ impl Ls {
                 format!("{}/{}", status.running_tasks, status.desired_tasks),
                 certificate(status, now),
                 status.route.protection().join(", "),
+                status.route.redirect.clone().unwrap_or_default(),
                 status.route.tls.to_string(),
                 expires.unwrap_or_default(),
             ];

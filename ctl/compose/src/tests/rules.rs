@@ -255,6 +255,16 @@ fn route_names_its_passwords_and_its_page_by_their_keys() {
 }
 
 #[test]
+fn empty_file_of_a_route_is_refused_instead_of_mounted() {
+    for (option, section) in [("auth=secret", "secrets"), ("error-page=config", "configs")] {
+        let keys = format!("deploy: {{labels: {{swarm.route: 'a.example,{option}:x'}}}}");
+        let source = file(&keys, &format!("{section}: {{x: {{file: x}}}}")).with_file("x", "");
+        let error = source.load(COMPOSE_STACK).unwrap_err().to_string();
+        assert!(error.contains(&format!("{section}.x: it is empty")), "{error}");
+    }
+}
+
+#[test]
 fn labels_give_a_job_its_schedule() {
     let job = |labels: &str| format!("deploy: {{mode: replicated-job, labels: {{{labels}}}}}");
     let labels = "swarm.schedule: 0 3 * * *, swarm.schedule-timezone: Europe/Berlin, \

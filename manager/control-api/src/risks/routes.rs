@@ -29,7 +29,8 @@ pub(super) fn opened(write: Write<'_>, id: ServiceId) -> Vec<Risk> {
         };
         let name = place.name();
         let problem = format!("{name} of service {} loses {lost}", service.spec.name);
-        let remedy = format!("if that is a mistake, give the route {name} {options}");
+        let remedy =
+            format!("if that is a mistake, deploy a route {name} with {options} of {}", was.name());
         Some(risk(RiskKind::Unprotected, service, &name, problem, &remedy))
     };
     versions().flat_map(|service| service.spec.routes()).filter_map(to_risk).collect()
@@ -41,8 +42,8 @@ pub(super) fn bypassed(old: Option<&Service>, new: &Service) -> Vec<Risk> {
     let added = bypasses(&new.spec).into_iter().filter(|bypass| !known.contains(bypass));
     let to_risk = |(name, port): (String, u16)| {
         let problem = format!(
-            "service {} also publishes port {port}, where visitors get around the protection of \
-             {name}",
+            "service {} also publishes the container's port {port}, where visitors get around the \
+             protection of {name}",
             new.spec.name
         );
         let remedy = "remove the published port, which a route does not need";

@@ -47,7 +47,7 @@ fn ci_script_migrates_tries_rolls_back_and_previews() {
     let last_lines: Vec<&str> = text.trim_end().lines().rev().take(2).collect();
     assert_eq!(failed.code, 1, "{text}");
     assert!(last_lines[0].contains("the deployment was rolled back"), "{text}");
-    for part in ["failed its health check", "deployment 2 runs again"] {
+    for part in ["failed its health check", "the previous version runs again"] {
         assert!(last_lines[1].contains(part), "{text}");
     }
     assert_eq!(page("shop.test"), "second");

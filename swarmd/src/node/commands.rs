@@ -3,7 +3,7 @@
 use transport::identity::UnlockKey;
 
 use super::actor::{NodeActor, Waiter};
-use super::facts::Request;
+use super::facts::{Attempts, Request};
 use super::{Command, ManagerHandle, SettingsChange};
 use crate::running_manager::RunningManager;
 use crate::state_dir::Settings;
@@ -44,6 +44,8 @@ impl NodeActor {
         let settings = change(&self.settings)?;
         self.environment.state_dir.save_settings(&settings)?;
         self.restart_with(settings.clone()).await;
+        // A restart that a user has asked for is no failure, so earlier ones must not delay it.
+        self.facts.role_changes = Attempts::default();
         // The caller waits for the restart, which the status must show by then.
         self.publish();
         Ok(settings)

@@ -79,7 +79,8 @@ pub(super) async fn replace(
             }
             Err(Error::Failed(
                 "the manager uses the new addresses, but the swarm has not stored them: let the \
-                 other managers reach the first one, and upgrade them if they are older"
+                 other managers reach the first one, and upgrade them if they are older; if it is \
+                 wrong, repeat the command with the right one"
                     .to_owned(),
             ))
         })

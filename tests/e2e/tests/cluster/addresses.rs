@@ -186,6 +186,10 @@ fn given_address_is_the_only_one_until_all_are_listed(lab: &Lab) {
     assert_eq!(given.lines().count(), 1);
     assert!(connect().is_err());
 
+    // If each restart doubled the pause before the next, the last ones would exceed the time limit.
+    for _ in 0..10 {
+        manager.run(&format!("swarm advertise {}", given.trim()));
+    }
     let list = manager.run("swarm advertise --all");
     assert!(list.starts_with(&given) && list.ends_with(&format!("[{ipv6}]:2377\n")), "{list}");
     connect().unwrap();

@@ -10,7 +10,8 @@ pub(crate) fn route_options(data: &[u8]) {
     let texts: Vec<String> = routes.iter().map(Route::to_string).collect();
     assert_eq!(route::list(&texts.join(" ")).as_ref(), Ok(&routes));
     for route in &routes {
-        assert_eq!(route.protection().is_empty(), !route.is_protected());
+        let keeps_visitors_out = route.is_protected() || route.is_in_maintenance;
+        assert_eq!(route.protection().is_empty(), !keeps_visitors_out);
         assert!(route.has_later_options() || !route.is_protected(), "it needs the feature level");
         assert!(route.redirect.is_none() || !route.is_protected(), "a redirect protects nothing");
         assert_ne!(route.redirect.as_ref(), Some(&route.host));

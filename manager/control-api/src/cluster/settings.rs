@@ -267,7 +267,7 @@ mod tests {
                 .unwrap()
         };
         let zero = Some(std::time::Duration::ZERO);
-        let set = update(&cluster(NO_AUTOLOCK, ""), zero);
+        let set = update(&Cluster { feature_level: 1, ..cluster(NO_AUTOLOCK, "") }, zero);
         assert_eq!(set.feature_level, types::feature_level::KEPT_LOGS_LEVEL);
         assert_eq!(update(&set, None).spec.log_retention, zero);
     }

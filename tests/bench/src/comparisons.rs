@@ -8,7 +8,7 @@ use crate::rounds::{insert_sorted, is_larger_better, median};
 
 /// The measurements that produce the results in [`COMPARISONS`]. They run by default.
 pub(crate) const DEFAULT_NAMES: &str =
-    "tasks commands job crowd memory idle store throughput cp build fanout proxy";
+    "tasks commands job crowd memory idle store throughput cp build edit fanout proxy";
 
 #[derive(Clone, Copy)]
 enum Bound {
@@ -42,6 +42,7 @@ const COMPARISONS: &[(&str, Bound, &str)] = &[
     ("logs.tail_of_100mb", CostsAtMost(1.2), "logs.tail_of_1mb"),
     ("build.one_changed", AtLeast(4.0), "buildkit.one_changed"),
     ("build.runs_elsewhere.max", CostsAtMost(1.0), "0.5"), // Seconds.
+    ("edit.served", CostsAtMost(1.0), "2.5"),              // Seconds.
     ("sessions1000.network_of_all_nodes", CostsAtMost(1.0), "1000"), // Milliseconds.
     // Ten times the nodes, services and containers.
     ("nodes50.deploy", CostsAtMost(10.0), "nodes5.deploy"),

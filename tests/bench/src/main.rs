@@ -21,6 +21,7 @@ mod comparisons;
 mod crun;
 mod dashboard;
 mod docker;
+mod edit;
 mod events;
 mod exec;
 mod failures;
@@ -83,6 +84,7 @@ const MEASUREMENTS: &[Measurement] = &[
     Measurement { name: "start", peer: None, run: start::containers },
     Measurement { name: "run", peer: None, run: run::measure_containers },
     Measurement { name: "stacks", peer: None, run: stacks::config_and_deploy },
+    Measurement { name: "edit", peer: None, run: edit::measure },
     Measurement { name: "exec", peer: None, run: exec::measure_exec },
     Measurement { name: "volumes", peer: None, run: volumes::moves },
     Measurement { name: "releases", peer: None, run: releases::measure },

@@ -75,6 +75,8 @@ const TARGETS: &[Target] = &[
     target("stack200.config", 30.0),
     target("stack100.created_to_running", 3.0),
     target("stack100.unchanged", 100.0),
+    target("edit.served", 2.5).with_reference("edit.floor"),
+    target("edit.failed", 0.0),
     target("run.start100.overhead", 20.0).with_reference("start.containers100"),
     target("run.ps1000", 50.0),
     target("run.memory.difference", 0.0).with_reference("run.memory_of_task"),

@@ -80,12 +80,10 @@ struct Inner {
     problem: Problem,
 }
 
-/// The condition under which a container receives traffic.
-enum Readiness {
-    /// Its health check succeeds.
-    Healthy(Probe),
-    /// It listens on its ports.
-    Listening(Ports),
+/// A container receives traffic once its health check succeeds, or else once it listens.
+struct Readiness {
+    probe: Option<Probe>,
+    ports: Ports,
 }
 
 /// The facts that this controller has learned about its container.
@@ -181,27 +179,8 @@ impl Controller for ContainerController {
             return Ok(());
         }
         // The task counts as running, and receives traffic, only once it is ready.
-        let readiness = self.inner.readiness().await;
-        let target = self.inner.check_target(&container);
-        let ready = async {
-            let sockets = &mut Sockets::of(container.pid());
-            match readiness {
-                Readiness::Healthy(probe) => {
-                    probe.until_healthy(target).await?;
-                    let endpoints = self.inner.shared.networks.endpoints();
-                    // It must also listen on the ports of its routes. Exposed ports do not matter.
-                    let ports = Ports::new(&self.inner.task(), &endpoints, &[]);
-                    ports.wait_for_routes(sockets, target.problem).await
-                }
-                Readiness::Listening(ports) => {
-                    ports.wait_for_routes(sockets, target.problem).await?;
-                    ports.wait_until_ready(sockets, target.problem).await;
-                    Ok(())
-                }
-            }
-        };
         let outcome = tokio::select! {
-            outcome = ready => outcome,
+            outcome = self.inner.until_ready(&container) => outcome,
             exit = container.wait() => {
                 let exit = exit.map_err(temporary)?;
                 self.inner.note_exit(&exit).await;
@@ -219,19 +198,15 @@ impl Controller for ContainerController {
             return Err(self.inner.missing_error());
         };
         // The task was reported as running, so its container counts as healthy until a check fails.
-        let readiness = self.inner.readiness().await;
+        let Readiness { probe, ports } = self.inner.readiness().await;
         let target = self.inner.check_target(&container);
         // An empty `match` marks a future that never ends.
         let unhealthy = async {
-            match readiness {
+            match probe {
                 // As in Docker, only services replace unhealthy containers.
-                Readiness::Healthy(probe) if self.inner.local.is_some() => {
-                    match probe.watch(target).await {}
-                }
-                Readiness::Healthy(probe) => probe.until_unhealthy(target).await,
-                Readiness::Listening(ports) => {
-                    match ports.watch(container.pid(), target.problem).await {}
-                }
+                Some(probe) if self.inner.local.is_some() => match probe.watch(target).await {},
+                Some(probe) => probe.until_unhealthy(target).await,
+                None => match ports.watch(container.pid(), target.problem).await {},
             }
         };
         let exit = tokio::select! {
@@ -351,18 +326,36 @@ impl Inner {
             }
             let task = inner.task();
             let check = task.spec.container.healthcheck.as_ref();
-            match Probe::new(check, &config) {
-                Some(probe) => {
-                    Readiness::Healthy(probe.with_start_period_min(task.start_period_min))
-                }
-                None => Readiness::Listening(Ports::new(
-                    &task,
-                    &inner.shared.networks.endpoints(),
-                    &config.exposed_ports,
-                )),
+            Readiness {
+                probe: Probe::new(check, &config)
+                    .map(|probe| probe.with_start_period_min(task.start_period_min)),
+                ports: Ports::new(&task, &inner.shared.networks.endpoints(), &config.exposed_ports),
             }
         })
         .await
+    }
+
+    /// Waits until a started container may receive traffic. Returns the reason if it never will.
+    async fn until_ready(self: &Arc<Self>, container: &Container) -> Result<(), String> {
+        let Readiness { probe, ports } = self.readiness().await;
+        let target = self.check_target(container);
+        let sockets = &mut Sockets::of(container.pid());
+        let Some(probe) = probe else {
+            ports.wait_for_routes(sockets, target.problem).await?;
+            ports.wait_until_ready(sockets, target.problem).await;
+            return Ok(());
+        };
+        let early_start = async {
+            if probe.checks_early(self.task().spec.rules()) {
+                ports.until_listening(sockets).await;
+            } else {
+                std::future::pending::<()>().await;
+            }
+        };
+        probe.until_healthy(target, early_start).await?;
+        // It must also listen on the ports of its routes, which may have changed meanwhile.
+        let ports = Ports::new(&self.task(), &self.shared.networks.endpoints(), &[]);
+        ports.wait_for_routes(sockets, target.problem).await
     }
 
     fn check_target<'a>(&'a self, container: &'a Container) -> CheckTarget<'a> {

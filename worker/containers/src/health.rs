@@ -1,13 +1,15 @@
 //! Health checks of containers.
 
 use std::convert::Infallible;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use docker_wire::health::{HealthResult, HealthStatus};
 use image::ImageConfig;
 use runtime::Container;
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep, sleep};
 use types::container_spec::Healthcheck;
+use types::stack::Rules;
 use types::{Timestamp, program_output};
 
 use crate::health_log::HealthLog;
@@ -18,6 +20,9 @@ const INTERVAL_DEFAULT: Duration = Duration::from_secs(30);
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 const START_INTERVAL_DEFAULT: Duration = Duration::from_secs(5);
 const RETRIES_DEFAULT: u32 = 3;
+
+/// The shortest pause between two [`EarlyChecks`].
+const EARLY_PAUSE_MIN: Duration = Duration::from_millis(100);
 
 /// Docker's exit code for a check that timed out or could not be executed.
 const UNFINISHED_EXIT_CODE: i32 = -1;
@@ -40,6 +45,8 @@ pub(crate) struct Probe {
     start_period: Duration,
     start_interval: Duration,
     retries: u32,
+    /// Whether the spec or the image says how often to check a starting container.
+    has_start_interval: bool,
 }
 
 /// The check of the spec, with the values of the image's check for the fields that it does not set.
@@ -87,6 +94,7 @@ impl Probe {
             start_period: check.start_period,
             start_interval: or_fallback(check.start_interval, START_INTERVAL_DEFAULT),
             retries: or_fallback(check.retries, RETRIES_DEFAULT),
+            has_start_interval: !check.start_interval.is_zero(),
         })
     }
 
@@ -102,11 +110,29 @@ impl Probe {
         }
     }
 
-    /// Waits until the container is healthy. Returns the reason if it becomes unhealthy.
-    pub(crate) async fn until_healthy(&self, target: CheckTarget<'_>) -> Result<(), String> {
+    /// Whether a container under these rules gets [`EarlyChecks`].
+    pub(crate) fn checks_early(&self, rules: Rules) -> bool {
+        rules == Rules::Compose && !self.has_start_interval
+    }
+
+    /// Waits until the container is healthy. Returns the reason if it becomes unhealthy. The end of
+    /// `early_start` begins the [`EarlyChecks`].
+    pub(crate) async fn until_healthy(
+        &self,
+        target: CheckTarget<'_>,
+        early_start: impl Future<Output = ()>,
+    ) -> Result<(), String> {
         let mut history = CheckHistory::start_now();
+        let mut early = EarlyChecks { start: pin!(early_start), started: None };
         loop {
-            match self.next_check(&mut history, target).await {
+            let mut regular = pin!(sleep(self.next_delay(&history)));
+            while early.is_due_before(regular.as_mut()).await {
+                if self.run_unless_held(target).await == Some(CheckResult::Passed) {
+                    self.record(CheckResult::Passed, &mut history, target);
+                    return Ok(());
+                }
+            }
+            match self.check(&mut history, target).await {
                 Verdict::Healthy => return Ok(()),
                 Verdict::Unhealthy(why) => return Err(why),
                 Verdict::Unchanged => {}
@@ -135,15 +161,35 @@ impl Probe {
 
     /// Waits for the time of the next check, and runs it.
     async fn next_check(&self, history: &mut CheckHistory, target: CheckTarget<'_>) -> Verdict {
-        tokio::time::sleep(self.next_delay(history, history.started.elapsed())).await;
-        // A held container is paused by the daemon, such as for a volume export, and cannot
-        // respond. A check during which the pause began does not count either.
+        sleep(self.next_delay(history)).await;
+        self.check(history, target).await
+    }
+
+    async fn check(&self, history: &mut CheckHistory, target: CheckTarget<'_>) -> Verdict {
+        let result = self.run_unless_held(target).await;
+        result.map_or(Verdict::Unchanged, |result| self.record(result, history, target))
+    }
+
+    /// A held container is paused by the daemon, such as for a volume export, and cannot respond. A
+    /// check during which the pause began has no result either.
+    async fn run_unless_held(&self, target: CheckTarget<'_>) -> Option<CheckResult> {
         if target.container.is_held() {
-            return Verdict::Unchanged;
+            return None;
         }
-        let result = self.run_check(target).await;
-        if target.container.is_held() {
-            return Verdict::Unchanged;
+        let result = self.run(target).await;
+        (!target.container.is_held()).then_some(result)
+    }
+
+    /// Counts a result, and shows its effect to users.
+    fn record(
+        &self,
+        result: CheckResult,
+        history: &mut CheckHistory,
+        target: CheckTarget<'_>,
+    ) -> Verdict {
+        match &result {
+            CheckResult::Passed => target.problem.clear(),
+            CheckResult::Failed(why) => target.problem.set(format!("health check failed: {why}")),
         }
         let verdict = history.add(self, history.started.elapsed(), result);
         let new_status = match &verdict {
@@ -155,16 +201,16 @@ impl Probe {
         verdict
     }
 
-    fn next_delay(&self, history: &CheckHistory, since_start: Duration) -> Duration {
-        if history.is_in_start_period(self, since_start) {
+    fn next_delay(&self, history: &CheckHistory) -> Duration {
+        if history.is_in_start_period(self, history.started.elapsed()) {
             self.start_interval
         } else {
             self.interval
         }
     }
 
-    /// Runs the check once, and publishes its result.
-    async fn run_check(&self, target: CheckTarget<'_>) -> CheckResult {
+    /// Runs the check once, and logs its result.
+    async fn run(&self, target: CheckTarget<'_>) -> CheckResult {
         let start = Timestamp::now();
         let (result, exit_code, output) =
             match target.container.exec(&self.args, self.timeout).await {
@@ -184,11 +230,37 @@ impl Probe {
                 }
             };
         target.log.push_result(HealthResult { start, end: Timestamp::now(), exit_code, output });
-        match &result {
-            CheckResult::Passed => target.problem.clear(),
-            CheckResult::Failed(why) => target.problem.set(format!("health check failed: {why}")),
-        }
         result
+    }
+}
+
+/// The times of additional checks, which notice a healthy container before its interval has passed.
+/// Their failures never count.
+///
+/// The first is due at the end of `start`. The pause before each further one is half of the time
+/// since then, so a slow program gets few of them, and none once the pause exceeds the interval.
+struct EarlyChecks<'a, F> {
+    start: Pin<&'a mut F>,
+    started: Option<Instant>,
+}
+
+impl<F: Future<Output = ()>> EarlyChecks<'_, F> {
+    /// Waits for the next early check or for the `regular` one, whichever is due first.
+    async fn is_due_before(&mut self, regular: Pin<&mut Sleep>) -> bool {
+        tokio::select! {
+            biased;
+            () = regular => false,
+            () = self.next() => true,
+        }
+    }
+
+    async fn next(&mut self) {
+        if let Some(started) = self.started {
+            sleep(EARLY_PAUSE_MIN.max(started.elapsed() / 2)).await;
+        } else {
+            self.start.as_mut().await;
+            self.started = Some(Instant::now());
+        }
     }
 }
 
@@ -322,6 +394,34 @@ mod tests {
             }
             assert_eq!(last, verdict, "{results:?}");
         }
+    }
+
+    #[test]
+    fn only_composes_rules_check_early_and_a_start_interval_decides() {
+        let probe = |start_interval| {
+            let spec = Healthcheck { start_interval, ..check(&["CMD", "x"]) };
+            let probe = Probe::new(Some(&spec), &ImageConfig::default()).unwrap();
+            probe.with_start_period_min(Duration::from_secs(900))
+        };
+        assert!(probe(Duration::ZERO).checks_early(Rules::Compose));
+        assert!(!probe(Duration::ZERO).checks_early(Rules::Docker));
+        assert!(!probe(START_INTERVAL_DEFAULT).checks_early(Rules::Compose));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn early_checks_become_rarer_and_move_no_regular_check() {
+        let begin = Instant::now();
+        let start = pin!(sleep(Duration::from_millis(2500)));
+        let mut early = EarlyChecks { start, started: None };
+        let mut early_ms = vec![];
+        for number in 1..=10 {
+            let mut regular = pin!(sleep(Duration::from_secs(2)));
+            while early.is_due_before(regular.as_mut()).await {
+                early_ms.push(begin.elapsed().as_millis());
+            }
+            assert_eq!(begin.elapsed().as_secs(), 2 * number);
+        }
+        assert_eq!(early_ms, [2500, 2600, 2700, 2800, 2950, 3175, 3513, 4750, 5875, 7750]);
     }
 
     #[test]

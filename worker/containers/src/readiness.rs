@@ -17,7 +17,6 @@ use types::network::{Protocol, PublishedPort};
 use types::route::Route;
 
 use crate::problem::Problem;
-use crate::sockets;
 
 /// Maximum time until a container without routes listens. Afterward it counts as ready, because a
 /// port can be exposed without being used.
@@ -54,6 +53,8 @@ pub(crate) struct Ports {
     awaited: BTreeSet<(Protocol, u16)>,
     /// Whether the `awaited` ports are published or routed, and not only exposed by the image.
     are_published: bool,
+    /// Whether the task has an address of its own. Otherwise it may see the sockets of its node.
+    has_address: bool,
     /// The ports of the routes that the service had when the task was created.
     routed: BTreeSet<(Protocol, u16)>,
     /// Set if a deployment has started the task: the time to listen on `routed`. Zero is unlimited.
@@ -87,7 +88,8 @@ impl Ports {
         };
         // SCTP ports cannot be checked, so the task does not wait for them.
         awaited.retain(|(protocol, _)| PROTOCOLS.contains(protocol));
-        Self { awaited, are_published, routed, listen_timeout: task.listen_timeout }
+        let has_address = task.attachments.iter().any(|network| !network.addresses.is_empty());
+        Self { awaited, are_published, has_address, routed, listen_timeout: task.listen_timeout }
     }
 
     /// Waits until a container with routes listens. A task that a deployment starts has a listen
@@ -144,6 +146,29 @@ impl Ports {
         // The task now counts as ready. If its clients reach no program, users still see why.
         if !self.listens_on_no_published_port(sockets).await {
             problem.clear();
+        }
+    }
+
+    /// Waits until the container listens as for [`Self::wait_until_ready`], but without a limit. If
+    /// no port is known, any TCP port counts. The loopback address never does, because many
+    /// databases listen there while they create their files, and then restart.
+    pub(crate) async fn until_listening(&self, sockets: &mut Sockets) {
+        let started = Instant::now();
+        let mut first_open_at = None;
+        loop {
+            let open = sockets.listening().await;
+            let is_listening = if self.awaited.is_empty() {
+                self.has_address && open.iter().any(|(protocol, _)| *protocol == Protocol::Tcp)
+            } else {
+                self.awaited.is_subset(open)
+                    || (!self.awaited.is_disjoint(open)
+                        && first_open_at.get_or_insert_with(Instant::now).elapsed()
+                            >= OTHER_PORTS_TIMEOUT)
+            };
+            if is_listening {
+                return;
+            }
+            tokio::time::sleep(check_interval(started.elapsed())).await;
         }
     }
 
@@ -211,8 +236,8 @@ fn not_listening_message(closed: &BTreeSet<(Protocol, u16)>) -> String {
 
 /// The sockets of a container.
 pub(crate) struct Sockets {
-    /// `/proc/PID/net`
-    net: PathBuf,
+    /// `/proc/PID`
+    process: PathBuf,
     /// The result of [`socket_counts`] when `open` was last read, and the time of that read.
     last_read: Option<(String, Instant)>,
     open: BTreeSet<(Protocol, u16)>,
@@ -221,7 +246,7 @@ pub(crate) struct Sockets {
 impl Sockets {
     pub(crate) fn of(pid: i32) -> Self {
         Self {
-            net: Path::new("/proc").join(pid.to_string()).join("net"),
+            process: Path::new("/proc").join(pid.to_string()),
             last_read: None,
             open: BTreeSet::new(),
         }
@@ -230,13 +255,13 @@ impl Sockets {
     /// Ports on which programs listen for other machines. Reading them takes milliseconds, so the
     /// result is reused while it is recent and the number of sockets stays the same.
     async fn listening(&mut self) -> &BTreeSet<(Protocol, u16)> {
-        let counts = socket_counts(&self.net);
+        let counts = socket_counts(&self.process.join("net"));
         let is_current = |(counts_then, read_at): &(String, Instant)| {
             *counts_then == counts && read_at.elapsed() < SOCKETS_READ_AGAIN_AFTER
         };
         if !self.last_read.as_ref().is_some_and(is_current) {
-            let net = self.net.clone();
-            self.open = blocking(move || read_open_ports(&net)).await;
+            let process = self.process.clone();
+            self.open = blocking(move || read_open_ports(&process)).await;
             self.last_read = Some((counts, Instant::now()));
         }
         &self.open
@@ -265,9 +290,9 @@ fn parse_exposed(exposed: &str) -> Option<(Protocol, u16)> {
     Some((protocol, port.parse().ok()?))
 }
 
-/// Ports on which programs listen for other machines, according to `/proc/PID/net`.
-fn read_open_ports(net: &Path) -> BTreeSet<(Protocol, u16)> {
-    let addresses = |protocol| sockets::listening(net, protocol).into_iter();
+/// Ports on which programs listen for other machines, in the network namespace of `process`.
+fn read_open_ports(process: &Path) -> BTreeSet<(Protocol, u16)> {
+    let addresses = |protocol| network::listening(process, protocol).into_iter();
     let of_protocol = |protocol| {
         let reachable = addresses(protocol).filter(|address| !address.ip().is_loopback());
         reachable.map(move |address| (protocol, address.port()))
@@ -277,6 +302,7 @@ fn read_open_ports(net: &Path) -> BTreeSet<(Protocol, u16)> {
 
 #[cfg(test)]
 mod tests {
+    use std::net::TcpListener;
     use std::sync::Arc;
 
     use types::NetworkId;
@@ -295,6 +321,7 @@ mod tests {
             let ports = Ports {
                 awaited: [(Protocol::Tcp, 1), (Protocol::Tcp, 2)].into(),
                 are_published,
+                has_address: true,
                 routed: BTreeSet::new(),
                 listen_timeout: None,
             };
@@ -309,7 +336,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn new_version_must_listen_on_the_ports_of_all_routes() {
         let own_pid = i32::try_from(std::process::id()).unwrap();
-        let listener = std::net::TcpListener::bind("0.0.0.0:0").unwrap();
+        let listener = TcpListener::bind("0.0.0.0:0").unwrap();
         let open_port = listener.local_addr().unwrap().port();
         let timeout = Duration::from_secs(300);
         let limit = Some(timeout);
@@ -337,6 +364,35 @@ mod tests {
             let without_advice = |error: String| error.split(';').next().unwrap().to_owned();
             let outcome = result.ok().map(|result| result.map_err(without_advice));
             assert_eq!(outcome, expected, "{ports:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn container_listens_once_its_known_ports_or_any_other_are_open() {
+        let own_pid = i32::try_from(std::process::id()).unwrap();
+        let listeners = ["0.0.0.0:0", "127.0.0.1:0"].map(|at| TcpListener::bind(at).unwrap());
+        let [open, loopback] = listeners.each_ref().map(|one| one.local_addr().unwrap().port());
+        // No program listens on port 1. The expected value is the wait in seconds, if it ends.
+        for (awaited, has_address, expected) in [
+            (vec![open], false, Some(0)),
+            (vec![open, 1], true, Some(OTHER_PORTS_TIMEOUT.as_secs())),
+            (vec![1], true, None),
+            (vec![loopback], true, None),
+            (vec![], true, Some(0)),
+            (vec![], false, None),
+        ] {
+            let ports = Ports {
+                awaited: awaited.into_iter().map(|port| (Protocol::Tcp, port)).collect(),
+                are_published: true,
+                has_address,
+                routed: BTreeSet::new(),
+                listen_timeout: None,
+            };
+            let started = Instant::now();
+            let mut sockets = Sockets::of(own_pid);
+            let waiting = ports.until_listening(&mut sockets);
+            let result = tokio::time::timeout(2 * LISTEN_TIMEOUT, waiting).await;
+            assert_eq!(result.ok().map(|()| started.elapsed().as_secs()), expected, "{ports:?}");
         }
     }
 

@@ -1,6 +1,7 @@
 //! `swarmctl deploy` sends the files of a project, and keeps the data beside them.
 
 mod slow;
+mod updates;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,0 +1,82 @@
+//! An update by `swarmctl deploy` checks each new task as soon as it listens.
+
+use harness::Lab;
+use harness::image::ImageRecipe;
+use harness::site::Site;
+
+use super::DEPLOY;
+use crate::operation::laptop::Laptop;
+
+/// The first check of each task fails, which would end the task if it counted. The first regular
+/// check of an update comes after an hour. `END` runs once the task has passed its check.
+const COMPOSE: &str = "
+services:
+  web:
+    image: busybox:1
+    stop_signal: SIGKILL
+    entrypoint:
+      - busybox
+      - sh
+      - -c
+      - echo VERSION > /tmp/index.html; httpd -p 8080 -h /tmp;
+        until test -e /tmp/passed; do sleep 0.1; done; END
+    healthcheck:
+      test: [CMD, busybox, sh, -c, 'mkdir /tmp/failed && exit 1; touch /tmp/passed']
+      interval: 1h
+      retries: 1
+    deploy:
+      replicas: 3
+      labels: {swarm.route: 'shop.test,port=8080,tls=off'}
+      update_config: {order: start-first, failure_action: rollback, monitor: MONITOR}
+      rollback_config: {monitor: 1ms}
+";
+
+fn write_release(laptop: &Laptop, version: &str, end: &str, monitor: &str) {
+    let text = COMPOSE.replace("VERSION", version).replace("END", end).replace("MONITOR", monitor);
+    laptop.write("compose.yaml", &text);
+}
+
+#[track_caller]
+fn page(lab: &Lab, site: &Site) -> String {
+    lab.outside(|| site.get(lab.node(0).address(), "/", &[])).unwrap()
+}
+
+/// Waits until the replaced tasks have stopped, and checks the page of the others.
+#[track_caller]
+fn assert_served(lab: &Lab, site: &Site, expected: &str) {
+    harness::wait_until("only three tasks to run", || {
+        let states = lab.node(0).try_run("service ps --format {{.CurrentState}} shop_web")?;
+        Ok(states.matches("Running").count() == 3)
+    });
+    for _ in 0..12 {
+        assert_eq!(page(lab, site), expected);
+    }
+}
+
+#[test]
+fn update_awaits_no_interval_loses_no_request_and_notices_a_crash() {
+    if !harness::has_containers() {
+        return;
+    }
+    let Some(mut lab) = harness::lab() else { return };
+    lab.form_swarm(1, 1).unwrap();
+    lab.load_image(&ImageRecipe::busybox()).unwrap();
+    let laptop = Laptop::of_operator(&lab, "shop");
+    let site = Site::http("shop.test");
+    write_release(&laptop, "one", "sleep 1000", "1ms");
+    laptop.run(DEPLOY);
+    site.wait(&lab, [0]).unwrap();
+
+    write_release(&laptop, "two", "sleep 1000", "1ms");
+    std::thread::scope(|scope| {
+        let update = scope.spawn(|| laptop.run(DEPLOY));
+        while !update.is_finished() {
+            page(&lab, &site);
+        }
+    });
+    assert_served(&lab, &site, "two\n");
+
+    write_release(&laptop, "three", "sleep 0.5; exit 3", "1h");
+    laptop.refuses(DEPLOY, "rolled back");
+    assert_served(&lab, &site, "two\n");
+}

@@ -88,7 +88,7 @@ impl Shop {
         Ok(fs::write(self.dir.join(format!("app/site{PAGE}")), script)?)
     }
 
-    /// Edits, builds and deploys the shop, and meanwhile requests the page from all nodes in turn.
+    /// Edits, builds and deploys the shop, and meanwhile requests the page through the manager.
     /// The edit is served once each new replica has answered, and no old one answers anymore.
     fn release(&self, number: usize) -> Result<Release> {
         let site = Site::http(HOST);
@@ -103,8 +103,8 @@ impl Shop {
             let mut new_pages = BTreeSet::new();
             let mut last_change = Duration::ZERO;
             let mut failed_requests = 0;
-            for node in self.lab.nodes().iter().cycle().take_while(|_| !commands.is_finished()) {
-                match site.get(node.address(), PAGE, &[]) {
+            while !commands.is_finished() {
+                match site.get(self.lab.node(0).address(), PAGE, &[]) {
                     Ok(page) => {
                         if !page.starts_with(&new_prefix) || new_pages.insert(page) {
                             last_change = started.elapsed();

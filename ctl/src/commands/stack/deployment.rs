@@ -55,6 +55,9 @@ pub(super) struct Deployment<'f> {
     /// The images that a plan has not built, by the name of their service.
     pub(super) unbuilt_images: BTreeMap<String, String>,
     changes_rules: bool,
+    /// Whether the managers refuse each risk that a request does not accept. Those without
+    /// Compose's rules may be too old, and some risks of a deployer only appear in a preview.
+    can_refuse_risks: bool,
     /// Warnings about the containers that `compose up` has created for the same application.
     predecessors: Vec<String>,
     /// The services that the stack had when the files were read.
@@ -100,7 +103,8 @@ impl<'f> Deployment<'f> {
         let deployed = stored.deployed.services.clone();
         let mut project = files.load(stored)?;
         let mut predecessors = vec![];
-        if host.role()? == Some(ClientRole::Deployer) {
+        let is_deployer = host.role()? == Some(ClientRole::Deployer);
+        if is_deployer {
             flags.rename_for_deployer(&mut project);
         } else if rules == Rules::Compose {
             predecessors =
@@ -114,6 +118,7 @@ impl<'f> Deployment<'f> {
             rules,
             unbuilt_images: BTreeMap::new(),
             changes_rules,
+            can_refuse_risks: rules == Rules::Compose && !is_deployer,
             predecessors,
             deployed,
             volume_nodes: BTreeMap::new(),
@@ -129,13 +134,7 @@ impl<'f> Deployment<'f> {
         }
         let asks_about_plan = question == Question::AboutRisks
             && (!self.is_first() || std::io::stdin().is_terminal());
-        if !asks_about_plan
-            && self.project.mounted_paths().is_empty()
-            && self.new_paths().is_empty()
-            && self.predecessors.is_empty()
-        {
-            let request = self.request().await?;
-            let changes = self.store(request).await?;
+        if let Some(changes) = Box::pin(self.store_without_preview(asks_about_plan)).await? {
             report::print_changes(&self.connection, &self.project.name, &changes).await?;
             return Ok(changes);
         }
@@ -171,6 +170,31 @@ impl<'f> Deployment<'f> {
         changes.warnings.retain(|warning| !plan.warnings.contains(warning));
         report::print_changes(&self.connection, &self.project.name, &changes).await?;
         Ok(changes)
+    }
+
+    /// Stores the stack at once, because a preview would query each registry a second time. Returns
+    /// `None` if the deployment needs a preview, for its files or for a question about its risks.
+    async fn store_without_preview(
+        &mut self,
+        asks_about_plan: bool,
+    ) -> Result<Option<ChangePlan>, Error> {
+        if (asks_about_plan && !self.can_refuse_risks)
+            || !self.project.mounted_paths().is_empty()
+            || !self.new_paths().is_empty()
+            || !self.predecessors.is_empty()
+        {
+            return Ok(None);
+        }
+        let mut request = self.request().await?;
+        request.accepted_risks = asks_about_plan.then(AcceptedRisks::default);
+        match self.store(request).await {
+            Err(Error::Refused(status))
+                if asks_about_plan && status.code() == tonic::Code::FailedPrecondition =>
+            {
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
     }
 
     /// The services that stay in the stack, although its files lack them.

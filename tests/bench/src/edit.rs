@@ -47,8 +47,8 @@ struct Release {
 
 pub(crate) fn measure(programs: &Programs, results: &mut Results) -> Result<()> {
     let shop = Shop::deploy(programs)?;
-    let releases = (1..=RUNS).map(|number| shop.lab.outside(|| shop.release(number)));
-    let releases = releases.collect::<Result<Vec<_>>>()?;
+    let runs = (1..=RUNS).map(|number| shop.lab.outside(|| shop.release(number)));
+    let releases = runs.collect::<Result<Vec<_>>>()?;
     let floors = (RUNS + 1..=2 * RUNS).map(|number| {
         shop.edit(number)?;
         measure_seconds(|| shop.ctl(BUILD).and_then(|()| shop.ctl("run --rm shop:1 true")))

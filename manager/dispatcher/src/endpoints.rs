@@ -2,8 +2,9 @@
 //!
 //! A node uses the networks of its tasks, and the ingress network as soon as a service publishes a
 //! port there. It receives these networks, the tasks and services on them, and the nodes of those
-//! tasks. For gossip, managers also receive all other nodes, and all nodes receive the managers. In
-//! a mesh, all nodes receive each other.
+//! tasks. On the ingress network, the tasks that have only routes go to the nodes with a proxy. For
+//! gossip, managers also receive all other nodes, and all nodes receive the managers. In a mesh, all
+//! nodes receive each other.
 //!
 //! Each record is a function of the state; a commit only marks which to derive again (dirty).
 //! [`SharedRecords`] caches the derived records for all sessions.
@@ -67,6 +68,8 @@ pub(crate) struct SentEndpoints {
     nodes: BTreeMap<NodeId, Fingerprint>,
     /// Networks of the node when these records were sent.
     own_networks: BTreeSet<NetworkId>,
+    /// Whether the node had a proxy when these records were sent.
+    has_proxy: bool,
 }
 
 impl SentEndpoints {
@@ -74,8 +77,8 @@ impl SentEndpoints {
         &self.own_networks
     }
 
-    /// The time after a change of the table in which further ones are collected. A node derives its
-    /// networks from the whole table, so single changes would cost it the square of their number.
+    /// The time after a change of the table in which further ones are collected. A node derives each
+    /// changed network as a whole, so single changes would cost it the square of their number.
     pub(crate) fn pause(&self) -> Duration {
         let count = u32::try_from(self.tasks.len()).unwrap_or(u32::MAX);
         PAUSE_PER_TASK.saturating_mul(count.saturating_sub(TASKS_WITHOUT_PAUSE)).min(PAUSE_MAX)
@@ -115,6 +118,14 @@ impl SentEndpoints {
                 dirty.nodes.extend(state.managers().map(|other| other.id));
             }
             let derived = derive::settings(state, node, shared.protected_nodes(state, node));
+            if self.has_proxy != derived.proxy.is_some() {
+                self.has_proxy = derived.proxy.is_some();
+                let routed = state
+                    .ingress()
+                    .into_iter()
+                    .flat_map(|ingress| state.tasks_on_network(ingress.id).map(|task| task.id));
+                dirty.tasks.extend(routed);
+            }
             let settings = Change::NetworkSettings((&derived).into());
             let Record { fingerprint, encoded } = Record::new(settings);
             if self.settings.replace(fingerprint) != Some(fingerprint) {
@@ -129,7 +140,8 @@ impl SentEndpoints {
         let peer_record = shared.peer_lookup(state, node, own_networks);
         let removal = |id: NodeId| Change::RemovePeer(id.to_string());
         append_changes(&mut self.nodes, dirty.nodes, &mut changes, peer_record, removal);
-        let task_record = |id| shared.task(state, id, own_networks);
+        let rule = derive::TaskRule::new(state, own_networks, self.has_proxy);
+        let task_record = |id| shared.task(state, id, rule.networks_for(state, id));
         let removal = |id: TaskId| Change::RemoveEndpoint(id.to_string());
         append_changes(&mut self.tasks, dirty.tasks, &mut changes, task_record, removal);
         let service_record = |id| {

@@ -198,11 +198,11 @@ impl Session {
         let mailbox = self.mailbox.clone();
         loop {
             let result = tokio::select! {
+                biased; // Heartbeats come first.
                 message = incoming.message() => match message {
                     Ok(Some(message)) => self.handle_message(message).await,
                     Ok(None) | Err(_) => Err(End::ConnectionLost),
                 },
-                dirty = mailbox.next(self.next_endpoints_at) => self.send_changes(dirty).await,
                 released = self.stops.released() => {
                     self.send_changes(Dirty { released, ..Dirty::default() }).await
                 }
@@ -213,6 +213,7 @@ impl Session {
                 () = self.network_checks.due() => self.continue_check().await,
                 done = statuses_stored(&mut self.statuses) => self.acknowledge_statuses(done).await,
                 done = events_stored(&mut self.events) => self.acknowledge_events(done).await,
+                dirty = mailbox.next(self.next_endpoints_at) => self.send_changes(dirty).await,
             };
             if let Err(end) = result {
                 return end;

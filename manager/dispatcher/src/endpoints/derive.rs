@@ -112,6 +112,43 @@ pub(super) fn network(
     Some((&network).into())
 }
 
+/// Whether every node may forward connections to the tasks of a service. The ports of the previous
+/// spec count too, because their connections stay open until the tasks end.
+pub(super) fn has_ingress_ports(service: &Service) -> bool {
+    let previous = service.previous_spec.iter().flat_map(|spec| &spec.endpoint.ports);
+    service.endpoint.ports.iter().chain(previous).any(|port| port.mode == PublishMode::Ingress)
+}
+
+/// Decides on which of its networks a node needs the addresses of a task.
+pub(super) struct TaskRule<'a> {
+    own_networks: &'a BTreeSet<NetworkId>,
+    /// The networks for tasks that have only routes, if they differ: without a proxy, a node sends
+    /// nothing to these tasks on the ingress network.
+    without_ingress: Option<BTreeSet<NetworkId>>,
+}
+
+impl<'a> TaskRule<'a> {
+    pub(super) fn new(
+        state: &State,
+        own_networks: &'a BTreeSet<NetworkId>,
+        has_proxy: bool,
+    ) -> Self {
+        let ingress = state.ingress().map(|network| network.id);
+        let unneeded = ingress.filter(|id| !has_proxy && own_networks.contains(id));
+        let without_ingress = unneeded.map(|id| own_networks - &BTreeSet::from([id]));
+        Self { own_networks, without_ingress }
+    }
+
+    pub(super) fn networks_for(&self, state: &State, task: TaskId) -> &BTreeSet<NetworkId> {
+        // The ports of a removed service are unknown, so all nodes know its tasks until they end.
+        let has_only_routes = |_: &&BTreeSet<NetworkId>| {
+            let service = state.task(task).and_then(|task| state.service(task.service_id));
+            service.is_some_and(|service| !has_ingress_ports(service))
+        };
+        self.without_ingress.as_ref().filter(has_only_routes).unwrap_or(self.own_networks)
+    }
+}
+
 /// The record of a task, with only its addresses on the `own_networks`.
 pub(super) fn task_endpoint(
     state: &State,

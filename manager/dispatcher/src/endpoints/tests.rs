@@ -12,9 +12,10 @@ use types::network::{
     PublishedPort, Subnet, VirtualIp,
 };
 use types::node::{ManagerStatus, NodeDescription, NodeNetwork, NodeState, NodeStatus};
+use types::service::labels::ROUTE;
 use types::{
-    Cluster, Meta, Network, NetworkSpec, Node, SecretBytes, Service, ServiceSpec, Task, TaskSpec,
-    TaskState, TaskStatus, Timestamp, Version,
+    Cluster, Meta, Network, NetworkSpec, Node, NodeRole, SecretBytes, Service, ServiceSpec, Task,
+    TaskSpec, TaskState, TaskStatus, Timestamp, Version,
 };
 
 use super::*;
@@ -78,6 +79,8 @@ struct World {
 const NODES: u128 = 5;
 const NETWORKS: u128 = 4;
 const SERVICES: u128 = 6;
+/// The services from this number on have a route.
+const FIRST_ROUTED: u128 = 4;
 /// Number of the ingress network.
 const INGRESS: u128 = 9;
 
@@ -91,6 +94,7 @@ impl World {
         };
         let cluster = Cluster {
             gossip_keys: vec![SecretBytes::new(vec![1; 32])],
+            feature_level: types::FEATURE_LEVEL,
             ..types::testing::cluster()
         };
         world.commit(vec![Action::Create(cluster.into())]);
@@ -187,6 +191,7 @@ fn network(number: u128) -> Network {
 }
 
 /// A service on the networks with these numbers. If it `publishes` a port, it also needs ingress.
+/// So do the services from `FIRST_ROUTED` on.
 fn service(number: u128, networks: &[u128], publishes: bool) -> Service {
     let requested = networks.iter().map(|network| NetworkAttachmentSpec {
         target: NetworkTarget::Id(NetworkId::from_number(*network)),
@@ -195,9 +200,13 @@ fn service(number: u128, networks: &[u128], publishes: bool) -> Service {
     });
     let mut task = TaskSpec { networks: requested.collect(), ..TaskSpec::default() };
     task.container.hostname = "{{.Node.Hostname}}-{{.Task.Slot}}".to_owned();
+    let mut labels = types::Labels::new();
     // Nodes with a task of this service also receive the addresses of all nodes.
     if number == 1 {
         types::blocked::Blocked::ALL.add_to(&mut task.container.labels);
+    }
+    if number >= FIRST_ROUTED {
+        labels.insert(ROUTE.into(), format!("s{number}.example.com,port=80"));
     }
     let port = PublishedPort {
         published_port: u16::try_from(8000 + number).unwrap(),
@@ -215,6 +224,7 @@ fn service(number: u128, networks: &[u128], publishes: bool) -> Service {
             name: format!("s{number}"),
             task: Arc::new(task),
             endpoint,
+            labels,
             ..ServiceSpec::default()
         },
     )
@@ -243,8 +253,7 @@ fn number_of(id: &str) -> u128 {
 fn network_numbers(service: &Service) -> Vec<u128> {
     let requested =
         service.spec.task.networks.iter().map(|requested| number_of(&requested.target.to_string()));
-    let publishes = !service.spec.endpoint.ports.is_empty();
-    requested.chain(publishes.then_some(INGRESS)).collect()
+    requested.chain(service.spec.needs_ingress().then_some(INGRESS)).collect()
 }
 
 /// An assigned task in slot 1. Each block 10.N.B.x takes 250 task numbers, from host 2 on.
@@ -279,7 +288,7 @@ impl World {
         };
         // Each arm is one kind of change, and those with two numbers are twice as likely. A change
         // is skipped if the drawn service or task is not in the state that its arm needs.
-        let actions = match (self.random_below(13), stored, random_task) {
+        let actions = match (self.random_below(14), stored, random_task) {
             (0 | 1, None, _) => {
                 let first = 1 + self.random_below(NETWORKS);
                 let second = 1 + self.random_below(NETWORKS);
@@ -309,6 +318,7 @@ impl World {
                 _ => vec![self.toggle_manager(node_id)],
             },
             (12, Some(stored), _) => vec![self.change_trial(&stored)],
+            (13, Some(stored), _) if stored.spec.has_routes() => vec![toggle_port(&stored)],
             (_, _, _) => return,
         };
         self.commit(actions);
@@ -353,6 +363,8 @@ impl World {
             Some(_) => None,
             None => Some(ManagerStatus::default()),
         };
+        // The role decides whether the node has a proxy.
+        node.role = node.manager_status.as_ref().map_or(NodeRole::Worker, |_| NodeRole::Manager);
         Action::Update(node.into())
     }
 
@@ -362,6 +374,13 @@ impl World {
         cluster.gossip_keys = vec![SecretBytes::new(vec![byte; 32])];
         vec![Action::Update(Object::from(cluster))]
     }
+}
+
+/// Publishes a port of a service, or removes it.
+fn toggle_port(stored: &Service) -> Action {
+    let publishes = stored.spec.endpoint.ports.is_empty();
+    let endpoint = service(number_of(stored.id.as_str()), &[], publishes).spec.endpoint;
+    Action::Update(stored.with_spec(ServiceSpec { endpoint, ..stored.spec.clone() }).into())
 }
 
 #[test]
@@ -421,7 +440,14 @@ fn assert_table(state: &State, node: NodeId, joined: &BTreeSet<NetworkId>, table
     let network_ids: BTreeSet<String> = networks.iter().map(ToString::to_string).collect();
     assert_eq!(table.networks.keys().cloned().collect::<BTreeSet<_>>(), network_ids);
     let shares_network = |task: &&Arc<Task>| {
-        task.attachments.iter().any(|attachment| networks.contains(&attachment.network))
+        let may_forward = state.has_proxy(state.node(node).unwrap())
+            || state.service(task.service_id).is_none_or(|service| {
+                let mut previous = service.previous_spec.iter();
+                !service.endpoint.ports.is_empty()
+                    || previous.any(|spec| !spec.endpoint.ports.is_empty())
+            });
+        let mut shared = task.attachments.iter().map(|attachment| attachment.network);
+        shared.any(|id| networks.contains(&id) && (id != ingress || may_forward))
     };
     let tasks: Vec<_> = state.tasks().filter(is_attached).filter(shares_network).collect();
     let task_ids: BTreeSet<String> = tasks.iter().map(|task| task.id.to_string()).collect();

@@ -111,3 +111,26 @@ fn audit_finds_and_sends_missed_records() {
     assert!(Stale::find(&session.sent, &state, node).is_empty());
     assert_ne!(session.sent.count_and_fingerprint(), fingerprint_before);
 }
+
+#[test]
+fn tasks_of_routes_go_only_to_proxies_until_they_publish_a_port() {
+    let mut world = World::new(SEED);
+    let routed = service(FIRST_ROUTED, &[], false);
+    let [own, proxy, other] = [1, 2, 3].map(NodeId::from_number);
+    let tasks_on = |world: &mut World, node| {
+        world.update(node);
+        world.sessions[&node].table.tasks.len()
+    };
+    world.commit(vec![
+        Action::Create(routed.clone().into()),
+        Action::ServiceEndpoint { service: routed.id, endpoint: allocate(&routed) },
+        Action::Create(task(1, &routed, own).into()),
+    ]);
+    assert_eq!([proxy, other].map(|node| tasks_on(&mut world, node)), [0, 0]);
+    world.commit(vec![world.toggle_manager(proxy)]);
+    assert_eq!([proxy, other].map(|node| tasks_on(&mut world, node)), [1, 0]);
+    world.commit(vec![toggle_port(world.state.service(routed.id).unwrap())]);
+    let endpoint = allocate(world.state.service(routed.id).unwrap());
+    world.commit(vec![Action::ServiceEndpoint { service: routed.id, endpoint }]);
+    assert_eq!([proxy, other].map(|node| tasks_on(&mut world, node)), [1, 1]);
+}

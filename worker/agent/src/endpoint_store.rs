@@ -87,7 +87,7 @@ impl EndpointStore {
         if changes.is_empty() && !is_complete {
             return;
         }
-        let previous = self.table.clone();
+        let previous = Arc::clone(&self.published.borrow());
         if is_complete {
             self.table = EndpointTable::default();
         } else if self.can_append {
@@ -100,11 +100,11 @@ impl EndpointStore {
         }
         if !is_complete {
             self.rewrite_within(if self.can_append { COMPACTION_DELAY } else { SAVE_DELAY });
-        } else if self.table != previous || !self.can_append {
+        } else if self.table != *previous || !self.can_append {
             self.rewrite().await;
         }
         // An unchanged complete set is published too, because the networks wait for a first table.
-        if is_complete || self.table != previous {
+        if is_complete || self.table != *previous {
             self.publish();
         }
     }

@@ -1,7 +1,8 @@
 //! Finds the leader among the managers and opens a session with it.
 //!
 //! Attempts overlap, so that an unresponsive manager does not delay the others. Only the leader
-//! accepts a session, so at most one attempt succeeds.
+//! accepts a session, so at most one attempt succeeds. The connection to a manager that has answered
+//! is used again, because the TLS handshakes of all nodes would overload a busy manager further.
 //!
 //! ```text
 //! 0 ms    agent -> m1   Register    no response yet
@@ -9,7 +10,8 @@
 //! 41 ms   agent -> m3   Register    Started: the attempt at m1 is canceled
 //! ```
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -73,6 +75,26 @@ enum Failure {
     Timeout,
 }
 
+impl Failure {
+    /// Whether a manager has accepted the connection, and may soon accept a session on it.
+    fn is_temporary_answer(&self) -> bool {
+        match self {
+            Self::NotLeader { .. } => true,
+            // A status that the manager has not sent has the error of the transport as its source.
+            Self::Refused(status) => {
+                status.code() == Code::Unavailable && status.source().is_none()
+            }
+            Self::Dial(_) | Self::Protocol | Self::Obsolete | Self::Timeout => false,
+        }
+    }
+}
+
+/// A manager, and the connection to it once there is one.
+struct Target {
+    addr: String,
+    channel: Option<Channel>,
+}
+
 /// Contacts managers until one accepts a session. Cancel safe. A manager is refused if its state is
 /// older than `recovered_at`, the last recovery (zero if none), in which one replaced all others.
 pub(crate) async fn search(
@@ -83,11 +105,15 @@ pub(crate) async fn search(
     system: &System,
 ) -> Result<Established, RefusedAsCopy> {
     let began = Instant::now();
-    let mut attempts: JoinSet<(String, Result<Established, Failure>)> = JoinSet::new();
+    let mut attempts: JoinSet<(Target, Result<Established, Failure>)> = JoinSet::new();
+    let mut channels = BTreeMap::new();
     let mut addrs_in_progress = BTreeSet::new();
     let mut turn = 0;
     let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
-    let attempt_at = |addr: String| attempt(dialer.clone(), addr, register(), recovered_at);
+    let attempt_at = |addr: String, channels: &mut BTreeMap<String, Channel>| {
+        let target = Target { channel: channels.remove(&addr), addr };
+        attempt(dialer.clone(), target, register(), recovered_at)
+    };
     loop {
         // At first, one manager is contacted in each turn. From the turn of the last one, and once
         // `QUICK_PHASE` has passed, all are contacted at once. An empty list has no turns to take.
@@ -99,7 +125,7 @@ pub(crate) async fn search(
         };
         for addr in due {
             if addrs_in_progress.insert(addr.clone()) {
-                attempts.spawn(attempt_at(addr.clone()));
+                attempts.spawn(attempt_at(addr.clone(), &mut channels));
             }
         }
         turn += 1;
@@ -116,7 +142,10 @@ pub(crate) async fn search(
                 () = &mut pause => break,
                 Some(ended) = attempts.join_next() => ended,
             };
-            let Some((addr, result)) = joined(ended) else { continue };
+            let Some((Target { addr, channel }, result)) = joined(ended) else { continue };
+            if result.as_ref().is_err_and(Failure::is_temporary_answer) {
+                channels.extend(channel.map(|channel| (addr.clone(), channel)));
+            }
             addrs_in_progress.remove(&addr);
             match result {
                 Ok(session) => return Ok(session),
@@ -126,7 +155,7 @@ pub(crate) async fn search(
                 // A manager that names itself as the leader would be contacted in a tight loop.
                 Err(Failure::NotLeader { leader: Some(leader) }) if leader != addr => {
                     if addrs_in_progress.insert(leader.clone()) {
-                        attempts.spawn(attempt_at(leader));
+                        attempts.spawn(attempt_at(leader, &mut channels));
                     }
                 }
                 Err(reason) => log_failure(&addr, &reason, is_quick),
@@ -146,22 +175,26 @@ fn log_failure(addr: &str, failure: &Failure, is_quick: bool) {
 
 async fn attempt(
     dialer: Arc<dyn ManagerDialer>,
-    addr: String,
+    mut target: Target,
     register: wire::Register,
     recovered_at: Timestamp,
-) -> (String, Result<Established, Failure>) {
-    let opening = open(&*dialer, &addr, register, recovered_at);
+) -> (Target, Result<Established, Failure>) {
+    let opening = open(&*dialer, &mut target, register, recovered_at);
     let result = tokio::time::timeout(ATTEMPT_TIMEOUT, opening).await;
-    (addr, result.unwrap_or(Err(Failure::Timeout)))
+    (target, result.unwrap_or(Err(Failure::Timeout)))
 }
 
 async fn open(
     dialer: &dyn ManagerDialer,
-    addr: &str,
+    target: &mut Target,
     register: wire::Register,
     recovered_at: Timestamp,
 ) -> Result<Established, Failure> {
-    let channel = dialer.dial(addr).await.map_err(Failure::Dial)?;
+    let channel = match target.channel.clone() {
+        Some(channel) => channel,
+        None => dialer.dial(&target.addr).await.map_err(Failure::Dial)?,
+    };
+    target.channel = Some(channel.clone());
     let (outgoing, queue) = mpsc::channel(OUTGOING_MAX);
     let message = wire::AgentMessage { message: Some(agent_message::Message::Register(register)) };
     outgoing.try_send(message).expect("a new queue has capacity");
@@ -175,7 +208,7 @@ async fn open(
     if Timestamp(started.recovered_at) < recovered_at {
         return Err(Failure::Obsolete);
     }
-    Ok(Established { addr: addr.to_owned(), channel, outgoing, incoming, started })
+    Ok(Established { addr: target.addr.clone(), channel, outgoing, incoming, started })
 }
 
 fn failure_of(status: Status) -> Failure {

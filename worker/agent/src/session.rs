@@ -199,11 +199,15 @@ impl Session<'_> {
         loop {
             let silent_at = self.last_message_at + self.heartbeat_period * SILENT_PERIODS_MAX;
             let result = tokio::select! {
-                // Messages precede the timers, so that a busy node does not assume silence.
+                // On a busy node, heartbeats precede all work, and messages the check for silence.
                 biased;
                 () = shutdown.cancelled() => return self.send_disconnect(incoming).await,
                 () = wait_for_later_recovery(&mut announced, self.recovered_at) => {
                     Err(Ended::Obsolete)
+                }
+                () = tokio::time::sleep_until(beat_at) => {
+                    beat_at = Instant::now() + self.heartbeat_period;
+                    self.send(agent_message::Message::Heartbeat(wire::Heartbeat {}))
                 }
                 message = incoming.message() => match message {
                     Ok(Some(message)) => self.handle_message(message).await,
@@ -216,10 +220,6 @@ impl Session<'_> {
                 }
                 events = self.context.event_outbox.next() => {
                     self.send(agent_message::Message::Events(events))
-                }
-                () = tokio::time::sleep_until(beat_at) => {
-                    beat_at = Instant::now() + self.heartbeat_period;
-                    self.send(agent_message::Message::Heartbeat(wire::Heartbeat {}))
                 }
                 () = tokio::time::sleep_until(silent_at) => self.check_silence(silent_at),
                 () = self.context.endpoints.wait_until_compaction_is_due() => {

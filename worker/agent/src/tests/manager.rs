@@ -39,6 +39,8 @@ const CONNECTION_BUFFER_BYTES: usize = 256 << 10;
 #[derive(Clone, Default)]
 pub(super) struct Network {
     listeners: Arc<Mutex<BTreeMap<String, mpsc::Sender<DuplexStream>>>>,
+    /// The address of each connection that was opened.
+    pub(super) dialed: Arc<Mutex<Vec<String>>>,
 }
 
 #[boxed::future]
@@ -47,6 +49,7 @@ impl ManagerDialer for Network {
         let manager = self.listeners.lock().get(addr).cloned().ok_or("connection refused")?;
         let (client, server) = tokio::io::duplex(CONNECTION_BUFFER_BYTES);
         manager.send(server).await?;
+        self.dialed.lock().push(addr.to_owned());
         // The stream exists only once, so the channel cannot reconnect.
         let mut client = Some(client);
         let connect = tower::service_fn(move |_| {

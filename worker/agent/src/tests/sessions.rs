@@ -206,6 +206,7 @@ async fn agents_connect_to_new_leader_immediately() {
         manager.role.send_replace(Role::WithoutLeader);
     }
     drop(session);
+    network.dialed.lock().clear();
     let election_time = Duration::from_millis(700);
     tokio::time::sleep(election_time).await;
     managers[2].role.send_replace(Role::Leader);
@@ -213,6 +214,7 @@ async fn agents_connect_to_new_leader_immediately() {
     managers[2].accept_session().await;
     let took = elected.elapsed();
     assert!(took < Duration::from_millis(300), "each manager's turn takes about 40 ms: {took:?}");
+    assert_eq!(network.dialed.lock().len(), 3, "each manager needs only one handshake");
 }
 
 #[tokio::test(start_paused = true)]

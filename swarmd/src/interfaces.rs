@@ -7,19 +7,8 @@ use crate::address::InterfaceAddress;
 /// All addresses of all interfaces, except for container bridges that have a custom name. Callers
 /// recognize the other container bridges by their names.
 pub(crate) fn interface_addresses() -> std::io::Result<Vec<InterfaceAddress>> {
-    let mut interfaces = if_addrs::get_if_addrs()?;
-    interfaces.retain(|interface| !is_named_bridge(&interface.name));
-    let entries = interfaces
-        .into_iter()
-        .map(|entry| InterfaceAddress { address: entry.ip(), interface: entry.name });
-    Ok(entries.collect())
-}
-
-/// Whether an interface is a container bridge with a custom name, which the worker marks with an
-/// interface group. If the group cannot be read, it is not.
-fn is_named_bridge(name: &str) -> bool {
-    std::fs::read_to_string(format!("/sys/class/net/{name}/netdev_group"))
-        .is_ok_and(|group| group.trim().parse() == Ok(worker::NAMED_BRIDGE_GROUP))
+    let entries = worker::machine_addresses()?.into_iter();
+    Ok(entries.map(|(interface, address)| InterfaceAddress { address, interface }).collect())
 }
 
 /// The source address for connections to `remote`. Connecting a UDP socket only selects the route.

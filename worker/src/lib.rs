@@ -45,8 +45,8 @@ pub use image_transfer::{ImageTransferService, PeerDialer};
 pub use images::Images;
 pub use moves::VolumeMoves;
 pub use network_services::{
-    BridgeDefaults, Callers, FirewallIntegration, KeyTiming, NAMED_BRIDGE_GROUP, Wireguard,
-    closed_ports, machine_subnets,
+    BridgeDefaults, Callers, FirewallIntegration, KeyTiming, Wireguard, closed_ports,
+    machine_addresses, machine_subnets,
 };
 pub use registry;
 pub use runtime::ProgramSource;

@@ -46,7 +46,6 @@ mod records;
 mod resources;
 mod shared;
 mod shutdown;
-mod sockets;
 mod statistics;
 mod turns;
 mod usage;
@@ -65,9 +64,9 @@ pub use logs::LineFormat;
 pub use node_resources::NodeResources;
 pub use options::Options;
 // Only for Docker's `info`, which lists the devices of the Container Device Interface, and tests.
+pub use network::listening;
 #[doc(hidden)]
 pub use plan::cdi;
 pub use plan::{labels as container_labels, share_device, try_plan, whole_command};
 pub use shutdown::{ShutdownOptions, stop_for_shutdown};
-pub use sockets::listening;
 pub use usage::UsageHistory;

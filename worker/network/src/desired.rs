@@ -35,7 +35,7 @@ pub(crate) struct NodeContext<'a> {
 }
 
 /// The progress of the setup of encrypted networks.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct EncryptionState {
     pub(crate) wireguard: Wireguard,
     /// VNIs whose unencrypted packets the packet filter drops.
@@ -48,7 +48,7 @@ pub(crate) struct EncryptionState {
 
 impl EncryptionState {
     /// Whether a VNI may reach other nodes: its encryption works, and plaintext is blocked.
-    fn is_ready(&self, vni: u32) -> bool {
+    pub(crate) fn is_ready(&self, vni: u32) -> bool {
         let is_encrypted = match self.wireguard {
             Wireguard::Kernel => self.has_wireguard_device,
             Wireguard::UserSpace => self.vnis_with_device.contains(&vni),
@@ -98,14 +98,15 @@ pub(crate) fn bridge_of(network: &Network) -> LinkName {
     if network.spec.ingress { LinkName::ingress() } else { LinkName::overlay(network.id) }
 }
 
-pub(crate) fn desired(context: NodeContext<'_>) -> KernelState {
+/// The desired state without the bridges that `kept` has, and without their ports.
+pub(crate) fn desired(context: NodeContext<'_>, kept: &KernelState) -> KernelState {
     let mut state = KernelState::default();
     for network in context.overlays() {
-        add_overlay(context, network, &mut state);
+        if !kept.links.contains_key(&bridge_of(network)) {
+            add_overlay(context, network, &mut state);
+        }
     }
-    for sandbox in context.sandboxes {
-        add_host_sides(context, sandbox, &mut state);
-    }
+    add_host_sides(context, kept, &mut state);
     state.policy = port_policy(&state);
     state
 }
@@ -114,9 +115,7 @@ pub(crate) fn desired(context: NodeContext<'_>) -> KernelState {
 /// the `known` state, or `None` if they need more than new ports, such as a bridge.
 pub(crate) fn additions(context: NodeContext<'_>, known: &KernelState) -> Option<KernelState> {
     let mut added = KernelState::default();
-    for sandbox in context.sandboxes {
-        add_host_sides(context, sandbox, &mut added);
-    }
+    add_host_sides(context, &KernelState::default(), &mut added);
     added.policy = port_policy(&added);
     let is_known_bridge = |name: &LinkName, link: &Link| {
         link.kind == LinkKind::Bridge && known.links.contains_key(name)
@@ -256,12 +255,15 @@ fn remove_remote_mac(tunnels: &[LinkName], mac: Mac, state: &mut KernelState) {
     }
 }
 
-/// Adds the host side of a container's interfaces.
-fn add_host_sides(context: NodeContext<'_>, sandbox: &Sandbox, state: &mut KernelState) {
-    for interface in &sandbox.interfaces {
+/// Adds the host side of the containers' interfaces, unless `kept` has their bridge.
+fn add_host_sides(context: NodeContext<'_>, kept: &KernelState, state: &mut KernelState) {
+    for interface in context.sandboxes.iter().flat_map(|sandbox| &sandbox.interfaces) {
         let InterfaceKind::Bridge { bridge, port, is_isolated } = &interface.base else {
             continue;
         };
+        if kept.links.contains_key(bridge) {
+            continue;
+        }
         let mtu = context.mtu(interface.network, interface.requested_mtu);
         // The bridge stays even if the managers have not sent its network, because the container
         // has an interface on it.

@@ -56,9 +56,12 @@ impl BalancerInputs {
             .filter(|task| task.node == inputs.node && task.early_clients != EarlyClients::None)
             .map(|task| (task.task, own_service(&inputs.endpoints, task)))
             .collect();
+        let ingress = inputs.ingress().map(|network| network.id);
         let mut balancer = Self { own_services, ..Self::default() };
         for service in inputs.endpoints.services.values() {
-            for virtual_ip in &service.virtual_ips {
+            // Containers have no rules for the ingress network: see `networks_with_peers`.
+            for virtual_ip in service.virtual_ips.iter().filter(|vip| Some(vip.network) != ingress)
+            {
                 let frontend = Frontend::address(virtual_ip.address.addr());
                 let tasks = tasks_on(service.service, virtual_ip.network);
                 let target = Service {
@@ -68,11 +71,11 @@ impl BalancerInputs {
                 };
                 balancer.by_network.entry(virtual_ip.network).or_default().insert(frontend, target);
             }
-            let Some(ingress) = inputs.ingress() else { continue };
+            let Some(ingress) = ingress else { continue };
             let is_ingress = |port: &&PublishedPort| port.mode == PublishMode::Ingress;
             for port in service.ports.iter().filter(is_ingress) {
                 for frontend in frontends(port) {
-                    let tasks = of_family(tasks_on(service.service, ingress.id), frontend.address);
+                    let tasks = of_family(tasks_on(service.service, ingress), frontend.address);
                     let to_port = |backend: Backend| backend.with_port(port.target_port);
                     let target = Service {
                         backends: tasks.into_iter().map(to_port).collect(),

@@ -19,6 +19,7 @@
 //! operations anyway.
 
 mod block_policy;
+mod changes;
 mod command;
 mod container_side;
 mod counters;
@@ -68,6 +69,7 @@ mod state;
 mod verify_result;
 pub mod wireguard;
 
+pub use changes::changed_networks;
 pub use command::AttachmentChange;
 pub use counters::Counts;
 pub use driver_options::{
@@ -78,13 +80,12 @@ pub use filter::NAMES_PORT;
 pub use firewall::{Callers, FirewallIntegration, closed_ports, forwarding_findings};
 pub use inputs::{DEFAULT_BRIDGE, NetworkInputs};
 pub use interface_options::{InterfaceOptions, is_interface_name};
-pub use listeners::{program_on_tcp_port, programs_on_node_ports};
+pub use listeners::{listening, program_on_tcp_port, programs_on_node_ports};
 pub use local::{first_host, next_pool};
-pub use message::NAMED_BRIDGE_GROUP;
 pub use mtu::path;
 pub use network::NetworkHandle;
 pub use network_files::NodeOnlyNetworks;
-pub use observe::machine_subnets;
+pub use observe::{machine_addresses, machine_subnets};
 pub use offload::offload_findings;
 pub use options::Options;
 pub use outbound_conflict::outbound_conflict;

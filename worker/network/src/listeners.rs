@@ -1,9 +1,9 @@
-//! Finds the programs on the node that listen on a port. Publishing such a port would divert the
-//! connections of their clients.
+//! Finds listening sockets. A container is ready once it has them. On the node, publishing the port
+//! of another program would divert the connections of its clients.
+
+mod diag;
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{BufRead as _, BufReader};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
@@ -16,41 +16,20 @@ pub(crate) struct Listeners {
     sockets: BTreeMap<(Protocol, u16), Vec<(IpAddr, u64)>>,
 }
 
-/// State codes in the kernel's lists: listening, and for UDP unconnected.
-const TCP_LISTEN: &str = "0A";
-const UDP_UNCONNECTED: &str = "07";
+/// The local address and the inode of a socket.
+type Listener = (SocketAddr, u64);
 
 impl Listeners {
     /// Reads the sockets in the calling thread's namespace. Unreadable lists count as empty.
     pub(crate) fn read() -> Self {
         let mut listeners = Self::default();
-        for (file, protocol, state) in [
-            ("tcp", Protocol::Tcp, TCP_LISTEN),
-            ("tcp6", Protocol::Tcp, TCP_LISTEN),
-            ("udp", Protocol::Udp, UDP_UNCONNECTED),
-            ("udp6", Protocol::Udp, UDP_UNCONNECTED),
-        ] {
-            let path = format!("/proc/thread-self/net/{file}");
-            let text = std::fs::read_to_string(path).unwrap_or_default();
-            listeners.add(protocol, state, &text);
-        }
-        listeners
-    }
-
-    /// Adds the sockets in this state from a list in `/proc/net`, whose first line is a heading.
-    fn add(&mut self, protocol: Protocol, state: &str, text: &str) {
-        for line in text.lines().skip(1) {
-            let words: Vec<&str> = line.split_ascii_whitespace().collect();
-            // sl, local, remote, state, queues, timer, retransmits, uid, timeout, inode (proc(5)).
-            let [_, local, _, socket_state, _, _, _, _, _, inode, ..] = words[..] else { continue };
-            if socket_state == state
-                && let Some((address, port)) = socket_address(local)
-                && let Ok(inode) = inode.parse()
-            {
-                let sockets = self.sockets.entry((protocol, port)).or_default();
-                sockets.push((address, inode));
+        for protocol in [Protocol::Tcp, Protocol::Udp] {
+            for (address, inode) in read_listeners(Path::new("/proc/thread-self"), protocol) {
+                let sockets = listeners.sockets.entry((protocol, address.port())).or_default();
+                sockets.push((address.ip(), inode));
             }
         }
+        listeners
     }
 
     /// Returns the inode of a socket that uses a port on `ip`, or on any address if that is `None`.
@@ -63,24 +42,49 @@ impl Listeners {
     }
 }
 
-/// The listening TCP sockets in the network namespace of a process; none if it has ended.
-pub(crate) fn tcp_listeners_of(pid: u32) -> Vec<SocketAddr> {
-    let listener = |line: std::io::Result<String>| {
-        let line = line.ok()?;
-        let words: Vec<&str> = line.split_ascii_whitespace().collect();
-        match words[..] {
-            [_, local, _, TCP_LISTEN, ..] => socket_address(local).map(SocketAddr::from),
-            _ => None,
-        }
+/// The addresses of the listening sockets in the network namespace of `process`, which is its
+/// directory in `/proc`. There are none if it has ended. Can block for milliseconds.
+#[must_use]
+pub fn listening(process: &Path, protocol: Protocol) -> Vec<SocketAddr> {
+    read_listeners(process, protocol).into_iter().map(|(address, _)| address).collect()
+}
+
+fn read_listeners(process: &Path, protocol: Protocol) -> Vec<Listener> {
+    // The kernel's codes for a listening TCP socket and an unconnected UDP socket.
+    let state = match protocol {
+        Protocol::Tcp => "0A",
+        Protocol::Udp => "07",
+        // SCTP has no table in this format.
+        Protocol::Sctp => return vec![],
     };
-    let mut sockets = Vec::new();
-    for name in ["tcp", "tcp6"] {
-        if let Ok(file) = File::open(format!("/proc/{pid}/net/{name}")) {
-            // The kernel lists listeners first, so reading stops at the first of many connections.
-            sockets.extend(BufReader::new(file).lines().skip(1).map_while(listener));
-        }
+    // The tables below are the fallback for a kernel without `CONFIG_INET_DIAG`.
+    if protocol == Protocol::Tcp
+        && let Ok(listeners) = diag::tcp_listeners(process)
+    {
+        return listeners;
     }
-    sockets
+    // A file is missing if the process has exited, or for IPv6 if the node has none.
+    let read =
+        |name: &str| std::fs::read_to_string(process.join("net").join(name)).unwrap_or_default();
+    let tables = ["", "6"].map(|family| {
+        let name = format!("{protocol}{family}");
+        // An empty table takes as long to read as any other.
+        let no_sockets = format!("{}: inuse 0", name.to_uppercase());
+        let is_empty = read(&format!("sockstat{family}")).contains(&no_sockets);
+        if is_empty { String::new() } else { read(&name) }
+    });
+    tables.iter().flat_map(|table| parse_table(table, state)).collect()
+}
+
+/// The sockets in this state, from a table in `/proc/net`, whose first line is a heading.
+fn parse_table<'a>(table: &'a str, state: &'a str) -> impl Iterator<Item = Listener> + 'a {
+    table.lines().skip(1).filter_map(move |line| {
+        let words: Vec<&str> = line.split_ascii_whitespace().collect();
+        // sl, local, remote, state, queues, timer, retransmits, uid, timeout, inode (proc(5)).
+        let [_, local, _, socket_state, _, _, _, _, _, inode, ..] = words[..] else { return None };
+        let listener = (socket_address(local)?.into(), inode.parse().ok()?);
+        (socket_state == state).then_some(listener)
+    })
 }
 
 /// Whether two sockets on these addresses would receive the same packets. `None` stands for all
@@ -169,6 +173,32 @@ mod tests {
         for text in ["", "0100007F", "0100007F:x", "01:0035", "é00007F:0035"] {
             assert_eq!(socket_address(text), None, "{text}");
         }
+    }
+
+    #[test]
+    fn both_sources_list_the_listeners_of_a_namespace() {
+        if !test_machine::has_namespaces() {
+            return;
+        }
+        let namespace = test_machine::Namespace::new().unwrap();
+        namespace.ip("link set lo up").unwrap();
+        let compare = || {
+            let addresses = ["0.0.0.0:8080", "127.0.0.1:80", "[::1]:82", "[::ffff:127.0.0.2]:83"];
+            let _listeners = addresses.map(|address| TcpListener::bind(address).unwrap());
+            let _connected = std::net::TcpStream::connect("127.0.0.1:80")?;
+            let mut found = diag::tcp_listeners(Path::new("/proc/thread-self"))?;
+            let read = |name| std::fs::read_to_string(format!("/proc/thread-self/net/{name}"));
+            let tables = [read("tcp")?, read("tcp6")?];
+            let mut parsed: Vec<_> =
+                tables.iter().flat_map(|table| parse_table(table, "0A")).collect();
+            found.sort_unstable();
+            parsed.sort_unstable();
+            assert_eq!(found, parsed);
+            let shown: Vec<_> = found.iter().map(|(address, _)| address.to_string()).collect();
+            assert_eq!(shown, ["0.0.0.0:8080", "127.0.0.1:80", "127.0.0.2:83", "[::1]:82"]);
+            Ok(())
+        };
+        namespace.inside(compare).unwrap();
     }
 
     #[test]

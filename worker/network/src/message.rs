@@ -45,7 +45,7 @@ const CREATE_OR_REPLACE: u16 = NLM_F_CREATE | NLM_F_REPLACE;
 const DELETION_GROUP: LinkAttribute = LinkAttribute::Group(0x7377_726d);
 
 /// Link group of the bridges that users have named, set at their creation: ASCII for "swbr".
-pub const NAMED_BRIDGE_GROUP: u32 = 0x7377_6272;
+pub(crate) const NAMED_BRIDGE_GROUP: u32 = 0x7377_6272;
 const NAMED_GROUP: LinkAttribute = LinkAttribute::Group(NAMED_BRIDGE_GROUP);
 
 /// Creates a bridge or a VXLAN device; `None` for other kinds. A VXLAN device sends only through

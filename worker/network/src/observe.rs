@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
+use std::os::unix::net::UnixDatagram;
 
 use ipnet::IpNet;
 use netlink_packet_route::address::{AddressAttribute, AddressMessage};
@@ -15,10 +16,11 @@ use netlink_packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourMessage, NeighbourState,
 };
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
+use rustix::net::netdevice::index_to_name;
 use types::network::Mac;
 
 use crate::machine_subnets::{self, MachineSubnets};
-use crate::message::has_our_group;
+use crate::message::{NAMED_BRIDGE_GROUP, has_our_group};
 use crate::socket::Socket;
 use crate::state::{BridgePort, KernelState, Link, LinkKind, LinkName, WIREGUARD_DEVICE};
 
@@ -56,6 +58,31 @@ pub(crate) struct ListedLink {
 /// addresses, routes and DNS servers.
 pub fn machine_subnets() -> io::Result<Vec<IpNet>> {
     Ok(observe(&mut Socket::open()?)?.machine.subnets)
+}
+
+/// The addresses of this machine with the names of their interfaces, except link-local IPv6 addresses
+/// and the bridges that users have named. Callers recognize our other bridges by their names.
+///
+/// `getifaddrs` also lists all links. That takes milliseconds on a node with many containers, and
+/// waits for the kernel's lock while any of them starts.
+pub fn machine_addresses() -> io::Result<Vec<(String, IpAddr)>> {
+    let for_names = UnixDatagram::unbound()?;
+    let is_named_bridge = |name: &str| {
+        std::fs::read_to_string(format!("/sys/class/net/{name}/netdev_group"))
+            .is_ok_and(|group| group.trim().parse() == Ok(NAMED_BRIDGE_GROUP))
+    };
+    let with_name = |message: &AddressMessage| {
+        let address = address_in(message)?.addr();
+        // An IPv4 address has a label, which can be an alias such as `eth0:1`.
+        let label = message.attributes.iter().find_map(|attribute| match attribute {
+            AddressAttribute::Label(label) => Some(label.clone()),
+            _ => None,
+        });
+        // The name is missing if the interface has just been removed.
+        let name = label.or_else(|| index_to_name(&for_names, message.header.index).ok())?;
+        (!is_link_local(address) && !is_named_bridge(&name)).then_some((name, address))
+    };
+    Ok(address_messages(&mut Socket::open()?)?.iter().filter_map(with_name).collect())
 }
 
 /// Reads the complete state.
@@ -237,27 +264,33 @@ fn parse_port(bridge: &LinkName, flags: &[InfoBridgePort]) -> BridgePort {
     port
 }
 
+/// The addresses of all links, each with the index of its link.
 pub(crate) fn read_addresses(socket: &mut Socket) -> io::Result<Vec<(u32, IpNet)>> {
-    let mut addresses = Vec::new();
-    for response in socket.dump(RouteNetlinkMessage::GetAddress(AddressMessage::default()))? {
-        let RouteNetlinkMessage::NewAddress(message) = response else { continue };
-        let mut local = None;
-        let mut address = None;
-        for attribute in &message.attributes {
-            match attribute {
-                AddressAttribute::Local(ip) => local = Some(*ip),
-                AddressAttribute::Address(ip) => address = Some(*ip),
-                _ => {}
-            }
-        }
-        // On a point-to-point link, `Address` is that of the peer, so `Local` is preferred.
-        if let Some(address) = local.or(address)
-            && let Ok(address) = IpNet::new(address, message.header.prefix_len)
-        {
-            addresses.push((message.header.index, address));
+    let with_index = |message: &AddressMessage| Some((message.header.index, address_in(message)?));
+    Ok(address_messages(socket)?.iter().filter_map(with_index).collect())
+}
+
+fn address_messages(socket: &mut Socket) -> io::Result<Vec<AddressMessage>> {
+    let responses = socket.dump(RouteNetlinkMessage::GetAddress(AddressMessage::default()))?;
+    let messages = responses.into_iter().filter_map(|response| match response {
+        RouteNetlinkMessage::NewAddress(message) => Some(message),
+        _ => None,
+    });
+    Ok(messages.collect())
+}
+
+fn address_in(message: &AddressMessage) -> Option<IpNet> {
+    let mut local = None;
+    let mut address = None;
+    for attribute in &message.attributes {
+        match attribute {
+            AddressAttribute::Local(ip) => local = Some(*ip),
+            AddressAttribute::Address(ip) => address = Some(*ip),
+            _ => {}
         }
     }
-    Ok(addresses)
+    // On a point-to-point link, `Address` is that of the peer, so `Local` is preferred.
+    IpNet::new(local.or(address)?, message.header.prefix_len).ok()
 }
 
 fn observe_fdb(

@@ -2,12 +2,13 @@
 //!
 //! It wakes up for requests of the handles ([`crate::NetworkHandle`]), kernel notifications,
 //! periodically, and for new inputs: the networks, nodes and endpoints that the managers send.
-//! Requests and inputs are applied as the difference to the last applied state; a pass reads the
-//! kernel state and repairs differences. A sandbox is the network configuration of one container.
+//! Requests and inputs are applied as the difference to the last applied state, of only the networks
+//! that they [change](crate::changes). A pass reads the kernel state and repairs differences. A
+//! sandbox is the network configuration of one container.
 //!
 //! Both kinds of work take the same steps, in which a rule precedes the links that it protects:
 //!
-//! 1. `block_plaintext` and `derive_and_protect` update the packet filter and the desired state.
+//! 1. `block_plaintext`, `protect_host` and `derive` update the packet filter and the desired state.
 //! 2. `plan` compares it with the `assumed` state in `advance`, or with the observed one in `pass`.
 //! 3. `apply` changes links, addresses and their entries.
 //! 4. `publish` updates tunnels and published ports. The rules in containers follow later.
@@ -29,6 +30,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::sync::{mpsc, watch};
 use types::TaskId;
 
+use crate::changes::Basis;
 use crate::command::{Command, Reply, respond};
 use crate::counters::Counters;
 use crate::desired::{NodeContext, desired};
@@ -93,6 +95,8 @@ pub(crate) struct Reconciler {
     published: StateSenders,
     /// Last applied kernel state; `None` before the first pass.
     assumed: Option<KernelState>,
+    /// The facts from which `assumed` was derived; `None` if it may differ, as after a pass.
+    basis: Option<Basis>,
     /// The interfaces, addresses and ports of containers, and the node's own networks.
     reservations: Reservations,
     links: Links,
@@ -140,6 +144,7 @@ impl Reconciler {
             inputs: None,
             published,
             assumed: None,
+            basis: None,
             shortcut: Shortcut::default(),
             is_shortcut_outdated: false,
             filter: PacketFilter::new(options.wireguard, tunnels, balancing),
@@ -331,15 +336,14 @@ impl Reconciler {
         encryption.block_plaintext(networks, &mut self.journal);
     }
 
-    /// Rereads the kernel's settings, and returns the desired kernel state, which the caller
-    /// applies. Updates the host firewall and the rules against forged source addresses for it
-    /// first. `existing` has the links that may still exist.
-    fn derive_and_protect(
+    /// Updates the host firewall, and rereads the kernel's settings. `existing` has the links that
+    /// may still exist.
+    fn protect_host(
         &mut self,
         inputs: &NetworkInputs,
         running: &[Arc<Record>],
         existing: &KernelState,
-    ) -> KernelState {
+    ) {
         let sandboxes: Vec<&Sandbox> = running.iter().map(|record| &record.sandbox).collect();
         let protected = if inputs.ingress().is_none() && running.is_empty() {
             self.filter.host.clear(&mut self.journal)
@@ -351,15 +355,28 @@ impl Reconciler {
             let error = failure::chain(&error);
             self.journal.filter_failed(format!("host firewall: {error}"));
         }
-        let mut state = desired(self.context(inputs, &sandboxes));
-        state.keep_bridge_macs(existing);
         self.links.settings = crate::host::kernel_settings();
+    }
+
+    /// Returns the desired kernel state that replaces `outdated`, while `kept` stays as it is. The
+    /// caller applies it. Updates the rules against forged source addresses for it first.
+    fn derive(
+        &mut self,
+        inputs: &NetworkInputs,
+        running: &[Arc<Record>],
+        outdated: &KernelState,
+        kept: &KernelState,
+    ) -> KernelState {
+        let sandboxes: Vec<&Sandbox> = running.iter().map(|record| &record.sandbox).collect();
+        let mut state = desired(self.context(inputs, &sandboxes), kept);
+        state.keep_bridge_macs(outdated);
         state.adapt_to_kernel(self.links.settings);
         self.filter.arp.hide_addresses(&state);
         let mesh_device = inputs.endpoints.is_mesh().then(|| tunnel::MESH_DEVICE.to_owned());
         self.firewall_admission
             .set_named_interfaces(state.named_bridges().chain(mesh_device).collect());
-        if let Err(error) = self.filter.sources.set_policy(&state.policy) {
+        if let Err(error) = self.filter.sources.set_policy(std::mem::take(&mut state.policy), kept)
+        {
             self.schedule.pass_soon();
             let error = failure::chain(&error);
             self.journal.filter_failed(format!("source addresses of containers: {error}"));
@@ -413,21 +430,27 @@ impl Reconciler {
     /// state. Returns rejected changes.
     fn advance(&mut self) -> Vec<FailedChange> {
         let Some(inputs) = self.inputs.clone() else { return Vec::new() };
-        let Some(assumed) = self.assumed.take() else {
+        let Some(mut assumed) = self.assumed.take() else {
             // The first pass must read the kernel state.
             return self.pass().inspect_err(log_error).unwrap_or_default().rejections;
         };
         let running = self.reservations.records.running();
         self.block_plaintext(&inputs, &running);
-        let desired = self.derive_and_protect(&inputs, &running, &assumed);
-        let changes = plan(&desired, &assumed);
+        self.protect_host(&inputs, &running, &assumed);
+        let basis = Basis::new(self.context(&inputs, &[]), &inputs, &running, self.links.settings);
+        let unchanged = self.basis.take().map(|earlier| basis.unchanged_bridges(&earlier));
+        let outdated = assumed.take_all_but(&unchanged.unwrap_or_default());
+        let desired = self.derive(&inputs, &running, &outdated, &assumed);
+        let changes = plan(&desired, &outdated);
         // After an error, the next regular pass corrects the assumed state.
         let rejections = self.apply(&changes, &running).inspect_err(log_error).unwrap_or_default();
         if !rejections.is_empty() {
             // The kernel state differs from the assumption: a pass repairs it.
             self.schedule.pass_soon();
         }
-        self.assumed = Some(desired);
+        assumed.merge(desired);
+        self.assumed = Some(assumed);
+        self.basis = Some(basis);
         self.publish(&inputs, &running);
         rejections
     }

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,7 +16,7 @@ use nft::Frontend;
 use types::TaskId;
 use types::network::{Protocol, PublishedPort};
 
-use crate::listeners::tcp_listeners_of;
+use crate::listeners::listening;
 use crate::records::Record;
 use crate::relay::{Relay, RelayThread};
 use crate::reserved_ports::ReservedPorts;
@@ -111,7 +112,7 @@ impl RelayedPorts {
         if servers.poll_at <= now {
             // A socket stays known until another one listens on its port, so that the connections
             // of a server that stops listening can finish.
-            let found = tcp_listeners_of(process.pid);
+            let found = listening(Path::new(&format!("/proc/{}", process.pid)), Protocol::Tcp);
             let is_replaced = |old: &SocketAddr| found.iter().any(|new| new.port() == old.port());
             servers.sockets.retain(|old| !is_replaced(old));
             let is_published =

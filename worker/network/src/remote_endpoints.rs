@@ -62,13 +62,14 @@ pub(crate) fn remote_endpoints(context: NodeContext<'_>, network: &Network) -> V
         let of_node = |path: &PathToNode| path.endpoint(subnet.vni, node_mac(path.index), vec![]);
         endpoints.extend(paths.values().map(of_node));
     }
-    let stopping = inputs.endpoints.tasks.values().filter(|task| !task.serving);
-    let serving = inputs.endpoints.tasks.values().filter(|task| task.serving);
-    for task in stopping.chain(serving) {
-        let Some(path) = paths.get(&task.node) else { continue };
+    let mut serving = Vec::new();
+    for task in inputs.endpoints.tasks.values() {
         let on_network = task.attachments.iter().filter(|attached| attached.network == network.id);
-        endpoints.extend(on_network.filter_map(|attached| endpoint_of(attached, network, path)));
+        let found = on_network
+            .filter_map(|attached| endpoint_of(attached, network, paths.get(&task.node)?));
+        if task.serving { serving.extend(found) } else { endpoints.extend(found) }
     }
+    endpoints.append(&mut serving);
     endpoints
 }
 

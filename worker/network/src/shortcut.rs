@@ -144,8 +144,11 @@ fn desired(
     index: impl Fn(&LinkName) -> Option<u32>,
 ) -> (Entries, BTreeSet<u32>) {
     let key = |link: u32, address: Ipv4Addr, mac: Mac| -> Key {
-        let bytes = [&link.to_ne_bytes()[..], &address.octets(), &mac, &[0; 2]].concat();
-        bytes.try_into().expect("the fields have the size of a key")
+        let mut key = Key::default();
+        key[..4].copy_from_slice(&link.to_ne_bytes());
+        key[4..8].copy_from_slice(&address.octets());
+        key[8..14].copy_from_slice(&mac);
+        key
     };
     let mut entries = Entries::new();
     let mut ports = BTreeSet::new();

@@ -98,6 +98,11 @@ impl<F> Socket<GenlMessage<F>> {
 }
 
 impl<M> Socket<M> {
+    /// Opens a socket for sock_diag(7) in the calling thread's namespace.
+    pub(crate) fn open_diagnostic() -> io::Result<Self> {
+        Self::open_for(Some(netlink::SOCK_DIAG))
+    }
+
     fn open_for(protocol: Option<Protocol>) -> io::Result<Self> {
         Ok(Self {
             fd: open(protocol, NO_GROUPS, SocketFlags::CLOEXEC)?,
@@ -242,6 +247,10 @@ impl<M: NetlinkSerializable + NetlinkDeserializable + Clone> Socket<M> {
 impl<M> Response<M> {
     fn of(message: NetlinkMessage<M>) -> Option<Self> {
         let kind = match message.payload {
+            // A dump that fails ends with its error.
+            NetlinkPayload::Done(done) if done.code < 0 => {
+                ResponseKind::Failed(Errno::from_raw_os_error(-done.code))
+            }
             NetlinkPayload::Done(_) => ResponseKind::End,
             NetlinkPayload::Error(error) => match error.code {
                 None => ResponseKind::End,

@@ -194,11 +194,30 @@ impl KernelState {
         }
     }
 
-    /// Adds the links of containers, with their FDB and neighbor entries. Ignores the other fields.
-    pub(crate) fn add_ports(&mut self, added: Self) {
-        self.links.extend(added.links);
-        self.port_macs.extend(added.port_macs);
-        self.neighbors.extend(added.neighbors);
+    /// Adds the links of `other`, with their addresses and entries. Ignores its policy.
+    pub(crate) fn merge(&mut self, other: Self) {
+        self.links.extend(other.links);
+        self.addresses.extend(other.addresses);
+        self.port_macs.extend(other.port_macs);
+        self.tunnel_macs.extend(other.tunnel_macs);
+        self.neighbors.extend(other.neighbors);
+    }
+
+    /// Removes and returns everything except these bridges and their ports. Ignores the policy.
+    pub(crate) fn take_all_but(&mut self, bridges: &BTreeSet<LinkName>) -> Self {
+        let is_taken = |name: &LinkName, link: &mut Link| {
+            !bridges.contains(link.port.as_ref().map_or(name, |port| &port.bridge))
+        };
+        let links: BTreeMap<_, _> = self.links.extract_if(.., is_taken).collect();
+        let is_taken = |name: &LinkName| links.contains_key(name);
+        Self {
+            addresses: self.addresses.extract_if(.., |(name, _)| is_taken(name)).collect(),
+            port_macs: self.port_macs.extract_if(.., |(name, _)| is_taken(name)).collect(),
+            tunnel_macs: self.tunnel_macs.extract_if(.., |(name, _), _| is_taken(name)).collect(),
+            neighbors: self.neighbors.extract_if(.., |(name, _), _| is_taken(name)).collect(),
+            links,
+            policy: PortPolicy::default(),
+        }
     }
 
     /// Keeps the MAC addresses of existing local bridges, which containers have cached for their
@@ -215,7 +234,7 @@ impl KernelState {
 }
 
 /// Features and settings of the kernel on which the desired state depends.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KernelSettings {
     /// Whether interfaces can have IPv6: the kernel may lack it, or it may be disabled.
     pub(crate) has_ipv6: bool,

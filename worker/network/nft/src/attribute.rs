@@ -27,6 +27,7 @@ pub(crate) mod nfta {
         SET_DATA_LEN = 7, SET_ID = 10,
         SET_ELEM_LIST_SET = 2, SET_ELEM_LIST_ELEMENTS = 3, SET_ELEM_KEY = 1, SET_ELEM_DATA = 2,
         LIST_ELEM = 1, DATA_VALUE = 1, DATA_VERDICT = 2, VERDICT_CODE = 1, VERDICT_CHAIN = 2,
+        GEN_ID = 1,
     }
 }
 

@@ -13,7 +13,9 @@ use crate::table::{
     Chain, Elements, Family, Format, Hook, Map, Rule, Ruleset, Shape, Table, TableName, Value,
     ValueShape,
 };
-use crate::transaction::{ALL_FAMILIES, NFTABLES, RequestHeader, Response, dump, message_type};
+use crate::transaction::{
+    ALL_FAMILIES, NFTABLES, RequestHeader, Response, dump, message_type, request,
+};
 
 // The messages `NFT_MSG_GET*`. The kernel calls a map a set.
 const GET_TABLE: u16 = 1;
@@ -21,6 +23,7 @@ pub(crate) const GET_CHAIN: u16 = 4;
 pub(crate) const GET_RULE: u16 = 7;
 const GET_MAP: u16 = 10;
 const GET_ELEMENTS: u16 = 13;
+const GET_GENERATION: u16 = 16;
 
 /// The header of a request, which error messages describe as `what`.
 pub(crate) fn nftables_header(what: &'static str, message: u16, family: u8) -> RequestHeader {
@@ -34,6 +37,16 @@ pub(crate) fn table_filter(table: &str) -> impl Fn(&mut Attributes<'_>) {
     move |attributes: &mut Attributes<'_>| {
         attributes.string(nfta::TABLE_NAME, table);
     }
+}
+
+/// The number that the kernel increases with each transaction of any program in this namespace.
+pub(crate) fn generation(socket: &mut Socket) -> Result<u32> {
+    let mut generation = None;
+    let header = nftables_header("reading the generation", GET_GENERATION, ALL_FAMILIES);
+    request(socket, header, no_filter, |response| {
+        generation = Reader(response.body).number(nfta::GEN_ID);
+    })?;
+    generation.ok_or(Error::Malformed { what: "the generation of the rules" })
 }
 
 /// Reads the tables with these names in all families.

@@ -80,6 +80,8 @@ pub(crate) struct RulesetSync {
     chain_users: ChainUsers,
     /// Whether the kernel is known to contain `base` and `services`.
     is_installed: bool,
+    /// The [generation](dump::generation) in which [`Self::repair`] has found no difference.
+    intact_in: Option<u32>,
     /// Changed services with their previous state. An entry stays until the connections that lost
     /// their backend in that change are deleted.
     pending_cleanups: Vec<(Frontend, Option<Service>)>,
@@ -114,6 +116,7 @@ impl RulesetSync {
             services: Services::new(),
             chain_users: ChainUsers::new(),
             is_installed: false,
+            intact_in: None,
             pending_cleanups: Vec::new(),
             ended: BTreeSet::new(),
         })
@@ -158,15 +161,26 @@ impl RulesetSync {
         self.replace(base, Services::new())
     }
 
-    /// Adds the elements of the maps in `additions` to the base, which must have these maps.
-    pub(crate) fn add_elements(&mut self, additions: Ruleset) -> Result<Applied> {
+    /// Replaces the elements of `outdated` in the base with those of `wanted`. All three must have
+    /// the same maps.
+    pub(crate) fn change_elements(
+        &mut self,
+        outdated: &Ruleset,
+        wanted: Ruleset,
+    ) -> Result<Applied> {
         let mut changes = Vec::new();
-        for (table_key, table) in additions.tables {
+        for (table_key, table) in wanted.tables {
             let (family, table_name) = &table_key;
             let maps = &mut self.base.table(*family, table_name).maps;
             for (name, added) in table.maps {
-                diff_elements(&table_key, &name, &Elements::new(), &added.elements, &mut changes);
-                maps.entry(name).and_modify(|map| map.elements.extend(added.elements));
+                let removed = &outdated.tables[&table_key].maps[&name].elements;
+                diff_elements(&table_key, &name, removed, &added.elements, &mut changes);
+                maps.entry(name).and_modify(|map| {
+                    for key in removed.keys() {
+                        map.elements.remove(key);
+                    }
+                    map.elements.extend(added.elements);
+                });
             }
         }
         self.install(changes, &BTreeMap::new(), ChainUsers::new(), None)
@@ -230,6 +244,7 @@ impl RulesetSync {
         chain_users: ChainUsers,
         base: Option<Ruleset>,
     ) -> Result<Applied> {
+        self.intact_in = None;
         let transaction = encode(&changes);
         let bytes = transaction.len();
         let is_committed = self.is_installed
@@ -350,9 +365,15 @@ impl RulesetSync {
         Ok(Difference(changes.iter().map(TableChange::to_string).collect()))
     }
 
-    /// Restores the last applied state. Returns the differences.
+    /// Restores the last applied state. Returns the differences. Reading the tables takes
+    /// milliseconds, so it is skipped if no program has changed any rules since the last call.
     pub(crate) fn repair(&mut self) -> Result<Difference> {
+        let generation = Some(dump::generation(&mut self.socket)?);
+        if self.intact_in == generation {
+            return Ok(Difference::default());
+        }
         let changes = self.compare(&self.base.clone(), &self.services.clone())?;
+        self.intact_in = generation.filter(|_| changes.is_empty());
         encode(&changes).commit(&mut self.socket)?;
         self.is_installed = true;
         Ok(Difference(changes.iter().map(TableChange::to_string).collect()))

@@ -127,11 +127,11 @@ impl SourceGuard {
         self.sync.replace_rules(ruleset(prefix, policy))
     }
 
-    /// Adds ports to the policy of [`Self::replace`]. The time does not depend on how many ports
-    /// the policy already has.
-    pub fn add(&mut self, more: &PortPolicy) -> Result<Applied> {
-        check_port_names(more)?;
-        self.sync.add_elements(ruleset_of_sets(more))
+    /// Replaces the part `outdated` of the policy of [`Self::replace`]. The time does not depend on
+    /// the size of the other parts.
+    pub fn change(&mut self, outdated: &PortPolicy, policy: &PortPolicy) -> Result<Applied> {
+        check_port_names(policy)?;
+        self.sync.change_elements(&ruleset_of_sets(outdated), ruleset_of_sets(policy))
     }
 
     /// Restores the last applied state. Returns the differences.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use background::TaskGroup;
 use datapath_client::resolv_conf::ResolvConf;
 use datapath_client::{Datapath, NetworkRecords, RecordSet, SandboxView, TaskRecord};
-use network::{NAMES_PORT, Sandbox};
+use network::{NAMES_PORT, Sandbox, changed_networks};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use types::container_spec::DnsConfig;
@@ -168,6 +168,7 @@ async fn run_sync(
     mut requests: mpsc::Receiver<SyncRequest>,
 ) {
     let mut sent: BTreeMap<NetworkId, NetworkRecords> = BTreeMap::new();
+    let mut sent_table = Arc::<EndpointTable>::default();
     loop {
         let changed = tokio::select! {
             biased; // Changes come first, so that a flush is answered only after they are sent.
@@ -187,29 +188,41 @@ async fn run_sync(
         if changed.is_err() {
             return;
         }
-        let mut wanted = records(&endpoints.borrow_and_update());
+        let table = Arc::clone(&endpoints.borrow_and_update());
+        let outdated = changed_networks(&sent_table, &table);
+        let mut wanted = records(&table, |network| outdated.contains(&network));
         wanted.extend(local.current_records());
-        for gone in sent.keys().filter(|network| !wanted.contains_key(network)) {
-            if let Err(error) = datapath.remove_network(*gone).await {
-                tracing::warn!(network = %gone, %error, "failed to remove DNS records of network");
+        let is_kept = |network: &NetworkId| {
+            wanted.contains_key(network)
+                || (table.networks.contains_key(network) && !outdated.contains(network))
+        };
+        let gone: Vec<_> = sent.extract_if(.., |network, _| !is_kept(network)).collect();
+        for (network, _) in gone {
+            if let Err(error) = datapath.remove_network(network).await {
+                tracing::warn!(%network, %error, "failed to remove DNS records of network");
             }
         }
-        for (network, records) in &wanted {
-            if sent.get(network) == Some(records) {
+        for (network, records) in wanted {
+            if sent.get(&network) == Some(&records) {
                 continue;
             }
             if let Err(error) = datapath.set_network(records.clone()).await {
                 tracing::warn!(%network, %error, "failed to update DNS records of network");
             }
+            sent.insert(network, records); // This includes failed updates, which `check` repairs.
         }
-        sent = wanted; // This includes failed updates, which `check` repairs.
+        sent_table = table;
     }
 }
 
-/// The records of all networks except ingress.
-pub(crate) fn records(endpoints: &EndpointTable) -> BTreeMap<NetworkId, NetworkRecords> {
-    let networks = endpoints.networks.values().filter(|network| !network.spec.ingress);
-    networks.map(|network| (network.id, records_of(network, endpoints))).collect()
+/// The records of the selected networks, except ingress.
+fn records(
+    endpoints: &EndpointTable,
+    is_selected: impl Fn(NetworkId) -> bool,
+) -> BTreeMap<NetworkId, NetworkRecords> {
+    let networks = endpoints.networks.values();
+    let selected = networks.filter(|network| !network.spec.ingress && is_selected(network.id));
+    selected.map(|network| (network.id, records_of(network, endpoints))).collect()
 }
 
 fn records_of(network: &Network, endpoints: &EndpointTable) -> NetworkRecords {

@@ -17,7 +17,7 @@ mod wireguard_keys;
 pub use container_networks::{ContainerNetworks, InvalidNetworks, exposed_ports, split_link};
 pub use network::wireguard::Wireguard;
 pub use network::{
-    Callers, Error, FirewallIntegration, Interface, NAMED_BRIDGE_GROUP, Sandbox, closed_ports,
+    Callers, Error, FirewallIntegration, Interface, Sandbox, closed_ports, machine_addresses,
     machine_subnets,
 };
 pub use networks::access_log::AccessLog;

@@ -17,7 +17,7 @@ const ENCRYPTED_MTU: u32 = 1390;
 
 /// The inputs of node 1, with these tasks on a network of two subnets. Node 2 has IPv4 and IPv6,
 /// node 3 only IPv6.
-fn node_inputs(spec: NetworkSpec, tasks: &[TaskEndpoint]) -> NetworkInputs {
+pub(crate) fn node_inputs(spec: NetworkSpec, tasks: &[TaskEndpoint]) -> NetworkInputs {
     let id = NetworkId::from_number(1);
     let subnet = |range: &str, vni| {
         let subnet: ipnet::IpNet = range.parse().unwrap();
@@ -88,10 +88,13 @@ fn desired_state(inputs: &NetworkInputs) -> KernelState {
 }
 
 fn state_with(inputs: &NetworkInputs, encryption: &EncryptionState) -> KernelState {
-    desired(context(inputs, encryption))
+    desired(context(inputs, encryption), &KernelState::default())
 }
 
-fn context<'a>(inputs: &'a NetworkInputs, encryption: &'a EncryptionState) -> NodeContext<'a> {
+pub(crate) fn context<'a>(
+    inputs: &'a NetworkInputs,
+    encryption: &'a EncryptionState,
+) -> NodeContext<'a> {
     static NO_SUBNETS: LazyLock<LocalSubnets> = LazyLock::new(LocalSubnets::default);
     // The packet filter already checks the senders of both VNIs, so they get VXLAN devices.
     static GUARDED: LazyLock<BTreeSet<u32>> = LazyLock::new(|| VNIS.into());
@@ -293,15 +296,15 @@ fn fast_path_for_a_new_container_gives_the_full_state_or_is_refused() {
         let context_with = |sandboxes| NodeContext { sandboxes, ..base };
         let without_bridge = KernelState::default();
         assert_eq!(additions(context_with(only_new), &without_bridge), None);
-        let mut known = desired(context_with(only_first));
+        let mut known = desired(context_with(only_first), &without_bridge);
         let added = additions(context_with(only_new), &known);
         assert_eq!(added.is_some(), only_adds, "{name}");
         if let Some(added) = added {
-            // `add_ports` ignores the policy, which the reconciler keeps elsewhere.
+            // `merge` ignores the policy, which the reconciler keeps elsewhere.
             known.policy.senders.extend(added.policy.senders.clone());
             known.policy.ingress_ports.extend(added.policy.ingress_ports.clone());
-            known.add_ports(added);
-            assert_eq!(known, desired(context_with(&both)));
+            known.merge(added);
+            assert_eq!(known, desired(context_with(&both), &without_bridge));
         }
     }
 }

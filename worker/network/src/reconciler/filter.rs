@@ -201,6 +201,12 @@ impl LoadBalancing {
             let Some(record) = records.all().get(task) else { continue };
             let ended = container.to_reset.iter().map(|(_, address)| *address);
             let services = balance.for_container(&record.sandbox);
+            if container.is_finished
+                && container.to_reset.is_empty()
+                && *container.balancer.services() == services
+            {
+                continue;
+            }
             let replaced = container.balancer.replace_and_reset(services, ended.collect());
             container.is_finished = match replaced {
                 Ok(outcome) => {

@@ -59,7 +59,10 @@ impl Reconciler {
         if has_failed {
             self.schedule.pass_soon();
         }
-        self.assumed.as_mut()?.add_ports(added);
+        self.assumed.as_mut()?.merge(added);
+        if let Some(basis) = &mut self.basis {
+            basis.add_containers(new);
+        }
         self.published.add_sandboxes(&sandboxes);
         Some(applied.inspect_err(log_error).unwrap_or_default())
     }

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use crate::Options;
 
-/// Delay of the pass after our own changes. Their kernel notifications are discarded, which also
-/// hides simultaneous changes by other programs.
+/// Delay of the pass after the last of our own changes. Their kernel notifications are discarded,
+/// which also hides simultaneous changes by other programs.
 const CONFIRM_DELAY: Duration = Duration::from_secs(5);
 /// Delay of the pass after one that could not read the kernel state.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -18,6 +18,8 @@ pub(super) struct Schedule {
     /// Delay of a pass after a sign that the kernel state has changed.
     pass_delay: Duration,
     pass_at: Instant,
+    /// Time of the pass that confirms our own changes, unless another one comes first.
+    confirm_at: Option<Instant>,
     /// From this time on, the next pass is a full one.
     full_pass_at: Instant,
 }
@@ -27,15 +29,15 @@ impl Schedule {
     pub(super) fn new(options: &Options) -> Self {
         let now = Instant::now();
         let Options { pass_period, pass_delay, .. } = *options;
-        Self { pass_period, pass_delay, pass_at: now, full_pass_at: now }
+        Self { pass_period, pass_delay, pass_at: now, confirm_at: None, full_pass_at: now }
     }
 
     pub(super) fn pass_at(&self) -> Instant {
-        self.pass_at
+        self.confirm_at.map_or(self.pass_at, |at| at.min(self.pass_at))
     }
 
     pub(super) fn is_pass_due(&self) -> bool {
-        Instant::now() >= self.pass_at
+        Instant::now() >= self.pass_at()
     }
 
     pub(super) fn is_full_pass_due(&self) -> bool {
@@ -55,17 +57,19 @@ impl Schedule {
         self.pass_at = self.pass_at.min(Instant::now() + self.pass_delay);
     }
 
-    /// Schedules a pass after [`CONFIRM_DELAY`] at the latest, to confirm our own changes.
+    /// Schedules a pass to confirm our own changes. While they continue, only regular passes run.
     pub(super) fn pass_to_confirm(&mut self) {
-        self.pass_at = self.pass_at.min(Instant::now() + CONFIRM_DELAY);
+        self.confirm_at = Some(Instant::now() + CONFIRM_DELAY);
     }
 
     pub(super) fn pass_succeeded(&mut self) {
         self.pass_at = Instant::now() + self.pass_period;
+        self.confirm_at = None;
     }
 
     pub(super) fn pass_failed(&mut self) {
         self.pass_at = Instant::now() + RETRY_DELAY;
+        self.confirm_at = None;
     }
 
     pub(super) fn full_pass_succeeded(&mut self) {

@@ -1,10 +1,12 @@
 //! Source guard: the rules that drop frames with forged source addresses. The rules for a bridge
 //! port are installed before the port exists, so that a new container never sends unchecked.
 
+use std::collections::BTreeSet;
+
 use nft::Difference;
 use nft::source_guard::{PortPolicy, SourceGuard};
 
-use crate::state::LINK_PREFIX;
+use crate::state::{KernelState, LINK_PREFIX, LinkName};
 
 /// The permitted source addresses of each bridge port, and the rules that check them.
 #[derive(Debug, Default)]
@@ -15,31 +17,53 @@ pub(super) struct SourceRules {
 }
 
 impl SourceRules {
-    /// Limits the source addresses of bridge ports to those of their endpoints.
-    pub(super) fn set_policy(&mut self, policy: &PortPolicy) -> Result<(), nft::Error> {
-        if self.guard.is_some() && self.policy == *policy {
+    /// Limits the source addresses of bridge ports to those of their endpoints. `policy` covers all
+    /// ports except those in `kept`, whose rules stay.
+    pub(super) fn set_policy(
+        &mut self,
+        policy: PortPolicy,
+        kept: &KernelState,
+    ) -> Result<(), nft::Error> {
+        let had_rules = !self.policy.senders.is_empty();
+        let kept: BTreeSet<&str> = kept.links.keys().map(LinkName::as_str).collect();
+        let PortPolicy { senders, ingress_ports } = &mut self.policy;
+        let outdated = PortPolicy {
+            senders: senders.extract_if(.., |sender| !kept.contains(&*sender.port)).collect(),
+            ingress_ports: ingress_ports.extract_if(.., |port| !kept.contains(&**port)).collect(),
+        };
+        // The first sender creates the rules, and the last one removes them.
+        let needs_rules = !senders.is_empty() || !policy.senders.is_empty();
+        if had_rules != needs_rules {
+            self.record(policy);
+        } else if self.try_change(&outdated, policy) {
             return Ok(());
         }
-        self.policy.clone_from(policy);
         self.install()
     }
 
     /// Adds the policy of new ports. Returns false if no rules are installed or the addition has
     /// failed. The caller must then use [`Self::set_policy`], which reports a lasting error.
     pub(super) fn try_add_ports(&mut self, additions: PortPolicy) -> bool {
-        let has_no_rules = self.policy.senders.is_empty();
-        if has_no_rules {
-            return false;
-        }
+        let has_rules = !self.policy.senders.is_empty();
+        has_rules && self.try_change(&PortPolicy::default(), additions)
+    }
+
+    /// Replaces a part of the installed policy, and returns whether the result is in force.
+    fn try_change(&mut self, outdated: &PortPolicy, policy: PortPolicy) -> bool {
         if let Some(guard) = &mut self.guard
-            && guard.add(&additions).is_err()
+            && *outdated != policy
+            && guard.change(outdated, &policy).is_err()
         {
             self.guard = None;
         }
         // Even after a failure, the policy must be complete for the next installation.
-        self.policy.senders.extend(additions.senders);
-        self.policy.ingress_ports.extend(additions.ingress_ports);
+        self.record(policy);
         self.guard.is_some()
+    }
+
+    fn record(&mut self, policy: PortPolicy) {
+        self.policy.senders.extend(policy.senders);
+        self.policy.ingress_ports.extend(policy.ingress_ports);
     }
 
     /// Restores the rules. Returns the differences; none if the rules had to be installed again.

@@ -18,7 +18,7 @@ use crate::machine_subnets::MachineSubnets;
 use crate::observe::Observed;
 use crate::plan::{Change, ChangeKind, plan};
 use crate::records::Record;
-use crate::state::LinkName;
+use crate::state::{KernelState, LinkName};
 use crate::verify_result::{Difference, VerifyResult};
 use crate::{Error, container_side, namespace};
 
@@ -98,6 +98,7 @@ impl Reconciler {
         mut observed: Observed,
     ) -> Result<PassOutcome, Error> {
         let last_applied = self.assumed.take();
+        self.basis = None;
         let mut outcome = PassOutcome::default();
         let mut to_reconnect = BTreeSet::new();
         self.block_plaintext(inputs, running);
@@ -108,7 +109,8 @@ impl Reconciler {
             let mtu_changed = self.links.update_underlay(inputs, &observed);
             self.filter.encryption.note_devices(&observed);
             self.filter.host.update_facts(inputs, &observed, &mut self.journal);
-            let desired = self.derive_and_protect(inputs, running, &observed.state);
+            self.protect_host(inputs, running, &observed.state);
+            let desired = self.derive(inputs, running, &observed.state, &KernelState::default());
             let changes = plan(&desired, &observed.state);
             if round == 0 {
                 // Changes from the last applied state to the desired one are due to new inputs.

@@ -166,9 +166,9 @@ impl Target {
 
     /// Addresses at which a program listens on the port.
     async fn listening_addresses(&self) -> Vec<SocketAddr> {
-        let proc_net_dir = format!("/proc/{}/net", self.pid);
+        let process = format!("/proc/{}", self.pid);
         let protocol = self.protocol;
-        let sockets = blocking(move || listening(Path::new(&proc_net_dir), protocol)).await;
+        let sockets = blocking(move || listening(Path::new(&process), protocol)).await;
         reachable_addresses(&sockets, self.port)
     }
 

@@ -55,12 +55,13 @@ fn records_with(
     task: TaskEndpoint,
     service: Option<ServiceEndpoint>,
 ) -> BTreeMap<NetworkId, NetworkRecords> {
-    records(&EndpointTable {
+    let table = EndpointTable {
         networks: networks.iter().map(|&network| (network.id, Arc::new(network.clone()))).collect(),
         tasks: [(task.task, Arc::new(task))].into(),
         services: service.into_iter().map(|entry| (entry.service, Arc::new(entry))).collect(),
         ..EndpointTable::default()
-    })
+    };
+    records(&table, |_| true)
 }
 
 #[test]

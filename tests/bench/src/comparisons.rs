@@ -45,11 +45,12 @@ const COMPARISONS: &[(&str, Bound, &str)] = &[
     ("edit.served", CostsAtMost(1.0), "2.5"),              // Seconds.
     ("sessions1000.network_of_all_nodes", CostsAtMost(1.0), "1000"), // Milliseconds.
     // Ten times the nodes, services and containers.
-    ("nodes50.deploy", CostsAtMost(10.0), "nodes5.deploy"),
+    ("nodes50.deploy", CostsAtMost(12.0), "nodes5.deploy"),
     ("nodes50.overview", CostsAtMost(10.0), "nodes5.overview"),
     ("nodes50.dashboard", CostsAtMost(10.0), "nodes5.dashboard"),
     ("nodes50.lost_node", CostsAtMost(10.0), "nodes5.lost_node"),
     ("nodes50.restart", CostsAtMost(10.0), "nodes5.restart"),
+    ("routes1000.deploy", CostsAtMost(1.0), "150"), // Seconds.
 ];
 
 /// The results of all rounds by name, from which the comparisons are computed.

@@ -95,6 +95,7 @@ const MEASUREMENTS: &[Measurement] = &[
         run: routes::load::with_nginx,
     },
     Measurement { name: "tenfold", peer: None, run: tenfold::measure },
+    Measurement { name: "full", peer: None, run: tenfold::full_swarm },
     Measurement { name: "dashboard", peer: None, run: dashboard::all },
     Measurement { name: "events", peer: None, run: events::many_readers },
     Measurement { name: "docker", peer: Some(peer::service_list), run: docker::measure_api },

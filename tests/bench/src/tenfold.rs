@@ -17,8 +17,12 @@ use crate::{SwarmSize, swarm};
 const MANAGERS: usize = 3;
 /// Each service has a route, and each stack its own network.
 const SERVICES_PER_STACK: usize = 20;
-/// All nodes share the processors. Two of them do not hold 50 nodes with 20 services each.
 const SERVICES_PER_NODE: usize = 4;
+/// The largest swarm that users are expected to have: 1,000 routes and 2,000 containers.
+const FULL_NODES: usize = 50;
+const FULL_STACKS: usize = 50;
+/// The time after a deployment in which overloaded nodes would still be declared lost.
+const SETTLING_TIME: Duration = Duration::from_secs(15);
 const REPLICAS: usize = 2;
 const RUNS: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(900);
@@ -27,18 +31,26 @@ pub(crate) fn measure(programs: &Programs, results: &mut Results) -> Result<()> 
     [5, 50].into_iter().try_for_each(|nodes| measure_size(programs, nodes, results))
 }
 
+/// Deploys the largest swarm, and counts the tasks that were replaced although nothing has failed.
+#[expect(clippy::cast_precision_loss, reason = "a few thousand are exact")]
+pub(crate) fn full_swarm(programs: &Programs, results: &mut Results) -> Result<()> {
+    let lab = swarm(programs, SwarmSize { managers: MANAGERS, workers: FULL_NODES - MANAGERS })?;
+    let deployment = measure_seconds(|| deploy_all(&lab, FULL_STACKS))?;
+    results.add("routes1000.deploy", "s", vec![deployment]);
+    std::thread::sleep(SETTLING_TIME);
+    // The numbers of tasks only differ if the history has a task that another one has replaced.
+    let created = Client::new(lab.node(0))?.all_tasks()?.len();
+    let replaced = created.abs_diff(FULL_STACKS * SERVICES_PER_STACK * REPLICAS);
+    results.add("routes1000.replaced", "tasks", vec![replaced as f64]);
+    Ok(())
+}
+
 fn measure_size(programs: &Programs, nodes: usize, results: &mut Results) -> Result<()> {
     let stacks = nodes * SERVICES_PER_NODE / SERVICES_PER_STACK;
     let tasks = stacks * SERVICES_PER_STACK * REPLICAS;
     let mut add = |name: &str, runs| results.add(&format!("nodes{nodes}.{name}"), "s", runs);
     let mut lab = swarm(programs, SwarmSize { managers: MANAGERS, workers: nodes - MANAGERS })?;
-    let deployment = measure_seconds(|| {
-        (0..stacks).try_for_each(|stack| deploy(&lab, stack))?;
-        wait_running(&lab, tasks, "")?;
-        let last_route = Site::http(&format!("s{}.stack{}", SERVICES_PER_STACK - 1, stacks - 1));
-        last_route.wait(&lab, 0..MANAGERS)
-    })?;
-    add("deploy", vec![deployment]);
+    add("deploy", vec![measure_seconds(|| deploy_all(&lab, stacks))?]);
     // The exit code of `overview` does not matter: it also reports warnings.
     let overview = |_| measure_seconds(|| Ok(lab.node(0).ctl_command(&["overview"]).output()?));
     add("overview", (0..RUNS).map(overview).collect::<Result<_>>()?);
@@ -59,6 +71,14 @@ fn measure_size(programs: &Programs, nodes: usize, results: &mut Results) -> Res
     lab.node_mut(nodes - 1).power_off();
     add("lost_node", vec![measure_seconds(|| wait_running(&lab, tasks, &lost))?]);
     Ok(())
+}
+
+/// Deploys stacks one after the other, and waits until the proxies serve the last route.
+fn deploy_all(lab: &Lab, stacks: usize) -> Result<()> {
+    (0..stacks).try_for_each(|stack| deploy(lab, stack))?;
+    wait_running(lab, stacks * SERVICES_PER_STACK * REPLICAS, "")?;
+    let last_route = Site::http(&format!("s{}.stack{}", SERVICES_PER_STACK - 1, stacks - 1));
+    last_route.wait(lab, 0..MANAGERS)
 }
 
 fn deploy(lab: &Lab, stack: usize) -> Result<()> {

@@ -2,8 +2,8 @@
 //!
 //! Each node probes one other node at a time. If the probed node responds neither directly nor
 //! through other nodes, it is suspected; unless it refutes this in time, all consider it dead.
-//! [`swim`] decides, [`service`] handles packets and timers, [`seal`] encrypts. Gossip only carries
-//! liveness: addresses come from the managers.
+//! [`swim`] decides, [`service`] handles packets and timers, [`seal`] encrypts, and `wire`
+//! shortens probes. Gossip only carries liveness: addresses come from the managers.
 //!
 //! An idle node sends ten packets per second, and probes dead peers twice a second. A node that was
 //! declared dead rejoins with a greater *generation* (see [`identity`]). This number starts at the
@@ -29,5 +29,6 @@ pub mod identity;
 pub mod seal;
 pub mod service;
 pub mod swim;
+mod wire;
 
 pub use service::Gossip;

@@ -1,7 +1,7 @@
 //! Packet encryption: the first of the managers' keys encrypts, all of them decrypt.
 //!
-//! A packet consists of a header (1 byte version, 4 bytes key hint), a random nonce (24 bytes) and
-//! the XChaCha20-Poly1305 ciphertext, which also authenticates the header. Keys overlap during a
+//! A packet consists of a header (1 byte version, 4 bytes key hint), a nonce (24 bytes) and the
+//! XChaCha20-Poly1305 ciphertext, which also authenticates the header. Keys overlap during a
 //! rotation: the next key decrypts before it encrypts, and the previous one for some time after.
 
 use chacha20poly1305::aead::{Aead, KeyInit, Payload};
@@ -23,9 +23,13 @@ const HEADER_BYTES: usize = 1 + HINT_BYTES;
 const NONCE_BYTES: usize = 24;
 const TAG_BYTES: usize = 16;
 
+/// The start of each nonce, whose other 18 bytes are random. In earlier versions all 24 are.
+const SHORT_PACKETS_MARK: &[u8] = b"short1";
+
 // These labels are part of the protocol: all nodes must derive the same values with them.
 const HINT_LABEL: &[u8] = b"swarm gossip 1: hint ";
 const CIPHER_LABEL: &[u8] = b"swarm gossip 1: key ";
+const SIGNATURE_LABEL: &[u8] = b"swarm gossip 1: signature ";
 
 #[derive(Default)]
 pub struct Keyring {
@@ -67,11 +71,16 @@ impl Keyring {
 
     /// Encrypts a message; `None` without a key, or if the message is too long for the cipher.
     pub fn seal(&self, content: &[u8], random: &mut impl RngExt) -> Option<Vec<u8>> {
+        let mut nonce: [u8; NONCE_BYTES] = random.random();
+        nonce[..SHORT_PACKETS_MARK.len()].copy_from_slice(SHORT_PACKETS_MARK);
+        self.seal_with(content, nonce)
+    }
+
+    pub(super) fn seal_with(&self, content: &[u8], nonce: [u8; NONCE_BYTES]) -> Option<Vec<u8>> {
         let key = self.keys.first()?;
         let mut packet = Vec::with_capacity(content.len() + OVERHEAD_BYTES);
         packet.push(VERSION);
         packet.extend_from_slice(&key.hint);
-        let nonce: [u8; NONCE_BYTES] = random.random();
         let payload = Payload { msg: content, aad: &packet };
         let sealed = key.cipher.encrypt(&XNonce::from(nonce), payload).ok()?;
         packet.extend_from_slice(&nonce);
@@ -93,6 +102,33 @@ impl Keyring {
         };
         self.keys.iter().filter(has_hint).find_map(decrypt)
     }
+
+    /// Authenticates a message without encrypting it; `None` without a key.
+    pub(super) fn sign(&self, content: &[u8]) -> Option<Vec<u8>> {
+        let payload = Payload { msg: &[], aad: content };
+        self.keys.first()?.cipher.encrypt(&signature_nonce(content), payload).ok()
+    }
+
+    /// Whether one of the keys has made this signature for the message.
+    pub(super) fn verify(&self, content: &[u8], signature: &[u8]) -> bool {
+        let nonce = signature_nonce(content);
+        let has_signed = |key: &Key| {
+            key.cipher.decrypt(&nonce, Payload { msg: signature, aad: content }).is_ok()
+        };
+        self.keys.iter().any(has_signed)
+    }
+}
+
+/// The nonce is a digest of the message, so it need not be sent, and no two messages share one.
+fn signature_nonce(content: &[u8]) -> XNonce {
+    let digest = Sha256::new().chain_update(SIGNATURE_LABEL).chain_update(content).finalize();
+    XNonce::from(*digest.first_chunk::<NONCE_BYTES>().expect("a digest is longer than a nonce"))
+}
+
+/// Whether the sender of a sealed packet can read short ones. The nonce says so, because it is
+/// authenticated, and the only part of a packet in which earlier versions accept any value.
+pub(super) fn offers_short_packets(packet: &[u8]) -> bool {
+    packet.get(HEADER_BYTES..).is_some_and(|nonce| nonce.starts_with(SHORT_PACKETS_MARK))
 }
 
 #[cfg(test)]
@@ -117,6 +153,7 @@ mod tests {
                 let packet = from.seal(b"hello", &mut random).unwrap();
                 assert_eq!(packet.len(), b"hello".len() + OVERHEAD_BYTES);
                 assert_eq!(to.open(&packet).unwrap(), b"hello");
+                assert!(to.verify(b"hello", &from.sign(b"hello").unwrap()));
             }
         }
     }
@@ -126,6 +163,7 @@ mod tests {
         let mut random = StdRng::seed_from_u64(1);
         let packet = ring(&[1]).seal(b"hello", &mut random).unwrap();
         assert_eq!(ring(&[2, 3]).open(&packet), None);
+        assert!(!ring(&[2, 3]).verify(b"hello", &ring(&[1]).sign(b"hello").unwrap()));
         for at in 0..packet.len() {
             let mut changed = packet.clone();
             changed[at] ^= 1;

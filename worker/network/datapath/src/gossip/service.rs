@@ -18,6 +18,7 @@ use super::alarms::Alarms;
 use super::identity::Identity;
 use super::seal::{Keyring, ShortKeyError};
 use super::swim::{Effect, Swim};
+use super::wire::Wire;
 
 /// Maximum number of packets handled in a row.
 const BATCH_MAX: usize = 32;
@@ -63,7 +64,7 @@ struct Change {
 /// The task that connects the state machine [`Swim`] to the socket and the alarms.
 struct GossipLoop {
     swim: Swim,
-    keys: Keyring,
+    wire: Wire,
     socket: UdpSocket,
     random: StdRng,
     alarms: Alarms,
@@ -98,9 +99,11 @@ impl Gossip {
         let mut random = StdRng::from_seed(seed);
         let mut swim = Swim::new(identity, random.random());
         swim.set_peers(&view.peers);
+        let mut wire = Wire::default();
+        wire.configure(keys, &view.peers);
         let (changes, queue) = mpsc::channel(CHANGES_MAX);
         let alarms = Alarms::new().map_err(listen_error)?;
-        let gossip_loop = GossipLoop { swim, keys, socket, random, alarms, states };
+        let gossip_loop = GossipLoop { swim, wire, socket, random, alarms, states };
         let stop = CancellationToken::new();
         let stop_on_drop = stop.clone().drop_guard();
         tasks.spawn_local(async move {
@@ -146,7 +149,7 @@ impl GossipLoop {
             tokio::select! {
                 change = changes.recv() => {
                     let Some(Change { peers, keys }) = change else { return };
-                    self.keys = keys;
+                    self.wire.configure(keys, &peers);
                     self.swim.set_peers(&peers);
                 }
                 readable = self.socket.readable() => {
@@ -175,8 +178,8 @@ impl GossipLoop {
         let mut buffer = [0; BUFFER_BYTES];
         for _ in 0..BATCH_MAX {
             match self.socket.try_recv_from(&mut buffer) {
-                Ok((length, _)) => {
-                    if let Some(content) = self.keys.open(&buffer[..length]) {
+                Ok((length, from)) => {
+                    if let Some(content) = self.wire.decode(from, &buffer[..length]) {
                         self.swim.receive(&content);
                     }
                 }
@@ -200,7 +203,7 @@ impl GossipLoop {
         for effect in self.swim.take_effects() {
             match effect {
                 Effect::Send(to, content) => {
-                    if let Some(packet) = self.keys.seal(&content, &mut self.random) {
+                    if let Some(packet) = self.wire.encode(to, &content, &mut self.random) {
                         // A failed send equals a lost packet, as does a missing key.
                         let _ = self.socket.try_send_to(&packet, to);
                     }

@@ -7,8 +7,9 @@ use crate::frame::{
 };
 use crate::segment::{VNET_HEADER_LEN, VnetHeader};
 
-/// Longest coalesced frame in bytes, limited by IP's 16-bit length.
-const COALESCED_MAX: usize = 65_000;
+/// Longest coalesced frame in bytes, limited by IP's 16-bit length. A lower limit would split the
+/// largest frames of the sender's kernel in two.
+const COALESCED_MAX: usize = u16::MAX as usize;
 
 const TCP_ACK: u8 = 0x10;
 const TCP_PSH: u8 = 0x08;
@@ -163,8 +164,10 @@ mod tests {
         let mut frame = tcp_frame(family, sequence, TCP_ACK | TCP_PSH, data);
         let header = VnetHeader::coalesced(TcpOffsets::find(&frame).unwrap(), size);
         let mut segments = vec![];
-        for_each_packet(header, &mut frame, &mut vec![], |packet| segments.push(packet.to_vec()))
-            .unwrap();
+        for_each_packet(header, &mut frame, &mut vec![], 0, |packet| {
+            segments.push(packet.to_vec())
+        })
+        .unwrap();
         segments
     }
 
@@ -183,8 +186,8 @@ mod tests {
             // Segmenting it again returns packets with valid checksums.
             let header = VnetHeader::from_bytes(written[0][..VNET_HEADER_LEN].try_into().unwrap());
             let mut again = vec![];
-            let collect = |packet: &[u8]| again.push(packet.to_vec());
-            for_each_packet(header, &mut frame.to_vec(), &mut vec![], collect).unwrap();
+            let collect = |packet: &mut [u8]| again.push(packet.to_vec());
+            for_each_packet(header, &mut frame.to_vec(), &mut vec![], 0, collect).unwrap();
             prop_assert!(again.iter().all(|packet| has_valid_checksum(packet)));
         }
 
@@ -197,6 +200,13 @@ mod tests {
             let lengths = written.iter().map(|bytes| bytes.len() - VNET_HEADER_LEN);
             prop_assert_eq!(lengths.sum::<usize>(), total);
         }
+    }
+
+    #[test]
+    fn largest_frame_of_a_sender_is_restored_as_one() {
+        let payload_size = 1228; // That of a mesh, with the timestamps of TCP.
+        let data = vec![1; 53 * usize::from(payload_size)];
+        assert_eq!(coalesce(&segments(Family::V4, &data, payload_size)).len(), 1);
     }
 
     #[test]

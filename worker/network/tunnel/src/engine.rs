@@ -187,10 +187,7 @@ impl Tunnel {
     pub fn peers(&self) -> Vec<(u32, bool)> {
         let table = self.shared.table.load();
         let has_session = |peer: &Peer| peer.links.iter().any(|link| link.is_established());
-        let mut peers: Vec<_> =
-            table.peers.iter().map(|(index, peer)| (*index, has_session(peer))).collect();
-        peers.sort_unstable();
-        peers
+        table.peers.iter().map(|(index, peer)| (*index, has_session(peer))).collect()
     }
 
     /// In a mesh, the indices of the peers whose direct path does not work.

@@ -22,18 +22,21 @@ const PROTOCOL_TCP: u8 = 6;
 /// Adds `bytes` to the ones' complement sum `start`, which is 0 for a new sum.
 pub(crate) fn sum(start: u32, bytes: &[u8]) -> u32 {
     // 64 bits hold the carries of any frame.
-    let mut total = u64::from(start);
-    let mut words = bytes.chunks_exact(4);
-    for word in &mut words {
-        total += u64::from(u32::from_be_bytes([word[0], word[1], word[2], word[3]]));
-    }
-    let mut pairs = words.remainder().chunks_exact(2);
+    let (words, rest) = bytes.as_chunks();
+    let swapped: u64 = words.iter().map(|word| u64::from(u32::from_le_bytes(*word))).sum();
+    // Swapping the bytes of the sum equals swapping those of each word (RFC 1071, section 2).
+    let mut total = u64::from(start) + u64::from(fold_to_32(swapped).swap_bytes());
+    let mut pairs = rest.chunks_exact(2);
     for pair in &mut pairs {
         total += u64::from(u16::from_be_bytes([pair[0], pair[1]]));
     }
     if let [last] = pairs.remainder() {
         total += u64::from(*last) << 8;
     }
+    fold_to_32(total)
+}
+
+fn fold_to_32(mut total: u64) -> u32 {
     while total >> 32 != 0 {
         total = (total & 0xffff_ffff) + (total >> 32);
     }

@@ -16,6 +16,7 @@ use std::net::Ipv4Addr;
 use types::network::{GOSSIP_PORT, IMAGE_PORT, TUNNEL_NETWORK};
 
 use crate::frame::{IPV4_HEADER_LEN, TCP_FLAGS_AT};
+use crate::path::Traffic;
 use crate::tunnel_address;
 
 /// MTU of the mesh device. With the headers of WireGuard, its packets fit into all common lines.
@@ -66,6 +67,11 @@ pub(crate) fn nodes(packet: &[u8]) -> Option<(u32, u32)> {
         address.to_bits().checked_sub(TUNNEL_NETWORK)
     };
     index_at(12).zip(index_at(16)).filter(|_| header[0] == VERSION_AND_HEADER_LEN)
+}
+
+pub(crate) fn traffic(packet: &[u8]) -> Traffic {
+    let is_udp = packet.get(PROTOCOL_AT) == Some(&PROTOCOL_UDP);
+    if is_udp && is_admitted(packet) { Traffic::Gossip } else { Traffic::Other }
 }
 
 /// Whether a packet may enter the node: gossip, or a part of a connection to the port for nodes at
@@ -121,6 +127,7 @@ mod tests {
             packet[IPV4_HEADER_LEN..][..ports.len()].copy_from_slice(&ports);
             packet[IPV4_HEADER_LEN + TCP_FLAGS_AT] = flags;
             assert_eq!(is_admitted(&packet), expected, "{protocol} {source} {destination}");
+            assert_eq!(traffic(&packet) == Traffic::Gossip, expected && protocol == PROTOCOL_UDP);
             packet[7] = 1; // The offset of a fragment.
             assert!(!is_admitted(&packet));
         }

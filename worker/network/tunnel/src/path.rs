@@ -11,6 +11,9 @@
 //! 1.5 s   packets take a relay. Handshakes go to all addresses of the peer
 //! later   a probe is answered, and packets take the direct path again
 //! ```
+//!
+//! Gossip needs no probes, because it has its own responses: a working path carries as many of its
+//! packets in one direction as in the other. A packet without a counterpart counts as a lost probe.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -35,14 +38,25 @@ pub(crate) struct Path {
     learned: Option<SocketAddr>,
     is_relay: bool,
     is_working: bool,
-    /// Whether a packet was sent since the last probe.
+    /// Whether a packet other than gossip was sent since the last probe.
     has_traffic: bool,
+    /// The number of gossip packets sent, minus those received.
+    gossip_balance: i32,
+    /// The time of the tick since which that number has been positive.
+    unbalanced_since: Option<Instant>,
     /// Whether a packet has arrived while the path counts as broken, so that a probe is promising.
     has_received: bool,
     answered_at: Option<Instant>,
     /// The time of the first probe that has no answer yet.
     waiting_since: Option<Instant>,
     retried_at: Option<Instant>,
+}
+
+/// The kind of a packet, which decides how its path is checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Traffic {
+    Gossip,
+    Other,
 }
 
 /// The packets that are due on a path.
@@ -73,8 +87,18 @@ impl Path {
         self.is_working
     }
 
-    pub(crate) fn note_traffic(&mut self) {
-        self.has_traffic = true;
+    pub(crate) fn note_sent(&mut self, traffic: Traffic) {
+        match traffic {
+            Traffic::Gossip => self.gossip_balance = self.gossip_balance.saturating_add(1),
+            Traffic::Other => self.has_traffic = true,
+        }
+    }
+
+    pub(crate) fn note_gossip_received(&mut self) {
+        self.gossip_balance = self.gossip_balance.saturating_sub(1);
+        if self.gossip_balance <= 0 {
+            self.unbalanced_since = None;
+        }
     }
 
     /// Records an authentic packet that is not a replay.
@@ -100,6 +124,7 @@ impl Path {
 
     /// Advances the time. Must be called several times per second.
     pub(crate) fn tick(&mut self, now: Instant) -> Due {
+        self.check_gossip(now);
         let period = if self.has_traffic { BUSY_PERIOD } else { IDLE_PERIOD };
         if self.answered_at.is_none_or(|at| now - at >= period) {
             self.waiting_since.get_or_insert(now);
@@ -121,6 +146,18 @@ impl Path {
         }
         self.retried_at = Some(now);
         Due::HandshakeAndProbe
+    }
+
+    /// A response to gossip may be on its way during one tick. At the next, it counts as lost.
+    fn check_gossip(&mut self, now: Instant) {
+        if self.gossip_balance <= 0 {
+            self.gossip_balance = 0;
+        } else if let Some(since) = self.unbalanced_since.take() {
+            self.waiting_since.get_or_insert(since);
+            self.gossip_balance = 0;
+        } else {
+            self.unbalanced_since = Some(now);
+        }
     }
 }
 
@@ -150,6 +187,32 @@ mod tests {
         let handshakes_in_a_minute = |path| schedule(path, 240).matches('H').count();
         assert_eq!(handshakes_in_a_minute(busy(false)), 19);
         assert_eq!(handshakes_in_a_minute(busy(true)), 59);
+    }
+
+    #[test]
+    fn unanswered_gossip_breaks_a_path_as_soon_as_a_lost_probe() {
+        let after_gossip = |sent, received| {
+            let mut path = Path::default();
+            (0..sent).for_each(|_| path.note_sent(Traffic::Gossip));
+            (0..received).for_each(|_| path.note_gossip_received());
+            schedule(path, 6)
+        };
+        assert_eq!(after_gossip(2, 2), "......");
+        assert_eq!(after_gossip(1, 0), ".pppH.");
+        // Only the direction to the peer is broken: its ping arrives, and both of ours are lost.
+        assert_eq!(after_gossip(2, 1), ".pppH.");
+    }
+
+    #[test]
+    fn gossip_on_its_way_causes_no_probe() {
+        let start = Instant::now();
+        let mut path = Path::default();
+        path.note_answer(start);
+        for number in 1..10 {
+            path.note_sent(Traffic::Gossip);
+            assert_eq!(path.tick(start + TICK * number), Due::Nothing);
+            path.note_gossip_received();
+        }
     }
 
     #[test]

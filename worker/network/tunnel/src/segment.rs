@@ -74,23 +74,26 @@ impl VnetHeader {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Malformed;
 
-/// Calls `on_packet` with every packet of the frame, after completing its checksums. `scratch` is
-/// a buffer for building the packets.
+/// Calls `on_packet` with every packet of the frame, after completing its checksums. Each is built
+/// in `scratch`, after `headroom` bytes that `on_packet` also receives and may fill.
 pub(crate) fn for_each_packet(
     header: VnetHeader,
     frame: &mut [u8],
     scratch: &mut Vec<u8>,
-    mut on_packet: impl FnMut(&[u8]),
+    headroom: usize,
+    mut on_packet: impl FnMut(&mut [u8]),
 ) -> Result<(), Malformed> {
     match header.gso_type & !GSO_ECN {
         GSO_NONE => {
             if header.flags & NEEDS_CHECKSUM != 0 {
                 finish_checksum(header, frame)?;
             }
-            on_packet(frame);
+            scratch.resize(headroom, 0);
+            scratch.extend_from_slice(frame);
+            on_packet(scratch);
             Ok(())
         }
-        GSO_TCPV4 | GSO_TCPV6 => segment_tcp(header, frame, scratch, on_packet),
+        GSO_TCPV4 | GSO_TCPV6 => segment_tcp(header, frame, scratch, headroom, on_packet),
         // No other offload was enabled on the device.
         _ => Err(Malformed),
     }
@@ -116,7 +119,8 @@ fn segment_tcp(
     header: VnetHeader,
     frame: &[u8],
     scratch: &mut Vec<u8>,
-    mut on_packet: impl FnMut(&[u8]),
+    headroom: usize,
+    mut on_packet: impl FnMut(&mut [u8]),
 ) -> Result<(), Malformed> {
     let tcp = TcpOffsets::find(frame).ok_or(Malformed)?;
     let payload_size = usize::from(header.gso_size);
@@ -132,16 +136,17 @@ fn segment_tcp(
     for index in 0..packet_count {
         let from = index * payload_size;
         let to = (from + payload_size).min(data.len());
-        scratch.clear();
+        scratch.resize(headroom, 0);
         scratch.extend_from_slice(&frame[..tcp.payload_start]);
         scratch.extend_from_slice(&data[from..to]);
+        let packet = &mut scratch[headroom..];
         if tcp.family == Family::V4 {
-            scratch[ipv4_id.clone()].copy_from_slice(&id.to_be_bytes());
+            packet[ipv4_id.clone()].copy_from_slice(&id.to_be_bytes());
             id = id.wrapping_add(1);
         }
-        tcp.set_lengths(scratch);
+        tcp.set_lengths(packet);
         let sequence = first_sequence.wrapping_add(u32::try_from(from).map_err(|_| Malformed)?);
-        scratch[tcp.header_start + TCP_SEQUENCE_AT..][..4].copy_from_slice(&sequence.to_be_bytes());
+        packet[tcp.header_start + TCP_SEQUENCE_AT..][..4].copy_from_slice(&sequence.to_be_bytes());
         // As in the kernel, only the last packet keeps FIN and PSH, and only the first keeps CWR.
         let mut packet_flags = flags;
         if index + 1 < packet_count {
@@ -150,8 +155,8 @@ fn segment_tcp(
         if index > 0 {
             packet_flags &= !TCP_CWR;
         }
-        scratch[tcp.header_start + TCP_FLAGS_AT] = packet_flags;
-        tcp.set_checksum(scratch);
+        packet[tcp.header_start + TCP_FLAGS_AT] = packet_flags;
+        tcp.set_checksum(packet);
         on_packet(scratch);
     }
     Ok(())
@@ -201,14 +206,15 @@ pub(crate) mod tests {
             family in proptest::sample::select(vec![Family::V4, Family::V6]),
             data in proptest::collection::vec(any::<u8>(), 0..9000),
             size in 1u16..1500,
+            headroom in 0..40usize,
         ) {
             let first_sequence = u32::MAX - 100; // It wraps around within the data.
             let mut frame = tcp_frame(family, first_sequence, TCP_ACK | TCP_PSH | TCP_FIN, &data);
             let tcp = TcpOffsets::find(&frame).unwrap();
             let header = VnetHeader::coalesced(tcp, size);
             let mut packets = vec![];
-            let collect = |packet: &[u8]| packets.push(packet.to_vec());
-            for_each_packet(header, &mut frame, &mut vec![], collect).unwrap();
+            let collect = |packet: &mut [u8]| packets.push(packet[headroom..].to_vec());
+            for_each_packet(header, &mut frame, &mut vec![], headroom, collect).unwrap();
             let mut joined = vec![];
             for (index, packet) in packets.iter().enumerate() {
                 prop_assert!(has_valid_checksum(packet));
@@ -229,7 +235,7 @@ pub(crate) mod tests {
             mut frame in proptest::collection::vec(any::<u8>(), 0..200),
         ) {
             let parsed = VnetHeader::from_bytes(header);
-            let _ = for_each_packet(parsed, &mut frame, &mut vec![], |_| {});
+            let _ = for_each_packet(parsed, &mut frame, &mut vec![], 0, |_| {});
         }
     }
 }

@@ -74,7 +74,7 @@ impl Socket {
 
     /// Sends packets of `size` bytes; the last one may be shorter. Callers treat errors as loss.
     pub(crate) fn send(&self, packets: &[u8], size: usize, to: SocketAddr) -> io::Result<()> {
-        let bytes_per_call = (SEND_BYTES_MAX / size).clamp(1, SEGMENTS_MAX) * size;
+        let bytes_per_call = packets_per_call(size) * size;
         for chunk in packets.chunks(bytes_per_call) {
             if chunk.len() > size && self.supports_gso.load(Ordering::Relaxed) {
                 match self.send_once(chunk, Some(size), to) {
@@ -166,6 +166,11 @@ impl AsFd for Socket {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.udp.as_fd()
     }
+}
+
+/// How many packets of this size one system call can send.
+pub(crate) fn packets_per_call(size: usize) -> usize {
+    (SEND_BYTES_MAX / size).clamp(1, SEGMENTS_MAX)
 }
 
 /// Whether an error means that the kernel or the device cannot segment packets.

@@ -2,7 +2,7 @@
 //! the cluster, and it has several keys during a rotation. A [`Link`] has the WireGuard sessions
 //! for one key of each of two nodes, and its *slot* is the number by which packets identify it.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use types::network::Mac;
 
 use crate::device::Device;
-use crate::path::Path;
+use crate::path::{Path, Traffic};
 use crate::peers::{Link, OwnKey, Peer, PrivateKey, PublicKey};
 use crate::{DesiredTunnels, EncryptedNetwork, Error, MESH_DEVICE, PeerNode, mesh, tunnel_address};
 
@@ -24,13 +24,13 @@ pub(crate) struct Table {
     /// The keys of this node, the preferred one first.
     pub(crate) keys: Vec<Arc<OwnKey>>,
     /// By node index.
-    pub(crate) peers: HashMap<u32, Peer>,
+    pub(crate) peers: BTreeMap<u32, Peer>,
     /// By [`Link::slot`].
-    pub(crate) links: HashMap<u32, Arc<Link>>,
+    pub(crate) links: BTreeMap<u32, Arc<Link>>,
     /// The same links by this node's key and the peer's key.
     by_keys: HashMap<(PublicKey, PublicKey), Arc<Link>>,
     /// By VXLAN network identifier.
-    pub(crate) segments: HashMap<u32, Arc<Segment>>,
+    pub(crate) segments: BTreeMap<u32, Arc<Segment>>,
     pub(crate) is_mesh: bool,
     /// `None` without a mesh, or if the device could not be created.
     pub(crate) mesh_device: Option<Arc<Device>>,
@@ -48,7 +48,7 @@ pub(crate) struct Segment {
     pub(crate) device_name: String,
     pub(crate) device: Arc<Device>,
     /// Index of the node that owns each MAC address; `None` for this node.
-    neighbors: HashMap<Mac, Option<u32>>,
+    neighbors: BTreeMap<Mac, Option<u32>>,
     remote_macs: HashMap<IpAddr, Mac>,
 }
 
@@ -110,7 +110,7 @@ impl Table {
 
     /// The link that carries a packet for the peer with this index: its own or, in a mesh while the
     /// direct path is broken, that of the first relay that answers.
-    pub(crate) fn next_hop(&self, index: u32) -> Option<&Arc<Link>> {
+    pub(crate) fn next_hop(&self, index: u32, traffic: Traffic) -> Option<&Arc<Link>> {
         let peer = self.peers.get(&index)?;
         if !self.is_mesh {
             return peer.sending_link();
@@ -118,7 +118,7 @@ impl Table {
         let relays = self.relays.iter().filter_map(|index| self.peers.get(index));
         let working = std::iter::once(peer).chain(relays).find(|hop| {
             let mut path = hop.path.lock();
-            path.note_traffic();
+            path.note_sent(traffic);
             path.is_working()
         });
         working.unwrap_or(peer).sending_link()

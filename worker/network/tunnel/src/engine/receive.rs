@@ -16,6 +16,7 @@ use super::{
 use crate::coalesce::Coalescer;
 use crate::frame::macs;
 use crate::mesh::{self, Probe};
+use crate::path::Traffic;
 use crate::peers::Link;
 use crate::socket::Socket;
 use crate::table::{Segment, Table};
@@ -76,12 +77,12 @@ impl Receiver<'_> {
             }
             match result {
                 TunnResult::WriteToNetwork(packet) => {
-                    self.shared.send_message(&link, packet);
+                    self.shared.send_message(link, packet);
                     // With empty input, boringtun returns the packets queued during a handshake.
                     input = &[];
                     continue;
                 }
-                TunnResult::WriteToTunnelV4(packet, _) => self.deliver(table, &link, packet),
+                TunnResult::WriteToTunnelV4(packet, _) => self.deliver(table, link, packet),
                 TunnResult::Done => {}
                 TunnResult::WriteToTunnelV6(..) | TunnResult::Err(_) => {
                     increment(&self.shared.counters.failed);
@@ -94,7 +95,12 @@ impl Receiver<'_> {
 
     /// Finds the link of a datagram. Handshakes with an invalid `mac1` field are dropped before
     /// any expensive cryptography.
-    fn link_of(&self, table: &Table, datagram: &[u8], from: SocketAddr) -> Option<Arc<Link>> {
+    fn link_of<'t>(
+        &self,
+        table: &'t Table,
+        datagram: &[u8],
+        from: SocketAddr,
+    ) -> Option<&'t Arc<Link>> {
         let receiver_index = match Tunn::parse_incoming_packet(datagram).ok()? {
             Packet::HandshakeInit(_) => return self.link_of_handshake(table, datagram, from),
             Packet::HandshakeResponse(packet) => packet.receiver_idx,
@@ -103,21 +109,21 @@ impl Receiver<'_> {
         };
         // The upper 24 bits, the slot, identify the link; the lower eight identify its session.
         let slot = receiver_index >> 8;
-        table.links.get(&slot).cloned()
+        table.links.get(&slot)
     }
 
-    fn link_of_handshake(
+    fn link_of_handshake<'t>(
         &self,
-        table: &Table,
+        table: &'t Table,
         datagram: &[u8],
         from: SocketAddr,
-    ) -> Option<Arc<Link>> {
+    ) -> Option<&'t Arc<Link>> {
         let mut cookie = [0; HANDSHAKE_BYTES];
         for key in &table.keys {
             match key.limiter.verify_packet(Some(from.ip()), datagram, &mut cookie) {
                 Ok(Packet::HandshakeInit(packet)) => {
                     let peer_key = key.initiator(&packet)?;
-                    return table.link_between(key.public, peer_key).cloned();
+                    return table.link_between(key.public, peer_key);
                 }
                 // Under load, the sender must first prove its address with this cookie.
                 Err(TunnResult::WriteToNetwork(reply)) => {
@@ -134,6 +140,9 @@ impl Receiver<'_> {
     fn deliver(&mut self, table: &Table, link: &Link, packet: &[u8]) {
         let counters = &self.shared.counters;
         let Some((from, to)) = mesh::nodes(packet) else { return increment(&counters.spoofed) };
+        if mesh::traffic(packet) == Traffic::Gossip {
+            link.path.lock().note_gossip_received();
+        }
         let is_direct = from == link.peer_index;
         if to != table.own_index {
             let destination = table.peers.get(&to).filter(|_| table.is_mesh && is_direct);
@@ -162,7 +171,7 @@ impl Receiver<'_> {
     }
 
     fn forward(&mut self, link: &Link, packet: &[u8]) {
-        link.path.lock().note_traffic();
+        link.path.lock().note_sent(mesh::traffic(packet));
         // Without a session, boringtun writes a handshake instead of the packet.
         self.forwarded.resize((packet.len() + WIREGUARD_OVERHEAD_BYTES).max(HANDSHAKE_BYTES), 0);
         self.shared.seal_and_send(link, packet, &mut self.forwarded);

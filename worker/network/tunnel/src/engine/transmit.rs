@@ -2,21 +2,21 @@
 //! network with its TAP device (not a TCP segment), and a *link* has the sessions for two keys.
 
 use std::io;
+use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::sync::atomic::Ordering;
 
 use boringtun::noise::TunnResult;
 use types::network::{Mac, node_mac};
 
-use super::{HANDSHAKE_BYTES, READ_BYTES, READS_PER_TURN, Shared, increment, wait};
+use super::{READ_BYTES, READS_PER_TURN, Shared, increment, wait};
 use crate::device::Device;
 use crate::frame::{flow_hash, macs};
+use crate::path::Traffic;
 use crate::segment::{VNET_HEADER_LEN, VnetHeader, for_each_packet};
+use crate::socket::packets_per_call;
 use crate::table::{Segment, Table};
-use crate::{WIREGUARD_OVERHEAD_BYTES, mesh, neighbor, tunnel_address, vxlan};
-
-/// Encrypted bytes collected before they are sent.
-const BATCH_BYTES: usize = 128 * 1024;
+use crate::{mesh, neighbor, tunnel_address, vxlan};
 
 /// Reads frames from the devices until the tunnel ends.
 pub(super) fn run(shared: &Shared) {
@@ -43,36 +43,33 @@ pub(super) fn run(shared: &Shared) {
                     }
                 }
             }
+            transmitter.batch.flush(|bytes, size, to| shared.send(bytes, size, to));
         }
     }
 }
 
 struct Transmitter<'a> {
     shared: &'a Shared,
-    packet_buffer: Vec<u8>,
-    /// That packet with its VXLAN header.
+    /// One packet of a frame, with its VXLAN header.
     plaintext: Vec<u8>,
     batch: Batch,
 }
 
-/// Encrypted packets for one call with UDP segmentation offload, which requires one size; the last
-/// may be shorter. The methods pass a finished batch and its packet size to `send`.
+/// Encrypted packets for one call with UDP segmentation offload, which requires one destination and
+/// one size; the last may be shorter. The methods pass a finished batch to `send`.
 struct Batch {
-    /// Has room for one more packet beyond [`BATCH_BYTES`].
+    /// Has room for one more packet beyond the limit of a call.
     bytes: Vec<u8>,
     /// Number of bytes in use.
     len: usize,
     packet_size: usize,
+    /// `None` while the batch is empty.
+    to: Option<SocketAddr>,
 }
 
 impl<'a> Transmitter<'a> {
     fn new(shared: &'a Shared) -> Self {
-        Self {
-            shared,
-            packet_buffer: Vec::with_capacity(READ_BYTES),
-            plaintext: Vec::with_capacity(READ_BYTES),
-            batch: Batch { bytes: vec![0; BATCH_BYTES + READ_BYTES], len: 0, packet_size: 0 },
-        }
+        Self { shared, plaintext: Vec::with_capacity(READ_BYTES), batch: Batch::new() }
     }
 
     /// Sends the packets of the node itself to other nodes.
@@ -81,7 +78,7 @@ impl<'a> Transmitter<'a> {
             let Ok(len) = device.read(buffer) else { return };
             let packet = &buffer[..len];
             let own_packet = mesh::nodes(packet).filter(|(from, _)| *from == table.own_index);
-            match own_packet.and_then(|(_, to)| table.next_hop(to)) {
+            match own_packet.and_then(|(_, to)| table.next_hop(to, mesh::traffic(packet))) {
                 Some(link) => self.shared.seal_and_send(link, packet, self.batch.free_space()),
                 None => increment(&self.shared.counters.unknown),
             }
@@ -121,29 +118,29 @@ impl<'a> Transmitter<'a> {
         }
     }
 
-    /// Splits a frame into packets, wraps each in VXLAN, and encrypts and sends them.
+    /// Splits a frame into packets, wraps each in VXLAN, and encrypts them into the batch. The next
+    /// frame continues that batch, because the largest frames do not fit into one call.
     fn send(&mut self, table: &Table, vni: u32, peer: u32, header: VnetHeader, frame: &mut [u8]) {
-        let Self { shared, packet_buffer, plaintext, batch } = self;
-        let Some(link) = table.next_hop(peer) else { return increment(&shared.counters.unknown) };
+        let Self { shared, plaintext, batch } = self;
+        let Some(link) = table.next_hop(peer, Traffic::Other) else {
+            return increment(&shared.counters.unknown);
+        };
         let Some(endpoint) = link.path.lock().endpoints().next() else { return };
         let vxlan_source_port = flow_hash(frame);
-        let send = |bytes: &[u8], packet_size: usize| shared.send(bytes, packet_size, endpoint);
+        let send = |bytes: &[u8], size, to| shared.send(bytes, size, to);
         let from = tunnel_address(table.own_index);
         let to = tunnel_address(peer);
-        let mut sessions = link.lock();
-        let result = for_each_packet(header, frame, packet_buffer, |packet| {
-            plaintext.clear();
-            plaintext.resize(vxlan::HEADER_LEN, 0);
-            plaintext.extend_from_slice(packet);
-            if plaintext.len() > usize::from(u16::MAX) {
+        let result = for_each_packet(header, frame, plaintext, vxlan::HEADER_LEN, |packet| {
+            if packet.len() > usize::from(u16::MAX) {
                 return increment(&shared.counters.failed); // It exceeds the length field of IPv4.
             }
-            vxlan::write(plaintext, from, to, vni, vxlan_source_port);
-            batch.make_room(plaintext.len() + WIREGUARD_OVERHEAD_BYTES, send);
-            match sessions.encapsulate(plaintext, batch.free_space()) {
+            vxlan::write(packet, from, to, vni, vxlan_source_port);
+            // The lock ends before the batch is sent, so that `tunnel-in` does not wait for that.
+            let result = link.lock().encapsulate(packet, batch.free_space());
+            match result {
                 TunnResult::WriteToNetwork(sealed) => {
                     let len = sealed.len();
-                    batch.add(len, send);
+                    batch.add(len, endpoint, send);
                     increment(&shared.counters.sealed);
                 }
                 // The session keeps the packet until its handshake completes.
@@ -153,11 +150,9 @@ impl<'a> Transmitter<'a> {
                 | TunnResult::WriteToTunnelV6(..) => increment(&shared.counters.failed),
             }
         });
-        drop(sessions);
         if result.is_err() {
             increment(&shared.counters.failed);
         }
-        batch.flush(send);
     }
 }
 
@@ -168,38 +163,71 @@ fn peer_with_bridge_mac(table: &Table, mac: Mac) -> Option<u32> {
 }
 
 impl Batch {
+    fn new() -> Self {
+        Self { bytes: vec![0; 2 * READ_BYTES], len: 0, packet_size: 0, to: None }
+    }
+
     fn free_space(&mut self) -> &mut [u8] {
         &mut self.bytes[self.len..]
     }
 
-    fn make_room(&mut self, len: usize, send: impl FnMut(&[u8], usize)) {
-        // Without a session, boringtun writes a handshake instead of the packet.
-        if self.bytes.len() - self.len < len.max(HANDSHAKE_BYTES) {
+    /// Adds the packet of `len` bytes that was written to [`Self::free_space`].
+    fn add(&mut self, len: usize, to: SocketAddr, mut send: impl FnMut(&[u8], usize, SocketAddr)) {
+        if self.to != Some(to) || len > self.packet_size {
+            let start = self.len;
+            self.flush(&mut send);
+            self.bytes.copy_within(start..start + len, 0);
+            self.packet_size = len;
+            self.to = Some(to);
+        }
+        self.len += len;
+        // Only the last packet may be shorter.
+        if len < self.packet_size || self.len >= packets_per_call(len) * len {
             self.flush(send);
         }
     }
 
-    /// Adds the packet of `len` bytes that was written to [`Self::free_space`].
-    fn add(&mut self, len: usize, mut send: impl FnMut(&[u8], usize)) {
-        if self.len == 0 {
-            self.packet_size = len;
-        } else if len > self.packet_size {
-            // A longer packet starts a new batch.
-            send(&self.bytes[..self.len], self.packet_size);
-            self.bytes.copy_within(self.len..self.len + len, 0);
+    fn flush(&mut self, mut send: impl FnMut(&[u8], usize, SocketAddr)) {
+        if let Some(to) = self.to.take() {
+            send(&self.bytes[..self.len], self.packet_size, to);
             self.len = 0;
-            self.packet_size = len;
-        }
-        self.len += len;
-        if len < self.packet_size || self.len >= BATCH_BYTES {
-            self.flush(send); // Only the last packet may be shorter.
         }
     }
+}
 
-    fn flush(&mut self, mut send: impl FnMut(&[u8], usize)) {
-        if self.len > 0 {
-            send(&self.bytes[..self.len], self.packet_size);
-            self.len = 0;
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::sample::select;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn batches_keep_packets_with_their_order_and_destination(
+            runs in proptest::collection::vec(
+                (select(vec![60, 1362, 9000, 65_567]), 1..3u16, 1..70usize),
+                0..6,
+            ),
+        ) {
+            let mut batch = Batch::new();
+            let mut added = vec![];
+            let mut sent = vec![];
+            let mut send = |bytes: &[u8], size, to| {
+                assert!(bytes.len() <= packets_per_call(size) * size, "a batch needs one call");
+                sent.extend(bytes.chunks(size).map(|packet| (packet.to_vec(), to)));
+            };
+            for (len, port, count) in runs {
+                let to = SocketAddr::from(([192, 0, 2, 1], port));
+                for number in (0..u8::MAX).take(count) {
+                    let packet = vec![number; len];
+                    batch.free_space()[..len].copy_from_slice(&packet);
+                    batch.add(len, to, &mut send);
+                    added.push((packet, to));
+                }
+            }
+            batch.flush(send);
+            prop_assert!(sent == added);
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::rounds::{insert_sorted, is_larger_better, median};
 
 /// The measurements that produce the results in [`COMPARISONS`]. They run by default.
 pub(crate) const DEFAULT_NAMES: &str =
-    "tasks commands job crowd memory idle store throughput cp build fanout proxy";
+    "tasks commands job crowd memory idle store throughput encrypted cp build fanout proxy";
 
 #[derive(Clone, Copy)]
 enum Bound {
@@ -25,6 +25,12 @@ const COMPARISONS: &[(&str, Bound, &str)] = &[
     ("overlay.tcp", AtLeast(1.0), "peer.overlay.tcp"),
     ("overlay.requests", AtLeast(1.0), "peer.overlay.requests"),
     ("overlay.requests_p99", AtLeast(1.0), "peer.overlay.requests_p99"),
+    ("mesh.tcp", AtLeast(2.0), "wireguard-go.tcp"),
+    ("mesh.round_trip", CostsAtMost(2.0), "mesh.plain.round_trip"),
+    // Gigabytes per month: half of what version 0.3.0 sends.
+    ("mesh.idle_worker", CostsAtMost(1.0), "5.3"),
+    ("mesh.idle_follower", CostsAtMost(1.0), "6.5"),
+    ("mesh.idle_leader", CostsAtMost(1.0), "9.4"),
     ("cpu.idle_swarm", CostsAtMost(2.0), "cpu.idle_swarm.floor"),
     ("cp.rate", AtLeast(0.8), "cp.tls_between_files"), // The same copy without daemons.
     ("tasks100.cpu_per_task", CostsAtMost(1.3), "tasks100.kernel_per_task"),

@@ -32,6 +32,7 @@ mod images;
 mod large;
 mod logs;
 mod memory;
+mod mesh;
 mod names;
 mod peer;
 mod propagation;
@@ -98,7 +99,7 @@ const MEASUREMENTS: &[Measurement] = &[
     Measurement { name: "docker", peer: Some(peer::service_list), run: docker::measure_api },
     Measurement { name: "attach", peer: None, run: attach::measure_connections },
     Measurement { name: "throughput", peer: Some(peer::throughput), run: throughput::overlay },
-    Measurement { name: "encrypted", peer: None, run: throughput::encrypted },
+    Measurement { name: "encrypted", peer: None, run: mesh::measure },
     Measurement { name: "job", peer: None, run: tasks::job },
     Measurement { name: "crowd", peer: None, run: tasks::crowd },
     Measurement { name: "cp", peer: None, run: exec::measure_copies },

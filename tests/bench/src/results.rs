@@ -97,8 +97,6 @@ const TARGETS: &[Target] = &[
     target("docker.waiting200", 30.0),
     target("docker.idle_memory", 3.0),
     target("attach.one", 5.0),
-    target("encrypted.tcp", 3.0).with_reference("underlay.tcp"),
-    target("encrypted.tcp_to_boringtun.tcp", 3.0).with_reference("boringtun.tcp"),
     target("endpoint.usable_everywhere", 100.0),
     target("silent_node.out_of_rotation", 1.5),
     target("silent_node.known_down", 11.0),

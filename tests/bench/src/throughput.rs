@@ -1,16 +1,10 @@
-//! TCP throughput between containers on two nodes, plain and encrypted, compared with the underlay,
-//! a manually created VXLAN, and the program of boringtun, the WireGuard library that swarmd uses.
+//! TCP throughput between containers on two nodes, compared with a manually created VXLAN.
 
-use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr};
-use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
-use harness::{Lab, Namespace, Node, Probe, Programs, uninterrupted};
-use tunnel::PrivateKey;
+use anyhow::{Context, Result};
+use harness::{Lab, Namespace, Node, Probe, Programs};
 
 use crate::results::{Results, milliseconds};
 use crate::transfer::{request_times, throughput};
@@ -20,12 +14,8 @@ const RUNS: usize = 3;
 const RUN_TIME: Duration = Duration::from_secs(1);
 /// The length of a first, unmeasured transfer, which resolves addresses and performs handshakes.
 const WARM_UP_TIME: Duration = Duration::from_millis(200);
-const CONFIGURE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The first three bytes of the manually created networks, which do not overlap with the lab's.
+/// The first three bytes of the manually created network, which does not overlap with the lab's.
 const VXLAN_PREFIX: &str = "10.97.1";
-const BORINGTUN_PREFIX: &str = "10.97.2";
-/// The version of the boringtun library that the daemon uses.
-const BORINGTUN_CLI: &str = "boringtun-cli@0.7.1";
 
 /// Compares an overlay network with a manually created VXLAN. The VXLAN connects machines without a
 /// daemon, because the daemon's nftables rules would slow it down too.
@@ -34,7 +24,7 @@ pub(crate) fn overlay(programs: &Programs, results: &mut Results) -> Result<()> 
     let mut lab_without_daemons = Lab::new(harness::LabOptions::new(programs.clone()))?;
     lab_without_daemons.add_node()?;
     lab_without_daemons.add_node()?;
-    let (ends, address) = start_tasks(&lab, "-d overlay")?;
+    let (ends, address) = start_tasks(&lab)?;
     let vxlan = ManualVxlan::new(&lab_without_daemons)?;
     let mut overlay_rates = vec![];
     let mut vxlan_rates = vec![];
@@ -55,42 +45,16 @@ pub(crate) fn overlay(programs: &Programs, results: &mut Results) -> Result<()> 
     Ok(())
 }
 
-/// Starts a task on each of two nodes, on a network with these options. Returns their
-/// network namespaces, and the address of the second task.
-fn start_tasks(lab: &Lab, options: &str) -> Result<([Namespace; 2], IpAddr)> {
-    lab.node(0).try_run(&format!("network create {options} net"))?;
+/// Starts a task on each of two nodes, on an overlay network. Returns their network namespaces,
+/// and the address of the second task.
+pub(crate) fn start_tasks(lab: &Lab) -> Result<([Namespace; 2], IpAddr)> {
+    lab.node(0).try_run("network create -d overlay net")?;
     lab.node(0).try_run("service create -d --name web --mode global --network net web:1")?;
     let manager = 0;
     let probes = Probe::of_service(lab, manager, "web", lab.nodes().len())?;
     let (_interface, address, _prefix_length) =
         probes[1].addresses()?.into_iter().next().context("a task has an address")?;
     Ok(([Namespace::of_process(probes[0].pid)?, Namespace::of_process(probes[1].pid)?], address))
-}
-
-/// Compares an encrypted overlay network with the underlay, and with boringtun's own program.
-pub(crate) fn encrypted(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = swarm(programs, SwarmSize { managers: 1, workers: 1 })?;
-    let nodes = [0, 1].map(|index| lab.node(index).net());
-    measure(results, "underlay.tcp", nodes, lab.node(1).address())?;
-
-    let (ends, address) = start_tasks(&lab, "-d overlay --opt encrypted")?;
-    measure(results, "encrypted.tcp", ends.each_ref(), address)?;
-    let addresses = [0, 1].map(|index| lab.node(index).address());
-    match boringtun_program().and_then(|program| Boringtun::new(&program, nodes, addresses)) {
-        Ok(tunnel) => {
-            let address = format!("{BORINGTUN_PREFIX}.2").parse()?;
-            measure(results, "boringtun.tcp", nodes, address)?;
-            drop(tunnel);
-        }
-        Err(error) => eprintln!("# boringtun's own device is not measured: {error:#}"),
-    }
-    results.add_ratio("encrypted.tcp", "boringtun.tcp");
-    Ok(())
-}
-
-fn measure(results: &mut Results, name: &str, ends: [&Namespace; 2], to: IpAddr) -> Result<()> {
-    results.add(name, "Gbit/s", rates(ends, to).with_context(|| name.to_owned())?);
-    Ok(())
 }
 
 /// The rates of several transfers in Gbit/s.
@@ -171,96 +135,4 @@ impl Drop for ManualVxlan<'_> {
             }
         }
     }
-}
-
-/// boringtun's own program, installed in the target directory.
-fn boringtun_program() -> Result<PathBuf> {
-    let executable = std::env::current_exe()?;
-    // The executable is `TARGET/TRIPLE/PROFILE/swarm-bench`.
-    let target = executable.ancestors().nth(3).context("a program lies in target")?;
-    let root = target.join("bench-tools");
-    let program = root.join("bin/boringtun-cli");
-    if !program.is_file() {
-        let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-        let installed = Command::new(cargo)
-            .args(["install", "--quiet", "--locked", BORINGTUN_CLI, "--root"])
-            .arg(&root)
-            .status()?;
-        ensure!(installed.success(), "cargo install {BORINGTUN_CLI}: {installed}");
-    }
-    Ok(program)
-}
-
-/// Two boringtun tunnels, one per node.
-struct Boringtun(Vec<Child>);
-
-impl Boringtun {
-    fn new(program: &Path, nodes: [&Namespace; 2], addresses: [IpAddr; 2]) -> Result<Self> {
-        let keys = [PrivateKey::generate(), PrivateKey::generate()];
-        let mut tunnels = Self(Vec::new());
-        for (index, node) in nodes.into_iter().enumerate() {
-            // The path of its socket contains the device name, which must be unique on the host.
-            let device = format!("bt{}x{index}", std::process::id());
-            let child = node.inside(|| {
-                let child = Command::new(program)
-                    .args(["--foreground", "--disable-drop-privileges", &device])
-                    .stdout(Stdio::null())
-                    .stderr(Stdio::null())
-                    .spawn();
-                child.context("starting boringtun")
-            })?;
-            tunnels.0.push(child);
-            let number = index + 1;
-            let other = 1 - index;
-            let other_number = other + 1;
-            configure(
-                &device,
-                &format!(
-                    "private_key={}\nlisten_port=51999\npublic_key={}\n\
-                     endpoint={}:51999\nallowed_ip={BORINGTUN_PREFIX}.{other_number}/32\n",
-                    hex(&*keys[index].to_bytes()),
-                    hex(&keys[other].public().0),
-                    addresses[other],
-                ),
-            )?;
-            node.ip(&format!("addr add {BORINGTUN_PREFIX}.{number}/24 dev {device}"))?;
-            node.ip(&format!("link set {device} mtu 1420 up"))?; // WireGuard's default MTU.
-        }
-        Ok(tunnels)
-    }
-}
-
-impl Drop for Boringtun {
-    fn drop(&mut self) {
-        for child in &mut self.0 {
-            drop(child.kill()); // It may have exited already.
-            drop(child.wait());
-        }
-    }
-}
-
-/// Configures a tunnel through its socket, once the socket exists.
-fn configure(device: &str, settings: &str) -> Result<()> {
-    let path = format!("/var/run/wireguard/{device}.sock");
-    let start = Instant::now();
-    let mut stream = loop {
-        match UnixStream::connect(&path) {
-            Ok(stream) => break stream,
-            Err(error) if start.elapsed() > CONFIGURE_TIMEOUT => {
-                return Err(error).with_context(|| format!("connecting to {path}"));
-            }
-            Err(_) => std::thread::sleep(Duration::from_millis(10)),
-        }
-    };
-    stream.set_read_timeout(Some(CONFIGURE_TIMEOUT))?;
-    stream.write_all(format!("set=1\n{settings}\n").as_bytes())?;
-    let mut buffer = [0; 256];
-    let length = uninterrupted(|| stream.read(&mut buffer))?;
-    let response = String::from_utf8_lossy(&buffer[..length]);
-    ensure!(response.contains("errno=0"), "boringtun answers {response:?}");
-    Ok(())
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

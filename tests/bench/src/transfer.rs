@@ -1,7 +1,7 @@
 //! TCP throughput, and the time of small requests, between two network namespaces.
 
 use std::io::{ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::thread::ScopedJoinHandle;
 use std::time::{Duration, Instant};
 
@@ -104,6 +104,31 @@ pub(crate) fn request_times(
     let mut times = from.inside(|| (0..REQUESTS).map(request).collect::<Result<Vec<_>>>())?;
     times.sort();
     Ok(times)
+}
+
+/// The median time of small requests, one after the other on an open connection.
+pub(crate) fn round_trip(from: &Namespace, to: &Namespace, address: IpAddr) -> Result<Duration> {
+    let listener = to.inside(|| Ok(TcpListener::bind((address, 0))?))?;
+    let mut client = from.inside(|| connect(listener.local_addr()?))?;
+    let (mut server, _) = listener.accept()?;
+    client.set_read_timeout(Some(TIMEOUT))?;
+    let mut message = [0; MESSAGE_BYTES];
+    // This thread ends with an error when the client closes the connection.
+    std::thread::spawn(move || -> Result<()> {
+        loop {
+            server.read_exact(&mut message)?;
+            server.write_all(&message)?;
+        }
+    });
+    let request = |_number| {
+        let start = Instant::now();
+        client.write_all(&message)?;
+        client.read_exact(&mut message)?;
+        Ok(start.elapsed())
+    };
+    let mut times = (0..REQUESTS).map(request).collect::<Result<Vec<_>>>()?;
+    times.sort();
+    Ok(times[REQUESTS / 2])
 }
 
 /// Connects with retries, because a new network can drop the first packets.

@@ -45,6 +45,8 @@ pub enum Client {
     Cfssl,
     /// A proxy with which the benchmarks compare ours.
     Caddy,
+    /// The WireGuard with which they compare a mesh. Debian 12 has a version without offloads.
+    WireguardGo,
     /// The program that saves backups, and a server for S3.
     Restic,
     Minio,
@@ -102,6 +104,7 @@ impl Client {
             Self::Crane => (CondaForge("crane=0.21.6"), "bin/crane"),
             Self::Cfssl => (DebianUnstable("golang-cfssl"), "usr/bin/cfssl"),
             Self::Caddy => (CondaForge("caddy=2.11.2"), "bin/caddy"),
+            Self::WireguardGo => (DebianUnstable("wireguard-go"), "usr/bin/wireguard-go"),
             Self::Restic => (CondaForge("restic=0.18.1"), "bin/restic"),
             Self::DebianRestic => (DebianUnstable("restic"), "usr/bin/restic"),
             Self::Lego => (DebianUnstable("lego"), "usr/bin/lego"),

@@ -77,6 +77,7 @@ pub(crate) const BENCH: &[Tool] = &[
     BTRFS,
     tool("wrk", "wrk", "loads proxies with HTTP/1.1"),
     tool("h2load", "nghttp2-client", "loads proxies with HTTP/2"),
+    tool("wg", "wireguard-tools", "configures wireguard-go, with which a mesh is compared"),
 ];
 
 /// The tools of `cargo xtask record`, which records the behavior of Docker.

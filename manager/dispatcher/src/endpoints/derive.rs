@@ -113,7 +113,7 @@ pub(super) fn network(
 }
 
 /// Whether every node may forward connections to the tasks of a service. The ports of the previous
-/// spec count too, because their connections stay open until the tasks end.
+/// spec count too, so that their connections stay open until the next update.
 pub(super) fn has_ingress_ports(service: &Service) -> bool {
     let previous = service.previous_spec.iter().flat_map(|spec| &spec.endpoint.ports);
     service.endpoint.ports.iter().chain(previous).any(|port| port.mode == PublishMode::Ingress)

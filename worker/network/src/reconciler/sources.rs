@@ -31,9 +31,10 @@ impl SourceRules {
             senders: senders.extract_if(.., |sender| !kept.contains(&*sender.port)).collect(),
             ingress_ports: ingress_ports.extract_if(.., |port| !kept.contains(&**port)).collect(),
         };
-        // The first sender creates the rules, and the last one removes them.
+        // The first sender creates the rules, and the last one removes them. Without rules, there
+        // are no sets to change.
         let needs_rules = !senders.is_empty() || !policy.senders.is_empty();
-        if had_rules != needs_rules {
+        if had_rules != needs_rules || (!needs_rules && outdated != policy) {
             self.record(policy);
         } else if self.try_change(&outdated, policy) {
             return Ok(());

@@ -66,6 +66,11 @@ impl Wire {
         content: &[u8],
         random: &mut impl RngExt,
     ) -> Option<Vec<u8>> {
+        // A node also responds to one that is not its peer yet, but remembers no identities for
+        // it. Such a response must not offer short packets.
+        if !self.exchanges.contains_key(&to) {
+            return self.keys.seal_with(content, random.random());
+        }
         self.shorten(to, content).or_else(|| self.keys.seal(content, random))
     }
 
@@ -207,6 +212,15 @@ mod tests {
         let lost = a.packet(&b, &a.content(&b, Message::Ping(7)));
         assert_eq!(restarted.wire.decode(a.identity.address, &lost), None);
         assert_eq!(a.probe(&mut restarted), [SEALED; 2]);
+    }
+
+    #[test]
+    fn node_that_does_not_know_the_sender_gets_sealed_pings() {
+        let [mut a, mut b] = [1, 2].map(node);
+        b.wire.configure(keys(), &[]);
+        for _ in 0..3 {
+            assert_eq!(a.probe(&mut b), [SEALED; 2]);
+        }
     }
 
     #[test]

@@ -47,8 +47,7 @@ async fn resolve(text: &str) -> Result<Vec<SocketAddr>, Error> {
     };
     let Some((host, port)) = host_and_port.filter(|_| is_name) else { return Ok(vec![remote?]) };
     let failed = |source| Error::Lookup { host: host.to_owned(), source };
-    let mut found: Vec<SocketAddr> =
-        tokio::net::lookup_host((host, port)).await.map_err(failed)?.collect();
+    let mut found = background::lookup_host(host, port).await.map_err(failed)?;
     if found.is_empty() {
         return Err(failed(std::io::ErrorKind::NotFound.into()));
     }

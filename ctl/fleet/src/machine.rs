@@ -182,8 +182,8 @@ impl Machine {
     pub async fn translated_address(&self) -> Option<IpAddr> {
         let local = self.local_address().filter(|address| !is_public(*address))?;
         let host = self.ssh.real_host()?;
-        let addresses = tokio::net::lookup_host((host, 0)).await.ok()?;
-        let mut ips = addresses.map(|address| address.ip());
+        let addresses = background::lookup_host(host, 0).await.ok()?;
+        let mut ips = addresses.iter().map(|address| address.ip());
         ips.find(|address| is_public(*address) && address.is_ipv4() == local.is_ipv4())
     }
 

@@ -13,7 +13,6 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::rt::TokioIo;
 use tls_client::{PemFile, PemFileError, TrustedCertificates};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::lookup_host;
 use tokio_rustls::TlsConnector;
 use types::certificate::{LegoCall, LegoOutcome};
 
@@ -80,8 +79,8 @@ impl Internet for HostInternet {
     }
 
     async fn resolve(&self, host: String) -> BTreeSet<IpAddr> {
-        match tokio::time::timeout(RESOLVE_TIMEOUT, lookup_host((host, 0))).await {
-            Ok(Ok(addresses)) => addresses.map(|address| address.ip()).collect(),
+        match tokio::time::timeout(RESOLVE_TIMEOUT, background::lookup_host(&host, 0)).await {
+            Ok(Ok(addresses)) => addresses.iter().map(|address| address.ip()).collect(),
             Ok(Err(_)) | Err(_) => BTreeSet::new(),
         }
     }

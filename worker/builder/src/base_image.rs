@@ -95,7 +95,7 @@ fn find_in_scope(scope: &Scope, images: &ImageStore, name: &Reference) -> Option
 
 /// Fails if a deployer names a registry in the network of the node.
 async fn check_registry(scope: &Scope, name: &Reference) -> Result<(), Error> {
-    let addresses = tokio::net::lookup_host((registry_host(name), 0)).await;
+    let addresses = background::lookup_host(registry_host(name), 0).await;
     // If the name has no address, the download reports that, or uses a proxy.
     let is_public = addresses.into_iter().flatten().all(|address| is_public(address.ip()));
     if is_public || scope.deployer.allows_image(name) {

@@ -74,11 +74,11 @@ async fn resolve(host: &str) -> Result<IpAddr, String> {
         return Ok(address);
     }
     let any_port = 0;
-    let mut found = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host, any_port)))
+    let found = tokio::time::timeout(LOOKUP_TIMEOUT, background::lookup_host(host, any_port))
         .await
         .map_err(|_| format!("no address found for {host:?} in time"))?
         .map_err(|error| format!("no address found for {host:?}: {error}"))?;
-    Ok(found.next().ok_or_else(|| format!("no address found for {host:?}"))?.ip())
+    Ok(found.first().ok_or_else(|| format!("no address found for {host:?}"))?.ip())
 }
 
 #[cfg(test)]

@@ -7,14 +7,16 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
+
+use crate::lookup_host;
 
 /// Delay before the next address is tried too. Hosts often have an unreachable IPv6 address.
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(300);
 
 /// Resolves a host, and connects to its addresses like [`dial`].
 pub async fn dial_host(host: &str, port: u16) -> io::Result<TcpStream> {
-    dial_any(lookup_host((host, port)).await?.collect()).await
+    dial_any(lookup_host(host, port).await?).await
 }
 
 /// Connects to the first of these IP addresses that accepts, and sets `TCP_NODELAY`, so that small

@@ -260,10 +260,10 @@ fn is_loopback_ip(ip: &IpAddr) -> bool {
 }
 
 async fn resolve(host: &str) -> Result<Vec<IpAddr>, Failure> {
-    let found = tokio::net::lookup_host((host, 0))
+    let found = background::lookup_host(host, 0)
         .await
         .map_err(|error| Failure::temporary(format!("cannot resolve {host}: {error}")))?;
-    Ok(found.map(|address| address.ip()).collect())
+    Ok(found.iter().map(|address| address.ip()).collect())
 }
 
 /// Performs the TLS handshake. With `skip_verify`, any certificate of the server is accepted.

@@ -31,8 +31,12 @@ fn invalid_requests_and_clients_leave_nothing_behind() {
 }
 
 fn statistics_have_each_interface_and_processor(node: &Node, docker: &Docker) {
-    docker.sh("docker network create second; docker network connect second up").unwrap();
-    let response = request(node, "GET /containers/up/stats?stream=0&one-shot=1", "").unwrap();
+    let measure = || request(node, "GET /containers/up/stats?stream=0&one-shot=1", "").unwrap();
+    docker.sh("docker network create second").unwrap();
+    // The next request must not receive this measurement, although it is recent.
+    measure();
+    docker.sh("docker network connect second up").unwrap();
+    let response = measure();
     let statistics: serde_json::Value = serde_json::from_str(&response.text()).unwrap();
     let interfaces = statistics["networks"].as_object().unwrap();
     assert_eq!(interfaces.keys().collect::<Vec<_>>(), ["eth0", "eth1"]);

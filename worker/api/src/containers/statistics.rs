@@ -146,16 +146,10 @@ impl Containers {
     pub async fn measure_first(&self, query: &StatisticsQuery) -> Result<Vec<Usage>, Error> {
         let keys = &query.keys;
         let tasks_only = query.tasks_only;
-        let unmatched_key = |measurement: &Measurement| {
-            keys.iter().find(|key| select(&measurement.containers, key).is_empty())
-        };
-        let mut first =
-            self.recent_measurement(query.effective_interval()).await?.visible(tasks_only);
-        if unmatched_key(&first).is_some() {
-            // The container can have started since the measurement of another client.
-            first = self.recent_measurement(Duration::ZERO).await?.visible(tasks_only);
-        }
-        let Some(key) = unmatched_key(&first) else { return Ok(first.selected(keys)) };
+        // An older measurement could lack a container or a network that the client has just added.
+        let first = self.recent_measurement(Duration::ZERO).await?.visible(tasks_only);
+        let unmatched_key = keys.iter().find(|key| select(&first.containers, key).is_empty());
+        let Some(key) = unmatched_key else { return Ok(first.selected(keys)) };
         if !tasks_only && matches!(self.find(key).await, Ok(Some(_))) {
             return Err(ErrorKind::Conflict.error(format!("container {key} is not running")));
         }
@@ -164,7 +158,8 @@ impl Containers {
 
     /// A further measurement, without the containers that have ended.
     pub async fn measure(&self, query: &StatisticsQuery) -> Result<Vec<Usage>, Error> {
-        let latest = self.recent_measurement(query.effective_interval()).await?;
+        // With half of the interval, a client never receives the same measurement twice.
+        let latest = self.recent_measurement(query.effective_interval() / 2).await?;
         Ok(latest.visible(query.tasks_only).selected(&query.keys))
     }
 
@@ -181,11 +176,12 @@ impl Containers {
         containers.filter(NodeContainer::is_running).map(named).collect()
     }
 
-    /// Returns the latest measurement if it is younger than half of the client's `interval`, and
-    /// otherwise measures again. A client thus never receives the same measurement twice.
-    async fn recent_measurement(&self, interval: Duration) -> Result<Measurement, Error> {
+    /// Returns the latest measurement if it began less than `age_max` before this call, and otherwise
+    /// measures again. Clients that wait for the lock together thus share the next measurement.
+    async fn recent_measurement(&self, age_max: Duration) -> Result<Measurement, Error> {
+        let requested = Instant::now();
         let mut latest = self.latest_measurement.0.lock().await;
-        let is_current = |measurement: &&Measurement| measurement.started.elapsed() < interval / 2;
+        let is_current = |measurement: &&Measurement| measurement.started + age_max > requested;
         if let Some(current) = latest.as_ref().filter(is_current) {
             return Ok(current.clone());
         }

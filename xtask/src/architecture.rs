@@ -224,6 +224,7 @@ const ALLOWED_INTERNAL: &[(&str, &[&str])] = &[
     (
         "swarm-ctl-fleet",
         &[
+            "swarm-background",
             "swarm-ctl-client",
             "swarm-failure",
             "swarm-findings",

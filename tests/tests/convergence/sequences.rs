@@ -41,7 +41,9 @@ fn rare_sequences_of_longer_runs_keep_the_rules() {
     use types::update::{FailureAction, UpdateOrder::StartFirst};
 
     #[rustfmt::skip]
-    let sequences: [&[Command]; 15] = [
+    let sequences: [&[Command]; 16] = [
+        // A failing database pauses a version that runs in all slots, and then restarts it.
+        &[DeployAgain, Wait(500), Deploy(Web, Slow), Wait(4000), Deploy(Database, CrashesLate)],
         // A failing version interrupts a rollback that keeps the image.
         &[DeployAgain, Wait(500), Deploy(Web, Slow), Command::Scale(Web, 1), DeployAgain, Command::RotateSecret, Wait(8000),
             Update(Database, Slow), Wait(0), StackRollback, Wait(300), UpdateWithoutRoute(CrashesLate)],

@@ -443,7 +443,9 @@ impl Observations {
         if visitors.versions.len() == 1 && specs.any(|spec| version(&spec.task) == oldest) {
             self.worked.insert(oldest);
         }
+        // A failed dependency can pause a good version in all slots, which visitors may then leave.
         if visitors.sole_version == Some(version(&service.spec.task))
+            && !(service.is_paused() && service.fallback().is_some())
             && is_good(&service.spec.task)
             && visitors.is_settled
             && !is_partial_trial

@@ -19,6 +19,9 @@ const LINE_BYTES_MAX: usize = 128 << 20;
 const ERRORS_MAX: usize = 20;
 /// restic repeats a failed request for a quarter of an hour, and prints this each time.
 const RETRY_MESSAGE: &str = "returned error, retrying after";
+/// ssh begins its long warning about a changed host key with this banner, and ends with this reason.
+const SSH_BANNER: &str = "subprocess ssh: @@@@";
+const SSH_WRONG_KEY: &str = "subprocess ssh: Host key verification failed.";
 const SHORT_RETRIES_MAX: usize = 2;
 /// restic has no exit code for full storage. These are the words of Linux, HTTP, MinIO and B2.
 const FULL_MESSAGES: [&str; 6] = [
@@ -113,15 +116,18 @@ impl Output {
 
     /// The first and the last message.
     fn causes(&self) -> Vec<&str> {
-        // ssh prints a banner first, and the reason last.
-        let of_ssh = self.errors.iter().rfind(|line| line.starts_with("subprocess ssh: "));
-        let lines = of_ssh.or(self.errors.first()).into_iter().chain(self.errors.last());
+        let errors = || self.errors.iter().map(String::as_str);
+        // ssh prints the reason last, but restic can exit before it has passed on all of a warning.
+        let of_ssh = if errors().any(|line| line.starts_with(SSH_BANNER)) {
+            Some(SSH_WRONG_KEY)
+        } else {
+            errors().rfind(|line| line.starts_with("subprocess ssh: "))
+        };
+        let lines = of_ssh.or(errors().next()).into_iter().chain(errors().next_back());
         let mut causes: Vec<&str> = lines
             .map(|line| {
                 let retry = line.split_once(RETRY_MESSAGE);
-                retry
-                    .and_then(|(_, rest)| rest.split_once(": "))
-                    .map_or(&**line, |(_, cause)| cause)
+                retry.and_then(|(_, rest)| rest.split_once(": ")).map_or(line, |(_, cause)| cause)
             })
             .collect();
         causes.dedup();
@@ -284,7 +290,12 @@ mod tests {
             ),
             (
                 Some(1),
-                "subprocess ssh: @@@@\nsubprocess ssh: Host key verification failed.\nFatal: no session",
+                "subprocess ssh: hello\nsubprocess ssh: Permission denied\nFatal: no session",
+                "restic has exited with 1: subprocess ssh: Permission denied: no session",
+            ),
+            (
+                Some(1),
+                "subprocess ssh: @@@@@@\nsubprocess ssh: @ WARNING\nFatal: no session",
                 "restic has exited with 1: subprocess ssh: Host key verification failed.: no session",
             ),
             (

@@ -280,10 +280,12 @@ mod slow {
                 ensure!(left.trim().is_empty(), left);
                 Ok(())
             });
-            // Only the data remains.
+            // Only the data remains. The image of the queue declares a volume without a name.
             let volumes = node.ctl(&["volume", "ls", "-q"]).unwrap();
             let kept = ["wiki_pages", "voting_votes", "monitoring_metrics"];
-            assert!(volumes.lines().all(|volume| kept.contains(&volume)), "{volumes}");
+            let is_data =
+                |name: &str| kept.contains(&name) || name.starts_with("voting.own.queue.");
+            assert!(volumes.lines().all(is_data), "{volumes}");
         }
     }
 }

@@ -134,7 +134,9 @@ fn postgres_and_its_swarm_return_after_the_loss_of_all_machines() {
     let manager = lab.node(3);
     assert_eq!(transactions(manager), restored);
     run_client(manager, "pg_amcheck --install-missing --heapallindexed");
-    assert_eq!(manager.run("exec shop_db.1 cat /run/secrets/password"), "horse");
+    // The first backup of the restored swarm can pause the container.
+    let password = wait_ok("exec", || manager.try_run("exec shop_db.1 cat /run/secrets/password"));
+    assert_eq!(password, "horse");
     let site = Site::https(HOST, &site_root).unwrap();
     wait_ok("the built image", || {
         ensure!(lab.outside(|| site.get(manager.address(), "/", &[]))? == STACK);

@@ -88,9 +88,12 @@ fn fill(node: &Node, free_bytes: u64) -> PathBuf {
     let path = node.state_dir().join("filler");
     let mut filler = std::fs::File::create(&path).unwrap();
     let block = vec![1_u8; 1 << 20];
-    while filler.write_all(&block).is_ok() {}
-    let size = filler.metadata().unwrap().len();
-    filler.set_len(size - free_bytes).unwrap();
+    // The disk must never be fuller than that, or the node could report it as nearly full.
+    let has_more_room = || {
+        let disk = rustix::fs::statvfs(&path).unwrap();
+        free_bytes == 0 || disk.f_bavail * disk.f_frsize > free_bytes
+    };
+    while has_more_room() && filler.write_all(&block).is_ok() {}
     path
 }
 
@@ -183,7 +186,12 @@ fn full_target_leaves_the_task_on_the_source() {
     assert_stayed(source, target);
 
     std::fs::remove_file(filler).unwrap();
-    lab.node(0).run(&line);
+    // Managers refuse the move until the target has measured its disk again. Other errors count.
+    let moved = wait_ok("room on the target", || match lab.node(0).try_run(&line) {
+        Err(error) if error.to_string().contains("the disk is nearly full") => Err(error),
+        result => Ok(result),
+    });
+    moved.unwrap();
     writer.assert_moved(source, target);
 }
 

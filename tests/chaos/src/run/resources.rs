@@ -95,9 +95,11 @@ fn count_resources(node: &Node) -> Result<Counts> {
     let lowest_pid = node.pids_of("swarmd")?.into_iter().min();
     let daemon = lowest_pid.with_context(|| format!("{} has no daemon", node.name()))?;
     let descriptors = std::fs::read_dir(proc.join(format!("{daemon}/fd")))?;
-    // The cache of builds and the logs of removed tasks stay by design, within their own limits.
+    // The cache of builds, the logs of removed tasks and the one file that lists removed volumes stay
+    // by design.
     let state = node.state_dir();
-    let kept = [state.join("worker/builds"), state.join("worker/kept-logs")];
+    let kept =
+        ["worker/builds", "worker/kept-logs", "volumes/.removed.json"].map(|path| state.join(path));
     let is_kept = |path: &PathBuf| kept.iter().any(|dir| path.starts_with(dir));
     let roots = [state.join("worker"), state.join("volumes"), path_in(node, RUN_DIR)?];
     let files = roots.iter().flat_map(|root| tree(root)).filter(|path| !is_kept(path));

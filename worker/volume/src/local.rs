@@ -70,9 +70,6 @@ async fn with_address(flags: &str, host: &str) -> Result<String, String> {
 }
 
 async fn resolve(host: &str) -> Result<IpAddr, String> {
-    if let Ok(address) = host.parse() {
-        return Ok(address);
-    }
     let any_port = 0;
     let found = tokio::time::timeout(LOOKUP_TIMEOUT, background::lookup_host(host, any_port))
         .await

@@ -444,8 +444,11 @@ impl Observations {
             self.worked.insert(oldest);
         }
         // A failed dependency can pause a good version in all slots, which visitors may then leave.
+        let cause = service.update_status.as_ref().and_then(|status| status.cause);
+        let is_blocked =
+            service.is_paused() && matches!(cause, Some(UpdateCause::DependencyFailed(_)));
         if visitors.sole_version == Some(version(&service.spec.task))
-            && !(service.is_paused() && service.fallback().is_some())
+            && !(is_blocked && service.fallback().is_some())
             && is_good(&service.spec.task)
             && visitors.is_settled
             && !is_partial_trial

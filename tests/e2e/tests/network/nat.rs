@@ -197,6 +197,22 @@ fn mesh_connects_workers_behind_different_routers() {
 }
 
 #[test]
+fn worker_behind_a_router_reaches_the_second_address_of_a_manager() {
+    if !harness::has_containers() || !harness::has_package("nft", "nftables") {
+        return;
+    }
+    let Some(mut lab) = harness::lab() else { return };
+    let (_routers, join) = manager_and_routers(&mut lab, &["--mesh"], &[Nat::RandomPorts]);
+    let [manager, worker] = lab.nodes() else { unreachable!("the lab has two nodes") };
+    // As with a floating address, the kernel keeps the first one as the source of its packets.
+    let second = "10.0.0.101";
+    manager.net().ip(&format!("addr add {second}/24 dev eth0")).unwrap();
+    manager.run(&format!("swarm advertise {second}"));
+    worker.run(&join.replace(&manager.address().to_string(), second));
+    start_connected_tasks(&lab, 2);
+}
+
+#[test]
 fn node_behind_nat_works_with_its_own_address_or_is_isolated() {
     if !harness::has_package("nft", "nftables") {
         return;

@@ -18,7 +18,7 @@ use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
 use crate::mesh::Probe;
 use crate::path::Due;
 use crate::peers::{Link, Peer};
-use crate::socket::Socket;
+use crate::socket::{Endpoint, Socket};
 use crate::table::{AdoptedDevices, Table};
 use crate::{DesiredTunnels, Error, MESH_DEVICE};
 
@@ -231,14 +231,14 @@ impl Shared {
     }
 
     /// Sends a buffer with one or more packets of `packet_size`; the last one may be shorter.
-    fn send(&self, packets: &[u8], packet_size: usize, to: SocketAddr) {
-        let socket = match (to, &self.v6) {
+    fn send(&self, packets: &[u8], packet_size: usize, to: Endpoint) {
+        let socket = match (to.remote, &self.v6) {
             (SocketAddr::V4(_), _) => &self.v4,
             (SocketAddr::V6(_), Some(socket)) => socket,
             (SocketAddr::V6(_), None) => return increment(&self.counters.failed),
         };
         if let Err(error) = socket.send(packets, packet_size, to) {
-            tracing::debug!(%error, %to, "failed to send encrypted packets");
+            tracing::debug!(%error, to = %to.remote, "failed to send encrypted packets");
             increment(&self.counters.failed);
         }
     }

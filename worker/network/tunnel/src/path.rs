@@ -18,6 +18,8 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use crate::socket::Endpoint;
+
 /// Time between an answer and the next probe, while the path carries traffic.
 const BUSY_PERIOD: Duration = Duration::from_millis(400);
 /// The same for an idle path. Some routers forget a mapping after 30 seconds.
@@ -34,8 +36,8 @@ const SHORT_RETRIES_END: Duration = Duration::from_secs(10);
 pub(crate) struct Path {
     /// The addresses from the managers, the more promising one first.
     configured: Vec<SocketAddr>,
-    /// The source of the last authentic packet. Only set in a mesh.
-    learned: Option<SocketAddr>,
+    /// The source and the destination of the last authentic packet. Only set in a mesh.
+    learned: Option<Endpoint>,
     is_relay: bool,
     is_working: bool,
     /// Whether a packet other than gossip was sent since the last probe.
@@ -74,13 +76,13 @@ impl Path {
     }
 
     /// The destinations of a handshake. The first one also receives all other packets.
-    pub(crate) fn endpoints(&self) -> impl Iterator<Item = SocketAddr> {
-        let others = self.configured.iter().filter(|address| Some(**address) != self.learned);
-        self.learned.into_iter().chain(others.copied())
+    pub(crate) fn endpoints(&self) -> impl Iterator<Item = Endpoint> {
+        let others = self.configured.iter().filter(|address| Some(**address) != self.learned());
+        self.learned.into_iter().chain(others.copied().map(Endpoint::from))
     }
 
     pub(crate) fn learned(&self) -> Option<SocketAddr> {
-        self.learned
+        self.learned.map(|endpoint| endpoint.remote)
     }
 
     pub(crate) fn is_working(&self) -> bool {
@@ -102,7 +104,7 @@ impl Path {
     }
 
     /// Records an authentic packet that is not a replay.
-    pub(crate) fn note_received(&mut self, from: SocketAddr) {
+    pub(crate) fn note_received(&mut self, from: Endpoint) {
         self.learned = Some(from);
         self.has_received = !self.is_working;
     }
@@ -145,6 +147,8 @@ impl Path {
             return Due::Nothing;
         }
         self.retried_at = Some(now);
+        // The own address may be what is broken, for example if the machine has a new uplink.
+        self.learned = self.learned().map(Endpoint::from);
         Due::HandshakeAndProbe
     }
 
@@ -232,9 +236,23 @@ mod tests {
             ["192.0.2.1:51820", "10.0.0.1:51820", "192.0.2.1:7"].map(|text| text.parse().unwrap());
         let mut path = Path::default();
         path.configure(vec![router, private], false);
-        path.note_received(private);
-        assert!(path.endpoints().eq([private, router]));
-        path.note_received(mapped);
-        assert!(path.endpoints().eq([mapped, router, private]));
+        path.note_received(private.into());
+        assert!(path.endpoints().eq([private, router].map(Endpoint::from)));
+        path.note_received(mapped.into());
+        assert!(path.endpoints().eq([mapped, router, private].map(Endpoint::from)));
+    }
+
+    #[test]
+    fn broken_path_gives_up_its_local_address() {
+        let start = Instant::now();
+        let remote = "192.0.2.1:7".parse().unwrap();
+        let learned = Endpoint { remote, local: "10.0.0.2".parse().ok() };
+        let mut path = Path::default();
+        path.note_answer(start);
+        path.note_received(learned);
+        assert_eq!(path.tick(start + IDLE_PERIOD), Due::Probe);
+        assert!(path.endpoints().eq([learned]));
+        assert_eq!(path.tick(start + IDLE_PERIOD + ANSWER_TIMEOUT), Due::HandshakeAndProbe);
+        assert!(path.endpoints().eq([remote.into()]));
     }
 }

@@ -1,6 +1,6 @@
 //! UDP socket that sends and receives many packets of equal size per call. The kernel splits them
 //! (generic segmentation offload, GSO) and joins them (generic receive offload, GRO).
-#![allow(unsafe_code, reason = "no safe wrapper has the control messages for segmentation")]
+#![allow(unsafe_code, reason = "no safe wrapper has all of these control messages")]
 
 use std::io;
 use std::mem::{size_of, zeroed};
@@ -12,6 +12,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 const UDP_SEGMENT: libc::c_int = 103;
 const UDP_GRO: libc::c_int = 104;
 
+/// The level and the type of a control message.
+type ControlKind = (libc::c_int, libc::c_int);
+/// The control messages with the local address of a packet.
+const LOCAL_V4: ControlKind = (libc::IPPROTO_IP, libc::IP_PKTINFO);
+const LOCAL_V6: ControlKind = (libc::IPPROTO_IPV6, libc::IPV6_PKTINFO);
+
 /// Maximum number of packets per call (`UDP_MAX_SEGMENTS` of the oldest kernels).
 const SEGMENTS_MAX: usize = 64;
 
@@ -21,8 +27,24 @@ const SEND_BYTES_MAX: usize = 65_000;
 /// Size of the socket buffers: a burst of some milliseconds at 10 Gbit/s.
 const BUFFER_BYTES: libc::c_int = 4 << 20;
 
-/// Buffer for the control messages of a call: 64 bytes suffice, and `u64` aligns their header.
+/// Buffer for the control messages of a call. The segment size and a local IPv6 address need 64
+/// bytes, and `u64` aligns their headers.
 type Control = [u64; 8];
+
+/// The address of a peer, and the own address that the peer uses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Endpoint {
+    pub(crate) remote: SocketAddr,
+    /// A router with NAT only passes responses from the address that the peer has sent to. Without
+    /// a value, the kernel selects the source, usually the first address of an interface.
+    pub(crate) local: Option<IpAddr>,
+}
+
+impl From<SocketAddr> for Endpoint {
+    fn from(remote: SocketAddr) -> Self {
+        Self { remote, local: None }
+    }
+}
 
 #[derive(Debug)]
 pub(crate) struct Socket {
@@ -51,6 +73,9 @@ impl Socket {
         if domain == libc::AF_INET6 {
             // Otherwise this socket would also claim the port of the IPv4 socket.
             set_option(fd, libc::IPPROTO_IPV6, libc::IPV6_V6ONLY, 1)?;
+            set_option(fd, libc::IPPROTO_IPV6, libc::IPV6_RECVPKTINFO, 1)?;
+        } else {
+            set_option(fd, libc::IPPROTO_IP, libc::IP_PKTINFO, 1)?;
         }
         // The FORCE options exceed the system's limit, but need CAP_NET_ADMIN. With the smaller
         // buffers of the fallback, only bursts lose packets.
@@ -73,7 +98,16 @@ impl Socket {
     }
 
     /// Sends packets of `size` bytes; the last one may be shorter. Callers treat errors as loss.
-    pub(crate) fn send(&self, packets: &[u8], size: usize, to: SocketAddr) -> io::Result<()> {
+    pub(crate) fn send(&self, packets: &[u8], size: usize, to: Endpoint) -> io::Result<()> {
+        match self.send_batches(packets, size, to) {
+            Err(error) if to.local.is_some() && refuses_source(&error) => {
+                self.send_batches(packets, size, to.remote.into())
+            }
+            result => result,
+        }
+    }
+
+    fn send_batches(&self, packets: &[u8], size: usize, to: Endpoint) -> io::Result<()> {
         let bytes_per_call = packets_per_call(size) * size;
         for chunk in packets.chunks(bytes_per_call) {
             if chunk.len() > size && self.supports_gso.load(Ordering::Relaxed) {
@@ -96,8 +130,8 @@ impl Socket {
     }
 
     /// Makes one system call. With a `size`, the kernel splits `bytes` into packets of that size.
-    fn send_once(&self, bytes: &[u8], size: Option<usize>, to: SocketAddr) -> io::Result<()> {
-        let (mut raw, len) = to_sockaddr(to);
+    fn send_once(&self, bytes: &[u8], size: Option<usize>, to: Endpoint) -> io::Result<()> {
+        let (mut raw, len) = to_sockaddr(to.remote);
         let mut iovec =
             libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
         let mut control = Control::default();
@@ -107,27 +141,34 @@ impl Socket {
         message.msg_namelen = len;
         message.msg_iov = &raw mut iovec;
         message.msg_iovlen = 1;
+        let mut control_len = 0;
         if let Some(size) = size {
             let size = u16::try_from(size).map_err(|_| io::ErrorKind::InvalidInput)?;
-            message.msg_control = control.as_mut_ptr().cast();
-            let data_len = size_of::<u16>() as libc::c_uint;
-            // SAFETY: `control` is aligned for a header, and has room for one message with a `u16`.
-            unsafe {
-                message.msg_controllen = libc::CMSG_SPACE(data_len) as _;
-                let header = libc::CMSG_FIRSTHDR(&raw const message);
-                (*header).cmsg_level = libc::SOL_UDP;
-                (*header).cmsg_type = UDP_SEGMENT;
-                (*header).cmsg_len = libc::CMSG_LEN(data_len) as _;
-                libc::CMSG_DATA(header).cast::<u16>().write_unaligned(size);
-            }
+            append(&mut control, &mut control_len, (libc::SOL_UDP, UDP_SEGMENT), size);
         }
+        match to.local {
+            Some(IpAddr::V4(local)) => {
+                let source = libc::in_addr { s_addr: u32::from_ne_bytes(local.octets()) };
+                let info =
+                    libc::in_pktinfo { ipi_ifindex: 0, ipi_spec_dst: source, ipi_addr: source };
+                append(&mut control, &mut control_len, LOCAL_V4, info);
+            }
+            Some(IpAddr::V6(local)) => {
+                let source = libc::in6_addr { s6_addr: local.octets() };
+                let info = libc::in6_pktinfo { ipi6_addr: source, ipi6_ifindex: 0 };
+                append(&mut control, &mut control_len, LOCAL_V6, info);
+            }
+            None => {}
+        }
+        message.msg_control = control.as_mut_ptr().cast();
+        message.msg_controllen = control_len as _;
         // SAFETY: everything the header points to outlives the call.
         let sent = unsafe { libc::sendmsg(self.udp.as_raw_fd(), &raw const message, 0) };
         if sent < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
     }
 
     /// Receives packets: the total length, the size of each packet but the last, and the sender.
-    pub(crate) fn receive(&self, buffer: &mut [u8]) -> io::Result<(usize, usize, SocketAddr)> {
+    pub(crate) fn receive(&self, buffer: &mut [u8]) -> io::Result<(usize, usize, Endpoint)> {
         // SAFETY: an all-zero address is a valid one.
         let mut from: libc::sockaddr_storage = unsafe { zeroed() };
         // SAFETY: an all-zero message header is a valid one.
@@ -144,21 +185,34 @@ impl Socket {
         let received_len = unsafe { libc::recvmsg(self.udp.as_raw_fd(), &raw mut message, 0) };
         let received_len = usize::try_from(received_len).map_err(|_| io::Error::last_os_error())?;
         let mut packet_size = received_len;
-        // SAFETY: the kernel filled `control` with whole messages, which these macros walk.
+        let mut local = None;
+        // SAFETY: the kernel filled `control` with whole messages, which these macros walk. The
+        // level and the type of a message determine the type of its data.
         unsafe {
             let mut header = libc::CMSG_FIRSTHDR(&raw const message);
             while !header.is_null() {
-                if (*header).cmsg_level == libc::SOL_UDP && (*header).cmsg_type == UDP_GRO {
-                    let segment_size =
-                        libc::CMSG_DATA(header).cast::<libc::c_int>().read_unaligned();
-                    // The kernel reports a positive size; otherwise the result is still usable.
-                    packet_size = usize::try_from(segment_size).unwrap_or(received_len).max(1);
+                let data = libc::CMSG_DATA(header);
+                match ((*header).cmsg_level, (*header).cmsg_type) {
+                    (libc::SOL_UDP, UDP_GRO) => {
+                        let segment_size = data.cast::<libc::c_int>().read_unaligned();
+                        // The kernel reports a positive size; otherwise the result is still usable.
+                        packet_size = usize::try_from(segment_size).unwrap_or(received_len).max(1);
+                    }
+                    LOCAL_V4 => {
+                        let info = data.cast::<libc::in_pktinfo>().read_unaligned();
+                        local = Some(info.ipi_spec_dst.s_addr.to_ne_bytes().into());
+                    }
+                    LOCAL_V6 => {
+                        let info = data.cast::<libc::in6_pktinfo>().read_unaligned();
+                        local = Some(info.ipi6_addr.s6_addr.into());
+                    }
+                    _ => {}
                 }
                 header = libc::CMSG_NXTHDR(&raw const message, header);
             }
         }
-        let from = from_sockaddr(&from).ok_or(io::ErrorKind::InvalidData)?;
-        Ok((received_len, packet_size, from))
+        let remote = from_sockaddr(&from).ok_or(io::ErrorKind::InvalidData)?;
+        Ok((received_len, packet_size, Endpoint { remote, local }))
     }
 }
 
@@ -182,6 +236,26 @@ fn refuses_segments(error: &io::Error) -> bool {
 /// that are sent one by one. Older kernels report this as `EINVAL`.
 fn exceeds_mtu(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMSGSIZE | libc::EINVAL))
+}
+
+/// Whether an error can mean that the machine no longer has the source address.
+fn refuses_source(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::ENETUNREACH | libc::EINVAL))
+}
+
+/// Adds a control message after the first `len` bytes of `control`, and increases `len`.
+fn append<T>(control: &mut Control, len: &mut usize, kind: ControlKind, data: T) {
+    let data_len = size_of::<T>() as libc::c_uint;
+    // SAFETY: the message fits into `control`, and `CMSG_SPACE` keeps its header aligned.
+    unsafe {
+        let start = *len;
+        *len += libc::CMSG_SPACE(data_len) as usize;
+        assert!(*len <= size_of::<Control>(), "a call has at most two control messages");
+        let header = control.as_mut_ptr().byte_add(start).cast::<libc::cmsghdr>();
+        ((*header).cmsg_level, (*header).cmsg_type) = kind;
+        (*header).cmsg_len = libc::CMSG_LEN(data_len) as _;
+        libc::CMSG_DATA(header).cast::<T>().write_unaligned(data);
+    }
 }
 
 fn set_option(fd: i32, level: i32, option: i32, value: libc::c_int) -> io::Result<()> {
@@ -232,5 +306,51 @@ fn from_sockaddr(raw: &libc::sockaddr_storage) -> Option<SocketAddr> {
             Some(SocketAddrV6::new(ip, port, 0, v6.sin6_scope_id).into())
         }
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use test_machine::{Namespace, eventually, has_namespaces, uninterrupted};
+
+    use super::*;
+
+    const PORT: u16 = 7000;
+
+    #[test]
+    fn responses_come_from_the_address_of_the_request_while_it_exists() {
+        if !has_namespaces() {
+            return;
+        }
+        for addresses in [["192.0.2.1", "192.0.2.2"], ["fd00::1", "fd00::2"]] {
+            let [first, second] = addresses.map(|text| text.parse::<IpAddr>().unwrap());
+            let machine = Namespace::new().unwrap();
+            machine.ip("link set lo up").unwrap();
+            for address in addresses {
+                let flags = if first.is_ipv6() { "nodad" } else { "" };
+                machine.ip(&format!("addr add {address} dev lo {flags}")).unwrap();
+            }
+            let bind = || Ok((Socket::bind(first, PORT)?, UdpSocket::bind((first, 0))?));
+            let (socket, peer) = machine.inside(bind).unwrap();
+            peer.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+            let mut request = None;
+            eventually("the request", || {
+                peer.send_to(b"request", (second, PORT))?;
+                request = socket.receive(&mut [0; 100]).ok();
+                Ok(request.is_some())
+            })
+            .unwrap();
+            let (_, _, from) = request.unwrap();
+            // Two packets in one call need both control messages.
+            let sources_of_response = || {
+                socket.send(b"onetwo", 3, from).unwrap();
+                [(); 2].map(|()| uninterrupted(|| peer.recv_from(&mut [0; 3])).unwrap().1.ip())
+            };
+            assert_eq!(sources_of_response(), [second; 2]);
+            machine.ip(&format!("addr del {second} dev lo")).unwrap();
+            assert_eq!(sources_of_response(), [first; 2]);
+        }
     }
 }

@@ -1,7 +1,6 @@
 //! Decrypts packets of other nodes and delivers their frames. A [`Link`] has the WireGuard
 //! sessions for one pair of keys, and a [`Segment`] is an encrypted network with its TAP device.
 
-use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,7 +17,7 @@ use crate::frame::macs;
 use crate::mesh::{self, Probe};
 use crate::path::Traffic;
 use crate::peers::Link;
-use crate::socket::Socket;
+use crate::socket::{Endpoint, Socket};
 use crate::table::{Segment, Table};
 use crate::{WIREGUARD_OVERHEAD_BYTES, vxlan};
 
@@ -63,7 +62,7 @@ struct Receiver<'a> {
 }
 
 impl Receiver<'_> {
-    fn handle_datagram(&mut self, table: &Table, datagram: &[u8], from: SocketAddr) {
+    fn handle_datagram(&mut self, table: &Table, datagram: &[u8], from: Endpoint) {
         let Some(link) = self.link_of(table, datagram, from) else {
             return increment(&self.shared.counters.failed);
         };
@@ -71,7 +70,7 @@ impl Receiver<'_> {
         let mut plaintext = std::mem::take(&mut self.plaintext);
         let mut input = datagram;
         loop {
-            let result = link.lock().decapsulate(Some(from.ip()), input, &mut plaintext);
+            let result = link.lock().decapsulate(Some(from.remote.ip()), input, &mut plaintext);
             if table.is_mesh && is_authentic(input, &result) {
                 link.path.lock().note_received(from);
             }
@@ -99,7 +98,7 @@ impl Receiver<'_> {
         &self,
         table: &'t Table,
         datagram: &[u8],
-        from: SocketAddr,
+        from: Endpoint,
     ) -> Option<&'t Arc<Link>> {
         let receiver_index = match Tunn::parse_incoming_packet(datagram).ok()? {
             Packet::HandshakeInit(_) => return self.link_of_handshake(table, datagram, from),
@@ -116,11 +115,11 @@ impl Receiver<'_> {
         &self,
         table: &'t Table,
         datagram: &[u8],
-        from: SocketAddr,
+        from: Endpoint,
     ) -> Option<&'t Arc<Link>> {
         let mut cookie = [0; HANDSHAKE_BYTES];
         for key in &table.keys {
-            match key.limiter.verify_packet(Some(from.ip()), datagram, &mut cookie) {
+            match key.limiter.verify_packet(Some(from.remote.ip()), datagram, &mut cookie) {
                 Ok(Packet::HandshakeInit(packet)) => {
                     let peer_key = key.initiator(&packet)?;
                     return table.link_between(key.public, peer_key);

@@ -2,7 +2,6 @@
 //! network with its TAP device (not a TCP segment), and a *link* has the sessions for two keys.
 
 use std::io;
-use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::sync::atomic::Ordering;
 
@@ -14,7 +13,7 @@ use crate::device::Device;
 use crate::frame::{flow_hash, macs};
 use crate::path::Traffic;
 use crate::segment::{VNET_HEADER_LEN, VnetHeader, for_each_packet};
-use crate::socket::packets_per_call;
+use crate::socket::{Endpoint, packets_per_call};
 use crate::table::{Segment, Table};
 use crate::{mesh, neighbor, tunnel_address, vxlan};
 
@@ -64,7 +63,7 @@ struct Batch {
     len: usize,
     packet_size: usize,
     /// `None` while the batch is empty.
-    to: Option<SocketAddr>,
+    to: Option<Endpoint>,
 }
 
 impl<'a> Transmitter<'a> {
@@ -172,7 +171,7 @@ impl Batch {
     }
 
     /// Adds the packet of `len` bytes that was written to [`Self::free_space`].
-    fn add(&mut self, len: usize, to: SocketAddr, mut send: impl FnMut(&[u8], usize, SocketAddr)) {
+    fn add(&mut self, len: usize, to: Endpoint, mut send: impl FnMut(&[u8], usize, Endpoint)) {
         if self.to != Some(to) || len > self.packet_size {
             let start = self.len;
             self.flush(&mut send);
@@ -187,7 +186,7 @@ impl Batch {
         }
     }
 
-    fn flush(&mut self, mut send: impl FnMut(&[u8], usize, SocketAddr)) {
+    fn flush(&mut self, mut send: impl FnMut(&[u8], usize, Endpoint)) {
         if let Some(to) = self.to.take() {
             send(&self.bytes[..self.len], self.packet_size, to);
             self.len = 0;
@@ -218,7 +217,7 @@ mod tests {
                 sent.extend(bytes.chunks(size).map(|packet| (packet.to_vec(), to)));
             };
             for (len, port, count) in runs {
-                let to = SocketAddr::from(([192, 0, 2, 1], port));
+                let to = Endpoint::from(std::net::SocketAddr::from(([192, 0, 2, 1], port)));
                 for number in (0..u8::MAX).take(count) {
                     let packet = vec![number; len];
                     batch.free_space()[..len].copy_from_slice(&packet);

@@ -160,9 +160,11 @@ impl RequestPath<'_> {
                 }
                 is_down
             }
-            // Only writes need DNS and encryption, and only routed requests need the proxy.
+            // Only writes need DNS and an encrypted network. Routed requests need the proxy of the
+            // entry node. In a mesh, that node reaches the tasks of others only through its tunnels.
             Effect::NoDatapath => {
-                self.is_write || (self.is_routed && fault.nodes.contains(&self.node))
+                let has_mesh = history.schedule.node_behind_nat().is_some();
+                self.is_write || ((self.is_routed || has_mesh) && fault.nodes.contains(&self.node))
             }
             Effect::Lossy => true,
             Effect::Container => history.containers.iter().any(|container| {
@@ -244,6 +246,19 @@ mod tests {
                 add_request(history, kind, 4, at, failed());
             });
             assert_eq!(is_accepted, is_excused, "{fault_kind:?} {node} {kind:?} {at}");
+        }
+    }
+
+    #[test]
+    fn pages_need_the_datapath_of_the_entry_node_only_in_a_mesh() {
+        // An even seed means a mesh.
+        for (seed, node, is_excused) in [(2, 4, true), (2, 1, false), (1, 4, false)] {
+            let is_accepted = accepts(check, |history| {
+                history.schedule.seed = seed;
+                add_fault(history, FaultKind::PauseDataPath, node, 10, 40);
+                add_request(history, PAGE, 4, 20, failed());
+            });
+            assert_eq!(is_accepted, is_excused, "{seed} {node}");
         }
     }
 

@@ -22,6 +22,8 @@ const RETRY_MESSAGE: &str = "returned error, retrying after";
 /// ssh begins its long warning about a changed host key with this banner, and ends with this reason.
 const SSH_BANNER: &str = "subprocess ssh: @@@@";
 const SSH_WRONG_KEY: &str = "subprocess ssh: Host key verification failed.";
+/// The heading of the other warning with that banner. ssh then continues without the key.
+const SSH_OPEN_KEY: &str = "UNPROTECTED PRIVATE KEY FILE";
 const SHORT_RETRIES_MAX: usize = 2;
 /// restic has no exit code for full storage. These are the words of Linux, HTTP, MinIO and B2.
 const FULL_MESSAGES: [&str; 6] = [
@@ -118,7 +120,9 @@ impl Output {
     fn causes(&self) -> Vec<&str> {
         let errors = || self.errors.iter().map(String::as_str);
         // ssh prints the reason last, but restic can exit before it has passed on all of a warning.
-        let of_ssh = if errors().any(|line| line.starts_with(SSH_BANNER)) {
+        let has_wrong_key = errors().any(|line| line.starts_with(SSH_BANNER))
+            && !errors().any(|line| line.contains(SSH_OPEN_KEY));
+        let of_ssh = if has_wrong_key {
             Some(SSH_WRONG_KEY)
         } else {
             errors().rfind(|line| line.starts_with("subprocess ssh: "))
@@ -297,6 +301,12 @@ mod tests {
                 Some(1),
                 "subprocess ssh: @@@@@@\nsubprocess ssh: @ WARNING\nFatal: no session",
                 "restic has exited with 1: subprocess ssh: Host key verification failed.: no session",
+            ),
+            (
+                Some(1),
+                "subprocess ssh: @@@@@@\nsubprocess ssh: @ WARNING: UNPROTECTED PRIVATE KEY FILE! @\n\
+                 subprocess ssh: Permission denied\nFatal: no session",
+                "restic has exited with 1: subprocess ssh: Permission denied: no session",
             ),
             (
                 Some(3),

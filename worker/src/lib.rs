@@ -45,7 +45,7 @@ pub use image_transfer::{ImageTransferService, PeerDialer};
 pub use images::Images;
 pub use moves::VolumeMoves;
 pub use network_services::{
-    BridgeDefaults, Callers, FirewallIntegration, KeyTiming, Wireguard, closed_ports,
+    AddressWatch, BridgeDefaults, Callers, FirewallIntegration, KeyTiming, Wireguard, closed_ports,
     machine_addresses, machine_subnets,
 };
 pub use registry;

@@ -19,6 +19,7 @@ use super::decide::{Action, decide};
 use super::facts::{Facts, Request};
 use crate::dialer::Rejection;
 use crate::environment::Environment;
+use crate::interfaces::KnownAddresses;
 use crate::running_manager::RunningManager;
 use crate::state_dir::Settings;
 use crate::{Error, LocalNodeStatus};
@@ -43,6 +44,7 @@ pub(super) struct NodeActor {
     pub(super) manager: Option<RunningManager>,
     /// The list of this node's addresses, as of the last check of the machine's addresses.
     pub(super) listed_addrs: Vec<std::net::SocketAddr>,
+    pub(super) machine_addresses: KnownAddresses,
     /// Time of the next check of the machine's addresses.
     pub(super) next_address_check: Instant,
     /// Settings with a changed address of this machine, until `Action::ChangeAddress` applies them.
@@ -101,6 +103,7 @@ impl NodeActor {
             refused_as_copy: CancellationToken::new(),
             worker: None,
             manager: None,
+            machine_addresses: KnownAddresses::default(),
             next_address_check: Instant::now(),
             listed_addrs: vec![],
             new_settings: None,

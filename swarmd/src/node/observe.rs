@@ -16,7 +16,7 @@ use super::actor::{NodeActor, Waiter};
 use super::decide::COPY;
 use super::facts::{ManagerState, Membership, Request};
 use crate::running_manager::RunningManager;
-use crate::{address_change, address_list, interfaces};
+use crate::{address_change, address_list};
 
 /// Interval for checking the addresses of this machine.
 const ADDRESS_PERIOD: Duration = Duration::from_secs(5);
@@ -64,10 +64,10 @@ impl NodeActor {
     pub(super) fn observe_addresses(&mut self) {
         self.next_address_check = Instant::now() + ADDRESS_PERIOD;
         // If the interfaces cannot be listed, nothing counts as lost, and the next check tries again.
-        let machine = interfaces::interface_addresses().unwrap_or_default();
-        self.new_settings = address_change::updated_settings(&self.settings, &machine);
+        let machine = self.machine_addresses.current();
+        self.new_settings = address_change::updated_settings(&self.settings, machine);
         self.facts.has_new_address = self.new_settings.is_some();
-        self.listed_addrs = address_list::current(&self.settings, &machine);
+        self.listed_addrs = address_list::current(&self.settings, machine);
         self.environment.engine.networks.set_listed_addrs(self.listed_addrs.clone());
     }
 

@@ -85,7 +85,7 @@ pub use local::{first_host, next_pool};
 pub use mtu::path;
 pub use network::NetworkHandle;
 pub use network_files::NodeOnlyNetworks;
-pub use observe::{machine_addresses, machine_subnets};
+pub use observe::{AddressWatch, machine_addresses, machine_subnets};
 pub use offload::offload_findings;
 pub use options::Options;
 pub use outbound_conflict::outbound_conflict;

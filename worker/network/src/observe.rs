@@ -21,7 +21,7 @@ use types::network::Mac;
 
 use crate::machine_subnets::{self, MachineSubnets};
 use crate::message::{NAMED_BRIDGE_GROUP, has_our_group};
-use crate::socket::Socket;
+use crate::socket::{Notifications, Socket};
 use crate::state::{BridgePort, KernelState, Link, LinkKind, LinkName, WIREGUARD_DEVICE};
 
 #[derive(Clone, Debug, Default)]
@@ -83,6 +83,23 @@ pub fn machine_addresses() -> io::Result<Vec<(String, IpAddr)>> {
         (!is_link_local(address) && !is_named_bridge(&name)).then_some((name, address))
     };
     Ok(address_messages(&mut Socket::open()?)?.iter().filter_map(with_name).collect())
+}
+
+/// Notices changes of [`machine_addresses`], without listing them.
+#[derive(Debug)]
+pub struct AddressWatch(Notifications);
+
+impl AddressWatch {
+    /// Starts to watch the calling thread's namespace.
+    pub fn open() -> io::Result<Self> {
+        Notifications::of_addresses().map(Self)
+    }
+
+    /// Whether an address has changed since the start or the last call.
+    #[must_use]
+    pub fn has_changed(&self) -> bool {
+        self.0.drain(|_| false)
+    }
 }
 
 /// Reads the complete state.

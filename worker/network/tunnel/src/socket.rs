@@ -327,7 +327,6 @@ mod tests {
         for addresses in [["192.0.2.1", "192.0.2.2"], ["fd00::1", "fd00::2"]] {
             let [first, second] = addresses.map(|text| text.parse::<IpAddr>().unwrap());
             let machine = Namespace::new().unwrap();
-            machine.ip("link set lo up").unwrap();
             for address in addresses {
                 let flags = if first.is_ipv6() { "nodad" } else { "" };
                 machine.ip(&format!("addr add {address} dev lo {flags}")).unwrap();

@@ -55,9 +55,9 @@ use crate::writer::{Written, write_failure_status};
 /// Minimum average interval between the descriptions of a node, because each is written to every
 /// manager's log.
 const DESCRIPTION_INTERVAL_MIN: Duration = Duration::from_millis(250);
-/// How far a node may be ahead of that rate. The last steps of a volume move each change the
-/// description in quick succession, and the moved tasks wait for them.
-const DESCRIPTION_LEAD_MAX: Duration = Duration::from_millis(500);
+/// How far a node may be ahead of that rate: by 20 descriptions. The steps of a volume move and the
+/// cached builds of a project change the description in quick succession, and wait for each change.
+const DESCRIPTION_LEAD_MAX: Duration = Duration::from_secs(5);
 
 /// The connection to one agent, with a record of everything that was sent to it.
 pub(crate) struct Session {

@@ -174,23 +174,21 @@ async fn many_node_descriptions_are_split_into_transactions() {
 async fn node_descriptions_are_rate_limited() {
     let mut fixture = Fixture::leading(&[(1, NodeState::Unknown)]).await;
     let agent = fixture.register(1).await.unwrap();
-    let before = fixture.store.state().version().index;
-    let start = tokio::time::Instant::now();
-    for number in 0..20 {
-        let description =
-            NodeDescription { hostname: format!("host{number}"), ..NodeDescription::default() };
-        let description = agent_message::Message::Description((&description).into());
-        agent.send(description).await;
+    // A node may send one description per 250 ms, and be 5 s ahead.
+    for (numbers, seconds) in [(0..21, 0.0..0.25), (21..38, 4.0..4.5)] {
+        let start = tokio::time::Instant::now();
+        let last = format!("host{}", numbers.end - 1);
+        for number in numbers {
+            let description =
+                NodeDescription { hostname: format!("host{number}"), ..NodeDescription::default() };
+            agent.send(agent_message::Message::Description((&description).into())).await;
+        }
+        let is_last = |fixture: &Fixture| {
+            let node = fixture.store.state().node(types::NodeId::from_number(1)).cloned();
+            node.is_some_and(|node| node.hostname() == last)
+        };
+        fixture.wait_until(is_last).await;
+        let took = start.elapsed();
+        assert!(seconds.contains(&took.as_secs_f64()), "{last}: {took:?}");
     }
-    let is_last = |fixture: &Fixture| {
-        let node = fixture.store.state().node(types::NodeId::from_number(1)).cloned();
-        node.is_some_and(|node| node.hostname() == "host19")
-    };
-    fixture.wait_until(is_last).await;
-    let written = fixture.store.state().version().index - before;
-    // A node may send one description per 250 ms, and be 500 ms ahead. The first three therefore
-    // arrive at once, and the other 17 take more than 4 s.
-    assert_eq!(written, 18, "only the first three share a transaction");
-    let took = start.elapsed();
-    assert!(took > std::time::Duration::from_secs(4), "{took:?}");
 }

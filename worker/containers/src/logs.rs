@@ -215,6 +215,8 @@ impl Reading {
         Ok(batch)
     }
 
+    // Releases optimize this crate for size. `inline` marks the functions that run for each line.
+    #[inline]
     fn next_line(&mut self) -> Result<Option<LogLine>, Error> {
         while let Some(record) = unless_removed(self.reader.next())? {
             if let Some(line) = self.joiner.push(record) {
@@ -288,6 +290,7 @@ fn is_batch_full(batch: &[LogLine], bytes: usize) -> bool {
 }
 
 /// Treats a log that was removed with its container as ended, by returning `None`.
+#[inline]
 fn unless_removed<T>(read: std::io::Result<Option<T>>) -> Result<Option<T>, Error> {
     match read {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
@@ -327,6 +330,7 @@ impl LineJoiner {
     }
 
     /// Returns the line that `record` completes, if it is selected.
+    #[inline]
     fn push(&mut self, record: Record) -> Option<LogLine> {
         let (stream, partial) = match record.stream {
             Stream::Stdout if self.options.stdout => (LogStreamName::Stdout, &mut self.stdout),
@@ -365,6 +369,7 @@ impl LineJoiner {
 }
 
 impl PartialLine {
+    #[inline]
     fn into_line(self, stream: LogStreamName, end: LineEnd, details: &Labels) -> LogLine {
         LogLine {
             timestamp: self.timestamp,

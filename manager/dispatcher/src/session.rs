@@ -24,6 +24,7 @@ use proto::rpc::Streaming;
 use seal::SealKey;
 use store::{Action, State};
 use tokio::sync::mpsc;
+use tokio::sync::oneshot::error::TryRecvError;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tonic::Status;
@@ -86,6 +87,8 @@ pub(crate) struct Session {
     foreign_reports: u64,
     /// Time from which the next description is within the rate limit.
     next_description_at: Instant,
+    /// The result of the write of the latest description.
+    description: Option<Written>,
     /// The end of [`SentEndpoints::pause`].
     next_endpoints_at: Instant,
 }
@@ -140,6 +143,7 @@ impl Session {
             foreign_reports: 0,
             next_endpoints_at: Instant::now(),
             next_description_at: Instant::now(),
+            description: None,
         }
     }
 
@@ -554,17 +558,21 @@ impl Session {
         let lead = self.next_description_at.saturating_duration_since(now);
         tokio::time::sleep(lead.saturating_sub(DESCRIPTION_LEAD_MAX)).await;
         self.next_description_at = now + lead + DESCRIPTION_INTERVAL_MIN;
+        // A queued description will replace the stored one, even if this one equals the stored one.
+        let is_queued =
+            |written: &mut Written| matches!(written.try_recv(), Err(TryRecvError::Empty));
+        let has_queued = self.description.as_mut().is_some_and(is_queued);
         let state = self.leadership.store.state();
         wireguard_keys::keep_own_keys(&mut description, self.node, &state);
         // The session of a removed node is about to end.
         let Some(node) = state.node(self.node) else { return Ok(()) };
         volumes::note_description(&state, node, &mut description, volumes::Occasion::Change);
-        if node.description.as_ref() != Some(&description) {
+        if has_queued || node.description.as_ref() != Some(&description) {
             let status = node.status.clone();
             let action =
                 Action::NodeStatus { node: self.node, status, description: Some(description) };
             // The result is not awaited: if leadership is lost, the node registers elsewhere.
-            drop(self.leadership.writer.write(vec![action]).await);
+            self.description = Some(self.leadership.writer.write(vec![action]).await);
         }
         Ok(())
     }

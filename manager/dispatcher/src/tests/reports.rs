@@ -171,6 +171,26 @@ async fn many_node_descriptions_are_split_into_transactions() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn description_that_undoes_a_queued_one_is_stored() {
+    let mut fixture = Fixture::leading(&[(1, NodeState::Unknown)]).await;
+    let agent = fixture.register(1).await.unwrap();
+    for hostnames in [&["first"][..], &["second", "first"]] {
+        let before = fixture.store.state().version().index;
+        for hostname in hostnames {
+            let description =
+                NodeDescription { hostname: (*hostname).to_owned(), ..NodeDescription::default() };
+            agent.send(agent_message::Message::Description((&description).into())).await;
+        }
+        let is_stored = |fixture: &Fixture| {
+            let state = fixture.store.state();
+            let node = state.node(types::NodeId::from_number(1));
+            state.version().index > before && node.is_some_and(|node| node.hostname() == "first")
+        };
+        fixture.wait_until(is_stored).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn node_descriptions_are_rate_limited() {
     let mut fixture = Fixture::leading(&[(1, NodeState::Unknown)]).await;
     let agent = fixture.register(1).await.unwrap();

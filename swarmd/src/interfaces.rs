@@ -58,7 +58,8 @@ mod tests {
             ("link set eth0 name wan", "wan 192.0.2.1"),
             ("addr del 192.0.2.1/24 dev wan", ""),
             ("addr add 2001:db8::1/64 dev wan", "wan 2001:db8::1"),
-            ("link del wan", ""),
+            ("link set wan name lan", "lan 2001:db8::1"),
+            ("link del lan", ""),
         ] {
             machine.ip(change).unwrap();
             let listed = machine.inside(|| Ok(known.current().to_vec())).unwrap();

@@ -95,7 +95,7 @@ impl AddressWatch {
         Notifications::of_addresses().map(Self)
     }
 
-    /// Whether an address has changed since the start or the last call.
+    /// Whether an address or a link has changed since the start or the last call.
     #[must_use]
     pub fn has_changed(&self) -> bool {
         self.0.drain(|_| false)

@@ -34,8 +34,8 @@ const DUMP_ATTEMPTS_MAX: usize = 5;
 /// `NETLINK_ROUTE` is the default protocol, which rustix writes as `None`.
 const ROUTE: Option<Protocol> = None;
 const NO_GROUPS: u32 = 0; // No multicast groups, and so no notifications.
-/// `RTMGRP_IPV4_IFADDR` and `RTMGRP_IPV6_IFADDR` of `linux/rtnetlink.h`.
-const ADDRESS_GROUPS: u32 = 0x10 | 0x100;
+/// `RTMGRP_LINK`, `RTMGRP_IPV4_IFADDR` and `RTMGRP_IPV6_IFADDR` of `linux/rtnetlink.h`.
+const ADDRESS_GROUPS: u32 = 0x1 | 0x10 | 0x100;
 pub(crate) const NO_FLAGS: u16 = 0;
 
 /// Messages start at multiples of this number of bytes.
@@ -275,14 +275,14 @@ pub(crate) struct Notifications {
 impl Notifications {
     /// Subscribes in the calling thread's namespace.
     pub(crate) fn open() -> io::Result<Self> {
-        // RTMGRP_LINK, _NEIGH, _IPV4_ROUTE and _IPV6_ROUTE
-        const STATE_GROUPS: u32 = 0x1 | 0x4 | 0x40 | 0x400;
+        // RTMGRP_NEIGH, _IPV4_ROUTE and _IPV6_ROUTE
+        const STATE_GROUPS: u32 = 0x4 | 0x40 | 0x400;
         // RTNLGRP_IPV4_NETCONF and RTNLGRP_IPV6_NETCONF are 24 and 25; group N has bit N - 1.
         const PARAMETER_GROUPS: u32 = 1 << 23 | 1 << 24;
         Self::of_groups(ADDRESS_GROUPS | STATE_GROUPS | PARAMETER_GROUPS)
     }
 
-    /// Subscribes to changes of addresses only.
+    /// Subscribes to changes of addresses, and of the links whose names they have.
     pub(crate) fn of_addresses() -> io::Result<Self> {
         Self::of_groups(ADDRESS_GROUPS)
     }

@@ -25,7 +25,7 @@ use types::{Service, ServiceSpec};
 use super::history::present_entry;
 use crate::plan::fields::REPLICAS_FIELD;
 use crate::service::stack_services;
-use crate::{ControlApi, Error, history};
+use crate::{ControlApi, Error, history, migration};
 
 /// Maximum number of images that are looked up at once.
 const LOOKUPS_MAX: usize = 16;
@@ -103,7 +103,10 @@ pub(super) fn select(
         RollbackGoal::Number(number) => history::find_earlier(entries, present.number, number)?,
         _ if entries.is_empty() => return Ok(target_without_history(stack)),
         RollbackGoal::Earlier => {
-            latest_ancestor(entries, &present).ok_or_else(|| none_has_worked("earlier"))?
+            let has_migration =
+                stack_services(state, name).any(|service| migration::is_awaited(state, service));
+            latest_ancestor(entries, &present, has_migration)
+                .ok_or_else(|| none_has_worked("earlier"))?
         }
         RollbackGoal::Other => {
             // A later release that has not succeeded may lack its migration, which would not run.
@@ -340,17 +343,26 @@ fn unfinished_rollback(
 
 /// The latest deployment that has succeeded before the present settings, or else the latest without
 /// a result. Deployments that a rollback has left behind do not count.
-fn latest_ancestor<'a>(entries: &'a [Earlier], present: &Deployment) -> Option<&'a Earlier> {
+///
+/// A release without a result may have waited for its migration until it was replaced, and a
+/// rollback runs none. With `has_migration`, only a rollback therefore counts without a result.
+fn latest_ancestor<'a>(
+    entries: &'a [Earlier],
+    present: &Deployment,
+    has_migration: bool,
+) -> Option<&'a Earlier> {
     let mut limit = present.origin();
     let mut unproven = None;
     for entry in entries.iter().rev() {
-        if entry.deployment.number > limit {
+        // The history can have lost the deployment `limit`, and still have a rollback to it.
+        if entry.deployment.number > limit && entry.deployment.origin() != limit {
             continue;
         }
         limit = entry.deployment.origin();
         match entry.outcome {
             _ if limit == present.origin() => {}
             Outcome::Succeeded => return Some(entry),
+            Outcome::Unfinished if has_migration && entry.deployment.restores.is_none() => {}
             Outcome::Unfinished => unproven = unproven.or(Some(entry)),
             Outcome::Failed => {}
         }

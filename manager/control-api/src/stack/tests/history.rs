@@ -93,6 +93,8 @@ async fn rollback_undoes_the_last_change() {
         ("back v3 ok back", "v1"),
         ("back ok v3 ok v4 ok back ok back", "v1"),
         ("back ok to:2 back", "v1"),
+        // Of the deployments with v1, the history only keeps the two rollbacks.
+        ("back ok v3 fails back v4 v5 v6 v7 v8 v9 v10 ok back", "v1"),
         ("hand:v3 ok other", "v2"),
         ("hand:v3 fails hand:v4 ok back back", "v2"),
         ("hand:v3 ok to:2", "v2"),

@@ -273,6 +273,24 @@ async fn secret_update_follows_the_sequence() {
 }
 
 #[tokio::test]
+async fn rollback_skips_releases_that_were_replaced_before_their_migration() {
+    let fixture = with_second_migration_running().await;
+    end_migration(&fixture, TaskState::Complete).await;
+    let go_back = || fixture.api.roll_back_stack("shop", RollbackGoal::Earlier, NO_DRY_RUN);
+    // This rollback gets no result, and the history loses its target.
+    go_back().await.unwrap();
+    for version in 3..=10 {
+        deploy(&fixture, release(1, version)).await;
+    }
+    settle(&fixture).await;
+    assert_eq!(end_migration(&fixture, TaskState::Complete).await, ["web10"]);
+    go_back().await.unwrap();
+    assert_eq!(settle(&fixture).await, ["web1"]);
+    let error = go_back().await.unwrap_err().to_string();
+    assert!(error.contains("no earlier deployment of the stack has worked"), "{error}");
+}
+
+#[tokio::test]
 async fn rollback_after_a_secret_update_keeps_the_release() {
     let fixture = with_logins(&["old", "old"]).await;
     update_login(&fixture, Some("new"), None).await;

@@ -25,6 +25,7 @@ mod content;
 mod copies;
 mod copy_plan;
 mod description;
+mod description_writer;
 mod dispatcher;
 mod endpoints;
 mod failing_routes;

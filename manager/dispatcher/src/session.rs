@@ -22,9 +22,8 @@ use std::time::Duration;
 use proto::dispatcher::{self as wire, agent_message::Message as FromAgent, manager_message};
 use proto::rpc::Streaming;
 use seal::SealKey;
-use store::{Action, State};
+use store::State;
 use tokio::sync::mpsc;
-use tokio::sync::oneshot::error::TryRecvError;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tonic::Status;
@@ -34,6 +33,7 @@ use types::{NetworkId, NodeId, NodeRole, Task, TaskId};
 use crate::assignments::Assignments;
 use crate::content::SentContents;
 use crate::description::checked_description;
+use crate::description_writer::DescriptionWriter;
 use crate::endpoints::{self, DirtyEndpoints, SentEndpoints};
 use crate::failure_detector::PEERS_MAX;
 use crate::fetch::Fetches;
@@ -50,15 +50,7 @@ use crate::reports;
 use crate::route_keys::SentRouteKeys;
 use crate::stops::{self, Confirmations, HeldStops};
 use crate::traces;
-use crate::wireguard_keys;
 use crate::writer::{Written, write_failure_status};
-
-/// Minimum average interval between the descriptions of a node, because each is written to every
-/// manager's log.
-const DESCRIPTION_INTERVAL_MIN: Duration = Duration::from_millis(250);
-/// How far a node may be ahead of that rate: by 20 descriptions. The steps of a volume move and the
-/// cached builds of a project change the description in quick succession, and wait for each change.
-const DESCRIPTION_LEAD_MAX: Duration = Duration::from_secs(5);
 
 /// The connection to one agent, with a record of everything that was sent to it.
 pub(crate) struct Session {
@@ -85,10 +77,7 @@ pub(crate) struct Session {
     events: Option<PendingEvents>,
     /// Number of reports about tasks of other nodes.
     foreign_reports: u64,
-    /// Time from which the next description is within the rate limit.
-    next_description_at: Instant,
-    /// The result of the write of the latest description.
-    description: Option<Written>,
+    descriptions: DescriptionWriter,
     /// The end of [`SentEndpoints::pause`].
     next_endpoints_at: Instant,
 }
@@ -142,8 +131,7 @@ impl Session {
             events: None,
             foreign_reports: 0,
             next_endpoints_at: Instant::now(),
-            next_description_at: Instant::now(),
-            description: None,
+            descriptions: DescriptionWriter::new(),
         }
     }
 
@@ -552,28 +540,8 @@ impl Session {
         &mut self,
         description: proto::objects::NodeDescription,
     ) -> Result<(), End> {
-        let mut description = checked_description(description)?;
-        // Limits the rate of descriptions. A node that sends more only delays its own session.
-        let now = Instant::now();
-        let lead = self.next_description_at.saturating_duration_since(now);
-        tokio::time::sleep(lead.saturating_sub(DESCRIPTION_LEAD_MAX)).await;
-        self.next_description_at = now + lead + DESCRIPTION_INTERVAL_MIN;
-        // A queued description will replace the stored one, even if this one equals the stored one.
-        let is_queued =
-            |written: &mut Written| matches!(written.try_recv(), Err(TryRecvError::Empty));
-        let has_queued = self.description.as_mut().is_some_and(is_queued);
-        let state = self.leadership.store.state();
-        wireguard_keys::keep_own_keys(&mut description, self.node, &state);
-        // The session of a removed node is about to end.
-        let Some(node) = state.node(self.node) else { return Ok(()) };
-        volumes::note_description(&state, node, &mut description, volumes::Occasion::Change);
-        if has_queued || node.description.as_ref() != Some(&description) {
-            let status = node.status.clone();
-            let action =
-                Action::NodeStatus { node: self.node, status, description: Some(description) };
-            // The result is not awaited: if leadership is lost, the node registers elsewhere.
-            self.description = Some(self.leadership.writer.write(vec![action]).await);
-        }
+        let description = checked_description(description)?;
+        self.descriptions.write(&self.leadership, self.node, description).await;
         Ok(())
     }
 

@@ -194,8 +194,10 @@ async fn description_that_undoes_a_queued_one_is_stored() {
 async fn node_descriptions_are_rate_limited() {
     let mut fixture = Fixture::leading(&[(1, NodeState::Unknown)]).await;
     let agent = fixture.register(1).await.unwrap();
-    // A node may send one description per 250 ms, and be 5 s ahead.
-    for (numbers, seconds) in [(0..21, 0.0..0.25), (21..38, 4.0..4.5)] {
+    // A node may send one description per 250 ms, and be 5 s ahead. Only those of the burst can
+    // share transactions.
+    for (numbers, seconds, writes) in [(0..21, 0.0..0.25, 1..=3), (21..38, 4.0..4.5, 17..=17)] {
+        let before = fixture.store.state().version().index;
         let start = tokio::time::Instant::now();
         let last = format!("host{}", numbers.end - 1);
         for number in numbers {
@@ -210,5 +212,7 @@ async fn node_descriptions_are_rate_limited() {
         fixture.wait_until(is_last).await;
         let took = start.elapsed();
         assert!(seconds.contains(&took.as_secs_f64()), "{last}: {took:?}");
+        let written = fixture.store.state().version().index - before;
+        assert!(writes.contains(&written), "{last}: {written} transactions");
     }
 }

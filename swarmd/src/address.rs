@@ -3,6 +3,17 @@
 //! The parameter `machine` lists the addresses of this machine with their interfaces.
 //! Texts come from requests, in which an empty one means that the user has not set the option.
 
+pub(crate) mod advertise;
+pub(crate) mod change;
+pub(crate) mod closed_ports;
+pub(crate) mod interfaces;
+pub(crate) mod list;
+pub(crate) mod manager_choice;
+pub(crate) mod nat;
+pub(crate) mod pools;
+pub(crate) mod readdress;
+pub(crate) mod wireguard_port;
+
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// Default port for traffic between nodes.

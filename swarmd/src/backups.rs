@@ -1,6 +1,8 @@
 //! The RPCs of scheduled backups that run restic on this machine, or that come from nodes.
 
+pub(crate) mod images;
 mod schedule;
+pub(crate) mod state;
 mod swarm;
 
 use std::sync::{Arc, Weak};

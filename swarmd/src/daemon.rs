@@ -12,18 +12,19 @@ use types::{Activity, NodeId, Timestamp};
 use worker::events::Journal;
 use worker::{Files, Images, NodeEvents, PluginOptions, VolumeStore};
 
-use crate::advertise::bind_listener;
-use crate::control_proxy::ControlProxy;
+use crate::address::advertise::bind_listener;
 use crate::docker_api::Listener;
 use crate::environment::Environment;
 use crate::events::EventSource;
+use crate::local_socket::control_proxy::ControlProxy;
 use crate::maintenance::MaintenanceService;
 use crate::membership::{Init, Initialized, Join, Membership};
 use crate::options::EngineParts;
 use crate::peers::Peers;
+use crate::process::watchdog;
 use crate::router::{ContainerRouter, NodeServices};
 use crate::state_dir::StateDir;
-use crate::{Error, LocalNodeStatus, Options, docker_api, local_socket, monitoring, watchdog};
+use crate::{Error, LocalNodeStatus, Options, docker_api, local_socket, monitoring};
 
 /// How long a stopping daemon waits for a running join or leave.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(1);

@@ -11,18 +11,19 @@ use tokio_util::sync::CancellationToken;
 use transport::Tls;
 use transport::identity::NodeFiles;
 use transport::tls::{Connections, Registry};
-use types::host_check::Finding;
+use types::finding::Finding;
 use types::{Activity, Timestamp};
 use worker::{Engine, ImageTransferService};
 use worker_api::MachineApi;
 
-use crate::control_proxy::ControlProxy;
 use crate::events::EventSource;
+use crate::local_socket::control_proxy::ControlProxy;
+use crate::local_status::health;
 use crate::options::RaftTiming;
 use crate::peers::Peers;
 use crate::router::ContainerRouter;
 use crate::state_dir::StateDir;
-use crate::{Error, LocalNodeStatus, LogLevels, RecentLog, health};
+use crate::{Error, LocalNodeStatus, LogLevels, RecentLog};
 
 /// The resources of the daemon. They outlive its node, which changes with each join and leave.
 pub(crate) struct Environment {

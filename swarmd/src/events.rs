@@ -15,8 +15,8 @@ use types::{EventFilter, EventQuery, Timestamp};
 use worker::NodeEvents;
 use worker::events::Journal;
 
-use crate::audit::Audit;
-use crate::control_proxy::ControlProxy;
+use crate::access::audit::Audit;
+use crate::local_socket::control_proxy::ControlProxy;
 
 /// The events for all front ends. Clones share them.
 #[derive(Clone)]

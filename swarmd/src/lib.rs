@@ -13,72 +13,45 @@
 //! | node: certificate, role, leaving | `node::actor` | leaving, removal, shutdown |
 //! | worker: agent and image transfers | `node::actor` | with the node |
 //! | monitoring endpoint | `monitoring` | [`Daemon::shutdown`] |
-//! | manager, its listener, key rotation | `running_manager` | demotion, or with the node |
+//! | manager, its listener, key rotation | `node::running_manager` | demotion, or with the node |
 
+mod access;
 pub mod address;
-mod address_change;
-mod address_list;
-mod address_pools;
-mod advertise;
-mod audit;
-pub mod authorize;
-mod backup_images;
 mod backups;
-mod certificate;
-mod closed_ports;
-pub mod config_file;
-mod control_proxy;
 mod daemon;
-mod debug_info;
-mod dialer;
-mod disk;
 mod docker_api;
 mod environment;
 mod error;
 mod events;
-pub mod harden;
-mod health;
-mod interfaces;
-mod internet;
-mod key_rotator;
-mod leave;
 mod local_socket;
 mod local_status;
-mod log_levels;
-mod log_output;
-pub mod machine_identity;
+mod logging;
 mod maintenance;
-mod manager_choice;
 mod membership;
-pub mod memory;
 pub mod monitoring;
-mod nat;
 mod node;
 mod options;
 mod peers;
-mod readdress;
-mod recent_log;
-mod recovery;
+mod process;
 mod router;
-mod rpcs;
-mod running_manager;
-pub mod service_manager;
-pub mod socket_group;
-mod state_backup;
 pub mod state_dir;
-mod watchdog;
-mod wireguard_port;
 
-pub use address_list::OwnAddresses;
+pub use access::authorize;
+pub use access::socket_group;
+pub use address::list::OwnAddresses;
 pub use daemon::Daemon;
 pub use error::Error;
 pub use local_status::{LocalNodeState, LocalNodeStatus, NodeMembership};
-pub use log_levels::LogLevels;
-pub use log_output::LogOutput;
+pub use logging::levels::LogLevels;
+pub use logging::output::LogOutput;
+pub use logging::recent::RecentLog;
 pub use membership::{Init, Initialized, Join};
+pub use options::config_file;
 pub use options::{
     EngineChoice, KEY_PERIOD_DEFAULT, Options, RUN_DIR_DEFAULT, RaftTiming, SOCKET_DEFAULT,
     STATE_DIR_DEFAULT,
 };
-pub use recent_log::RecentLog;
+pub use process::harden;
+pub use process::memory;
+pub use process::service_manager;
 pub use worker::NodeResources;

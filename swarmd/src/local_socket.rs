@@ -1,5 +1,8 @@
 //! The gRPC server on the local socket, and the daemon's own RPCs, such as init, join and backup.
 
+pub(crate) mod control_proxy;
+pub(crate) mod debug_info;
+
 use std::fs::Permissions;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::Path;
@@ -32,15 +35,17 @@ use transport::unix::Access;
 use types::node::Availability;
 use types::{ClusterSpec, NodeRole};
 
-use crate::address_list::OwnAddresses;
-use crate::advertise::Addresses;
-use crate::audit::AuthorizeAndAudit;
-use crate::closed_ports;
+use crate::access::audit::AuthorizeAndAudit;
+use crate::access::authorize;
+use crate::address::advertise::Addresses;
+use crate::address::closed_ports;
+use crate::address::list::OwnAddresses;
+use crate::backups::images;
 use crate::local_status::LocalNodeState;
 use crate::membership::Membership;
-use crate::recovery::ForceNewCluster;
+use crate::membership::recovery::ForceNewCluster;
 use crate::router::add_services;
-use crate::{Error, Init, Join, authorize, backup_images, debug_info};
+use crate::{Error, Init, Join};
 
 /// Time limit for running requests when the daemon stops.
 const STOP_TIMEOUT: Duration = Duration::from_millis(300);
@@ -304,8 +309,7 @@ impl DaemonRpcs for DaemonService {
         let mut image_parts: BoxStream<'static, Result<Part, Status>> = Box::pin(stream::empty());
         if with_images {
             let images = &self.membership.environment.machine.images;
-            let (summary, archive) =
-                backup_images::export(images, &backup.state, backup.node_id).await?;
+            let (summary, archive) = images::export(images, &backup.state, backup.node_id).await?;
             header.images = Some(summary);
             image_parts = archive;
         }

@@ -1,5 +1,7 @@
 //! Status of this node for users.
 
+pub(crate) mod health;
+
 use tonic::Status;
 use types::{ClusterId, NodeId, NodeRole, Timestamp};
 

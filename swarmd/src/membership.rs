@@ -1,5 +1,8 @@
 //! Membership of this machine in a swarm: creates, joins, resumes and leaves it.
 
+pub(crate) mod leave;
+pub(crate) mod recovery;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -9,24 +12,24 @@ use tokio::net::TcpListener;
 use tokio::sync::{Mutex, MutexGuard, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use transport::identity::{FilesError, JoinToken, KeyFileError, UnlockKey};
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 use types::node::Availability;
 use types::{ClusterSpec, NodeId, NodeRole, System};
 use worker::Files;
 
-use crate::address::InterfaceAddress;
-use crate::address_list::{self, OwnAddresses};
-use crate::advertise::{self, Addresses, bind_listener, manager_port};
-use crate::certificate::{self, Issued, JOIN_TIMEOUT};
-use crate::closed_ports::NodeTraffic;
+use crate::address::advertise::{self, Addresses, bind_listener, manager_port};
+use crate::address::closed_ports::NodeTraffic;
+use crate::address::list::{self, OwnAddresses};
+use crate::address::nat::JoinAddresses;
+use crate::address::{InterfaceAddress, interfaces, manager_choice, pools};
 use crate::environment::Environment;
 use crate::local_status::LocalNodeState;
-use crate::machine_identity::MachineIdentity;
-use crate::nat::JoinAddresses;
+use crate::node::certificate::{self, Issued, JOIN_TIMEOUT};
+use crate::node::running_manager::Bootstrap;
 use crate::node::{NodeHandle, Start};
-use crate::running_manager::Bootstrap;
 use crate::state_dir::Settings;
-use crate::{Error, LocalNodeStatus, address, address_pools, interfaces, manager_choice};
+use crate::state_dir::machine_identity::MachineIdentity;
+use crate::{Error, LocalNodeStatus, address};
 
 /// Parameters of a new swarm.
 #[derive(Clone, Debug, Default)]
@@ -218,11 +221,11 @@ impl Membership {
         self.check_file_system()?;
         let cert_expiry_min = self.environment.cert_expiry_min;
         manager::control_api::validate::cluster_spec(&request.spec, cert_expiry_min)?;
-        address_pools::check(&request.spec.network.pools)?;
+        pools::check(&request.spec.network.pools)?;
         if request.spec.network.mesh {
             self.check_supports_mesh()?;
         }
-        let taken_port = crate::wireguard_port::check_new(&request.spec.network).await?;
+        let taken_port = crate::address::wireguard_port::check_new(&request.spec.network).await?;
         let addresses = Addresses {
             listen: request.listen_addr,
             advertise: request.advertise_addr,
@@ -280,7 +283,7 @@ impl Membership {
         let manager_addr = choosing.await.ok_or(Error::Stopping)??;
         let machine = interfaces::interface_addresses().unwrap_or_default();
         let (listener, bound, addresses) = bind_for_join(&request, manager_addr, &machine)?;
-        let other_addrs = address_list::parse(&request.other_addrs, bound.port(), &machine)?;
+        let other_addrs = list::parse(&request.other_addrs, bound.port(), &machine)?;
         let check = |response: &proto::ca::GetRootCertificateResponse| {
             if response.is_mesh {
                 self.check_supports_mesh()?;
@@ -305,14 +308,14 @@ impl Membership {
         if request.own_addresses.are_listed(&request.advertise_addr, bound) {
             let translated = addresses.translated(&response, &machine);
             settings.other_addrs.extend(translated.map(|ip| SocketAddr::new(ip, bound.port())));
-            address_list::add_own_addresses(&mut settings, &machine);
+            list::add_own_addresses(&mut settings, &machine);
         }
         let manager = match role {
             NodeRole::Worker => None,
             NodeRole::Manager => Some((Bootstrap::Join(managers), listener?)),
         };
         let traffic = NodeTraffic::from(&response);
-        let taken_port = crate::wireguard_port::warning(traffic.wireguard_port).await;
+        let taken_port = crate::address::wireguard_port::warning(traffic.wireguard_port).await;
         let node = self.start_new_node(Start { identity, settings, manager }).await?;
         tracing::info!(node = %node_id, %role, "joined a swarm");
         *current = Some(node);

@@ -32,7 +32,7 @@ use self::family::Group;
 use self::scrape::Scrape;
 use self::server::Page;
 use crate::environment::Environment;
-use crate::health;
+use crate::local_status::health;
 
 pub use self::family::reference;
 

@@ -15,12 +15,18 @@
 
 mod act;
 mod actor;
+pub(crate) mod certificate;
 mod commands;
 mod decide;
+pub(crate) mod dialer;
+pub(crate) mod disk;
 mod facts;
+pub(crate) mod internet;
+pub(crate) mod key_rotator;
 mod observe;
 mod publish;
 mod repair;
+pub(crate) mod running_manager;
 
 use std::sync::Arc;
 
@@ -29,9 +35,9 @@ use tokio::sync::{mpsc, oneshot};
 use transport::identity::{Identity, UnlockKey};
 
 use self::act::Absence;
+use self::running_manager::Bootstrap;
 use crate::Error;
 use crate::environment::Environment;
-use crate::running_manager::Bootstrap;
 use crate::state_dir::Settings;
 
 /// Maximum number of queued commands.

@@ -1,12 +1,14 @@
 //! Options of the daemon, and opening the engine that they select.
 
+pub mod config_file;
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use manager::TaskGroup;
-use types::host_check::Finding;
+use types::finding::Finding;
 use types::{Labels, LogDriver};
 use worker::events::Journal;
 use worker::{

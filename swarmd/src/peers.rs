@@ -142,7 +142,7 @@ async fn serve(tls: Tls, services: Services, stop: CancellationToken) -> Result<
         request.extensions_mut().insert(node);
         Ok(request)
     };
-    let rules = crate::authorize::rules();
+    let rules = crate::access::authorize::rules();
     let images = ImageTransferServer::new(services.images);
     let volumes = VolumeTransferServer::new(services.volumes);
     let router = Server::builder()

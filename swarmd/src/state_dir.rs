@@ -1,5 +1,7 @@
 //! Layout of the state directory, and its lock against a second daemon.
 
+pub mod machine_identity;
+
 use std::fs::{self, File};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -11,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use types::FormatVersion;
 use types::node::ManagerAddresses;
 
-use crate::machine_identity::MachineIdentity;
+use self::machine_identity::MachineIdentity;
 
 const LOCK: &str = "lock";
 const SETTINGS: &str = "swarm.json";

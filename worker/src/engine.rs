@@ -17,7 +17,7 @@ use network_services::{KeyTiming, Networks, Wireguard};
 use plugin::Plugins;
 use runtime::ProgramSource;
 use runtime::user_namespace::IdRange;
-use types::host_check::Finding;
+use types::finding::Finding;
 use types::id::OsRandom;
 use types::network::MANAGER_PORT_DEFAULT;
 use types::{Labels, LogDriver, NodeId};

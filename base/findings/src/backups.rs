@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use proto::convert::ServiceView;
 use syntax::human;
 use types::backup::{BackupList, BackupView, DAY, SWARM_RECORD};
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 use types::service::labels::BACKUP;
 use types::stack::STACK_LABEL;
 use types::{Node, Timestamp};

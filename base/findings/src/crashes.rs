@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use syntax::human;
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 use types::{Service, Task, TaskState, Timestamp};
 
 use crate::tasks::{failure, remedy};

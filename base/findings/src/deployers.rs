@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use types::access::Client;
 use types::blocked::{BLOCKED_LABEL, Blocked};
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 use types::stack::STACK_LABEL;
 use types::{ServiceSpec, Timestamp};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use proto::convert::ServiceView;
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 use types::update::{UpdateCause, UpdateStatus};
 use types::{Service, Task, Timestamp};
 

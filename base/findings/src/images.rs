@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 use types::image_copies::Holders;
 use types::{Node, Service};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use proto::control::JobView;
 use syntax::human;
 use types::deployment::Outcome;
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 use types::stack::STACK_LABEL;
 use types::{Service, Task, TaskState, Timestamp};
 

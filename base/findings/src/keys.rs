@@ -5,7 +5,7 @@ use std::time::Duration;
 use syntax::human;
 use types::Timestamp;
 use types::access::Client;
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 
 use crate::{NamedFinding, Subject};
 

@@ -21,7 +21,7 @@ mod volumes;
 use proto::convert::{NodeView, ServiceView};
 use types::access::Client;
 use types::backup::BackupList;
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 use types::route::{FailingRoute, RouteList};
 use types::volume_view::SwarmVolumes;
 use types::{Node, Task, Timestamp};

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use proto::convert::NodeView;
-use types::host_check::{Check, Finding, HostCheck};
+use types::finding::{Check, Finding};
+use types::host_check::HostCheck;
 use types::network::WIREGUARD_PORT_DEFAULT;
 use types::network_check::NodeCheck;
 use types::{Node, NodeId};

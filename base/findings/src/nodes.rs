@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::convert::NodeView;
+use types::finding::{Check, Finding};
 use types::fitness::DiskState;
-use types::host_check::{BlockedPath, Check, Finding, HostCheck};
+use types::host_check::{BlockedPath, HostCheck};
 use types::network_check::NodeCheck;
 use types::node::NodeState;
 use types::reboot::PendingReboot;

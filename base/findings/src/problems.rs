@@ -1,6 +1,6 @@
 //! Groups findings by their cause, so that one lost node is one problem.
 
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 
 use crate::{NamedFinding, Subject};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proto::convert::ServiceView;
 use syntax::human;
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 use types::route::{FailingRoute, RequestFailure};
 use types::stack::STACK_LABEL;
 use types::{Service, Timestamp};

@@ -2,7 +2,7 @@
 
 use syntax::human;
 use types::Timestamp;
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 use types::route::{RouteList, RouteStatus, Tls};
 
 use crate::{NamedFinding, Subject};

@@ -8,7 +8,7 @@ use syntax::natural;
 use types::container_spec::MountKind;
 use types::deployment::Stage;
 use types::feature_level::{RELEASE_LEVEL as TRIALS_LEVEL, supports};
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 use types::node::NodeState;
 use types::service::labels::ROUTE;
 use types::stack::STACK_LABEL;

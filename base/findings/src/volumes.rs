@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 
 use proto::convert::ServiceView;
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 use types::node::NodeState;
 use types::volume_view::{Owner, SwarmVolumes, VolumeState, VolumeView};
 use types::{Node, NodeId, Service, ServiceId};

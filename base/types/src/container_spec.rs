@@ -20,6 +20,7 @@ mod kernel_paths;
 mod mount;
 mod path;
 mod privileges;
+pub mod seccomp;
 mod signal;
 mod sysctl;
 mod ulimit;

@@ -1,5 +1,11 @@
 //! Names and IDs of images, in Docker's grammar.
 
+pub mod copies;
+pub mod login;
+pub mod platform;
+pub mod tag;
+pub mod trust;
+
 use std::fmt;
 use std::str::FromStr;
 

@@ -5,79 +5,55 @@
 
 pub mod access;
 pub mod activity;
-pub mod address_conflict;
-pub mod autoscale;
 pub mod backup;
-pub mod bandwidth;
-pub mod blocked;
-pub mod certificate;
 pub mod change_plan;
 pub mod cluster;
-pub mod constraint;
 pub mod container_request;
 pub mod container_spec;
-pub mod cpus;
-pub mod dependency;
 pub mod deployer;
 pub mod deployment;
 pub mod docker_names;
-pub mod duration;
-pub mod endpoint_table;
-pub mod escape;
 pub mod event;
 pub mod feature_level;
 pub mod filter;
-pub mod fitness;
+pub mod finding;
 mod format_version;
-pub mod host_check;
 pub mod id;
 pub mod image;
-pub mod image_copies;
-pub mod image_tag;
 pub mod local;
 pub mod log_driver;
-pub mod login;
 pub mod logs;
-pub mod memory;
 pub mod missing;
 pub mod network;
-pub mod network_check;
 pub mod node;
-pub mod one_off;
-pub mod platform;
-pub mod preference;
-pub mod program_output;
-pub mod rebalance;
-pub mod reboot;
-pub mod resources;
 pub mod risk;
 pub mod route;
-pub mod schedule;
-pub mod seccomp;
 pub mod secret;
-pub mod secret_bytes;
 pub mod service;
-pub mod similar;
-pub mod size;
 pub mod stack;
 pub mod system;
 pub mod task;
-pub mod task_key;
-pub mod task_state;
 pub mod testing; // Not `cfg(test)`, because the tests of other crates use it.
 pub mod text;
-pub mod text_file;
 pub mod timestamp;
 pub mod trace;
-pub mod trial;
-pub mod trust;
-pub mod update;
-pub mod usage;
 pub mod volume;
-pub mod volume_layout;
-pub mod volume_move;
-pub mod volume_owner;
-pub mod volume_view;
+
+// The modules of a subject share its folder, and other crates name them from here.
+pub use container_spec::seccomp;
+pub use image::{copies as image_copies, login, platform, tag as image_tag, trust};
+pub use network::{address_conflict, bandwidth, blocked, check as network_check, endpoint_table};
+pub use node::{fitness, host_check, memory, reboot, resources, usage};
+pub use route::certificate;
+pub use secret::bytes as secret_bytes;
+pub use service::{
+    autoscale, constraint, dependency, one_off, preference, rebalance, schedule, trial, update,
+};
+pub use task::{key as task_key, state as task_state};
+pub use text::{cpus, duration, escape, file as text_file, program_output, similar, size};
+pub use volume::{
+    layout as volume_layout, moves as volume_move, owner as volume_owner, view as volume_view,
+};
 
 pub use activity::Activity;
 pub use certificate::Certificate;

@@ -1,6 +1,11 @@
 //! Networks, their use by services and tasks, and published ports.
 
+pub mod address_conflict;
+pub mod bandwidth;
+pub mod blocked;
+pub mod check;
 mod endpoint;
+pub mod endpoint_table;
 pub mod predefined;
 mod target;
 

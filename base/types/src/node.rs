@@ -1,14 +1,21 @@
 //! Nodes of the cluster. Serde only writes the view of `inspect`: the store uses protobuf, in which
 //! an absent value is zero or an empty text, and can include fields with `serde(skip)`.
 
+pub mod fitness;
+pub mod host_check;
+pub mod memory;
+pub mod reboot;
+pub mod resources;
+pub mod usage;
+
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::fitness::{CgroupController, DiskState};
+use self::fitness::{CgroupController, DiskState};
+use self::resources::Resources;
 use crate::image_tag::{NodeTag, Visibility};
-use crate::resources::Resources;
 use crate::volume_layout::{Layout, UsedPath};
 use crate::volume_move::MoveReport;
 use crate::{Labels, Meta, NodeId, Platform, Timestamp};

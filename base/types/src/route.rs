@@ -1,5 +1,6 @@
 //! Routes: HTTP requests for a host and a path reach a service through the proxies of the cluster.
 
+pub mod certificate;
 mod of_cluster;
 mod options;
 mod protection;

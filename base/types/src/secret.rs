@@ -1,8 +1,10 @@
 //! Secrets and configs: versioned content, and references from services.
 
+pub mod bytes;
+
 use serde::{Deserialize, Serialize};
 
-use crate::secret_bytes::SecretBytes;
+use self::bytes::SecretBytes;
 use crate::{ConfigId, ContainerSpec, Labels, Meta, SecretId, TaskId, Timestamp};
 
 /// Directory for secrets whose target is a relative path, as in Docker.

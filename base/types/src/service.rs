@@ -3,25 +3,34 @@
 //! In a trial (a canary or blue-green deployment), tasks with the new spec, the candidates, run
 //! beside the stable ones. Each step of the trial gives them a share of the traffic.
 
+pub mod autoscale;
 mod change;
+pub mod constraint;
+pub mod dependency;
 pub mod labels;
+pub mod one_off;
+pub mod preference;
+pub mod rebalance;
+pub mod schedule;
 mod sequence;
 mod sides;
+pub mod trial;
+pub mod update;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::autoscale::Scaling;
-use crate::dependency::Dependency;
+use self::autoscale::Scaling;
+use self::dependency::Dependency;
+use self::rebalance::Rebalancing;
+use self::schedule::Series;
+use self::trial::{Side, Trial, TrialState};
+use self::update::{UpdateConfig, UpdateState, UpdateStatus};
 use crate::deployment::{Deployment, Rollout};
 use crate::login::ServiceLogins;
 use crate::network::{Endpoint, EndpointSpec};
-use crate::rebalance::Rebalancing;
-use crate::schedule::Series;
-use crate::trial::{Side, Trial, TrialState};
-use crate::update::{UpdateConfig, UpdateState, UpdateStatus};
 use crate::{Labels, Meta, Schedule, ServiceId, Task, TaskSpec, Timestamp, TraceContext, Version};
 
 /// How long the work for a service belongs to the trace of the last request. Tasks that start later

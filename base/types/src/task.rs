@@ -1,6 +1,8 @@
 //! Tasks: each runs one container of a service on one node.
 
 mod cause;
+pub mod key;
+pub mod state;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,13 @@
 //! Values that specs contain as text.
 
+pub mod cpus;
+pub mod duration;
+pub mod escape;
+pub mod file;
+pub mod program_output;
+pub mod similar;
+pub mod size;
+
 use std::cmp::Ordering;
 use std::fmt;
 use std::ops::Deref;

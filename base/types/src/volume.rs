@@ -1,5 +1,10 @@
 //! Volumes: their names, drivers and options, and whether other nodes reach their data.
 
+pub mod layout;
+pub mod moves;
+pub mod owner;
+pub mod view;
+
 use serde::{Deserialize, Serialize};
 
 use crate::Labels;

@@ -19,7 +19,7 @@ use proto::convert::NodeView;
 use proto::daemon::UnlockRequest;
 use proto::daemon::get_status_response::State;
 use types::NodeId;
-use types::host_check::Check;
+use types::finding::Check;
 
 use self::join::{JoinFlags, Joiner};
 use crate::health::{Expectation, sort_for_upgrade, wait_for_managers};

@@ -20,7 +20,7 @@ use proto::daemon::get_status_response::State;
 use proto::objects::NodeRole;
 use serde_json::Value;
 use types::Timestamp;
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 
 /// The state directory to check if no daemon runs that could report its own.
 const STATE_DIR_DEFAULT: &str = "/var/lib/swarmd";

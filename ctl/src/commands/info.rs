@@ -17,7 +17,7 @@ use proto::daemon::get_status_response::State;
 use proto::daemon::{GetStatusRequest, GetStatusResponse};
 use proto::objects::NodeRole;
 use serde_json::{Value, json};
-use types::host_check::Finding;
+use types::finding::Finding;
 
 /// Display the swarm status of this node
 #[derive(Args, Debug)]

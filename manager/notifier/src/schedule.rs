@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use types::cluster::Notifications;
-use types::host_check::Finding;
+use types::finding::Finding;
 use types::{Timestamp, program_output};
 
 /// The time for which a finding must last. Shorter ones occur in every deployment and reboot.
@@ -326,7 +326,7 @@ fn join_within_limit(heading: &str, lines: &[String]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use types::host_check::Check;
+    use types::finding::Check;
 
     use super::*;
 

@@ -3,7 +3,8 @@
 use std::net::SocketAddr;
 
 use types::filter::Filter;
-use types::host_check::{BlockedPath, CheckedNode, Finding, Firewall, HostCheck, HostCheckOrder};
+use types::finding::Finding;
+use types::host_check::{BlockedPath, CheckedNode, Firewall, HostCheck, HostCheckOrder};
 use types::network_check::{NetworkCheck, NetworkDifference, NodeCheck};
 
 use super::ConvertError;

@@ -303,7 +303,7 @@ pub struct ListUsageResponse {
     #[prost(message, repeated, tag = "1")]
     pub samples: ::prost::alloc::vec::Vec<UsageSample>,
 }
-/// This message and the next four mirror `base/types/src/usage.rs`, which describes their fields.
+/// This message and the next four mirror `base/types/src/node/usage.rs`, which describes their fields.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UsageSample {
     #[prost(uint64, tag = "1")]

@@ -729,7 +729,7 @@ pub struct NodeNotice {
         super::super::objects::v1::ManagerAddresses,
     >,
 }
-/// Mirrors `base/types/src/volume_owner.rs`, which describes the fields.
+/// Mirrors `base/types/src/volume/owner.rs`, which describes the fields.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OwnerList {
     #[prost(uint64, tag = "1")]

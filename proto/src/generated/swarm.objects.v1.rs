@@ -935,7 +935,7 @@ pub struct NodeVolume {
     #[prost(message, repeated, tag = "7")]
     pub layouts: ::prost::alloc::vec::Vec<VolumeLayout>,
 }
-/// Mirrors `Layout` in `base/types/src/volume_layout.rs`, which describes the fields.
+/// Mirrors `Layout` in `base/types/src/volume/layout.rs`, which describes the fields.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VolumeLayout {
     #[prost(string, tag = "1")]
@@ -2271,7 +2271,7 @@ pub struct NodeVolumeOwners {
     #[prost(message, repeated, tag = "1")]
     pub owners: ::prost::alloc::vec::Vec<NodeVolumeOwner>,
 }
-/// Mirrors `VolumeOwner` in `base/types/src/volume_owner.rs`, which describes the fields.
+/// Mirrors `VolumeOwner` in `base/types/src/volume/owner.rs`, which describes the fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeVolumeOwner {
     #[prost(string, tag = "1")]

@@ -2,9 +2,8 @@
 
 use swarm_proto::convert::{decode_event, encode_event};
 use swarm_proto::{control, dispatcher, logs, objects};
-use types::host_check::{
-    BlockedPath, Check, CheckedNode, Finding, Firewall, HostCheck, HostCheckOrder,
-};
+use types::finding::{Check, Finding};
+use types::host_check::{BlockedPath, CheckedNode, Firewall, HostCheck, HostCheckOrder};
 use types::logs::{LogBatch, LogLine, LogOptions, LogSelector, LogStreamName, TaskLogLine};
 use types::network_check::{NetworkCheck, NetworkDifference, NodeCheck};
 use types::stack::{StackContent, StackSpec};

@@ -23,9 +23,9 @@ use worker::backup::care::{Job, Next, Occasion};
 use worker::backup::restic::{self, Directories, Listing, Restic};
 use zeroize::Zeroizing;
 
-use crate::backup_images;
+use crate::backups::images;
+use crate::backups::state::Backup;
 use crate::environment::Environment;
-use crate::state_backup::Backup;
 
 const STATE_FILE: &str = "swarm.backup";
 const IMAGES_FILE: &str = "images.tar";
@@ -207,7 +207,7 @@ impl<'a> SwarmBackup<'a> {
         own_id: types::NodeId,
     ) -> Result<proto::daemon::BackupImages, String> {
         let images = &self.environment.machine.images;
-        let selected = backup_images::select(images, state, own_id).await;
+        let selected = images::select(images, state, own_id).await;
         let (summary, names) = selected.map_err(|status| status.message().to_owned())?;
         let list: String = names.iter().map(|name| format!("{name}\n")).collect();
         let list_path = dir.join(IMAGE_LIST_FILE);

@@ -12,8 +12,10 @@ use transport::Tls;
 use transport::authorize::Policy;
 use transport::tls::{AcceptPolicy, NamedTls, Registry};
 
+use crate::Error;
+use crate::access::audit;
+use crate::address::advertise;
 use crate::environment::{Environment, ManagerAccess};
-use crate::{Error, advertise, audit};
 
 /// Delay after a failed `accept`, which avoids a busy loop while file descriptors are exhausted.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);

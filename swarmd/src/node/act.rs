@@ -16,15 +16,16 @@ use super::actor::NodeActor;
 use super::decide::Action;
 use super::facts::{Certificate, ManagerState, Membership, PAUSE_MIN, RenewalCause, RenewalError};
 use super::repair;
-use crate::advertise::{self, bind_listener};
-use crate::certificate::{self, Issued, RenewError};
-use crate::dialer::{AgentDialer, reachable_addr};
+use crate::Error;
+use crate::address::advertise::{self, bind_listener};
 use crate::environment::blocking;
+use crate::node::certificate::{self, Issued, RenewError};
+use crate::node::dialer::{AgentDialer, reachable_addr};
+use crate::node::disk;
+use crate::node::running_manager::{Bootstrap, Context, RunningManager};
 use crate::peers::Services;
 use crate::router::PermittedContainers;
-use crate::running_manager::{Bootstrap, Context, RunningManager};
 use crate::state_dir::Settings;
-use crate::{Error, disk};
 
 /// How long a leaving manager waits for its removal from the Raft group.
 const LEAVE_GROUP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -67,7 +68,7 @@ impl NodeActor {
         environment.engine.networks.set_public_address(self.settings.public_addr);
         let worker = Worker::start(worker::Parts {
             node_id: identity.node_id(),
-            boot_id: crate::machine_identity::boot_id(),
+            boot_id: crate::state_dir::machine_identity::boot_id(),
             refused_as_copy: self.refused_as_copy.clone(),
             data_path: advertise::data_path(&self.settings),
             manager_port: advertise::manager_port(&self.settings),
@@ -341,7 +342,9 @@ impl NodeActor {
                     Some(image.to_string())
                 })
             },
-            internet: Arc::new(crate::internet::NodeInternet(Arc::downgrade(&self.environment))),
+            internet: Arc::new(crate::node::internet::NodeInternet(Arc::downgrade(
+                &self.environment,
+            ))),
             nodes: Arc::new(self.environment.peers.clone()),
             containers: self.environment.containers.clone(),
             events: self.environment.events.clone(),

@@ -17,10 +17,10 @@ use super::Command;
 use super::act::{Absence, certificate_facts};
 use super::decide::{Action, decide};
 use super::facts::{Facts, Request};
-use crate::dialer::Rejection;
+use crate::address::interfaces::KnownAddresses;
 use crate::environment::Environment;
-use crate::interfaces::KnownAddresses;
-use crate::running_manager::RunningManager;
+use crate::node::dialer::Rejection;
+use crate::node::running_manager::RunningManager;
 use crate::state_dir::Settings;
 use crate::{Error, LocalNodeStatus};
 

@@ -5,9 +5,10 @@ use transport::identity::UnlockKey;
 use super::actor::{NodeActor, Waiter};
 use super::facts::{Attempts, Request};
 use super::{Command, ManagerHandle, SettingsChange};
-use crate::running_manager::RunningManager;
+use crate::Error;
+use crate::membership::leave;
+use crate::node::running_manager::RunningManager;
 use crate::state_dir::Settings;
-use crate::{Error, leave};
 
 impl NodeActor {
     /// Handles a command. A request to leave or to stop is only recorded as a fact, on which the

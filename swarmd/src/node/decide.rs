@@ -5,9 +5,9 @@ use std::time::Duration;
 use types::{NodeRole, Timestamp};
 
 use super::facts::{Attempts, Facts, ManagerState, Membership, RenewalCause, Request};
-use crate::dialer::Rejection;
 use crate::error::LOCKED;
 use crate::local_status::LocalNodeState;
+use crate::node::dialer::Rejection;
 
 /// Maximum time until the next decision, because the clock can change.
 const WAIT_MAX: Duration = Duration::from_secs(3600);

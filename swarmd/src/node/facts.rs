@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use types::{NodeRole, Timestamp};
 
-use crate::dialer::Rejection;
+use crate::node::dialer::Rejection;
 
 /// The pause after an attempt starts at the minimum, and doubles up to the maximum.
 pub(super) const PAUSE_MIN: Duration = Duration::from_millis(100);

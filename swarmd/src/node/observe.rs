@@ -15,8 +15,8 @@ use super::act::Absence;
 use super::actor::{NodeActor, Waiter};
 use super::decide::COPY;
 use super::facts::{ManagerState, Membership, Request};
-use crate::running_manager::RunningManager;
-use crate::{address_change, address_list};
+use crate::address::{change, list};
+use crate::node::running_manager::RunningManager;
 
 /// Interval for checking the addresses of this machine.
 const ADDRESS_PERIOD: Duration = Duration::from_secs(5);
@@ -65,9 +65,9 @@ impl NodeActor {
         self.next_address_check = Instant::now() + ADDRESS_PERIOD;
         // If the interfaces cannot be listed, nothing counts as lost, and the next check tries again.
         let machine = self.machine_addresses.current();
-        self.new_settings = address_change::updated_settings(&self.settings, machine);
+        self.new_settings = change::updated_settings(&self.settings, machine);
         self.facts.has_new_address = self.new_settings.is_some();
-        self.listed_addrs = address_list::current(&self.settings, machine);
+        self.listed_addrs = list::current(&self.settings, machine);
         self.environment.engine.networks.set_listed_addrs(self.listed_addrs.clone());
     }
 

@@ -14,9 +14,10 @@ use types::NodeRole;
 
 use super::actor::NodeActor;
 use super::facts::Membership;
+use crate::Error;
 use crate::environment::blocking;
-use crate::running_manager::RunningManager;
-use crate::{Error, certificate};
+use crate::node::certificate;
+use crate::node::running_manager::RunningManager;
 
 /// Time limit for connecting to another manager. It is short: a machine that is off never accepts.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);

@@ -26,9 +26,9 @@ use types::{ContainerRequest, NodeId, TaskId};
 use super::first_message::{confine_exec, peek, subject};
 use super::response::ResponseBody;
 use super::{NodeServices, Respond, is_for_machine, may_select_by_container, method};
-use crate::audit::Audit;
-use crate::control_proxy::ControlProxy;
+use crate::access::audit::Audit;
 use crate::events::EventSource;
+use crate::local_socket::control_proxy::ControlProxy;
 use crate::peers::{CONTAINER_REQUESTS_MAX, Peers};
 
 const LOAD_AS: &str = "Images/LoadAs";

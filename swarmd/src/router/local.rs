@@ -31,7 +31,7 @@ use worker_api::images::Images;
 use super::first_message::{arguments, peek};
 use super::response::ResponseBody;
 use super::session::{DockerExec, Session};
-use crate::audit::hostname;
+use crate::access::audit::hostname;
 use crate::maintenance::{LatestUpload, MaintenanceService};
 
 /// Maximum size of a message of a build. The first one has the Dockerfile.

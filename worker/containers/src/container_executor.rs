@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use runtime::{Container, Runtime, RuntimeOptions};
 use tokio_util::task::TaskTracker;
 use types::container_spec::ContainerSpec;
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 use types::image_copies::ImageCopy;
 use types::logs::{LogOptions, LogSelector};
 use types::memory::NodeMemory;

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use host_check::disk::{Space, file_system, shortage};
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use types::finding::{Check, Finding};
 use types::fitness::DiskState;
-use types::host_check::{Check, Finding};
 
 const PROBE_DIR: &str = "overlay-probe";
 

@@ -9,7 +9,7 @@ use image_transfer::{ImagePermissions, ImagePuller};
 use network_services::Networks;
 use runtime::ProgramSource;
 use runtime::user_namespace::IdRange;
-use types::host_check::Finding;
+use types::finding::Finding;
 use types::{Labels, LogDriver};
 use volume::VolumeStore;
 

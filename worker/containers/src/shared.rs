@@ -14,7 +14,7 @@ use runtime::Runtime;
 use template::task::TaskNode;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
-use types::host_check::Finding;
+use types::finding::Finding;
 use types::{Event, EventKind, Labels, LogDriver, NetworkId, Platform, Task, TaskId, Timestamp};
 use volume::VolumeStore;
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use types::host_check::Finding;
+use types::finding::Finding;
 use types::image_copies::ImageCopy;
 use types::logs::LogSelector;
 use types::memory::NodeMemory;

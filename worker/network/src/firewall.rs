@@ -18,7 +18,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
-use types::host_check::{Check, Finding, Firewall};
+use types::finding::{Check, Finding};
+use types::host_check::Firewall;
 
 use crate::state::LINK_PREFIX;
 

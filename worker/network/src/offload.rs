@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 
 use crate::program::{Finished, NO_INPUT, run};
 

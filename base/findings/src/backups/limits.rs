@@ -2,7 +2,7 @@
 
 use syntax::human;
 use types::backup::{BackupResult, BackupSettings};
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 
 const CLONES: &str = "keep the node's volumes on XFS or Btrfs";
 

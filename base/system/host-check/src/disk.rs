@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 
 const MIB: u64 = 1 << 20;
 /// A file system is nearly full if less than a twentieth of its space or inodes is free. So that

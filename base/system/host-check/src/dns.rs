@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 
 /// How long a server may take to respond.
 const TIMEOUT: Duration = Duration::from_secs(2);

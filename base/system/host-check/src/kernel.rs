@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use types::finding::{Check, Finding};
 use types::fitness::CgroupController;
-use types::host_check::{Check, Finding};
 
 /// The oldest supported kernel, as major and minor version.
 const VERSION_MIN: (u32, u32) = (5, 10);

@@ -11,7 +11,7 @@ mod user_namespace;
 use std::path::Path;
 
 use types::Timestamp;
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 
 pub use kernel::{is_kernel_older, missing_controllers};
 pub use ports::{check_ports, check_wireguard_port};

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, Ipv6Addr, TcpListener, UdpSocket};
 
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 use types::network::{
     DATA_PATH_PORT_DEFAULT, GOSSIP_PORT, IMAGE_PORT, MANAGER_PORT_DEFAULT, WIREGUARD_PORT_DEFAULT,
 };

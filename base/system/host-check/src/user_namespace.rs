@@ -1,7 +1,7 @@
 //! Limits of a node in an unprivileged container, such as one of LXC.
 
 use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsmount, fsopen};
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 
 /// The oldest kernel on which containers start in a user namespace, as major and minor version.
 const KERNEL_MIN: (u32, u32) = (5, 12);

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use report::{NodeView, Problem, Subject};
 use syntax::human;
 use types::Task;
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 use types::usage::MachineUsage;
 
 use super::{charts, machine, releases, states};

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use report::{NodeView, ServiceView, Snapshot};
-use types::host_check::Check;
+use types::finding::Check;
 use types::node::{Availability, NodeState};
 use types::{Task, TaskState};
 
@@ -146,7 +146,7 @@ pub(super) fn update(view: &ServiceView) -> Option<Markup> {
 #[cfg(test)]
 mod tests {
     use report::Subject;
-    use types::host_check::Finding;
+    use types::finding::Finding;
     use types::testing;
 
     use super::*;

@@ -13,7 +13,7 @@ use proto::daemon::get_status_response::State;
 use proto::daemon::{GetStatusRequest, JoinRequest, JoinResponse, LeaveRequest, ReconnectRequest};
 use tokio::sync::Mutex;
 use tonic::Code;
-use types::host_check::Check;
+use types::finding::Check;
 use types::node::NodeState;
 use types::{Node, NodeId, NodeRole, NodeSpec};
 

@@ -6,7 +6,7 @@ use ctl_client::node_checks::run_checks;
 use findings::{NamedFinding, Subject};
 use proto::control::ListRegistriesRequest;
 use types::Timestamp;
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 use types::login::LoginOwner;
 
 use super::objects::{Purpose, StoredObjects};

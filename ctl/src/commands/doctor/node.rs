@@ -5,7 +5,7 @@ use std::time::Duration;
 use proto::daemon::GetStatusResponse;
 use proto::daemon::get_status_response::State;
 use tokio::net::TcpStream;
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 

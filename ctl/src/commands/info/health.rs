@@ -5,7 +5,7 @@ use proto::control::{NetworkView, NodeView, ServiceView};
 use proto::daemon::GetStatusResponse;
 use proto::daemon::get_status_response::State;
 use proto::objects::{NodeRole, NodeState};
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 
 use super::ClusterSummary;
 

@@ -41,7 +41,8 @@ impl ControlApi {
 
 #[cfg(test)]
 mod tests {
-    use types::host_check::{Check, Finding, HostCheck};
+    use types::finding::{Check, Finding};
+    use types::host_check::HostCheck;
     use types::network::AddressPool;
     use types::network_check::{NetworkCheck, NetworkDifference};
     use types::node::{NodeDescription, NodeStatus};

@@ -4,7 +4,7 @@ use findings::services::{JobView, needs_tasks};
 use findings::{NamedFinding, Objects, Subject};
 use notifier::{Observation, Patience, Source};
 use proto::convert::{NodeView, ServiceView};
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 use types::reboot::PendingReboot;
 use types::{Service, Task, Timestamp};
 

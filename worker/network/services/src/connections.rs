@@ -26,7 +26,8 @@ use rustix::net::{
 };
 use types::NodeId;
 use types::endpoint_table::EndpointTable;
-use types::host_check::{BlockedPath, Check, CheckedNode, Finding, HostCheck, HostCheckOrder};
+use types::finding::{Check, Finding};
+use types::host_check::{BlockedPath, CheckedNode, HostCheck, HostCheckOrder};
 use types::network::{GOSSIP_PORT, IMAGE_PORT, WIREGUARD_PORT_DEFAULT};
 
 /// How long a node sends probes and waits for those of the others, which start a little later.

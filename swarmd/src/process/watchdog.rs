@@ -11,7 +11,7 @@ use sd_notify::NotifyState;
 use tokio::time::MissedTickBehavior;
 use types::Activity;
 
-use crate::service_manager::notify;
+use crate::process::service_manager::notify;
 
 /// A tick notifies systemd. There are several per time limit, so a late one causes no restart.
 const TICKS_PER_LIMIT: u32 = 4;

@@ -7,7 +7,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use proto::ca::GetRootCertificateResponse;
 
-use crate::certificate::fetch_unverified_roots;
+use crate::node::certificate::fetch_unverified_roots;
 use crate::{Error, address};
 
 /// How long only the first address is tried. It is long enough for a busy manager, because the

@@ -12,8 +12,8 @@ use transport::Tls;
 use transport::tls::{DialOptions, ExpectRole};
 use types::NodeRole;
 
+use crate::address::interfaces::interface_addresses;
 use crate::address::{self, InterfaceAddress};
-use crate::interfaces::interface_addresses;
 use crate::state_dir::Settings;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;

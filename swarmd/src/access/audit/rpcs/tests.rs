@@ -14,8 +14,8 @@ use worker::events::Journal;
 
 use super::*;
 use crate::LocalNodeStatus;
-use crate::authorize::rules;
-use crate::control_proxy::ControlProxy;
+use crate::access::authorize::rules;
+use crate::local_socket::control_proxy::ControlProxy;
 
 /// Sends an RPC of a local user without a name through [`AuthorizeAndAudit`] to a service that
 /// responds with `status`, and returns the audit events.

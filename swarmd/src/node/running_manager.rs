@@ -31,14 +31,15 @@ use transport::identity::NodeFiles;
 use transport::tls::{AcceptPolicy, Connections};
 use types::{NodeId, System, Timestamp};
 
-use crate::audit::AuthorizeAndAudit;
-use crate::dialer::RaftDialer;
+use crate::Error;
+use crate::access::audit::AuthorizeAndAudit;
+use crate::access::authorize;
 use crate::environment::ManagerAccess;
 use crate::events::EventSource;
-use crate::key_rotator::{self, KeyRotator};
+use crate::node::dialer::RaftDialer;
+use crate::node::key_rotator::{self, KeyRotator};
 use crate::options::RaftTiming;
 use crate::router::{ContainerRouter, add_services};
-use crate::{Error, authorize};
 
 /// Interval of keepalive pings on idle connections, which detect unreachable nodes.
 const KEEPALIVE: Duration = Duration::from_secs(3);

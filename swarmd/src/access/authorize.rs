@@ -9,7 +9,7 @@ use transport::identity::{BACKDATE, PeerCertificate};
 use transport::tls::{CertificateStatus, Registry};
 use types::NodeRole;
 
-use crate::rpcs::TABLE;
+use crate::access::rpcs::TABLE;
 
 /// Every RPC with its permitted callers.
 pub fn rules() -> impl Iterator<Item = Rule> {

@@ -6,12 +6,13 @@
 use std::net::{IpAddr, SocketAddr};
 
 use proto::ca::GetRootCertificateResponse;
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 
+use crate::Error;
+use crate::address::advertise::{self, advertise_towards};
+use crate::address::interfaces;
 use crate::address::{self, InterfaceAddress};
-use crate::advertise::{self, advertise_towards};
 use crate::state_dir::Settings;
-use crate::{Error, interfaces};
 
 /// The addresses of a machine that is about to join.
 pub(crate) struct JoinAddresses {

@@ -2,7 +2,7 @@
 
 use proto::ca::GetRootCertificateResponse;
 use proto::objects;
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 use types::network::{DATA_PATH_PORT_DEFAULT, GOSSIP_PORT, IMAGE_PORT, WIREGUARD_PORT_DEFAULT};
 
 /// Placeholder for the addresses of the other nodes in the suggested firewall command.

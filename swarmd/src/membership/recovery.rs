@@ -17,14 +17,14 @@ use types::node::ManagerStatus;
 use types::{Node, NodeId, NodeRole, System, Timestamp};
 
 use crate::Error;
-use crate::advertise::Addresses;
+use crate::address::advertise::Addresses;
+use crate::backups::state::{Backup, saturating_u32};
 use crate::local_status::LocalNodeState;
-use crate::machine_identity::MachineIdentity;
 use crate::membership::Membership;
+use crate::node::running_manager::{self, Bootstrap};
 use crate::node::{ManagerHandle, NodeHandle, Start};
-use crate::running_manager::{self, Bootstrap};
-use crate::state_backup::{Backup, saturating_u32};
 use crate::state_dir::Settings;
+use crate::state_dir::machine_identity::MachineIdentity;
 
 /// How long a recovery waits for the present manager of this node, if that is still starting.
 const START_TIMEOUT: Duration = Duration::from_secs(10);

@@ -5,11 +5,12 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use rustix::io::Errno;
 use tokio::net::{TcpListener, TcpSocket};
 
+use crate::Error;
+use crate::address::list::{self, OwnAddresses};
 use crate::address::{self, InterfaceAddress};
-use crate::address_list::{self, OwnAddresses};
-use crate::machine_identity::MachineIdentity;
+use crate::address::{change, interfaces};
 use crate::state_dir::Settings;
-use crate::{Error, address_change, interfaces};
+use crate::state_dir::machine_identity::MachineIdentity;
 
 /// The text that selects the default of an address.
 const DEFAULT: &str = "";
@@ -44,7 +45,7 @@ impl Addresses {
         let bound = listener.local_addr().unwrap_or(listen);
         let mut settings = only_manager_settings(bound, advertise(bound)?, data_path, &machine);
         if self.own.are_listed(&self.advertise, requested) {
-            address_list::add_own_addresses(&mut settings, &machine);
+            list::add_own_addresses(&mut settings, &machine);
         }
         Ok((listener, settings))
     }
@@ -115,7 +116,7 @@ pub(crate) fn settings(
     data_path: Vec<IpAddr>,
     machine: &[InterfaceAddress],
 ) -> Settings {
-    let interface_of = |address| address_change::interface_of(address, machine);
+    let interface_of = |address| change::interface_of(address, machine);
     Settings {
         version: types::FormatVersion,
         listen_addr: listen.to_string(),

@@ -1,6 +1,6 @@
 //! Health of this node: the problems of its state, certificate and disk, with their remedies.
 
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 use types::{NodeRole, Timestamp};
 
 use crate::LocalNodeStatus;

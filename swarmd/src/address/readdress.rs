@@ -7,12 +7,13 @@ use proto::daemon::AdvertiseResponse;
 use transport::identity::RootBundle;
 use types::Timestamp;
 
-use crate::address_list::{self, OwnAddresses};
-use crate::advertise::{machine_addresses, manager_port};
+use crate::address::advertise::{machine_addresses, manager_port};
+use crate::address::list::{self, OwnAddresses};
+use crate::address::manager_choice;
 use crate::membership::Membership;
 use crate::node::SettingsChange;
 use crate::state_dir::Settings;
-use crate::{Error, address, manager_choice};
+use crate::{Error, address};
 
 /// Time limit for a session with managers that respond, which may first have to elect a leader.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(20);
@@ -32,16 +33,16 @@ impl Membership {
         let change = {
             let texts = texts.clone();
             let machine = machine.clone();
-            move |old: &Settings| address_list::replaced(old, &texts, own, &machine)
+            move |old: &Settings| list::replaced(old, &texts, own, &machine)
         };
         let settings = self.change_settings(Box::new(change)).await?;
         self.wait_until_ready().await?;
         let port = manager_port(&settings);
-        let named = address_list::parse(&texts, port, &machine)?;
+        let named = list::parse(&texts, port, &machine)?;
         let foreign = named
             .iter()
             .filter(|addr| addr.port() != port || address::is_foreign(addr.ip(), &machine));
-        let listed = address_list::current(&settings, &machine);
+        let listed = list::current(&settings, &machine);
         Ok(AdvertiseResponse {
             listed_addrs: listed.iter().map(ToString::to_string).collect(),
             foreign_addrs: foreign.map(ToString::to_string).collect(),

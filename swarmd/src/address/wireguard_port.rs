@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use types::cluster::ClusterNetworkSpec;
-use types::host_check::Finding;
+use types::finding::Finding;
 use worker::host_check::check_wireguard_port;
 
 use crate::error::Error;

@@ -8,7 +8,7 @@ use std::fmt;
 
 use ipnet::IpNet;
 
-use crate::host_check::{Check, Finding};
+use crate::finding::{Check, Finding};
 use crate::network::NetworkDriver;
 use crate::{Network, Node};
 

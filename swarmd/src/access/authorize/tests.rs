@@ -9,7 +9,7 @@ use types::access::{Access, Client, ClientRole};
 use types::{ClientId, Cluster, ClusterId, ClusterSpec, NodeId, Timestamp};
 
 use super::*;
-use crate::rpcs::ANYONE;
+use crate::access::rpcs::ANYONE;
 
 const RPCS_PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/rpcs.md");
 const TABLE_BEGIN: &str =

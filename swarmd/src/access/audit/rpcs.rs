@@ -14,8 +14,8 @@ use transport::authorize::{Authorize, Authorized, CallerIdentity, Origin, Policy
 use types::EventKind;
 
 use super::Audit;
+use crate::access::rpcs::{self, NameDecoder, Recording};
 use crate::router::peek;
-use crate::rpcs::{self, NameDecoder, Recording};
 
 /// `Raft/Vote` for `/swarm.raft.v1.Raft/Vote`.
 fn short_name(path: &str) -> &str {

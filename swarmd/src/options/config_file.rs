@@ -11,7 +11,7 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
 use serde_json::{Map, Value};
 use syntax::daemon_json::{self, Meaning};
-use types::host_check::{Check, Finding};
+use types::finding::{Check, Finding};
 
 /// The default settings file. Unlike a file that the user names, it may be missing.
 pub const PATH_DEFAULT: &str = "/etc/swarmd/daemon.json";

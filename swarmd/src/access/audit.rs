@@ -16,7 +16,7 @@ use types::container_request::shortened;
 use types::{Author, ClusterId, Event, EventKind, Timestamp};
 use worker::events::Journal;
 
-use crate::control_proxy::ControlProxy;
+use crate::local_socket::control_proxy::ControlProxy;
 
 pub(crate) use rpcs::AuthorizeAndAudit;
 

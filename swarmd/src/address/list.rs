@@ -14,9 +14,10 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use types::node::LISTED_ADDRS_MAX;
 
+use crate::Error;
 use crate::address::{self, InterfaceAddress};
+use crate::address::{advertise, change};
 use crate::state_dir::Settings;
-use crate::{Error, address_change, advertise};
 
 /// The content of a list besides the addresses that were named.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -141,7 +142,7 @@ pub(crate) fn replaced(
     let is_foreign = address::is_foreign(advertised.ip(), machine);
     let mut new = Settings {
         advertise_addr: advertised.to_string(),
-        advertise_interface: address_change::interface_of(advertised.ip(), machine),
+        advertise_interface: change::interface_of(advertised.ip(), machine),
         other_addrs: others.to_vec(),
         lists_own_addresses: false,
         public_addr: old.public_addr.and(is_foreign.then(|| advertised.ip())),
@@ -154,7 +155,7 @@ pub(crate) fn replaced(
             return Err(address::Error::Ambiguous(vec![]).into());
         };
         new.data_path = address::default_data_path(source, machine);
-        new.data_path_interface = address_change::interface_of(source, machine);
+        new.data_path_interface = change::interface_of(source, machine);
     }
     for known in new.managers.iter_mut().filter(|known| **known == old.advertise_addr) {
         known.clone_from(&new.advertise_addr);

@@ -53,7 +53,11 @@ use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 /// | 12 | deployers, notifications |
 /// | 13 | the firewall for the containers of deployers, stacks with Compose's rules, one-off jobs, the heartbeat, the port of WireGuard, the retention of logs; on nodes also the logs of removed tasks, the history of usage, the origins of tags, spare copies, and loads and saves for clients |
 /// | 14 | redirects, protections, compression and error pages of routes; certificates by DNS |
-pub const FEATURE_LEVEL: u32 = 14;
+/// | 15 | certificates by DNS with version 5 of lego |
+pub const FEATURE_LEVEL: u32 = 15;
+
+/// The feature level that managers need to order certificates with version 5 of lego.
+pub const LEGO_5_LEVEL: u32 = 15;
 
 /// The feature level that managers and nodes need for the options of routes beyond the
 /// [basic ones](crate::route::Route::basic), and for certificates by DNS.

@@ -1,4 +1,4 @@
-//! Who may call the daemon, and what the audit log records of it.
+//! Access to the daemon: who may call it, and what the audit log records of that.
 
 pub(crate) mod audit;
 pub mod authorize;

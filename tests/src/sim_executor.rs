@@ -32,6 +32,7 @@ impl SimExecutor {
             networks: Arc::new(NoNetworks::default()),
             containers: None,
             restic: None, // No local containers, builds or plugins.
+            tools: None,
         }
     }
 

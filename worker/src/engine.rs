@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use agent::Files;
 use background::TaskGroup;
-use backup::restic::{self, Restic};
+use backup::restic::Restic;
 use builder::{Builder, ProgramOptions};
 use containers::{ContainerExecutor, Disk, NodeResources};
 use events::Journal;
@@ -17,6 +17,7 @@ use network_services::{KeyTiming, Networks, Wireguard};
 use plugin::Plugins;
 use runtime::ProgramSource;
 use runtime::user_namespace::IdRange;
+use tools::Tools;
 use types::finding::Finding;
 use types::id::OsRandom;
 use types::network::MANAGER_PORT_DEFAULT;
@@ -39,6 +40,8 @@ pub struct Engine {
     pub containers: Option<ContainerParts>,
     /// Saves and restores backups. `None` in the same case.
     pub restic: Option<Restic>,
+    /// Runs restic, and lego for a manager. `None` in the same case.
+    pub tools: Option<Tools>,
 }
 
 /// Options for an [`Engine`] that runs containers.
@@ -93,7 +96,7 @@ impl Engine {
     ) -> Result<Self, Error> {
         // Plugins are opened first, so that containers wait for the plugins of their volumes.
         let plugins = open_plugins(&options, images, tasks)?;
-        let restic = Some(open_restic(&options, images));
+        let tools = open_tools(&options, images);
         let network_options = network_services::Options {
             state_dir: options.state_dir.join("network"),
             run_dir: options.run_dir.clone(),
@@ -145,7 +148,8 @@ impl Engine {
             executor: Arc::new(executor.clone()),
             networks: networks.clone(),
             containers: Some(ContainerParts { executor, local, builder, plugins, networks }),
-            restic,
+            restic: Some(Restic::new(tools.clone())),
+            tools: Some(tools),
         })
     }
 
@@ -252,8 +256,9 @@ fn record_usage(executor: ContainerExecutor, tasks: &TaskGroup) {
     });
 }
 
-fn open_restic(options: &EngineOptions, images: &Images) -> Restic {
-    let options = restic::Options {
+/// The directories and the cgroup keep the names of earlier releases, whose containers can remain.
+fn open_tools(options: &EngineOptions, images: &Images) -> Tools {
+    let options = tools::Options {
         shim: options.shim.clone(),
         state_dir: options.state_dir.join("restic"),
         run_dir: options.run_dir.join("restic"),
@@ -261,7 +266,7 @@ fn open_restic(options: &EngineOptions, images: &Images) -> Restic {
         images: images.store.clone(),
         puller: images.puller.clone(),
     };
-    Restic::new(options)
+    Tools::new(options)
 }
 
 fn open_plugins(

@@ -31,9 +31,9 @@ impl Internet for NodeInternet {
     }
 
     async fn run_lego(&self, call: LegoCall) -> Result<LegoOutcome, String> {
-        let containers = self.0.upgrade().and_then(|environment| environment.engine.restic.clone());
-        match containers {
-            Some(containers) => containers.run_lego(call).await.map_err(String::from),
+        let tools = self.0.upgrade().and_then(|environment| environment.engine.tools.clone());
+        match tools {
+            Some(tools) => tools.run_lego(call).await.map_err(|error| error.to_string()),
             None => HostInternet.run_lego(call).await,
         }
     }

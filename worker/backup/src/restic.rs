@@ -15,15 +15,14 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-pub use container::Options;
-use container::{Access, Call, Containers};
+use container::{Call, Containers};
 pub(crate) use drafts::Reading;
 use listing::MARK_TAG;
 pub use listing::{Listing, select};
 use output::{LOCKED_CODE, Output, Patience};
+use tools::{Access, Tools};
 use types::Timestamp;
 use types::backup::{Repository, Snapshot};
-use types::certificate::{LegoCall, LegoOutcome};
 pub(crate) use upkeep::{CHECK_PARTS, Extent};
 
 const VOLUMES_DIR: &str = "/volumes";
@@ -72,6 +71,12 @@ pub enum Error {
     Failed(String),
 }
 
+impl From<tools::Error> for Error {
+    fn from(error: tools::Error) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
 impl From<Error> for String {
     fn from(error: Error) -> Self {
         error.to_string()
@@ -97,29 +102,24 @@ pub struct Restic {
 
 impl Restic {
     #[must_use]
-    pub fn new(options: Options) -> Self {
-        Self { containers: Arc::new(Containers::new(options)) }
+    pub fn new(tools: Tools) -> Self {
+        Self { containers: Arc::new(Containers::new(tools)) }
     }
 
     /// Removes the containers that an earlier daemon or a canceled command has left.
     pub(crate) async fn remove_leftovers(&self) -> Result<(), Error> {
-        self.containers.remove_leftovers().await
+        Ok(self.containers.tools.remove_leftovers().await?)
     }
 
     /// Waits until the commands whose futures were dropped have ended.
     pub(crate) async fn until_stopped(&self) {
-        self.containers.until_stopped().await;
+        self.containers.tools.until_stopped().await;
     }
 
     /// Downloads an image, and returns its name with the digest. An image that is only on this
     /// node keeps its name.
     pub async fn pin_image(&self, name: &str) -> Result<String, Error> {
-        self.containers.pin_image(name).await
-    }
-
-    /// Runs lego for a manager. It shares the runtime of restic, which also removes its leftovers.
-    pub async fn run_lego(&self, call: LegoCall) -> Result<LegoOutcome, Error> {
-        self.containers.run_lego(call).await
+        Ok(self.containers.tools.pin_image(name).await?)
     }
 
     /// Runs a command, and after a lock has stopped it, once more without the stale locks. `saved` has

@@ -14,7 +14,8 @@ use image::ImageStore;
 use image_transfer::ImagePuller;
 use runtime::ProgramSource;
 use swarm_backup::care::{Job, Next, Occasion, test_restore};
-use swarm_backup::restic::{Error, Options, Restic, select};
+use swarm_backup::restic::{Error, Restic, select};
+use tools::{Options, Tools};
 use types::backup::{
     BackupRecord, BackupSettings, Line, Repository, SWARM_REPOSITORY, Snapshot, TestOrder,
 };
@@ -53,14 +54,14 @@ impl Slot {
         let images = ImageStore::open(&dir.join("images"), image::Options::default()).unwrap();
         images.load(File::open(image_archive).unwrap(), &mut |_progress| {}).unwrap();
         let client = registry::Client::new(registry::Options::default());
-        let restic = Restic::new(Options {
+        let restic = Restic::new(Tools::new(Options {
             shim: ProgramSource::Path(Programs::for_test().shim),
             state_dir: dir.join("restic"),
             run_dir: dir.join("run"),
             cgroup_parent: cgroup(dir),
             puller: ImagePuller::new(images.clone(), client, None),
             images,
-        });
+        }));
         let repository = Repository {
             address: storage.display().to_string(),
             name: SWARM_REPOSITORY.to_owned(),

@@ -164,7 +164,8 @@ impl<'a> Slot<'a> {
 
     fn fail(&mut self, error: &Error) {
         self.result.error = chain(error);
-        tracing::warn!(task = self.order.record.name, error = self.result.error, "backup failed");
+        let public_error = types::program_output::without(&self.result.error);
+        tracing::warn!(task = self.order.record.name, error = public_error, "backup failed");
         let settings = self.order.settings;
         let delay = self.retry.map_or(RETRY_PAUSE, |retry| retry.delay * 2).min(settings.every);
         self.retry = Some(Retry { delay, at: Instant::now() + delay, settings });

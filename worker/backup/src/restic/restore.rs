@@ -1,8 +1,9 @@
 //! The commands of restic that bring the files of a snapshot back.
 
+use tools::Access;
 use types::backup::Repository;
 
-use super::container::{Access, Call, RESTORE_DIR};
+use super::container::{Call, RESTORE_DIR};
 use super::output::Patience;
 use super::{Directories, Error, Restic, VOLUMES_DIR};
 

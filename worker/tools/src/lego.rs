@@ -1,6 +1,6 @@
-//! Runs lego, with which a manager orders certificates by DNS, in the same kind of container as
-//! restic. Its variables and files reach it like the secrets of a task. It only writes the public
-//! certificate, to a directory that is removed with the container.
+//! Runs lego, with which a manager orders certificates by DNS. Its variables and files reach it
+//! like the secrets of a task. It only writes the public certificate, to a directory that is removed
+//! with the container.
 
 use std::io::Read as _;
 use std::path::Path;
@@ -8,33 +8,25 @@ use std::path::Path;
 use background::blocking;
 use runtime::secrets::{ContainerSecrets, MountTarget, SecretMount};
 use runtime::{ContentFile, ExecEvent, ExecProcess, Runtime};
-use types::TaskId;
 use types::certificate::{LEGO_DIR, LEGO_FILES_DIR, LegoCall, LegoOutcome};
-use types::id::OsRandom;
 use zeroize::Zeroizing;
 
-use super::{Access, Containers, Error, Guard, bind, confined_spec, failed};
+use crate::{Access, Error, Tools, bind, confined_spec, failed};
 
 /// The length of the end of the output that is kept.
 const OUTPUT_BYTES_MAX: usize = 16 << 10;
 /// Managers accept less than this, so they reject a truncated chain.
 const CHAIN_BYTES_MAX: u64 = 64 << 10;
 
-impl Containers {
+impl Tools {
     /// Runs lego to its end. Dropping the future stops it.
     #[boxed::future]
-    pub(in crate::restic) async fn run_lego(&self, call: LegoCall) -> Result<LegoOutcome, Error> {
+    pub async fn run_lego(&self, call: LegoCall) -> Result<LegoOutcome, Error> {
         let runtime = self.runtime().await?.clone();
         let (_name, image) = self.image(&call.image).await?;
         let pinned_name = self.pin_image(&call.image).await?;
-        let id = TaskId::generate(&mut OsRandom);
-        let dir = self.files_dir.join(id.as_str());
-        let guard = Guard {
-            container: None,
-            repository_use: None,
-            files_dir: dir.clone(),
-            background_tasks: self.background_tasks.clone(),
-        };
+        let guard = self.guard().await?;
+        let dir = guard.files_dir().to_owned();
         files::create_private_dir(&dir)
             .map_err(files::failed_to("create", &dir))
             .map_err(failed)?;
@@ -44,7 +36,7 @@ impl Containers {
         spec.mounts.push(bind(&dir, LEGO_DIR, Access::Write));
         let chain_path = dir.join(&call.chain_file);
         let secrets = blocking(move || secrets_of(&runtime, &call)).await?;
-        let (guard, _container, process) = self.start(id, spec, secrets, guard).await?;
+        let (guard, _container, process) = self.start(spec, secrets, guard).await?;
         let (code, output) = read_output(process).await?;
         let chain = blocking(move || read_chain(&chain_path)).await;
         drop(guard);
@@ -83,7 +75,7 @@ async fn read_output(mut process: ExecProcess) -> Result<(i32, String), Error> {
             }
             ExecEvent::InputWritten => {}
             ExecEvent::Disconnected => {
-                return Err(Error::Failed("the program in the image prints too much".to_owned()));
+                return Err(Error("the program in the image prints too much".to_owned()));
             }
         }
     }

@@ -7,6 +7,7 @@
 //! starts itself again for each archive, with a clock that shows the day on which it was made.
 
 mod level12;
+mod level14;
 mod level4;
 mod level5;
 
@@ -273,7 +274,7 @@ fn stored_state_of_earlier_versions_opens() {
     let all = stored::archives();
     let is_in_short_run = |archive: &&PathBuf| {
         let name = archive.to_string_lossy();
-        name.contains("8942fe59") || name.contains("4ca22c69")
+        name.contains("8942fe59") || name.contains("103c336c")
     };
     let short_run = all.iter().filter(is_in_short_run).cloned().collect();
     for archive in short_or_long(short_run, all) {

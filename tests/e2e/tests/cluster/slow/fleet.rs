@@ -1,5 +1,7 @@
 //! Fresh machines are added, upgraded, rebooted and removed by a client, through real SSH servers.
 
+mod last_release;
+
 use std::path::Path;
 
 use harness::fleet::{CRASH, Fleet};
@@ -351,44 +353,4 @@ fn upgrades_and_reboots_survive_random_interruptions() {
             Ok(fleet.swarmctl("service ls --format {{.Replicas}}")? == "3/3\n")
         });
     }
-}
-
-#[test]
-fn last_release_is_upgraded_and_rolled_back() {
-    if let Some(reason) = harness::released::unavailable() {
-        harness::skip(&reason);
-        return;
-    }
-    let Some(fleet) = machines(2) else { return };
-    let old =
-        harness::released::programs(fleet.lab.programs(), Path::new(env!("CARGO_TARGET_TMPDIR")))
-            .unwrap();
-    let replace = format!("cp {}/swarm* .; strip swarm*", old.swarmd.parent().unwrap().display());
-    let old_release = fleet.other_release("released", &replace).unwrap();
-    let install =
-        format!("cd /var/log; tar -xzf {}/*.tar.gz; swarmd-*/install.sh", old_release.display());
-    for index in 0..2 {
-        fleet.shell(index, &install).unwrap();
-    }
-    let manager = fleet.lab.node(0).address();
-    let token = fleet.shell(0, "swarmctl init > /dev/null; swarmctl join-token -q worker").unwrap();
-    fleet.shell(1, &format!("swarmctl join --token {} {manager}", token.trim())).unwrap();
-    fleet.swarmctl("context create old --host ssh://root@n1").unwrap();
-    fleet.swarmctl("context use old").unwrap();
-    let load = fleet.start_load().unwrap();
-    let before = containers(&fleet);
-
-    let versions =
-        || wait_ok("the nodes", || fleet.swarmctl("node ls --format {{.EngineVersion}}"));
-    let old_versions = versions();
-    fleet
-        .swarmctl(&with_release("upgrade", &fleet.other_release("later000", "").unwrap()))
-        .unwrap();
-    assert_eq!(have_version(&fleet, "later000"), [true; 2]);
-    fleet.swarmctl(&format!("image load {}", fleet.dir().join("web.tar").display())).unwrap();
-    fleet.swarmctl("service update --label-add a=b web").unwrap();
-    fleet.swarmctl("upgrade --rollback").unwrap();
-    assert_eq!(versions(), old_versions);
-    assert_eq!(containers(&fleet), before);
-    assert_no_loss(load);
 }

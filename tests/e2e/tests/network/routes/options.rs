@@ -286,14 +286,14 @@ mod slow {
     }
 
     #[test]
-    fn released_node_never_serves_a_protected_route_openly() {
-        if let Some(reason) = released::unavailable() {
+    fn older_node_never_serves_a_protected_route_openly() {
+        if let Some(reason) = released::V0_3_0.unavailable() {
             skip(&reason);
             return;
         }
         let Some(mut lab) = swarm(1, 1) else { return };
         let new = lab.programs().clone();
-        let old = released::programs(&new, Path::new(env!("CARGO_TARGET_TMPDIR"))).unwrap();
+        let old = released::V0_3_0.programs(&new, Path::new(env!("CARGO_TARGET_TMPDIR"))).unwrap();
         let site = Site::http("service");
         let worker = lab.node(WORKER).address();
         let create = format!("{CREATE} --constraint node.role==manager");

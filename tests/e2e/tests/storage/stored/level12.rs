@@ -41,6 +41,9 @@ pub(super) fn mesh_swarm_continues(stored: &mut Stored) {
     let mut backups: Vec<&str> = listed.lines().collect();
     backups.sort_unstable();
     assert_eq!(backups, ["(swarm)", "team_db.1"]);
+    if stored.expected("kept-logs").exists() {
+        super::level14::project_and_logs_remain(stored, manager, MANAGER_OCTET);
+    }
     deployer_continues(stored, manager);
 
     // An automatic rollback is announced at once, unless another message has just been sent.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft::{Committed, Error, Raft};
+use raft::{Committed, Error, MemberState, Raft};
 use store::{
     Action, EventRecord, Propose, ProposeError, Refusal, RefusalReason, TRANSACTION_BYTES_MAX,
     Transaction, codec,
@@ -22,7 +22,8 @@ enum ProposeScope {
     OwnLeadership,
 }
 
-/// Writes to the store through Raft. `ProposeError::Timeout` stands for any unknown result.
+/// Writes to the store through Raft. An unknown result is `ProposeError::Interrupted` if this manager
+/// has stopped meanwhile, and otherwise `ProposeError::Timeout`.
 #[derive(Clone)]
 pub struct RaftProposer {
     raft: Raft,
@@ -60,11 +61,13 @@ impl Propose for RaftProposer {
         if data.len() > TRANSACTION_BYTES_MAX {
             return Err(ProposeError::TooLarge { bytes: data.len(), max: TRANSACTION_BYTES_MAX });
         }
+        let state_before = self.raft.status().borrow().condition.clone();
         let proposed = match self.scope {
             ProposeScope::AnyLeader => self.raft.propose(data).await,
             ProposeScope::OwnLeadership => self.raft.propose_leading(data).await,
         };
-        let Committed { index, response } = proposed.map_err(to_propose_error)?;
+        let Committed { index, response } =
+            proposed.map_err(|error| proposal_failure(error, &state_before))?;
         match codec::decode_outcome(&response) {
             Ok(version_or_refusal) => version_or_refusal.map_err(ProposeError::from),
             Err(error) => {
@@ -85,6 +88,17 @@ impl Propose for RaftProposer {
             ProposeError::Timeout => ProposeError::NoLeader,
             other => other,
         })
+    }
+}
+
+/// Raft reports a stopped member in the same way before and after it has passed an entry on, so the
+/// state before the proposal decides whether the other managers can have that entry.
+fn proposal_failure(error: Error, state_before: &MemberState) -> ProposeError {
+    match to_propose_error(error) {
+        ProposeError::Shutdown if *state_before == MemberState::Running => {
+            ProposeError::Interrupted
+        }
+        other => other,
     }
 }
 
@@ -109,6 +123,27 @@ fn to_propose_error(error: Error) -> ProposeError {
         other => {
             tracing::warn!(error = %other, "unexpected proposal error");
             ProposeError::Timeout
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_say_whether_the_change_may_still_be_applied() {
+        for (error, state_before, may_be_applied) in [
+            (Error::NoLeader, MemberState::Running, false),
+            (Error::Indeterminate { waited_ms: 1 }, MemberState::Running, true),
+            (Error::Stopped, MemberState::Running, true),
+            (Error::MemberRemoved { id: 1 }, MemberState::Running, true),
+            (Error::Failed { reason: "disk".to_owned() }, MemberState::Running, true),
+            (Error::Stopped, MemberState::Stopped, false),
+            (Error::MemberRemoved { id: 1 }, MemberState::Removed, false),
+        ] {
+            let text = proposal_failure(error, &state_before).to_string();
+            assert_eq!(text.contains("may still be applied"), may_be_applied, "{text}");
         }
     }
 }

@@ -135,9 +135,9 @@ impl From<ControlError> for Error {
                 RefusalReason::Stale | RefusalReason::Malformed => RpcCode::Unknown,
             },
             ControlError::Propose(ProposeError::TooLarge { .. }) => RpcCode::InvalidArgument,
-            ControlError::Propose(ProposeError::Shutdown | ProposeError::Timeout) => {
-                RpcCode::Unavailable
-            }
+            ControlError::Propose(
+                ProposeError::Shutdown | ProposeError::Interrupted | ProposeError::Timeout,
+            ) => RpcCode::Unavailable,
         };
         code.error(&text)
     }

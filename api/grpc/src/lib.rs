@@ -4,6 +4,9 @@
 //! Each RPC is one line in the table below and one function in the module of its object. Everything
 //! that all front ends need is in [`ControlApi`]: validation, lookups by name, redaction and
 //! requests to the leader.
+//!
+//! Without a quorum, only reads are answered. An RPC counts as a write unless its name says that it
+//! reads, or its line names a field that makes the request a dry run.
 
 mod access;
 mod backup;
@@ -31,6 +34,9 @@ use transport::authorize::{self, Caller};
 /// Maximum size of a request in bytes. Exceeds the limit for transactions, so that users receive
 /// the error of the store.
 const REQUEST_BYTES_MAX: usize = 2 * store::TRANSACTION_BYTES_MAX;
+
+/// The verbs of the RPCs that store nothing.
+const READ_VERBS: [&str; 4] = ["get", "list", "plan", "verify"];
 
 /// Implements the gRPC service `swarm.control.v1.Control`.
 #[derive(Clone, Debug)]
@@ -65,6 +71,11 @@ impl ControlService {
 /// Brings the state up to date, unless the metadata has `STALE_KEY`. `Some` means no quorum.
 async fn catch_up_unless_stale_ok(api: &ControlApi, metadata: &MetadataMap) -> Option<Unconfirmed> {
     if metadata.contains_key(proto::STALE_KEY) { None } else { api.catch_up().await.err() }
+}
+
+/// Whether the RPC with this method, such as `get_node`, stores nothing.
+fn is_read(method: &str) -> bool {
+    method.split_once('_').is_some_and(|(verb, _)| READ_VERBS.contains(&verb))
 }
 
 /// Builds the response. If no quorum has confirmed the state, the metadata `AGE_KEY` has its age.
@@ -102,9 +113,9 @@ fn span<T>(request: &Request<T>, request_type: &'static str) -> Span {
 macro_rules! control_service {
     (
         single responses {
-            $($rpc:ident($request:ident) -> $response:ident = $function:path;)*
+            $($rpc:ident($request:ident) -> $response:ident = $function:path $(, reads if $dry_run:ident)?;)*
         }
-        streams {
+        streams that read {
             $($stream:ident($stream_request:ident) -> $item:ident = $stream_function:path;)*
         }
     ) => {
@@ -117,7 +128,13 @@ macro_rules! control_service {
                 ) -> Result<Response<wire::$response>, Status> {
                     let api = self.api(&request, stringify!($request));
                     let span = span(&request, stringify!($request));
-                    let unconfirmed = catch_up_unless_stale_ok(&api, request.metadata()).await;
+                    let only_reads = is_read(stringify!($rpc)) $(|| request.get_ref().$dry_run)?;
+                    let unconfirmed = if only_reads {
+                        catch_up_unless_stale_ok(&api, request.metadata()).await
+                    } else {
+                        api.catch_up_for_write().await.map_err(status::of)?;
+                        None
+                    };
                     let response = span.run($function(&api, request.into_inner())).await;
                     respond(response.map_err(status::of), unconfirmed)
                 }
@@ -178,14 +195,14 @@ control_service! {
         run_job(RunJobRequest) -> RunJobResponse = service::run_job;
         run_command(RunCommandRequest) -> RunCommandResponse = service::run_command;
         promote(PromoteRequest) -> PromoteResponse = service::promote;
-        rebalance(RebalanceRequest) -> RebalanceResponse = service::rebalance;
+        rebalance(RebalanceRequest) -> RebalanceResponse = service::rebalance, reads if dry_run;
         list_routes(ListRoutesRequest) -> ListRoutesResponse = service::list_routes;
         list_failing_routes(ListFailingRoutesRequest) -> ListFailingRoutesResponse = service::list_failing_routes;
         retry_certificate(RetryCertificateRequest) -> RetryCertificateResponse = service::retry_certificate;
         plan_service(PlanServiceRequest) -> PlanServiceResponse = service::plan;
         remove_service(RemoveServiceRequest) -> RemoveServiceResponse = service::remove;
-        deploy_stack(DeployStackRequest) -> DeployStackResponse = stack::deploy;
-        rollback_stack(RollbackStackRequest) -> RollbackStackResponse = stack::roll_back;
+        deploy_stack(DeployStackRequest) -> DeployStackResponse = stack::deploy, reads if dry_run;
+        rollback_stack(RollbackStackRequest) -> RollbackStackResponse = stack::roll_back, reads if dry_run;
         remove_stack(RemoveStackRequest) -> RemoveStackResponse = stack::remove;
         get_stack_rules(GetStackRulesRequest) -> GetStackRulesResponse = stack::rules;
         list_deployments(ListDeploymentsRequest) -> ListDeploymentsResponse = stack::list_deployments;
@@ -213,7 +230,7 @@ control_service! {
         disconnect_network(DisconnectNetworkRequest) -> DisconnectNetworkResponse = network::disconnect;
         verify_networks(VerifyNetworksRequest) -> VerifyNetworksResponse = network::verify;
     }
-    streams {
+    streams that read {
         watch_service(WatchServiceRequest) -> ServiceProgress = service::watch;
         service_logs(ServiceLogsRequest) -> ServiceLogsResponse = service::logs;
     }

@@ -45,7 +45,9 @@ fn propose_code(error: &ProposeError) -> Code {
             RefusalReason::Stale => Code::Aborted,
             RefusalReason::Conflict | RefusalReason::InUse => Code::FailedPrecondition,
         },
-        ProposeError::NoLeader | ProposeError::Shutdown => Code::Unavailable,
+        ProposeError::NoLeader | ProposeError::Shutdown | ProposeError::Interrupted => {
+            Code::Unavailable
+        }
         ProposeError::Timeout => Code::DeadlineExceeded,
         ProposeError::TooLarge { .. } => Code::InvalidArgument,
     }

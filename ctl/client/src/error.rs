@@ -199,6 +199,7 @@ pub async fn retry_if_stale<T>(change: impl AsyncFn() -> Result<T, Error>) -> Re
 
 /// The text of a status for the user, with advice where the daemon cannot give it.
 fn message(status: &tonic::Status) -> String {
+    const UNKNOWN_RESULT: &str = "a requested change may still be applied";
     if let Some(CertificateRejection::OurCertificate) = refusal(status) {
         return "certificate rejected: it expired or the root CA was rotated; create a new one \
                 with `swarmctl client renew NAME` on a manager"
@@ -217,13 +218,13 @@ fn message(status: &tonic::Status) -> String {
     if text.is_empty() {
         format!("the daemon returned {:?} without a message", status.code())
     } else if texts::is_lost_connection(status) {
-        "lost the connection to the daemon: containers keep running".to_owned()
+        format!("lost the connection to the daemon: containers keep running, and {UNKNOWN_RESULT}")
     } else if texts::is_denied_to_role(status) {
         format!("{text}: use a client with the role operator, or run it on a manager")
     } else if texts::is_denied_to_operator(status) {
         format!("{text}: run it on the machine itself, or with an SSH context")
     } else if is_transport_error {
-        format!("lost the connection to the daemon: {text}")
+        format!("lost the connection to the daemon: {text}; {UNKNOWN_RESULT}")
     } else if status.code() == tonic::Code::InvalidArgument {
         report::changes::with_key(text)
     } else {

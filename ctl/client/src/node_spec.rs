@@ -20,19 +20,22 @@ pub async fn change(
     edit: impl Fn(&mut NodeSpec) -> Result<(), Error>,
 ) -> Result<UpdateOutcome, Error> {
     retry_if_stale(async || {
-        let node = read(connection, key).await?;
-        let mut spec = node.spec.clone();
-        edit(&mut spec)?;
-        if spec == node.spec {
-            return Ok(UpdateOutcome::Unchanged);
+        // The managers check a write themselves, but a spec may only seem unchanged in an old state.
+        for reader in [connection, &connection.confirmed()] {
+            let node = read(reader, key).await?;
+            let mut spec = node.spec.clone();
+            edit(&mut spec)?;
+            if spec != node.spec {
+                let request = UpdateNodeRequest {
+                    id: node.id.to_string(),
+                    version: node.meta.version.index,
+                    spec: Some((&spec).into()),
+                };
+                connection.control().update_node(request).await?;
+                return Ok(UpdateOutcome::Updated);
+            }
         }
-        let request = UpdateNodeRequest {
-            id: node.id.to_string(),
-            version: node.meta.version.index,
-            spec: Some((&spec).into()),
-        };
-        connection.control().update_node(request).await?;
-        Ok(UpdateOutcome::Updated)
+        Ok(UpdateOutcome::Unchanged)
     })
     .await
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::Mutex;
 
-use crate::ControlApi;
+use crate::{ControlApi, Error};
 
 /// Requests stop waiting after this time without a leader, which outlasts a normal election.
 const LEADERLESS_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -39,7 +39,7 @@ impl ControlApi {
     /// manager.
     ///
     /// # Errors
-    /// Fails without a quorum. Requests continue with the old state, so that users can examine
+    /// Fails without a quorum. Reads continue with the old state, so that users can examine
     /// the cluster.
     pub async fn catch_up(&self) -> Result<(), Unconfirmed> {
         let begun_count = &self.confirmations.begun_count;
@@ -58,6 +58,20 @@ impl ControlApi {
         } else {
             Err(Unconfirmed { age: self.membership.time_without_leader() })
         }
+    }
+
+    /// Like [`Self::catch_up`], before a write. In an old state, a write can seem needless, and would
+    /// then succeed without ever reaching Raft.
+    ///
+    /// # Errors
+    /// Fails without a quorum, and the write must then not begin.
+    #[boxed::future]
+    pub async fn catch_up_for_write(&self) -> Result<(), Error> {
+        if self.catch_up().await.is_err() {
+            // A read gives up early during a long election, whereas a write waits for its end.
+            self.proposer.read_barrier().await?;
+        }
+        Ok(())
     }
 }
 

@@ -3,9 +3,9 @@
 //! [`ControlApi`] uses only the types of the `types` crate and is independent of the transport. The
 //! front ends in `api/` call it on behalf of a [`Caller`](transport::authorize::Caller), and
 //! results contain only what this caller may see. Reads use the store of this manager, after
-//! [`ControlApi::catch_up`]. Writes are validated against this store, proposed to the Raft group
-//! with the versions that they read, and checked again when they are applied. Therefore, every
-//! manager can handle them.
+//! [`ControlApi::catch_up`]. Writes begin with [`ControlApi::catch_up_for_write`]. They are validated
+//! against this store, proposed to the Raft group with the versions that they read, and checked again
+//! when they are applied. Therefore, every manager can handle them.
 
 mod api;
 mod archives;

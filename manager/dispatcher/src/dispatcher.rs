@@ -176,7 +176,9 @@ async fn inherit_nodes(leadership: &Leadership) {
         match leadership.writer.commit(actions).await {
             // Repeated, because entries that were applied meanwhile may contain more nodes.
             Ok(()) => continue,
-            Err(error @ ProposeError::Shutdown) => tracing::debug!(%error, "lost leadership"),
+            Err(error @ (ProposeError::Shutdown | ProposeError::Interrupted)) => {
+                tracing::debug!(%error, "lost leadership")
+            }
             Err(error) => {
                 tracing::warn!(%error, "failed to record node states after leader election, retrying")
             }

@@ -45,4 +45,10 @@ pub enum ProposeError {
     TooLarge { bytes: usize, max: usize },
     #[error("this manager was demoted or is shutting down: use another manager")]
     Shutdown,
+    /// The manager stopped during the proposal, which may still be committed.
+    #[error(
+        "this manager was demoted or is shutting down, and the change may still be applied: check it \
+         through another manager"
+    )]
+    Interrupted,
 }

@@ -8,6 +8,7 @@ mod links;
 mod liveness;
 mod lock;
 mod membership;
+mod no_quorum;
 mod reboots;
 mod recovery;
 mod restart;

@@ -1,5 +1,6 @@
 //! Stale reads, which a manager answers from its own copy of the state. Users request them with
-//! `--stale`. A manager without a leader answers in this way anyway, which causes a warning.
+//! `--stale`. A manager without a leader answers in this way anyway, which causes a warning,
+//! or an error if the command has to rely on the answer.
 
 use std::sync::Once;
 use std::task::{Context, Poll};
@@ -7,6 +8,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderValue, Request, Response};
 use tonic::transport::{Channel, Error};
@@ -15,15 +17,28 @@ use tower::Service;
 use crate::output;
 use crate::output::human;
 
+const NO_QUORUM: &str = "the swarm does not have a leader: too few managers are online to confirm \
+                         its state";
+
 /// Limits the warning to one per command.
 static WARNED: Once = Once::new();
+
+/// How current the answers of a manager have to be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Freshness {
+    /// The manager may answer from its own state, without consulting the other managers.
+    Any,
+    /// An answer that no quorum has confirmed causes a warning.
+    Preferred,
+    /// Such an answer is an error.
+    Required,
+}
 
 /// A channel for the control API that requests stale reads if permitted, and warns of stale data.
 #[derive(Clone, Debug)]
 pub(crate) struct ControlChannel {
     pub(crate) channel: Channel,
-    /// Whether the manager may answer from its own state, without consulting the other managers.
-    pub(crate) permits_stale: bool,
+    pub(crate) freshness: Freshness,
 }
 
 impl Service<Request<Body>> for ControlChannel {
@@ -36,7 +51,8 @@ impl Service<Request<Body>> for ControlChannel {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        if self.permits_stale {
+        let freshness = self.freshness;
+        if freshness == Freshness::Any {
             let value = HeaderValue::from_static("true");
             request.headers_mut().insert(proto::STALE_KEY, value);
         }
@@ -44,6 +60,9 @@ impl Service<Request<Body>> for ControlChannel {
         async move {
             let response = call.await?;
             if let Some(time) = leaderless_time(&response) {
+                if freshness == Freshness::Required {
+                    return Ok(Status::unavailable(NO_QUORUM).into_http());
+                }
                 WARNED.call_once(|| output::note(format!("warning: {}", warning(time))));
             }
             Ok(response)

@@ -1,4 +1,7 @@
 //! Stores the descriptions that a node sends during a session, at a limited rate.
+//!
+//! A description beyond that rate waits here, and a newer one replaces it. The session never waits
+//! for the rate, because its heartbeats and all other messages would wait too.
 
 use std::time::Duration;
 
@@ -22,26 +25,45 @@ const LEAD_MAX: Duration = Duration::from_secs(5);
 pub(crate) struct DescriptionWriter {
     /// Time from which the next description is within the rate limit.
     next_at: Instant,
+    waiting: Option<NodeDescription>,
     /// The result of the latest write.
     written: Option<Written>,
 }
 
 impl DescriptionWriter {
     pub(crate) fn new() -> Self {
-        Self { next_at: Instant::now(), written: None }
+        Self { next_at: Instant::now(), waiting: None, written: None }
     }
 
-    /// Queues a changed description. A node that exceeds the rate only delays its own session.
-    pub(crate) async fn write(
+    /// Queues the description if the rate allows it. Otherwise, it waits until [`Self::due`].
+    pub(crate) async fn receive(
         &mut self,
         leadership: &Leadership,
         id: NodeId,
-        mut description: NodeDescription,
+        description: NodeDescription,
     ) {
-        let now = Instant::now();
-        let lead = self.next_at.saturating_duration_since(now);
-        tokio::time::sleep(lead.saturating_sub(LEAD_MAX)).await;
-        self.next_at = now + lead + INTERVAL_MIN;
+        self.waiting = Some(description);
+        if self.delay().is_zero() {
+            self.write_waiting(leadership, id).await;
+        }
+    }
+
+    /// Returns when the waiting description is within the rate, and never without one. Cancel safe.
+    pub(crate) async fn due(&self) {
+        if self.waiting.is_none() {
+            return std::future::pending().await;
+        }
+        tokio::time::sleep(self.delay()).await;
+    }
+
+    fn delay(&self) -> Duration {
+        self.next_at.saturating_duration_since(Instant::now() + LEAD_MAX)
+    }
+
+    /// Queues the waiting description, if there is one and it changes the node.
+    pub(crate) async fn write_waiting(&mut self, leadership: &Leadership, id: NodeId) {
+        let Some(mut description) = self.waiting.take() else { return };
+        self.next_at = self.next_at.max(Instant::now()) + INTERVAL_MIN;
         // A queued description will replace the stored one, even if this one equals the stored one.
         let is_queued =
             |written: &mut Written| matches!(written.try_recv(), Err(TryRecvError::Empty));

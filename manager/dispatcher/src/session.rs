@@ -202,6 +202,10 @@ impl Session {
                     background::joined(ended);
                     Ok(())
                 }
+                () = self.descriptions.due() => {
+                    self.descriptions.write_waiting(&self.leadership, self.node).await;
+                    Ok(())
+                }
                 () = self.network_checks.due() => self.continue_check().await,
                 done = statuses_stored(&mut self.statuses) => self.acknowledge_statuses(done).await,
                 done = events_stored(&mut self.events) => self.acknowledge_events(done).await,
@@ -400,6 +404,8 @@ impl Session {
             Some(FromAgent::Description(description)) => self.update_description(description).await,
             Some(FromAgent::DeadPeers(report)) => self.record_dead_peers(&report),
             Some(FromAgent::Disconnect(wire::Disconnect { leaving })) => {
+                // The node may stay away for long, and its tasks wait for the volumes that it has.
+                self.descriptions.write_waiting(&self.leadership, self.node).await;
                 Err(End::Disconnected { leaving })
             }
             Some(FromAgent::NetworksChecked(response)) => {
@@ -541,7 +547,7 @@ impl Session {
         description: proto::objects::NodeDescription,
     ) -> Result<(), End> {
         let description = checked_description(description)?;
-        self.descriptions.write(&self.leadership, self.node, description).await;
+        self.descriptions.receive(&self.leadership, self.node, description).await;
         Ok(())
     }
 

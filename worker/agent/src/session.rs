@@ -238,7 +238,7 @@ impl Session<'_> {
                 load = self.load.next(&executor) => self.send(agent_message::Message::Load(load)),
                 described = next_description(
                     &mut self.context.describing, &mut describe_timer, &executor, &networks,
-                ) => self.update_description(described),
+                ), if has_room(&self.outgoing) => self.update_description(described),
                 load = self.memory.next(&executor) => self.send(agent_message::Message::Load(load)),
                 Ok(()) = self.context.tls.changed() => self.send_tls_info(),
                 Ok(()) = self.context.dead_peers.changed() => self.send_dead_peers(),
@@ -467,6 +467,12 @@ impl Session<'_> {
         }
         Ended::Stopped
     }
+}
+
+/// Whether half of the queue is free. On a slow connection, a burst of descriptions would otherwise
+/// fill it, which ends the session. The next heartbeat causes another check at the latest.
+fn has_room(outgoing: &tokio::sync::mpsc::Sender<wire::AgentMessage>) -> bool {
+    outgoing.capacity() * 2 > outgoing.max_capacity()
 }
 
 /// Describes the node after its next change, or the next tick of `timer`. Cancel safe.

@@ -4,14 +4,14 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use proto::dispatcher::{self as wire, agent_message};
+use proto::dispatcher::{self as wire, agent_message, manager_message};
 use store::testing::LocalProposer;
 use store::{Action, LoopMonitor, Store};
 use tonic::Code;
 use types::node::{NodeDescription, NodeState, NodeStatus};
 use types::{System, TaskId, TaskState, TaskStatus, Timestamp};
 
-use super::fixture::{Fixture, GatedProposer, status, task};
+use super::fixture::{Agent, Fixture, GatedProposer, status, task};
 use crate::writer::Writer;
 
 /// Node 1 has the tasks 1 (assigned) and 2 (running); node 2 has task 3 (assigned).
@@ -190,29 +190,43 @@ async fn description_that_undoes_a_queued_one_is_stored() {
     }
 }
 
+/// Sends one description for each number, which becomes part of the hostname.
+async fn describe(agent: &Agent, numbers: std::ops::RangeInclusive<u32>) {
+    for number in numbers {
+        let description =
+            NodeDescription { hostname: format!("host{number}"), ..NodeDescription::default() };
+        agent.send(agent_message::Message::Description((&description).into())).await;
+    }
+}
+
+fn stored_hostname(fixture: &Fixture) -> String {
+    fixture.store.state().node(types::NodeId::from_number(1)).unwrap().hostname()
+}
+
 #[tokio::test(start_paused = true)]
-async fn node_descriptions_are_rate_limited() {
+async fn burst_of_descriptions_delays_nothing_else_and_ends_with_the_newest() {
+    let mut fixture = Fixture::leading(&[(1, NodeState::Unknown)]).await;
+    let mut agent = fixture.register(1).await.unwrap();
+    // A node may send one description per 250 ms, and be 5 s ahead.
+    describe(&agent, 1..=100).await;
+    agent.heartbeat().await;
+    while !matches!(agent.receive().await.unwrap().unwrap(), manager_message::Message::Heartbeat(_))
+    {
+    }
+    fixture.wait_until(|fixture| stored_hostname(fixture) == "host21").await;
+
+    let start = tokio::time::Instant::now();
+    let before = fixture.store.state().version().index;
+    fixture.wait_until(|fixture| stored_hostname(fixture) == "host100").await;
+    assert!((200..300).contains(&start.elapsed().as_millis()), "{:?}", start.elapsed());
+    assert_eq!(fixture.store.state().version().index - before, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_description_is_stored_when_the_daemon_stops() {
     let mut fixture = Fixture::leading(&[(1, NodeState::Unknown)]).await;
     let agent = fixture.register(1).await.unwrap();
-    // A node may send one description per 250 ms, and be 5 s ahead. Only those of the burst can
-    // share transactions.
-    for (numbers, seconds, writes) in [(0..21, 0.0..0.25, 1..=3), (21..38, 4.0..4.5, 17..=17)] {
-        let before = fixture.store.state().version().index;
-        let start = tokio::time::Instant::now();
-        let last = format!("host{}", numbers.end - 1);
-        for number in numbers {
-            let description =
-                NodeDescription { hostname: format!("host{number}"), ..NodeDescription::default() };
-            agent.send(agent_message::Message::Description((&description).into())).await;
-        }
-        let is_last = |fixture: &Fixture| {
-            let node = fixture.store.state().node(types::NodeId::from_number(1)).cloned();
-            node.is_some_and(|node| node.hostname() == last)
-        };
-        fixture.wait_until(is_last).await;
-        let took = start.elapsed();
-        assert!(seconds.contains(&took.as_secs_f64()), "{last}: {took:?}");
-        let written = fixture.store.state().version().index - before;
-        assert!(writes.contains(&written), "{last}: {written} transactions");
-    }
+    describe(&agent, 1..=30).await;
+    agent.send(agent_message::Message::Disconnect(wire::Disconnect { leaving: false })).await;
+    fixture.wait_until(|fixture| stored_hostname(fixture) == "host30").await;
 }

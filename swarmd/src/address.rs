@@ -6,6 +6,7 @@
 pub(crate) mod advertise;
 pub(crate) mod change;
 pub(crate) mod closed_ports;
+pub(crate) mod former;
 pub(crate) mod interfaces;
 pub(crate) mod list;
 pub(crate) mod manager_choice;

@@ -79,7 +79,7 @@ pub struct Settings {
     pub lists_own_addresses: bool,
     /// The last known managers, `host:port`.
     pub managers: Vec<String>,
-    /// The other addresses of those managers that have several.
+    /// The other addresses of those managers, including former ones that nothing has replaced yet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub manager_addresses: Vec<ManagerAddresses>,
     /// Data path addresses, at most one per address family, if set by the user; empty means

@@ -2,6 +2,7 @@
 //! node's check of itself; its `problem` is empty unless the node did not respond.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 
 use proto::convert::NodeView;
 use types::finding::{Check, Finding};
@@ -274,7 +275,20 @@ fn blocked_port_remedy(path: &BlockedPath, checks: &[NodeCheck], nodes: &[NodeVi
         None => format!("allow {} from {source} in the firewall", path.port),
     };
     let destination = address(nodes, path.to);
-    format!("{allow}, and check the route to {destination}, which must have no NAT")
+    match advertised_at(nodes, path).filter(|advertised| advertised.to_string() != destination) {
+        Some(advertised) => format!(
+            "the manager advertises {advertised}: if that is wrong, run `swarmctl swarm advertise \
+             {destination}` there; otherwise {allow}, and check the route to {advertised}"
+        ),
+        None => format!("{allow}, and check the route to {destination}, which must have no NAT"),
+    }
+}
+
+/// The advertised address of the path's receiver, if the path leads to its port as a manager.
+fn advertised_at(nodes: &[NodeView], path: &BlockedPath) -> Option<IpAddr> {
+    let receiver = nodes.iter().find(|view| view.node.id == path.to)?;
+    let addr: SocketAddr = receiver.node.manager_status.as_ref()?.addr.parse().ok()?;
+    (path.port == format!("{}/tcp", addr.port())).then(|| addr.ip())
 }
 
 /// Address of a node for the configuration of a firewall.
@@ -397,6 +411,28 @@ mod tests {
             "n2: packets of 1500 bytes from n1 do not arrive, but smaller ones do",
         ];
         assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn unreached_manager_is_named_by_its_advertised_address() {
+        for (addr, port, expected) in [
+            ("10.0.0.11:2377", "2377/tcp", "the manager advertises 10.0.0.11: "),
+            ("10.0.0.11:2377", "7946/tcp", "allow 7946/tcp"),
+            ("10.0.0.1:2377", "2377/tcp", "allow 2377/tcp"),
+        ] {
+            let mut description = NodeDescription::default();
+            description.network.data_path = vec![[10, 0, 0, 1].into()];
+            let manager = Node {
+                description: Some(description),
+                manager_status: Some(types::node::ManagerStatus {
+                    raft_id: 1,
+                    addr: addr.to_owned(),
+                }),
+                ..Node::new(NodeId::from_number(1))
+            };
+            let remedy = blocked_port_remedy(&path(2, 1, port, 0), &[], &[view(manager)]);
+            assert!(remedy.starts_with(expected), "{remedy}");
+        }
     }
 
     #[test]

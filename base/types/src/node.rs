@@ -523,11 +523,12 @@ pub struct ManagerAddresses {
 }
 
 impl ManagerAddresses {
-    /// `None` unless the node is a manager with several addresses.
+    /// `None` unless the node is a manager. One with a single address has an entry too, by which
+    /// nodes recognize it when that address changes.
     #[must_use]
     pub fn of(node: &Node) -> Option<Self> {
         let advertised = &node.manager_status.as_ref()?.addr;
-        let others: Vec<_> = node.other_manager_addrs().collect();
-        (!others.is_empty()).then(|| Self { node: node.id, advertised: advertised.clone(), others })
+        let others = node.other_manager_addrs().collect();
+        Some(Self { node: node.id, advertised: advertised.clone(), others })
     }
 }

@@ -15,7 +15,7 @@ use super::act::Absence;
 use super::actor::{NodeActor, Waiter};
 use super::decide::COPY;
 use super::facts::{ManagerState, Membership, Request};
-use crate::address::{change, list};
+use crate::address::{change, former, list};
 use crate::node::running_manager::RunningManager;
 
 /// Interval for checking the addresses of this machine.
@@ -101,20 +101,31 @@ impl NodeActor {
         self.facts.manager = ManagerState::Ended;
     }
 
+    /// Stores the addresses of the managers in the leader's notice, and those that have worked.
+    fn store_managers(&mut self, notice: &NodeNotice) {
+        let lists = former::keep_until_replaced(
+            &self.settings.manager_addresses,
+            &notice.manager_addresses,
+            &self.tls.take_reached_managers(),
+        );
+        let is_same =
+            notice.managers == self.settings.managers && lists == self.settings.manager_addresses;
+        if is_same || notice.managers.is_empty() {
+            return;
+        }
+        self.settings.managers.clone_from(&notice.managers);
+        self.settings.manager_addresses.clone_from(&lists);
+        self.tls.set_manager_addresses(lists);
+        if let Err(error) = self.environment.state_dir.save_settings(&self.settings) {
+            tracing::error!(error = chain(&error), "failed to save manager addresses");
+        }
+    }
+
     async fn handle_notice(&mut self, notice: NodeNotice) {
         if let Err(error) = self.adopt_roots(&notice.root_bundle_pem).await {
             tracing::error!(error = chain(&error), "rejected root CA certificates sent by manager");
         }
-        let has_other_managers = notice.managers != self.settings.managers
-            || notice.manager_addresses != self.settings.manager_addresses;
-        if !notice.managers.is_empty() && has_other_managers {
-            self.settings.managers.clone_from(&notice.managers);
-            self.settings.manager_addresses.clone_from(&notice.manager_addresses);
-            self.tls.set_manager_addresses(notice.manager_addresses.clone());
-            if let Err(error) = self.environment.state_dir.save_settings(&self.settings) {
-                tracing::error!(error = chain(&error), "failed to save manager addresses");
-            }
-        }
+        self.store_managers(&notice);
         let role = notice.node.spec.role;
         let renew_now = notice.node.certificate.renew_now;
         self.facts.record_notice(role, renew_now);

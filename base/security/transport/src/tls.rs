@@ -4,13 +4,17 @@
 //! TLS 1.3 only, implemented by rustls with ring. A replacement applies to new connections. Open
 //! connections are not affected, which is why [`crate::authorize`] checks each RPC.
 
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use identity::Identity;
+use parking_lot::Mutex;
 use rustls::{ClientConfig, ServerConfig};
 use tokio_rustls::TlsAcceptor;
+use types::NodeId;
 use types::node::ManagerAddresses;
 
 mod client;
@@ -56,6 +60,7 @@ pub struct Tls {
     /// Number of identities set so far.
     generation: Arc<AtomicU64>,
     manager_addresses: Arc<ArcSwap<Vec<ManagerAddresses>>>,
+    reached_managers: Arc<Mutex<BTreeMap<NodeId, SocketAddr>>>,
 }
 
 impl Tls {
@@ -66,6 +71,7 @@ impl Tls {
             current: Arc::default(),
             generation: Arc::default(),
             manager_addresses: Arc::default(),
+            reached_managers: Arc::default(),
         };
         if let Some(identity) = identity {
             tls.swap(identity)?;
@@ -93,6 +99,13 @@ impl Tls {
     /// other addresses.
     pub fn set_manager_addresses(&self, managers: Vec<ManagerAddresses>) {
         self.manager_addresses.store(Arc::new(managers));
+    }
+
+    /// The managers to which this node has connected since the last call, each with the address of
+    /// the latest connection.
+    #[must_use]
+    pub fn take_reached_managers(&self) -> BTreeMap<NodeId, SocketAddr> {
+        std::mem::take(&mut self.reached_managers.lock())
     }
 
     /// Removes the identity, after the node left the cluster.

@@ -111,6 +111,44 @@ fn nodes_use_another_address_if_the_advertised_one_is_blocked() {
 }
 
 #[test]
+fn nodes_keep_the_address_of_a_manager_until_another_one_has_worked() {
+    let Some(lab) = harness::swarm(1, 2) else { return };
+    let manager = lab.node(0);
+    let old = manager.address();
+    let restart_all = || {
+        for node in lab.nodes() {
+            node.stop_daemon(Signal::KILL).unwrap();
+        }
+        for node in lab.nodes() {
+            node.launch_daemon().unwrap();
+        }
+    };
+    manager.run(&format!("swarm advertise {NEW_ADDRESS}"));
+    for node in lab.nodes() {
+        wait_until_stored(node, NEW_ADDRESS.parse().unwrap());
+    }
+    restart_all();
+
+    // The second manager needs the old address for its certificate, and then for Raft.
+    wait_ok("a leader", || manager.try_run("node promote n2"));
+    manager.wait_output("node ls --format {{.ManagerStatus}}", "Reachable");
+    restart_all();
+    wait_ok("a quorum", || lab.node(1).try_run("node update --label-add restarted=yes self"));
+    create_web(manager);
+
+    // With a single manager again, the worker has to connect to that one.
+    manager.run("node demote n2");
+    wait_until("the demotion", || {
+        Ok(manager.try_run("node ls --format {{.ManagerStatus}}")?.trim() == "Leader")
+    });
+    manager.net().ip(&format!("addr add {NEW_ADDRESS}/24 dev eth0")).unwrap();
+    restart_all();
+    wait_until("the worker to forget the old address", || {
+        Ok(!settings(lab.node(2)).contains(&format!("{old}:{MANAGER_PORT}")))
+    });
+}
+
+#[test]
 fn addresses_of_the_only_manager_can_be_changed() {
     if !harness::has_package("nft", "nftables") {
         return;

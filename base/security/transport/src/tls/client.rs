@@ -386,25 +386,37 @@ impl Connector {
         if let Some((expected, cluster_id)) = expected_peer {
             let (_, session) = stream.get_ref();
             let leaf = session.peer_certificates().and_then(<[_]>::first);
-            self.check_peer(leaf, expected, cluster_id)?;
+            let peer = self.check_peer(leaf, expected, cluster_id)?;
+            self.record_reached(peer);
         }
         Ok(stream)
     }
 
-    /// Checks the cluster and the node, which are not part of the name verification.
+    /// Notes that a manager responds at this address. `ExpectRole::Node` leads to another port.
+    fn record_reached(&self, peer: NodeId) {
+        if let Trust::NodeIdentity(tls, ExpectRole::Manager | ExpectRole::ManagerNode(_)) =
+            &self.trust
+            && let Ok(addr) = self.addr.parse()
+        {
+            tls.reached_managers.lock().insert(peer, addr);
+        }
+    }
+
+    /// Checks the cluster and the node, which are not part of the name verification. Returns the ID
+    /// of the node.
     fn check_peer(
         &self,
         leaf: Option<&CertificateDer<'_>>,
         expected: ExpectRole,
         cluster_id: ClusterId,
-    ) -> Result<(), Error> {
+    ) -> Result<NodeId, Error> {
         let addr = || self.addr.to_string();
         // A missing certificate is reported as one that cannot be parsed.
         let der = leaf.map_or(&[][..], |der| der.as_ref());
         let found = NodeIdentity::from_certificate(der)
             .map_err(|source| Error::Certificate { addr: addr(), source })?;
         if expected.is_met_by(&found) && found.cluster_id == cluster_id {
-            Ok(())
+            Ok(found.node_id)
         } else {
             Err(Error::WrongPeer { addr: addr(), found: Box::new(found), expected })
         }

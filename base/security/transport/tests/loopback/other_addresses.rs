@@ -46,8 +46,10 @@ async fn other_address_is_only_used_if_the_same_manager_responds() {
 
     assert_eq!(reach(&client, advertised, &[wanted.addr]).await.unwrap(), "1");
     assert_eq!(reach(&client, advertised, &[different.addr, wanted.addr]).await.unwrap(), "1");
+    assert_eq!(client.take_reached_managers(), [(NodeId::from_number(1), wanted.addr)].into());
     for others in [&[different.addr][..], &[]] {
         let problem = chain(&reach(&client, advertised, others).await.unwrap_err());
         assert!(problem.contains(&format!("failed to connect to {advertised}")), "{problem}");
     }
+    assert!(client.take_reached_managers().is_empty());
 }

@@ -6,6 +6,7 @@ use proto::maintenance::Installation;
 use types::Timestamp;
 use types::reboot::BootId;
 
+use crate::interfaces::Interfaces;
 use crate::release::Variant;
 
 const ARCHITECTURES: [&str; 2] = ["x86_64", "aarch64"];
@@ -25,6 +26,7 @@ pub struct Facts {
     free_bytes: u64,
     has_init: bool,
     missing_tools: Vec<String>,
+    pub(crate) interfaces: Interfaces,
     /// `None` if swarm is not installed.
     pub(crate) installation: Option<Installation>,
     /// Whether `install.sh` was interrupted.
@@ -50,6 +52,8 @@ impl Facts {
                 "free_kib" => facts.free_bytes = number.saturating_mul(1024),
                 "has_init" => facts.has_init = true,
                 "missing_tool" => facts.missing_tools.push(value.to_owned()),
+                "address" => facts.interfaces.add_address(value),
+                "tunnel" => facts.interfaces.tunnels.push(value.to_owned()),
                 "installation" => {
                     let name = format!("INSTALLATION_{}", value.to_uppercase());
                     facts.installation = Installation::from_str_name(&name);

@@ -10,6 +10,7 @@ pub mod add;
 pub mod copy;
 mod facts;
 mod health;
+mod interfaces;
 pub mod machine;
 pub mod progress;
 pub mod reboot;

@@ -177,6 +177,11 @@ impl Machine {
             .filter(|address| !address.is_loopback())
     }
 
+    /// The public address of the machine's own interface, if SSH has reached it through a VPN.
+    pub fn public_beside_vpn(&self) -> Option<IpAddr> {
+        self.facts.interfaces.public_beside_vpn(self.local_address()?)
+    }
+
     /// The public address that SSH has reached, if a NAT has it instead of the machine.
     #[boxed::local_future]
     pub async fn translated_address(&self) -> Option<IpAddr> {

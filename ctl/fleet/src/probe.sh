@@ -17,6 +17,9 @@ fi
 for tool in tar gzip sha256sum flock; do
     command -v $tool > /dev/null || fact missing_tool $tool
 done
+ip -o addr show up 2> /dev/null |
+    awk '/scope global/ && !/temporary|deprecated|tentative/ { sub("/.*", "", $4); print "swarm-fact address", $2, $4 }'
+ip -o link show 2> /dev/null | awk -F '[:@ ]+' '/POINTOPOINT/ { print "swarm-fact tunnel", $2 }'
 if [ -e /usr/local/lib/swarmd/files ]; then
     fact installation archive
 elif [ -e /usr/bin/swarmd ] && dpkg --listfiles swarmd > /dev/null 2>&1; then

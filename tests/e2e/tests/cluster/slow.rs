@@ -3,3 +3,4 @@
 mod external_ca;
 mod fleet;
 mod upgrade;
+mod vpn;

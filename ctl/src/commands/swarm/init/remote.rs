@@ -50,11 +50,12 @@ pub(super) async fn run(mut flags: Init, host: SshHost) -> Result<(), Error> {
         if machine.membership().is_none() {
             machine.admit_user().await?;
             progress.line(0).show("initializing");
-            choose_addresses(
-                &mut flags,
-                machine.local_address(),
-                machine.translated_address().await,
-            );
+            let found = Addresses {
+                local: machine.local_address(),
+                translated: machine.translated_address().await,
+                beside_vpn: machine.public_beside_vpn(),
+            };
+            choose_addresses(&mut flags, found);
             let response = flags.initialize(&machine.daemon().await?.0).await?;
             unlock_key = response.unlock_key;
             warnings = response.warnings;
@@ -159,21 +160,40 @@ async fn wait_until_ready(machine: &Machine) -> Result<(), Error> {
     .await
 }
 
-/// Advertises the address that SSH has reached: `translated` behind a one-to-one NAT, or else the
-/// `local` one. A public address selects the mesh.
-fn choose_addresses(flags: &mut Init, local: Option<IpAddr>, translated: Option<IpAddr>) {
+/// The addresses of a machine, from which that for the other nodes is chosen.
+#[derive(Clone, Copy)]
+struct Addresses {
+    /// The address of the interface that SSH has reached.
+    local: Option<IpAddr>,
+    /// The public address that SSH has reached, behind a one-to-one NAT.
+    translated: Option<IpAddr>,
+    /// The public address of the machine, if `local` belongs to a VPN.
+    beside_vpn: Option<IpAddr>,
+}
+
+/// Advertises the address that SSH has reached, unless only the members of a VPN reach it and there
+/// is a public one. A public address selects the mesh, in which those members still work as nodes.
+fn choose_addresses(flags: &mut Init, Addresses { local, translated, beside_vpn }: Addresses) {
     if flags.advertise_addr.is_none() {
-        flags.advertise_addr = translated.or(local).map(|address| address.to_string());
+        // With these flags, the user relies on the VPN for encryption, or has chosen a network.
+        let stays_in_vpn = flags.no_encrypt_all
+            || flags.data_path_addr.is_some()
+            || !parse_ip(&flags.listen_addr).is_some_and(|address| address.is_unspecified());
+        let chosen = translated.or(beside_vpn.filter(|_| !stays_in_vpn)).or(local);
+        flags.advertise_addr = chosen.map(|address| address.to_string());
         flags.has_chosen_address = true;
     }
-    let text = flags.advertise_addr.as_deref().unwrap_or_default();
-    let advertised =
-        text.parse().or_else(|_| text.parse().map(|socket: SocketAddr| socket.ip())).ok();
+    let advertised = flags.advertise_addr.as_deref().and_then(parse_ip);
     if advertised.is_some() && advertised == translated && flags.data_path_addr.is_none() {
         flags.data_path_addr = local.map(|address| address.to_string());
     }
     flags.encrypt_all = !flags.no_encrypt_all;
     flags.mesh |= flags.encrypt_all && !flags.no_mesh && advertised.is_some_and(is_public);
+}
+
+/// The IP address in a flag, which can have a port. `None` for the name of an interface.
+fn parse_ip(text: &str) -> Option<IpAddr> {
+    text.parse().or_else(|_| text.parse().map(|socket: SocketAddr| socket.ip())).ok()
 }
 
 /// Returns the name of the context for this URL, and creates it if there is none.
@@ -217,9 +237,23 @@ mod tests {
         init: Init,
     }
 
+    /// The advertise address, the data path address, and the kind of network.
+    fn choice(flags: &str, found: Addresses) -> String {
+        let line = format!("init ssh://m1 {flags}");
+        let mut init = CommandLine::parse_from(line.split_whitespace()).init;
+        choose_addresses(&mut init, found);
+        let request = init.request();
+        let network = request.spec.unwrap().network.unwrap();
+        let kind = match (network.mesh, network.encrypt_all) {
+            (true, _) => "mesh",
+            (false, true) => "encrypted",
+            (false, false) => "plain",
+        };
+        format!("{} {} {kind}", request.advertise_addr, request.data_path_addr)
+    }
+
     #[test]
     fn public_address_selects_the_mesh() {
-        // The expected text has the advertise address, the data path address, and the network.
         for (flags, local, translated, expected) in [
             ("", "203.0.113.1", "", "203.0.113.1  mesh"),
             ("", "10.0.0.1", "", "10.0.0.1  encrypted"),
@@ -229,20 +263,32 @@ mod tests {
             ("--no-mesh", "203.0.113.1", "", "203.0.113.1  encrypted"),
             ("--advertise-addr eth1 --no-encrypt-all", "203.0.113.1", "", "eth1  plain"),
         ] {
-            let mut init =
-                CommandLine::parse_from(format!("init ssh://m1 {flags}").split_whitespace()).init;
-            choose_addresses(&mut init, local.parse().ok(), translated.parse().ok());
-            let request = init.request();
-            let network = request.spec.unwrap().network.unwrap();
-            let kind = match (network.mesh, network.encrypt_all) {
-                (true, _) => "mesh",
-                (false, true) => "encrypted",
-                (false, false) => "plain",
+            let found = Addresses {
+                local: parse_ip(local),
+                translated: parse_ip(translated),
+                beside_vpn: None,
             };
-            assert_eq!(
-                format!("{} {} {kind}", request.advertise_addr, request.data_path_addr),
-                expected
-            );
+            assert_eq!(choice(flags, found), expected);
+        }
+    }
+
+    #[test]
+    fn public_machine_only_stays_in_a_vpn_on_request() {
+        let found = Addresses {
+            local: parse_ip("100.64.0.1"),
+            translated: None,
+            beside_vpn: parse_ip("203.0.113.1"),
+        };
+        for (flags, expected) in [
+            ("", "203.0.113.1  mesh"),
+            ("--listen-addr [::]:99", "203.0.113.1  mesh"),
+            ("--no-mesh", "203.0.113.1  encrypted"),
+            ("--no-encrypt-all", "100.64.0.1  plain"),
+            ("--advertise-addr wg0", "wg0  encrypted"),
+            ("--data-path-addr wg0", "100.64.0.1 wg0 encrypted"),
+            ("--listen-addr wg0", "100.64.0.1  encrypted"),
+        ] {
+            assert_eq!(choice(flags, found), expected, "{flags}");
         }
     }
 

@@ -4,11 +4,13 @@
 pub mod detach;
 mod detached_program;
 mod messages;
+mod peer;
 mod program;
 mod socket;
 
 pub use detached_program::DetachedProgram;
 pub use messages::{Channel, Frame, MESSAGE_BYTES_MAX};
+pub use peer::PeerProcess;
 pub use program::{ProgramSource, SealedProgram};
 pub use socket::{bind, connect, is_not_listening};
 

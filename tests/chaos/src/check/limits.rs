@@ -69,6 +69,13 @@ pub(super) const WITHDRAWAL: Limit = Limit {
     sentence: "The leader waits up to 5 s until the nodes on its networks confirm that",
 };
 
+/// From the freeze of a datapath process or a proxy until the daemon has replaced it.
+pub(super) const HANG: Limit = Limit {
+    time: Duration::from_secs(12),
+    page: "design/networks.md",
+    sentence: "replaces a frozen process within 12 s",
+};
+
 /// From the failure of the leader until an election starts.
 pub(super) const ELECTION: Limit = Limit {
     time: Duration::from_millis(800),
@@ -90,7 +97,7 @@ mod tests {
     #[test]
     fn manual_contains_each_limit() {
         let limits = [DETECTION, RECONNECTION, LINK_FAILURE, DOUBT, REPLACEMENT, WITHDRAWAL];
-        for limit in limits.into_iter().chain([ELECTION, CRASH_ERROR]) {
+        for limit in limits.into_iter().chain([HANG, ELECTION, CRASH_ERROR]) {
             let path = format!("{}/../../docs/{}", env!("CARGO_MANIFEST_DIR"), limit.page);
             let page = std::fs::read_to_string(path).unwrap().replace('\n', " ");
             assert!(page.contains(limit.sentence), "{limit}");

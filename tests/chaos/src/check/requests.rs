@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::Problems;
-use super::limits::{DETECTION, WITHDRAWAL};
+use super::limits::{DETECTION, HANG, WITHDRAWAL};
 use super::outages::{self, Effect};
 use crate::history::{
     Container, Fault, History, Outcome, Request, RequestKind, Role, Span, Time, node_name,
@@ -55,6 +55,13 @@ fn is_write_from_task_unknown_to_database(history: &History, request: &Request) 
             span.contains(task.start) && span.overlaps(request.span)
         })
     })
+}
+
+/// The time by which the daemons have replaced the processes that a fault has frozen, and the other
+/// nodes have noticed. Every other fault postpones it.
+fn replaced_at(history: &History, fault: &Fault) -> Time {
+    let obstacles = outages::disturbed_periods(history, |other| !std::ptr::eq(other, fault));
+    outages::deadline(fault.span.start, HANG.with_slack() + DETECTION.with_slack(), &obstacles)
 }
 
 /// The nodes that run a container of the database during `span`.
@@ -126,7 +133,7 @@ impl RequestPath<'_> {
     fn excuses_of_fault(&self, fault: &Fault) -> Vec<Span> {
         let history = self.history;
         let span = fault.span;
-        let whole_fault = self.until_known(span, &fault.nodes);
+        let mut whole_fault = self.until_known(span, &fault.nodes);
         let recovery = Span::new(span.end, whole_fault.end);
         let overlaps = |node: usize, effects: &[Effect]| {
             let others = outages::fault_periods(history, node, effects);
@@ -163,6 +170,9 @@ impl RequestPath<'_> {
             // Only writes need DNS and an encrypted network. Routed requests need the proxy of the
             // entry node. In a mesh, that node reaches the tasks of others only through its tunnels.
             Effect::NoDatapath => {
+                if fault.kind == FaultKind::PauseDataPath {
+                    whole_fault.end = whole_fault.end.min(replaced_at(history, fault));
+                }
                 let has_mesh = history.schedule.node_behind_nat().is_some();
                 self.is_write || ((self.is_routed || has_mesh) && fault.nodes.contains(&self.node))
             }
@@ -259,6 +269,21 @@ mod tests {
                 add_request(history, PAGE, 4, 20, failed());
             });
             assert_eq!(is_accepted, is_excused, "{seed} {node}");
+        }
+    }
+
+    #[test]
+    fn frozen_datapath_excuses_requests_until_its_daemon_replaces_it() {
+        for (at, has_daemon, is_excused) in [(20, true, true), (35, true, false), (35, false, true)]
+        {
+            let is_accepted = accepts(check, |history| {
+                add_fault(history, FaultKind::PauseDataPath, 4, 10, 40);
+                add_request(history, RequestKind::Routed, 4, at, failed());
+                if !has_daemon {
+                    add_fault(history, FaultKind::KillDaemon, 4, 12, 20);
+                }
+            });
+            assert_eq!(is_accepted, is_excused, "{at} {has_daemon}");
         }
     }
 

@@ -6,6 +6,7 @@
 //! everything again after either side was replaced.
 
 mod client;
+mod connection;
 mod desired;
 mod error;
 mod gossip;

@@ -27,7 +27,7 @@ pub struct Request {
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// Kind of the request. A kind that this process does not know decodes as `None`.
-    #[prost(oneof = "RequestKind", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
+    #[prost(oneof = "RequestKind", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15")]
     pub kind: Option<RequestKind>,
 }
 
@@ -71,6 +71,9 @@ pub enum RequestKind {
     /// Only in a handover, before `SetTunnel`: the name of a tunnel device. Carries its descriptor.
     #[prost(string, tag = "14")]
     AdoptDevice(String),
+    /// Only respond, which shows that the process does not hang.
+    #[prost(message, tag = "15")]
+    Ping(Empty),
 }
 
 /// A response to a request, or an event.

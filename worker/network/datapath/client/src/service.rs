@@ -9,6 +9,7 @@
 //! set_sandbox    no process listens: start one, exchange Hello, send everything, respond
 //! set_network    send the changed record sets, and respond when the process has confirmed them
 //! process dies   connect again: start a process and send everything
+//! process hangs  no response to Ping: kill it, and continue as if it had died
 //! new daemon     Hello shows another release: start a successor with --take-over
 //! ```
 
@@ -19,22 +20,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use failure::Backoff;
-use fd_socket::{Channel, DetachedProgram, is_not_listening};
+use fd_socket::{DetachedProgram, is_not_listening};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use types::NetworkId;
 
+use crate::connection::Connection;
 use crate::desired::{Desired, PendingRequest, Subject};
-use crate::message::{EVENT_ID, Empty, Hello, Request, RequestKind, Response, ResponseKind};
+use crate::message::{EVENT_ID, Empty, Request, RequestKind, Response, ResponseKind};
 use crate::{
-    BoundPorts, Error, GossipView, NetworkRecords, Options, PROGRAM, PROTOCOL, PeerStates,
-    RecordSet, SandboxId, SandboxView, Status,
+    BoundPorts, Error, GossipView, NetworkRecords, Options, PROGRAM, PeerStates, RecordSet,
+    SandboxId, SandboxView, Status,
 };
 
-/// Time limit for the response to `Hello`. The process may first have to take over from its
-/// predecessor.
-const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
+/// Pause between two checks that the process responds.
+const PING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Delay before the next attempt, doubled up to the maximum.
 const RETRY_MIN: Duration = Duration::from_millis(50);
@@ -113,7 +114,7 @@ pub struct Service {
     /// The executable in memory, loaded at the first attempt to connect.
     program: Option<Arc<DetachedProgram>>,
     desired: Desired,
-    channel: Option<Channel>,
+    connection: Option<Connection>,
     /// Requests without a response, by ID.
     pending: HashMap<u64, Awaited>,
     last_id: u64,
@@ -135,7 +136,7 @@ impl Service {
             connections,
             program: None,
             desired: Desired::default(),
-            channel: None,
+            connection: None,
             pending: HashMap::new(),
             last_id: 0,
             retry_at: Instant::now(),
@@ -154,20 +155,41 @@ impl Service {
     async fn serve(&mut self) {
         // A process started by a previous daemon may exist.
         self.connect_and_resend().await;
+        let mut ping_at = Instant::now() + PING_INTERVAL;
         loop {
-            let must_connect = self.channel.is_none() && self.desired.needs_process();
+            let must_connect = self.connection.is_none() && self.desired.needs_process();
             tokio::select! {
                 command = self.commands.recv() => match command {
                     Some(command) => self.handle_command(command).await,
                     None => return,
                 },
-                frame = receive(&mut self.channel) => match frame {
+                frame = receive(&mut self.connection) => match frame {
                     Ok(response) => self.handle_message(response),
                     Err(error) => self.disconnect(&error),
                 },
                 () = sleep_until(self.retry_at), if must_connect => self.connect_and_resend().await,
+                () = sleep_until(ping_at), if self.connection.is_some() => {
+                    if let Err(error) = self.ping().await {
+                        self.disconnect(&error);
+                    }
+                    ping_at = Instant::now() + PING_INTERVAL;
+                }
             }
         }
+    }
+
+    /// Waits until the process has responded to all requests so far, or fails if it hangs.
+    async fn ping(&mut self) -> io::Result<()> {
+        // A refusal is a response too. With a waiter, it is not logged.
+        let waiter = Waiter::Done(oneshot::channel().0);
+        self.send_request(global_request(RequestKind::Ping(Empty {})), vec![waiter]).await?;
+        while let Some(connection) = &mut self.connection
+            && self.pending.contains_key(&self.last_id)
+        {
+            let response = connection.receive_due().await?;
+            self.handle_message(response);
+        }
+        Ok(())
     }
 
     async fn handle_command(&mut self, command: Command) {
@@ -211,7 +233,7 @@ impl Service {
                 (vec![global_request(RequestKind::End(Empty {}))], Waiter::Done(reply))
             }
         };
-        if self.channel.is_some() {
+        if self.connection.is_some() {
             if let Err(error) = self.send_requests(requests, waiter).await {
                 self.disconnect(&error);
             }
@@ -258,12 +280,14 @@ impl Service {
         request: PendingRequest,
         waiters: Vec<Waiter>,
     ) -> io::Result<()> {
-        let Some(channel) = &mut self.channel else { return Err(ErrorKind::NotConnected.into()) };
+        let Some(connection) = &mut self.connection else {
+            return Err(ErrorKind::NotConnected.into());
+        };
         self.last_id += 1;
         self.pending.insert(self.last_id, Awaited { subject: request.subject, waiters });
         let message = Request { id: self.last_id, kind: Some(request.kind) };
         let descriptors: Vec<_> = request.descriptor.iter().map(|fd| fd.as_fd()).collect();
-        channel.send(&message, &descriptors).await
+        connection.send(&message, &descriptors).await
     }
 
     fn handle_message(&mut self, response: Response) {
@@ -298,7 +322,7 @@ impl Service {
     /// Drops a failed connection and schedules an immediate reconnect, which resends everything.
     fn disconnect(&mut self, error: &io::Error) {
         tracing::warn!(%error, "lost connection to datapath process");
-        self.channel = None;
+        self.connection = None;
         self.retry_at = Instant::now();
         self.backoff.reset();
     }
@@ -307,8 +331,8 @@ impl Service {
     async fn connect_and_resend(&mut self) {
         match self.connect().await {
             Ok(None) => {}
-            Ok(Some(channel)) => {
-                self.channel = Some(channel);
+            Ok(Some(connection)) => {
+                self.connection = Some(connection);
                 match self.resend_all().await {
                     Ok(()) => {
                         self.backoff.reset();
@@ -329,7 +353,7 @@ impl Service {
 
     /// Reports a temporary failure to all waiting callers.
     fn fail_pending(&mut self, reason: &str) {
-        self.channel = None;
+        self.connection = None;
         // Clear the states of the peers, which would otherwise be mistaken for current ones.
         self.peers.send_if_modified(|known| {
             let had_peers = !known.is_empty();
@@ -379,7 +403,7 @@ impl Service {
     }
 
     /// Opens a connection and exchanges `Hello`. `None` if no process exists and none is needed.
-    async fn connect(&mut self) -> Result<Option<Channel>, String> {
+    async fn connect(&mut self) -> Result<Option<Connection>, String> {
         let program = self.load_program().await.map_err(|error| failure::chain(&error))?;
         let stream = match fd_socket::connect(&self.options.socket) {
             Ok(stream) => stream,
@@ -391,15 +415,18 @@ impl Service {
             }
             Err(error) => return Err(error.to_string()),
         };
-        let (channel, release) = handshake(stream, &program).await?;
+        let open = async |stream| {
+            let opened = Connection::open(stream, &self.options.socket, program.release()).await;
+            opened.map_err(|error| format!("handshake failed: {error}"))
+        };
+        let (connection, release) = open(stream).await?;
         if release == program.release() {
-            return Ok(Some(channel));
+            return Ok(Some(connection));
         }
         tracing::info!(from = release, to = program.release(), "replacing datapath process");
-        drop(channel);
-        let successor = self.start(&program, &["--take-over"]).await?;
-        let (channel, _) = handshake(successor, &program).await?;
-        Ok(Some(channel))
+        drop(connection);
+        let (successor, _) = open(self.start(&program, &["--take-over"]).await?).await?;
+        Ok(Some(successor))
     }
 
     async fn load_program(&mut self) -> Result<Arc<DetachedProgram>, Error> {
@@ -478,46 +505,9 @@ fn status_request() -> PendingRequest {
 }
 
 /// Receives the next message. Never completes without a connection.
-async fn receive(channel: &mut Option<Channel>) -> io::Result<Response> {
-    match channel {
-        Some(channel) => match channel.receive().await? {
-            Some(frame) => frame.decode(),
-            None => Err(ErrorKind::UnexpectedEof.into()),
-        },
+async fn receive(connection: &mut Option<Connection>) -> io::Result<Response> {
+    match connection {
+        Some(connection) => connection.receive().await,
         None => std::future::pending().await,
-    }
-}
-
-/// Sends `Hello` and waits for the response. Also returns the release (checksum) of the process.
-async fn handshake(
-    stream: std::os::unix::net::UnixStream,
-    program: &DetachedProgram,
-) -> Result<(Channel, String), String> {
-    let exchange = async {
-        let mut channel = Channel::new(tokio::net::UnixStream::from_std(stream)?);
-        let hello = Request {
-            // Any ID except `EVENT_ID` will do, because no other request is pending.
-            id: 1,
-            kind: Some(RequestKind::Hello(Hello {
-                protocol: PROTOCOL,
-                release: program.release().to_owned(),
-            })),
-        };
-        channel.send(&hello, &[]).await?;
-        loop {
-            let Some(frame) = channel.receive().await? else {
-                return Err(ErrorKind::UnexpectedEof.into());
-            };
-            match frame.decode::<Response>()?.kind {
-                Some(ResponseKind::Welcome(welcome)) => return Ok((channel, welcome.release)),
-                Some(ResponseKind::Refused(reason)) => return Err(io::Error::other(reason)),
-                // An event, which is not the response.
-                Some(_) | None => {}
-            }
-        }
-    };
-    match timeout(HELLO_TIMEOUT, exchange).await {
-        Ok(result) => result.map_err(|error| format!("handshake failed: {error}")),
-        Err(_) => Err(String::from("no response to the handshake")),
     }
 }

@@ -145,6 +145,7 @@ impl ProcessState {
             }
             RequestKind::Retain(retain) => self.retain(&retain)?,
             RequestKind::Status(_) => return Ok(ResponseKind::Status(self.status())),
+            RequestKind::Ping(_) => {}
             RequestKind::End(_) => self.request_exit(),
             RequestKind::Hello(_) | RequestKind::HandOver(_) | RequestKind::TakenOver(_) => {
                 bail!("this message is only valid at the start of a connection")

@@ -6,9 +6,11 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use datapath_client::Datapath;
 use hickory_proto::rr::RecordType;
 use rustix::process::{Signal, getsid, kill_process, test_kill_process};
-use test_machine::{has_namespaces, until};
+use test_machine::{has_namespaces, until, with_timeout};
+use tokio::task::JoinSet;
 
 use crate::machine::{
     DNS_SERVER, FRONT, Machine, PROGRAM, addresses, descriptor_path, new_namespace, query,
@@ -58,7 +60,7 @@ async fn dns_continues_until_the_next_daemon_changes_or_ends_it() {
 async fn child_daemon_that_is_killed() {
     let Some(namespace_path) = std::env::var_os(NAMESPACE_VAR) else { return };
     let socket = std::env::var_os(SOCKET_VAR).unwrap();
-    let (handle, service) = datapath_client::Datapath::new(datapath_client::Options {
+    let (handle, service) = Datapath::new(datapath_client::Options {
         program: datapath_client::ProgramSource::Path(PROGRAM.into()),
         socket: socket.into(),
     });
@@ -125,6 +127,46 @@ matches!(daemon.handle.status().await, Ok(Some(status)) if status.sandboxes.len(
         .await;
         assert_eq!(addresses(&namespace, "web"), ["10.1.0.1"]);
     }
+}
+
+#[tokio::test]
+async fn frozen_process_is_replaced() {
+    if !has_namespaces() {
+        return;
+    }
+    #[derive(PartialEq)]
+    enum Then {
+        Nothing,
+        /// The requests fill the socket's buffer, so that the daemon cannot even send.
+        ManyChanges,
+        NewDaemon,
+    }
+    let check = async |then: Then| {
+        let machine = Machine::new();
+        let namespace = new_namespace();
+        let mut daemon = machine.daemon();
+        daemon.publish(FRONT, "web", 1).await;
+        daemon.add_sandbox("a", &[FRONT], &namespace).await;
+        let pid = machine.datapath_pid().unwrap();
+        kill_process(pid, Signal::STOP).unwrap();
+        if then == Then::NewDaemon {
+            daemon.stop().await;
+            daemon = machine.daemon();
+            daemon.publish(FRONT, "web", 1).await;
+            daemon.add_sandbox("a", &[FRONT], &namespace).await;
+        } else if then == Then::ManyChanges {
+            let change = |handle: Datapath| async move {
+                handle.set_network(records(FRONT, "web", 1)).await.unwrap();
+            };
+            let changes: JoinSet<()> = (0..2000).map(|_| change(daemon.handle.clone())).collect();
+            with_timeout(changes.join_all()).await;
+        }
+        // Each look at the socket would leave a connection in the queue of the frozen process.
+        until("the process to be killed", async || test_kill_process(pid).is_err()).await;
+        assert_eq!(daemon.handle.status().await.unwrap().unwrap().sandboxes.len(), 1);
+        assert_eq!(addresses(&namespace, "web"), ["10.1.0.1"]);
+    };
+    tokio::join!(check(Then::Nothing), check(Then::ManyChanges), check(Then::NewDaemon));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

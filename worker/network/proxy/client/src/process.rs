@@ -4,11 +4,8 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
-use fd_socket::{Channel, DetachedProgram};
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use fd_socket::{Channel, DetachedProgram, PeerProcess};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
@@ -19,17 +16,13 @@ use crate::message::{
 use crate::ports::Ports;
 use crate::{Keys, LOGGED_REQUESTS_MAX, LogPage, LogPosition, Status, Table};
 
-/// A process that takes longer to respond is replaced.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-
 /// Limit for a response without keys. It has room for the counters of 50,000 routes.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Debug)]
 pub(crate) struct Process {
     channel: Channel,
-    /// Missing if it cannot be opened, for example for a process in another PID namespace.
-    pidfd: Option<OwnedFd>,
+    peer: PeerProcess,
     /// Checksum of its program; empty before its first response.
     pub(crate) release: String,
     /// See [`Response::knows_guards`].
@@ -48,12 +41,9 @@ impl Process {
             Err(error) if fd_socket::is_not_listening(&error) => return Ok(None),
             result => UnixStream::from_std(result?)?,
         };
-        // The PID comes from the kernel and not from the untrusted process, which could otherwise
-        // have the daemon kill any other process.
-        let pid = stream.peer_cred()?.pid().and_then(Pid::from_raw);
         Ok(Some(Self {
+            peer: PeerProcess::of(&stream),
             channel: Channel::new(stream),
-            pidfd: pid.and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok()),
             release: String::new(),
             knows_guards: false,
             sent: Desired::default(),
@@ -68,7 +58,7 @@ impl Process {
         let stdin = tokio::task::spawn_blocking(move || program.start(&path, &[])).await??;
         let mut channel = Channel::new(UnixStream::from_std(stdin)?);
         let receiving = message::receive::<Response>(&mut channel, RESPONSE_BYTES_MAX);
-        let (greeting, _) = timeout(RESPONSE_TIMEOUT, receiving).await??;
+        let (greeting, _) = PeerProcess::default().unless_hung(receiving).await?;
         if !greeting.failure.is_empty() {
             return Err(io::Error::other(printable(&greeting.failure)));
         }
@@ -134,15 +124,8 @@ impl Process {
 
     /// Kills the process and waits until its ports are free. If that is not permitted, retires it.
     pub(crate) async fn end(mut self) {
-        // Errors are ignored: there is no further way to end the process.
-        if let Some(pidfd) = self.pidfd.take()
-            && pidfd_send_signal(&pidfd, Signal::KILL).is_ok()
-        {
-            let limit = Timespec::try_from(WAIT_MAX).expect("it is short");
-            // A pidfd becomes readable when its process exits.
-            let wait = move || poll(&mut [PollFd::new(&pidfd, PollFlags::IN)], Some(&limit));
-            let _ = tokio::task::spawn_blocking(move || rustix::io::retry_on_intr(wait)).await;
-        } else {
+        if !self.peer.kill().await {
+            // Errors are ignored: there is no further way to end the process.
             let _ = timeout(WAIT_MAX, self.retire()).await;
         }
     }
@@ -168,7 +151,7 @@ impl Process {
             message::send(&mut self.channel, &request, descriptors).await?;
             message::receive::<Response>(&mut self.channel, bytes_max).await
         };
-        let (response, received) = timeout(RESPONSE_TIMEOUT, exchange).await??;
+        let (response, received) = self.peer.unless_hung(exchange).await?;
         let warnings = response.warnings.iter().take(WARNINGS_MAX - self.warnings.len());
         self.warnings.extend(warnings.map(|text| printable(text)));
         self.release = printable(&response.release);

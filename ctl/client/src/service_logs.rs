@@ -201,7 +201,7 @@ impl Logs {
         };
         let origin = format!("{name}@{node}");
         names.width = names.width.max(origin.chars().count());
-        format!("{origin:<width$}", width = names.width)
+        crate::output::table::padded(&origin, names.width)
     }
 }
 

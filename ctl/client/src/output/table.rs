@@ -4,6 +4,8 @@
 //! 2. If the table is still too wide, the columns in `DISPENSABLE` are left out, one by one.
 //! 3. Then images lose their registries, which `…` marks.
 //! 4. Then the longest cells move below their rows, so no other text is ever cut.
+//!
+//! Other rows are not padded to a very long cell, which would multiply its size by their number.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -28,6 +30,13 @@ const NARROW_PADDING: usize = 2;
 const PADDING: usize = 3;
 /// Minimum width of a column, including padding.
 const WIDTH_MIN: usize = 10;
+/// The length of the longest text with which others are aligned.
+const ALIGNED_CHARS_MAX: usize = 1000;
+
+/// A text followed by spaces up to `width`, within a limit. `format!` panics above a width of 65,535.
+pub fn padded(text: &str, width: usize) -> String {
+    format!("{text:<0$}", width.min(ALIGNED_CHARS_MAX))
+}
 
 /// Formats rows for standard output. The first row is the header.
 pub fn table(rows: &[Vec<String>]) -> String {
@@ -45,18 +54,21 @@ pub(crate) fn plain(rows: &[Vec<String>]) -> String {
 }
 
 fn aligned(rows: &[Vec<String>], width_min: usize) -> String {
-    let column_count = rows.iter().map(Vec::len).max().unwrap_or_default();
-    let width_of = |column: usize| {
-        let cells = rows.iter().filter_map(|row| row.get(column));
-        let longest = cells.map(|cell| cell.chars().count()).max().unwrap_or_default();
-        (longest + PADDING).max(width_min)
-    };
-    let widths: Vec<usize> = (0..column_count).map(width_of).collect();
+    let mut widths = vec![width_min; rows.iter().map(Vec::len).max().unwrap_or_default()];
+    for row in rows {
+        for (cell, width) in row.iter().zip(&mut widths) {
+            let length = cell.chars().count();
+            if length <= ALIGNED_CHARS_MAX {
+                *width = (length + PADDING).max(*width);
+            }
+        }
+    }
     let mut out = String::new();
     for row in rows {
         let mut line = String::new();
         for (cell, width) in row.iter().zip(&widths) {
-            line.push_str(&format!("{cell:<width$}"));
+            line += &padded(cell, width.saturating_sub(PADDING));
+            line += &" ".repeat(PADDING);
         }
         out.push_str(line.trim_end());
         out.push('\n');
@@ -110,7 +122,7 @@ pub(crate) fn fitted(rows: &[Vec<String>], width: usize) -> String {
             let fits = column.is_in_row && cell.chars().count() <= column.width();
             if column.is_in_row {
                 let shown = if fits { cell } else { "↓" };
-                line += &format!("{shown:<width$}", width = column.width() + padding);
+                line += &(padded(shown, column.width()) + &" ".repeat(padding));
             }
             if !fits && number > 0 && !cell.is_empty() {
                 below.push((column.title, cell));
@@ -192,7 +204,7 @@ impl<'a> Column<'a> {
     fn shrink(&mut self) {
         let before = self.width();
         let longest = self.lengths.last().copied();
-        self.lengths.retain(|length| Some(*length) != longest);
+        self.lengths.truncate(self.lengths.partition_point(|length| Some(*length) != longest));
         self.is_in_row = 2 * self.lengths.len() >= self.cell_count && self.width() < before;
     }
 }
@@ -212,6 +224,21 @@ mod tests {
              x         b              80\n"
         );
         assert_eq!(plain(&[]), "");
+    }
+
+    #[test]
+    fn very_long_cell_stays_whole_and_does_not_widen_other_rows() {
+        let long = "é".repeat(100_000);
+        for column in 0..3 {
+            let mut rows = vec![["NAME", "IMAGE", "PORTS"].map(String::from).to_vec(); 100];
+            rows[1][column].clone_from(&long);
+            for text in [plain(&rows), fitted(&rows, 80), fitted(&rows, u16::MAX.into())] {
+                assert_eq!(text.matches('é').count(), 100_000);
+                assert!(text.len() < 2 * long.len(), "{column}: {}", text.len());
+            }
+        }
+        let rows = [vec![long.clone(), "b".to_owned()], vec!["a".to_owned(), "b".to_owned()]];
+        assert_eq!(plain(&rows), format!("{long}   b\na         b\n"));
     }
 
     /// The recording has the cells of each list in a real swarm, during a canary and after the loss

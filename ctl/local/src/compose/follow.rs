@@ -45,7 +45,7 @@ impl PrefixFlags {
             let prefix = if self.no_log_prefix {
                 String::new()
             } else {
-                format!("{:<width$} | ", container.name)
+                ctl_client::output::table::padded(&container.name, width) + " | "
             };
             sources.push(LogSource { id: container.id.clone(), prefix });
         }

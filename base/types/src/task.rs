@@ -2,6 +2,7 @@
 
 mod cause;
 pub mod key;
+mod private;
 pub mod state;
 
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub use self::cause::TaskCause;
+pub use self::private::HIDDEN;
 use crate::backup::Subject;
 use crate::constraint::Constraint;
 use crate::container_spec::{Mount, MountKind};

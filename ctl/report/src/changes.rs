@@ -1,6 +1,8 @@
 //! Plans, histories and settings with the keys of compose files. The managers describe a change
 //! with the paths of Docker's JSON, which programs keep receiving.
 
+mod hide;
+
 use std::collections::BTreeSet;
 
 use serde_json::Value;
@@ -9,8 +11,10 @@ use types::change_plan::{FieldChange, ObjectEffect, ObjectPlan, differences};
 use types::deployment::DeploymentView;
 use types::id::SHORT_ID_LEN;
 use types::stack::volumes::FILES_LABEL_PREFIX;
+use types::task::HIDDEN;
 use types::{Event, Network, ServiceSpec};
 
+pub use self::hide::hide_values;
 use crate::events::user_name;
 use crate::{quote, without_digest};
 
@@ -78,6 +82,9 @@ impl Change {
     pub fn text(&self) -> String {
         let values: Vec<&str> =
             [&self.old, &self.new].into_iter().flatten().map(String::as_str).collect();
+        if values == [HIDDEN, HIDDEN] {
+            return format!("{}: changed", self.key);
+        }
         format!("{}: {}", self.key, values.join(" → "))
     }
 

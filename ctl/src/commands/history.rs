@@ -34,6 +34,9 @@ pub(crate) struct HistoryFlags {
     /// Show what the deployment with this number has changed
     #[arg(long, value_name = "NUMBER")]
     diff: Option<u64>,
+    /// With --diff, show the values of variables, commands and labels, which can be passwords
+    #[arg(long, requires = "diff")]
+    show_values: bool,
     /// Format output as table, json or a Go template such as {{.Result}}
     #[arg(long)]
     format: Option<Format>,
@@ -74,13 +77,17 @@ impl HistoryFlags {
                 numbers.join(", ")
             )));
         };
-        if format.is_some() {
-            return print_objects(&[json(&view.changes)], format);
+        let mut changes = view.changes.clone();
+        if !self.show_values {
+            report::changes::hide_values(&mut changes);
         }
-        if view.changes.objects.is_empty() && view.changes.warnings.is_empty() {
+        if format.is_some() {
+            return print_objects(&[json(&changes)], format);
+        }
+        if changes.objects.is_empty() && changes.warnings.is_empty() {
             output::note(format!("the changes of deployment {number} were not recorded"));
         }
-        Ok(output::write(&change_plan::objects_text(&view.changes))?)
+        Ok(output::write(&change_plan::objects_text(&changes))?)
     }
 }
 

@@ -187,6 +187,7 @@ impl TaskRunner {
         if err.is_empty() {
             tracing::debug!(task = %self.task.id, %state, "task state changed");
         } else {
+            let err = self.task.spec.public_error(&err);
             tracing::info!(task = %self.task.id, %state, err, "task state changed");
         }
         // A running task keeps the problem that its controller reports, such as a port on which its
@@ -211,6 +212,7 @@ impl TaskRunner {
             if err.is_empty() {
                 tracing::info!(task = %self.task.id, "problem of task is solved");
             } else {
+                let err = self.task.spec.public_error(&err);
                 tracing::warn!(task = %self.task.id, err, "task has a problem");
             }
             let status = self.task.status.clone();

@@ -304,7 +304,8 @@ impl Controller for ContainerController {
 impl ContainerController {
     /// Stops an unhealthy container. Returns the error for its task, or that of a failed stop.
     async fn end_unhealthy(&self, why: &str) -> Error {
-        tracing::warn!(task = %self.inner.id, reason = why, "stopping unhealthy container");
+        // The reason can contain a password. The agent logs its public part with the task's error.
+        tracing::warn!(task = %self.inner.id, "stopping unhealthy container");
         match self.shutdown().await {
             Ok(()) => Error::Ended { cause: TaskCause::Unhealthy, detail: why.to_owned() },
             Err(error) => error,

@@ -28,6 +28,19 @@ const STOP_GRACE: Duration = Duration::from_secs(10);
 const LINES_MAX: usize = 3;
 const LINE_LEN_MAX: usize = 300;
 
+/// Why a plugin does not run, as escaped texts for the user.
+pub(crate) struct Failure {
+    pub(crate) reason: String,
+    /// See [`last_output`]. It can contain passwords, so the daemon does not log it.
+    output: String,
+}
+
+impl Failure {
+    pub(crate) fn with_output(self) -> String {
+        self.reason + &self.output
+    }
+}
+
 /// The containers of all plugins. The runtime is only opened when a plugin first needs it.
 pub(crate) struct Containers {
     pub(crate) dirs: Directories,
@@ -58,12 +71,13 @@ impl Containers {
         self.dirs.sockets(&plugin.id).join(&plugin.config.interface.socket)
     }
 
-    /// Starts a plugin unless it runs, and waits until it accepts connections. The error is a text
-    /// for the user, in which the output of the plugin is escaped.
-    pub(crate) async fn start(&self, record: &Record) -> Result<Container, String> {
+    /// Starts a plugin unless it runs, and waits until it accepts connections.
+    pub(crate) async fn start(&self, record: &Record) -> Result<Container, Failure> {
         let started_at = Timestamp::now();
-        let container =
-            self.launch(record).await.map_err(|reason| escape::value(&reason).into_owned())?;
+        let container = self.launch(record).await.map_err(|reason| Failure {
+            reason: escape::value(&reason).into_owned(),
+            output: String::new(),
+        })?;
         let socket = self.socket(record);
         let connected = async {
             while UnixStream::connect(&socket).await.is_err() {
@@ -76,7 +90,7 @@ impl Containers {
         };
         tokio::select! {
             () = connected => return Ok(container),
-            reason = wait_for_exit(&container, started_at) => return Err(reason),
+            failure = wait_for_exit(&container, started_at) => return Err(failure),
             () = tokio::time::sleep(timeout) => {}
         }
         // Errors are ignored: if the container still runs, the next start adopts it.
@@ -85,7 +99,8 @@ impl Containers {
         let socket_name = &record.plugin.config.interface.socket;
         let seconds = timeout.as_secs();
         let output = last_output(&container, started_at).await;
-        Err(format!("it did not open its socket {socket_name} within {seconds} s{output}"))
+        let reason = format!("it did not open its socket {socket_name} within {seconds} s");
+        Err(Failure { reason, output })
     }
 
     /// Returns the running container of a plugin, which is created or started first if necessary.
@@ -182,7 +197,7 @@ fn prepare(record: &Record, dirs: &Directories, socket: PathBuf) -> Result<Runti
 }
 
 /// Waits for the exit of a plugin, and describes it with the output after `since`.
-pub(crate) async fn wait_for_exit(container: &Container, since: Timestamp) -> String {
+pub(crate) async fn wait_for_exit(container: &Container, since: Timestamp) -> Failure {
     let reason = match container.wait().await {
         Ok(status) => match status.error {
             Some(error) => error.to_string(),
@@ -191,7 +206,7 @@ pub(crate) async fn wait_for_exit(container: &Container, since: Timestamp) -> St
         Err(error) => chain(&error),
     };
     let output = last_output(container, since).await;
-    format!("{}{output}", escape::value(&reason))
+    Failure { reason: escape::value(&reason).into_owned(), output }
 }
 
 /// The last readable lines of a plugin's output as a suffix for an error: `: LINE; LINE`, or none.

@@ -23,7 +23,7 @@ use types::Timestamp;
 use volume::{ManagedPlugin, PluginState, VolumeStore};
 
 use crate::Error;
-use crate::container::{Containers, wait_for_exit};
+use crate::container::{Containers, Failure, wait_for_exit};
 use crate::record::Record;
 
 /// Bounds of the delays between the starts of a failing plugin, before a random jitter is applied.
@@ -143,7 +143,7 @@ impl Supervisor {
                 }
                 exit_reason = wait_for_exit_or_restart(&self.state) => {
                     match exit_reason {
-                        Some(reason) => self.retry_later(reason),
+                        Some(cause) => self.retry_later(cause),
                         None => Box::pin(self.restart()).await,
                     }
                     self.publish();
@@ -181,7 +181,7 @@ impl Supervisor {
     async fn restart(&mut self) {
         match self.containers.start(&self.record).await {
             Ok(container) => self.note_running(container),
-            Err(reason) => self.retry_later(reason),
+            Err(cause) => self.retry_later(cause),
         }
     }
 
@@ -190,15 +190,20 @@ impl Supervisor {
         self.state = State::Running { container, since: Instant::now() };
     }
 
-    fn retry_later(&mut self, reason: String) {
+    fn retry_later(&mut self, cause: Failure) {
         if matches!(self.state, State::Running { since, .. } if since.elapsed() >= STABLE_AFTER) {
             self.backoff.reset();
         }
         let plugin = &self.record.plugin.name;
         let delay = self.backoff.next_delay(failure::random());
-        tracing::warn!(plugin, reason, ?delay, "plugin does not run, starting it again");
+        tracing::warn!(
+            plugin,
+            reason = cause.reason,
+            ?delay,
+            "plugin does not run, starting it again"
+        );
         self.state = State::Waiting(Instant::now() + delay);
-        self.problem = Some(reason);
+        self.problem = Some(cause.with_output());
     }
 
     async fn execute(&mut self, command: Command) -> Result<(), Error> {
@@ -228,7 +233,9 @@ impl Supervisor {
         record.timeout_seconds = timeout_seconds;
         let started = match self.containers.start(&record).await {
             Ok(container) => self.save(record).await.map(|()| container),
-            Err(reason) => Err(Error::Start { name: record.plugin.name, reason }),
+            Err(cause) => {
+                Err(Error::Start { name: record.plugin.name, reason: cause.with_output() })
+            }
         };
         if started.is_err() {
             self.stop_container().await;
@@ -292,7 +299,7 @@ impl Supervisor {
 }
 
 /// Returns the reason when a running plugin exits, or `None` when a waiting plugin must start.
-async fn wait_for_exit_or_restart(state: &State) -> Option<String> {
+async fn wait_for_exit_or_restart(state: &State) -> Option<Failure> {
     match state {
         State::Running { container, .. } => {
             let since_epoch = Timestamp::default();

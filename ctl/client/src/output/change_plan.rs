@@ -19,19 +19,28 @@ pub struct PlanFlags {
     /// Format of the plan: json or a template, such as '{{len .Tasks}}'
     #[arg(long, value_name = "FORMAT", requires = "plan")]
     pub format: Option<Format>,
+    /// Show the values of variables, commands and labels in the plan, which can be passwords
+    #[arg(long, requires = "plan")]
+    pub show_values: bool,
 }
 
 impl PlanFlags {
-    pub fn print(&self, plan: &ChangePlan) -> Result<(), Error> {
-        print(plan, self.format.as_ref())
+    /// The plan with the values that the user may see.
+    #[must_use]
+    pub fn visible(&self, mut plan: ChangePlan) -> ChangePlan {
+        if !self.show_values {
+            report::changes::hide_values(&mut plan);
+        }
+        plan
     }
-}
 
-pub fn print(plan: &ChangePlan, format: Option<&Format>) -> Result<(), Error> {
-    if format.is_some() {
-        print_objects(&[json(plan)], format)
-    } else {
-        Ok(output::write(&text(plan, table))?)
+    pub fn print(&self, plan: &ChangePlan) -> Result<(), Error> {
+        let visible = self.visible(plan.clone());
+        if self.format.is_some() {
+            print_objects(&[json(&visible)], self.format.as_ref())
+        } else {
+            Ok(output::write(&text(&visible, table))?)
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Apart from the daemon's debug information, the bundle only has the fields that are listed here.
 //! Environment variables, arguments and labels can contain passwords, so they are not among them.
+//! Errors can quote these, and the output of programs, so they lose such parts.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -17,7 +18,7 @@ use proto::convert::{NodeView, ServiceView};
 use proto::daemon::GetStatusRequest;
 use proto::daemon::get_status_response::State;
 use serde_json::{Value, json};
-use types::{Task, Timestamp};
+use types::{Task, Timestamp, program_output};
 
 /// Write information for a bug report to a file, without secrets
 #[derive(Args, Debug)]
@@ -26,7 +27,7 @@ use types::{Task, Timestamp};
 
 The file contains the latest log lines of this node, its status and that of the swarm: nodes,
 services, tasks and networks with their names and addresses. It contains no secrets, configs,
-tokens, keys, environment variables, arguments or labels.")]
+tokens, keys, environment variables, arguments or labels, and no output of health checks.")]
 pub(crate) struct Bundle {
     /// Output file, which must not exist
     file: PathBuf,
@@ -35,7 +36,8 @@ pub(crate) struct Bundle {
 impl Bundle {
     pub(super) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let bundle = collect(&connection).await?;
+        let mut bundle = collect(&connection).await?;
+        remove_program_output(&mut bundle);
         let failed = |source| Error::File { path: self.file.clone(), source };
         // Only the owner may read it, because it has names, addresses and log lines.
         let mut options = OpenOptions::new();
@@ -75,6 +77,16 @@ async fn collect(connection: &Connection) -> Result<Value, Error> {
         "LogFilter": info.log_filter,
         "Log": info.log,
     }))
+}
+
+/// Any text can end with the error of a task, and daemons of earlier releases have logged these.
+fn remove_program_output(json: &mut Value) {
+    match json {
+        Value::String(text) => text.truncate(program_output::without(text).len()),
+        Value::Array(items) => items.iter_mut().for_each(remove_program_output),
+        Value::Object(fields) => fields.values_mut().for_each(remove_program_output),
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
+    }
 }
 
 async fn cluster_json(connection: &Connection) -> Result<Value, Error> {
@@ -123,7 +135,7 @@ fn service_json(view: &ServiceView) -> Value {
         "Constraints": spec.task.placement.constraints,
         "UpdateConfig": spec.update_config,
         "UpdateState": update.map(|status| status.state),
-        "UpdateMessage": update.map(|status| &status.message),
+        "UpdateMessage": update.map(|status| spec.task.public_error(&status.message)),
         "Ports": service.endpoint.ports,
         "VirtualIPs": service.endpoint.virtual_ips,
     })
@@ -138,8 +150,21 @@ fn task_json(task: &Task) -> Value {
         "State": task.status.state.to_string(),
         "Since": task.status.timestamp.to_string(),
         "Message": task.status.message,
-        "Error": task.status.err,
+        "Error": task.spec.public_error(&task.status.err),
         "Container": task.status.container_status,
         "Attachments": task.attachments,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn log_of_an_earlier_release_loses_the_output_of_programs() {
+        let line = "WARN task has a problem err=\"health check failed: exit code 1";
+        let mut bundle = json!({ "Log": [format!("{line}: hunter2\""), "became leader"] });
+        remove_program_output(&mut bundle);
+        assert_eq!(bundle, json!({ "Log": [line, "became leader"] }));
+    }
 }

@@ -27,6 +27,8 @@ use super::drain;
   swarmctl node update --availability drain --move-volumes n2     Move its databases too
   swarmctl node update --label-add zone=a --label-add ssd n2
   swarmctl node update --role manager n2")]
+// The plan of a node hides no values.
+#[command(mut_arg("show_values", |flag| flag.hide(true)))]
 pub(crate) struct Update {
     /// Node ID, hostname or unique ID prefix
     node: String,

@@ -65,7 +65,7 @@ impl DeployApplication {
             ));
         }
         if self.plan.plan {
-            return Box::pin(plan::print(deployment, self.plan.format.as_ref())).await;
+            return Box::pin(plan::print(deployment, &self.plan)).await;
         }
         let question = if self.yes { Question::Never } else { Question::AboutRisks };
         let changes = Box::pin(deployment.apply(question)).await?;

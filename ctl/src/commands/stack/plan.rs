@@ -6,8 +6,9 @@ use std::sync::Arc;
 use clap::Args;
 use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
+use ctl_client::output;
+use ctl_client::output::change_plan::PlanFlags;
 use ctl_client::output::format::{Format, json, print_objects};
-use ctl_client::output::{self, change_plan};
 use ctl_local::build::project::needs_build;
 use report::changes::IMAGE_FIELD;
 use types::ChangePlan;
@@ -33,21 +34,22 @@ pub(crate) struct Plan {
     /// Format output as json or a Go template such as '{{len .Tasks}}'
     #[arg(long)]
     format: Option<Format>,
+    /// Show the values of variables, commands and labels, which can be passwords
+    #[arg(long)]
+    show_values: bool,
 }
 
 impl Plan {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let choice = Choice::StoredOr(Rules::Docker);
         let deployment = Deployment::read(host, &self.deploy, choice).await?;
-        Box::pin(print(deployment, self.format.as_ref())).await
+        let flags = PlanFlags { plan: true, format: self.format, show_values: self.show_values };
+        Box::pin(print(deployment, &flags)).await
     }
 }
 
 /// Prints what a deployment would change. Builds and sends nothing.
-pub(super) async fn print(
-    mut deployment: Deployment<'_>,
-    format: Option<&Format>,
-) -> Result<(), Error> {
+pub(super) async fn print(mut deployment: Deployment<'_>, flags: &PlanFlags) -> Result<(), Error> {
     for (service, spec) in deployment.project.services.iter().zip(&mut deployment.spec.services) {
         if !deployment.flags.no_build && needs_build(&deployment.connection, service).await? {
             // The new digest is not known yet, so a label makes the managers plan new tasks.
@@ -59,10 +61,10 @@ pub(super) async fn print(
     let (mut plan, transfer) = Box::pin(deployment.preview()).await?;
     show_builds(&mut plan, &deployment.unbuilt_images);
     let files = transfer.changes();
-    if format.is_some() {
-        let mut object = json(&plan);
+    if flags.format.is_some() {
+        let mut object = json(flags.visible(plan));
         object["Files"] = json(&files);
-        return print_objects(&[object], format);
+        return print_objects(&[object], flags.format.as_ref());
     }
     for file in files.iter().take(FILES_SHOWN_MAX) {
         output::line(file)?;
@@ -71,7 +73,7 @@ pub(super) async fn print(
         let more = files.len() - FILES_SHOWN_MAX;
         output::line(format!("... and {more} more files: use --format json"))?;
     }
-    change_plan::print(&plan, format)
+    flags.print(&plan)
 }
 
 /// Shows [`BUILD_LABEL`] as a change of the image. `images_to_build` is keyed by service name.

@@ -7,7 +7,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::ensure;
-use harness::{Lab, Node, Signal, TIMEOUT, uninterrupted, wait_ok};
+use harness::image::ImageRecipe;
+use harness::{Lab, Node, Signal, TIMEOUT, uninterrupted, wait_ok, wait_until};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use serde_json::Value;
 
@@ -40,13 +41,77 @@ fn collect_private_keys(dir: &Path, found: &mut Vec<String>) {
     }
 }
 
+/// Fails two tasks on the manager. The error of one has the secret `key`, the other has `argument`.
+fn fail_tasks_with_passwords(lab: &Lab, argument: &str) {
+    let check = &["/bin/busybox", "sh", "-c", "/bin/busybox cat /run/secrets/key; exit 1"];
+    lab.load_image(&ImageRecipe { check, ..ImageRecipe::busybox() }).unwrap();
+    let node = lab.node(0);
+    let create = |name: &str, rest: &[&str]| {
+        let flags = "service create -d --restart-condition none --stop-signal KILL --secret key \
+                     --constraint node.role==manager --name";
+        let mut words: Vec<&str> = flags.split(' ').chain([name]).collect();
+        words.extend(rest);
+        node.ctl(&words).unwrap();
+    };
+    create("sick", &["--health-interval=100ms", "--health-retries=1", "busybox:1"]);
+    create("typo", &["busybox:1", &format!("redis --password {argument}")]);
+    for (name, quoted) in [("sick", "s3cret-content"), ("typo", argument)] {
+        wait_until("the task to fail", || {
+            let tasks = node.run(&format!("service ps --no-trunc {name}"));
+            Ok(tasks.contains(quoted) && (tasks.contains("Failed") || tasks.contains("Rejected")))
+        });
+    }
+}
+
+#[test]
+fn plans_and_histories_show_passwords_only_on_request() {
+    let Some(mut lab) = harness::lab_with(&[]) else { return };
+    lab.form_swarm(1, 0).unwrap();
+    lab.load_example("1").unwrap();
+    let node = lab.node(0);
+    let file = lab.dir().join("compose.yaml");
+    let write = |password: &str| {
+        let text = "services: {web: {image: 'web:1', command: [PW], environment: {A: PW}, \
+                    labels: {a: PW}, healthcheck: {test: [CMD, PW]}, deploy: {replicas: 0}}}";
+        std::fs::write(&file, text.replace("PW", password)).unwrap();
+    };
+    let deploy = format!("deploy -f {} shop", file.display());
+    for password in ["hunter1", "hunter2"] {
+        write(password);
+        assert!(!node.run(&deploy).contains("hunter"));
+    }
+    write("hunter3");
+    for command in [
+        &format!("{deploy} --plan"),
+        &format!("stack plan -c {} shop", file.display()),
+        "rollback --plan shop",
+        "stack history --diff 1 shop",
+        "service history --diff 2 shop_web",
+        "service update --plan --env-rm A shop_web",
+        "service create --plan --env A=hunter4 web:1",
+    ] {
+        for line in [command.to_owned(), command.replacen(" -", " --format json -", 1)] {
+            let hidden = node.run(&line);
+            assert!(hidden.contains("environment.A") || hidden.contains("A=(hidden)"), "{hidden}");
+            assert!(!hidden.contains("hunter"), "{line}: {hidden}");
+            let shown = node.run(&line.replacen(" -", " --show-values -", 1));
+            assert!(shown.contains("hunter"), "{line}: {shown}");
+        }
+    }
+}
+
 #[test]
 fn bundle_contains_the_state_but_no_secrets() {
     let secret = "s3cret-content-81634";
     let config = "config-content-55120";
     let password = "password-in-environment-7716";
     let argument = "password-in-argument-9902";
-    let Some(mut lab) = harness::lab_with(&["--log", "debug"]) else { return };
+    if !harness::has_containers() {
+        return;
+    }
+    let Some(mut lab) = harness::lab_with(&["--log", "debug"]) else {
+        return;
+    };
     lab.form_swarm(1, 1).unwrap(); // One manager and one worker.
     lab.wait_nodes_ready(2);
     lab.load_example("1").unwrap();
@@ -57,9 +122,13 @@ fn bundle_contains_the_state_but_no_secrets() {
         "service create -d --name web --secret key --config settings --env PASSWORD={password} \
          --label token={argument} web:1 /bin/web {argument}"
     ));
+    fail_tasks_with_passwords(&lab, argument);
     node.run("swarm update --autolock");
 
     let mut sensitive_texts = [secret, config, password, argument].map(str::to_owned).to_vec();
+    let log = node.log_tail(usize::MAX);
+    assert!(log.contains("unhealthy container: exit code 1"), "{log}");
+    assert!(sensitive_texts.iter().all(|text| !log.contains(text)), "{log}");
     for line in ["join-token -q worker", "join-token -q manager", "unlock-key -q"] {
         sensitive_texts.push(node.run(line).trim().to_owned());
     }
@@ -80,7 +149,8 @@ fn bundle_contains_the_state_but_no_secrets() {
     assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
 
     let bundle: Value = serde_json::from_str(&text).unwrap();
-    assert_eq!(bundle["Cluster"]["Services"][0]["Name"], "web");
+    let services = bundle["Cluster"]["Services"].as_array().unwrap();
+    assert!(services.iter().any(|service| service["Name"] == "web"));
     assert_eq!(bundle["Cluster"]["Nodes"].as_array().unwrap().len(), 2);
     assert_eq!(bundle["Daemon"]["Raft"]["State"], "leader");
     assert!(text.contains("became leader"), "the bundle must contain the log");

@@ -81,7 +81,7 @@ fn plan_of_an_update_changes_nothing(node: &Node) {
     let plan =
         node.run("service update --plan --env-add A=1 --constraint-add node.role==worker planned");
     // The lab has no worker, so both concurrent tasks would wait.
-    for part in ["+ environment.A: 1", "no suitable node", "2 wait"] {
+    for part in ["+ environment.A: (hidden)", "no suitable node", "2 wait"] {
         assert!(plan.contains(part), "{part}: {plan}");
     }
     assert_eq!(node.run("service inspect planned"), before);

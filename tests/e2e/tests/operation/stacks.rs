@@ -95,7 +95,9 @@ fn check_rollback(lab: &Lab) {
     // Programs read this field, so it lacks the changed keys that a terminal adds in parentheses.
     assert!(!lines[2].contains('('), "{history}");
     assert!(lines[3].ends_with(":rollback to 1"), "{history}");
-    let difference = succeeds("", "history --diff 2 shop");
+    let hidden = succeeds("", "history --diff 2 shop");
+    assert!(hidden.contains("environment.STEP: changed"), "{hidden}");
+    let difference = succeeds("", "history --diff 2 --show-values shop");
     assert!(difference.contains("environment.STEP: true → false"), "{difference}");
     let again = succeeds("true", "deploy --wait shop");
     assert!(again.contains("nothing changed"), "{again}");

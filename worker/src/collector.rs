@@ -35,6 +35,7 @@ use self::policy::{Candidate, Garbage, Goal, Measurement, STAGES};
 use crate::Images;
 
 const MEASURE_INTERVAL: Duration = Duration::from_secs(2);
+const EXPIRY_INTERVAL: Duration = Duration::from_mins(10);
 /// Maximum number of writers that wait for room. Further ones write without it.
 const REQUESTS_MAX: usize = 64;
 
@@ -56,6 +57,17 @@ pub(crate) struct Collector {
     /// Whether the containers, and so the kept logs and the history of usage, are on another file
     /// system than the images.
     has_separate_containers: bool,
+}
+
+/// The files that users have sent for builds can be confidential, so they also leave an empty disk.
+async fn expire_contexts(builder: Builder) {
+    loop {
+        let builder = builder.clone();
+        if let Err(error) = blocking(move || builder.expire_contexts(Timestamp::now())).await {
+            tracing::warn!(error = failure::chain(&error), "failed to remove build contexts");
+        }
+        tokio::time::sleep(EXPIRY_INTERVAL).await;
+    }
 }
 
 impl Collector {
@@ -97,6 +109,7 @@ impl Collector {
             executor: executor.clone(),
         });
         tasks.spawn_endless("collecting unused images", collector.run(requests));
+        tasks.spawn_endless("removing unused build contexts", expire_contexts(builder.clone()));
     }
 
     async fn run(self: Arc<Self>, mut requests: mpsc::Receiver<Request>) {

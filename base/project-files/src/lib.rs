@@ -30,7 +30,7 @@ mod tests;
 pub use listing::{Listing, Version};
 pub use offer::{Change, Comparison, IfChanged, Offer};
 pub use path::FilePath;
-pub use source::Source;
+pub use source::{FileId, Source};
 #[cfg(target_os = "linux")]
 pub use store::{Delivery, FileStore, Mounter, Owner};
 

@@ -73,6 +73,16 @@ impl Entry {
         }
     }
 
+    /// An entry of the same kind, which has no content and is the same in every checkout.
+    pub(crate) fn blank(&self) -> Self {
+        let content = Content { digest: Digest::of(b""), size: 0 };
+        match self {
+            Self::Directory { .. } => Self::Directory { mode: 0o755 },
+            Self::File { .. } => Self::File { mode: 0o644, content },
+            Self::Link { .. } => self.clone(),
+        }
+    }
+
     /// Whether two entries differ at most in their modes.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         match (self, other) {

@@ -165,6 +165,13 @@ pub struct Comparison {
 }
 
 impl Comparison {
+    /// Whether the node has something else than the offer at or in a path, apart from what it lacks.
+    #[must_use]
+    pub fn differs_at(&self, path: &FilePath) -> bool {
+        path.subtree(&self.changes).any(|(_, change)| *change != Change::Add)
+            || self.kept.iter().any(|kept| kept.ancestors().any(|dir| dir == *path))
+    }
+
     #[must_use]
     pub fn to_json(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("paths are texts, so they are valid keys")

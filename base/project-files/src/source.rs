@@ -1,7 +1,7 @@
 //! Reads the mounted paths on the user's machine.
 
-use std::collections::BTreeMap;
-use std::fs::File;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind, Read as _, Write};
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::os::unix::fs::MetadataExt as _;
@@ -14,6 +14,9 @@ use crate::listing::{Content, Entry, PERMISSIONS};
 use crate::path::RawText;
 use crate::{Error, FilePath, Offer};
 
+/// The device and the inode of a file, which are the same for all of its names.
+pub type FileId = (u64, u64);
+
 /// The local files for one volume.
 #[derive(Clone, Debug, Default)]
 pub struct Source {
@@ -22,6 +25,12 @@ pub struct Source {
     pub special: Vec<FilePath>,
     /// The local path, without links, of each outermost mounted path that exists.
     pub roots: BTreeMap<FilePath, PathBuf>,
+    /// The files and directories that [`Self::add`] looks for.
+    pub wanted: BTreeSet<FileId>,
+    /// The paths at which it has found them.
+    pub found: BTreeMap<FilePath, FileId>,
+    /// The entries that [`Self::omit`] has taken out of the offer.
+    omitted: BTreeMap<FilePath, Entry>,
     /// A file with each content.
     holders: BTreeMap<Content, PathBuf>,
 }
@@ -63,10 +72,15 @@ impl Source {
     fn list(&mut self, local: PathBuf, path: FilePath) -> Result<(), Error> {
         let mut pending = vec![(local, path)];
         while let Some((local, path)) = pending.pop() {
-            let Some(entry) = describe(&local).map_err(failed_to("read", &local))? else {
+            let metadata = local.symlink_metadata().map_err(failed_to("read", &local))?;
+            let Some(entry) = describe(&local, &metadata).map_err(failed_to("read", &local))?
+            else {
                 self.special.push(path);
                 continue;
             };
+            if let Some(id) = self.wanted.get(&(metadata.dev(), metadata.ino())) {
+                self.found.insert(path.clone(), *id);
+            }
             if entry.is_directory() {
                 for child in local.read_dir().map_err(failed_to("read", &local))? {
                     let name = child.map_err(failed_to("read", &local))?.file_name();
@@ -80,6 +94,26 @@ impl Source {
             self.offer.listing.check_length()?;
         }
         Ok(())
+    }
+
+    /// Takes a path, with everything in it, out of the offer. The files and directories that
+    /// `stays_blank` selects remain, without their contents and modes.
+    pub fn omit(&mut self, path: &FilePath, stays_blank: impl Fn(&FilePath) -> bool) {
+        self.restore(path);
+        let listed = &mut self.offer.listing.0;
+        move_subtree(path, listed, &mut self.omitted);
+        let blanks = path.subtree(&self.omitted).filter(|(path, _)| stays_blank(path));
+        listed.extend(blanks.map(|(path, entry)| (path.clone(), entry.blank())));
+    }
+
+    /// Undoes [`Self::omit`].
+    pub fn restore(&mut self, path: &FilePath) {
+        move_subtree(path, &mut self.omitted, &mut self.offer.listing.0);
+    }
+
+    #[must_use]
+    pub fn offers(&self, path: &FilePath) -> bool {
+        self.offer.listing.0.contains_key(path)
     }
 
     /// Writes the offer and its attached contents. After an error, the node refuses what it got.
@@ -97,9 +131,17 @@ impl Source {
     }
 }
 
+fn move_subtree(
+    path: &FilePath,
+    from: &mut BTreeMap<FilePath, Entry>,
+    to: &mut BTreeMap<FilePath, Entry>,
+) {
+    let paths: Vec<FilePath> = path.subtree(from).map(|(path, _)| path.clone()).collect();
+    to.extend(paths.iter().filter_map(|path| from.remove_entry(path)));
+}
+
 /// `None` for a socket, a pipe or a device.
-fn describe(local: &Path) -> io::Result<Option<Entry>> {
-    let metadata = local.symlink_metadata()?;
+fn describe(local: &Path, metadata: &Metadata) -> io::Result<Option<Entry>> {
     let mode = metadata.mode() & PERMISSIONS;
     Ok(if metadata.is_dir() {
         Some(Entry::Directory { mode })

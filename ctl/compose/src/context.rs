@@ -12,6 +12,7 @@ use crate::dotenv;
 use crate::node::Map;
 use crate::problem::{NO_KEY_PATH, Origin, Position, Problems};
 use crate::source::{Input, Source, Target};
+use crate::used_files::{FileRole, UsedFile};
 use crate::yaml::Budget;
 
 /// Maximum size of a file with text in bytes. Real projects have some kilobytes.
@@ -36,6 +37,7 @@ pub(crate) struct Context<'a> {
     /// The directory of the project, once its files are found.
     pub(crate) directory: PathBuf,
     pub(crate) source: &'a dyn Source,
+    pub(crate) used_files: std::cell::RefCell<Vec<UsedFile>>,
     text_files_read: std::cell::Cell<usize>,
 }
 
@@ -52,6 +54,7 @@ impl<'a> Context<'a> {
             budget: Budget::new(),
             variables: Variables::new(),
             empty_map: Map::new(),
+            used_files: std::cell::RefCell::default(),
             text_files_read: std::cell::Cell::new(0),
         }
     }
@@ -103,6 +106,10 @@ impl<'a> Context<'a> {
             .filter(|rest| rest.is_empty() || rest.starts_with('/'))
             .and_then(|rest| Some(self.home()? + rest));
         normalize(&directory.join(home.as_deref().unwrap_or(path)))
+    }
+
+    pub(crate) fn note_file(&self, path: &Path, role: FileRole) {
+        self.used_files.borrow_mut().push(UsedFile { local: path.to_owned(), role });
     }
 
     /// Probes a file by reading one byte. A file that cannot be read counts as missing.
@@ -157,7 +164,10 @@ impl<'a> Context<'a> {
         let mut added = dotenv::Values::new();
         let mut errors = vec![];
         for path in paths {
-            let parsed = self.read_variables(path, |text| dotenv::parse(text, &lookup, &added));
+            self.note_file(path, FileRole::Dotenv);
+            let warn = |line, name: &str| self.warn_of_lost_dollar(path, line, name);
+            let parsed =
+                self.read_variables(path, |text| dotenv::parse(text, &lookup, &added, &warn));
             match parsed {
                 Ok(values) => added.extend(values.into_iter().filter(|(_, value)| value.is_some())),
                 Err(error) => errors.push((path.display().to_string(), error)),
@@ -167,6 +177,15 @@ impl<'a> Context<'a> {
             variables.entry(name).or_insert(value.unwrap_or_default());
         }
         errors
+    }
+
+    /// Warns that the value of `name` in an environment file uses a variable that is not set. That
+    /// variable is not named, because it is usually the rest of a password.
+    pub(crate) fn warn_of_lost_dollar(&self, path: &Path, line: u32, name: &str) {
+        let file = Position::whole_file(&path.display().to_string());
+        let message = "the value loses a \"$\" and the word after it, because no such variable is \
+                       set: put the value in single quotes to keep them, or set that variable";
+        self.problems.warning(&Position { line, column: 1, ..file }, name, message);
     }
 
     /// The `.env` in a directory, if it has one.

@@ -3,6 +3,7 @@
 use crate::dotenv;
 use crate::fields::{Fields, Item, join_pair, split_pair};
 use crate::unsupported::DEPLOY;
+use crate::used_files::FileRole;
 
 /// The variables of a container as sorted `NAME=value`. `environment` overrides `env_file`.
 pub(crate) fn environment(fields: &mut Fields) -> Vec<String> {
@@ -78,11 +79,17 @@ impl Readings {
         let lookup = |name: &str| context.variable(name);
         // A name without a value is dropped, unless the parser has found it with `lookup`.
         let has_value = |(_, value): &(String, Option<String>)| value.is_some();
+        // Docker's rules keep each `$`.
+        let warn = |line, name: &str| {
+            if context.follows_compose() {
+                context.warn_of_lost_dollar(&file, line, name);
+            }
+        };
         let parsed = context.read_variables(&file, |text| {
             let as_in_compose = if entry.is_raw {
                 parse_raw(text, &lookup)
             } else {
-                dotenv::parse(text, &lookup, &self.as_in_compose)
+                dotenv::parse(text, &lookup, &self.as_in_compose, &warn)
             };
             if let Ok(values) = &as_in_compose {
                 self.as_in_compose.extend(values.clone().into_iter().filter(has_value));
@@ -91,7 +98,12 @@ impl Readings {
             if context.follows_compose() { as_in_compose } else { parse_raw(text, &lookup) }
         });
         match parsed {
-            Ok(values) => self.variables.extend(values.into_iter().filter(has_value)),
+            Ok(values) => {
+                let pairs =
+                    values.iter().map(|(name, value)| join_pair(name.clone(), value.clone()));
+                context.note_file(&file, FileRole::Variables(pairs.collect()));
+                self.variables.extend(values.into_iter().filter(has_value));
+            }
             Err(error) if !entry.is_required && error.kind() == std::io::ErrorKind::NotFound => {}
             Err(error) => item.error(format_args!("{}: {error}", file.display())),
         }
@@ -119,7 +131,10 @@ pub(crate) fn labels(fields: &mut Fields) -> types::Labels {
         // A label without a value is empty, and does not come from the environment.
         match context.read_variables(&file, |text| parse_raw(text, &|_| Some(String::new()))) {
             Ok(pairs) => {
-                labels.extend(pairs.into_iter().filter_map(|(key, text)| Some((key, text?))));
+                let read: types::Labels =
+                    pairs.into_iter().filter_map(|(key, text)| Some((key, text?))).collect();
+                context.note_file(&file, FileRole::Labels(read.clone()));
+                labels.extend(read);
             }
             Err(problem) => item.error(format_args!("{}: {problem}", file.display())),
         }

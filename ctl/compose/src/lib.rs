@@ -16,6 +16,7 @@ mod command;
 mod compose_rules;
 mod container;
 mod containers;
+mod content_files;
 mod context;
 mod deploy;
 mod develop;
@@ -51,6 +52,7 @@ mod service_rules;
 mod source;
 mod stack;
 mod unsupported;
+mod used_files;
 mod user_path;
 mod yaml;
 
@@ -68,6 +70,7 @@ pub use project::Project;
 pub use service::{Pull, Service};
 pub use source::{Deployed, Input, Source, Target};
 pub use types::local::PROJECT_LABEL;
+pub use used_files::{FileRole, UsedFile};
 pub use user_path::MountedPath;
 
 #[cfg(test)]

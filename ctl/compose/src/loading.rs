@@ -14,7 +14,7 @@ use crate::problem::Errors;
 use crate::project::Project;
 use crate::service::{self, Service};
 use crate::source::{Input, Source, Target};
-use crate::{aliases, compose_rules, differences, files, order, origin};
+use crate::{aliases, compose_rules, content_files, differences, files, order, origin};
 
 /// Reads, merges and checks the files of a project.
 pub fn load(input: &Input, source: &dyn Source) -> Result<Project, Errors> {
@@ -90,6 +90,7 @@ fn read(context: &mut Context) -> Option<Project> {
         name,
         services,
         paths: vec![],
+        used_files: vec![],
         target: context.input.target,
         warnings: vec![],
         tree: tree.clone(),
@@ -107,6 +108,7 @@ fn read(context: &mut Context) -> Option<Project> {
             Rules::Compose => compose_rules::adapt_project(context, &mut project),
         }
     }
+    project.used_files = content_files::used_files(context, &project);
     Some(project)
 }
 

@@ -13,6 +13,7 @@ use crate::objects::{Content, Network, Object, Volume};
 use crate::problem::Problem;
 use crate::service::Service;
 use crate::source::Target;
+use crate::used_files::UsedFile;
 use crate::user_path::MountedPath;
 
 #[derive(Clone, Debug)]
@@ -27,6 +28,8 @@ pub struct Project {
     pub services: Vec<Service>,
     /// Warnings about values that the user probably did not intend.
     pub warnings: Vec<Problem>,
+    /// The files of secrets, configs, variables and labels.
+    pub used_files: Vec<UsedFile>,
     pub(crate) networks: Vec<Object<Network>>,
     pub(crate) volumes: Vec<Object<Volume>>,
     pub(crate) secrets: Vec<Object<Content>>,

@@ -7,7 +7,7 @@
 //! ```text
 //! swarmctl                     node
 //! Start(Dockerfile, flags) ->
-//!                          <-  List(context)
+//!                          <-  ListPaths(context, sources of the steps)
 //! Listing, ...             ->
 //!                          <-  Read(numbers of files)
 //! Content, ...             ->
@@ -22,6 +22,7 @@ pub(crate) mod context;
 mod credentials;
 mod exports;
 mod flags;
+mod guess;
 mod node;
 mod options;
 mod progress;
@@ -45,11 +46,13 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use agents::SshAgents;
-use answers::Answers;
-use context::BuildFiles;
+use answers::{Answers, Selection};
+use context::{BuildFiles, Source};
 use exports::Exports;
 pub use flags::Build;
 use progress::{Progress, ProgressMode};
+
+use crate::outgoing::{Private, PrivateFiles};
 
 /// Capacity of the queues for messages to the node, and for its questions.
 const QUEUE_MAX: usize = 4;
@@ -64,7 +67,7 @@ impl Build {
             output::note("warning: limits of CPUs and swap have no effect on builds");
         }
         let connection = host.connect().await?;
-        let built = Box::pin(self.build(&connection, &files)).await?;
+        let built = Box::pin(self.build(&connection, &files, PrivateFiles::default())).await?;
         // `--check` builds no image, so there is no result to report.
         if self.check { Ok(()) } else { self.report_result(&built) }
     }
@@ -73,9 +76,40 @@ impl Build {
         &self,
         connection: &Connection,
         files: &BuildFiles,
+        mut private: PrivateFiles,
     ) -> Result<wire::Built, Error> {
-        let mut exports = Exports::new(&self.output, self.cache_to.as_ref())?;
+        for secret in &self.secret {
+            if let Some(path) = secret.file() {
+                private.add(path, Private::Secret(secret.id.clone()));
+            }
+        }
         let start = self.start_message(files);
+        // A wrong guess needs a second attempt, but an archive may come from a pipe.
+        let can_repeat = !matches!(files.source, Source::Archive(_));
+        let guess = guess::read_paths(&start).filter(|_| can_repeat);
+        let mut selection = Selection { guess, private, ..Selection::default() };
+        loop {
+            let outcome =
+                Box::pin(self.attempt(connection, files, start.clone(), &selection)).await;
+            for warning in selection.warnings.take() {
+                output::note(format_args!("warning: {warning}"));
+            }
+            match outcome? {
+                Some(built) => return Ok(built),
+                None => selection.guess = None,
+            }
+        }
+    }
+
+    /// Runs the build. Returns `None` if it needs more files than `selection` has guessed.
+    async fn attempt(
+        &self,
+        connection: &Connection,
+        files: &BuildFiles,
+        start: wire::Start,
+        selection: &Selection,
+    ) -> Result<Option<wire::Built>, Error> {
+        let mut exports = Exports::new(&self.output, self.cache_to.as_ref())?;
         let (requests, request_receiver) = mpsc::channel(QUEUE_MAX);
         let mut ssh_agents = SshAgents::start(&self.ssh, requests.clone()).await?;
         let node = node::select(connection, self).await?;
@@ -87,9 +121,10 @@ impl Build {
         let mut progress = Progress::new(mode, files, self.check);
         let (questions, receiver) = mpsc::channel(QUEUE_MAX);
         let mut answering =
-            Box::pin(Answers::new(requests, connection, files, self)?.run(receiver));
+            Box::pin(Answers::new(requests, connection, files, self, selection)?.run(receiver));
         let mut redraws = tokio::time::interval(REDRAW_INTERVAL);
         let mut shell_session: Option<LocalBoxFuture<Result<(), Error>>> = None;
+        let mut has_guessed = false;
         let built = loop {
             let response = tokio::select! {
                 response = responses.message() => response?,
@@ -108,6 +143,10 @@ impl Build {
             let ended_early = || Error::Failed("the daemon has ended the build".to_owned());
             match response.ok_or_else(ended_early)?.response {
                 Some(Response::Built(built)) => break built,
+                Some(Response::Failure(failure)) if has_guessed && guess::was_wrong(&failure) => {
+                    progress.erase_running_steps();
+                    return Ok(None);
+                }
                 Some(Response::Failure(failure)) => {
                     // Wait for the last output of a shell. The build's failure replaces its result.
                     drop(OptionFuture::from(shell_session).await);
@@ -115,10 +154,13 @@ impl Build {
                 }
                 Some(
                     question @ (Response::List(_)
+                    | Response::ListPaths(_)
                     | Response::Read(_)
                     | Response::Secret(_)
                     | Response::FindStep(_)),
                 ) => {
+                    has_guessed |=
+                        selection.guess.is_some() && matches!(question, Response::List(_));
                     // The queue has room, because the node waits for each answer.
                     drop(questions.try_send(question));
                 }
@@ -137,7 +179,7 @@ impl Build {
             }
         };
         progress.finish()?;
-        Ok(built)
+        Ok(Some(built))
     }
 }
 

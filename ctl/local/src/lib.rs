@@ -17,6 +17,7 @@ pub mod image;
 mod logs;
 pub mod manifest;
 pub mod network;
+pub mod outgoing;
 pub mod plugin;
 pub mod search;
 mod stats;

@@ -22,7 +22,7 @@ services:
 volumes:
   metrics:
 configs:
-  alerts: {file: ../../prometheus/alerts.yml}
+  alerts: {file: alerts.yml}
   prometheus:
     content: |
       global:

@@ -124,6 +124,9 @@ pub struct Start {
     /// Start a shell if a program fails.
     #[prost(message, optional, tag = "36")]
     pub shell: ::core::option::Option<ShellOptions>,
+    /// Request listings with `list_paths` instead of `list`.
+    #[prost(bool, tag = "37")]
+    pub lists_paths: bool,
     /// Without one, the client lists the files of the context.
     #[prost(oneof = "start::Source", tags = "16, 17")]
     pub source: ::core::option::Option<start::Source>,
@@ -245,7 +248,8 @@ pub struct Listing {
     pub files: ::prost::alloc::vec::Vec<ContextFile>,
     #[prost(bool, tag = "4")]
     pub is_last: bool,
-    /// Paths of further files whose names are not UTF-8. A build that needs one of them fails.
+    /// Paths of further files that are not offered, such as those whose names are not UTF-8. A build that
+    /// needs one of them fails.
     #[prost(string, repeated, tag = "5")]
     pub unlisted: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -292,17 +296,17 @@ pub struct Secret {
     #[prost(bytes = "vec", tag = "2")]
     pub value: ::prost::alloc::vec::Vec<u8>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BuildResponse {
     #[prost(
         oneof = "build_response::Response",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14"
     )]
     pub response: ::core::option::Option<build_response::Response>,
 }
 /// Nested message and enum types in `BuildResponse`.
 pub mod build_response {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Response {
         /// Requests the listing of a context. That of the build has no name.
         #[prost(string, tag = "1")]
@@ -335,7 +339,30 @@ pub mod build_response {
         /// A shell waits for its client. This is the value of the header.
         #[prost(string, tag = "13")]
         Shell(::prost::alloc::string::String),
+        #[prost(message, tag = "14")]
+        ListPaths(super::ListPaths),
     }
+}
+/// Requests the listing of those files of a context that the build reads.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListPaths {
+    #[prost(string, tag = "1")]
+    pub context: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub paths: ::prost::alloc::vec::Vec<ReadPath>,
+}
+/// A source of `COPY`, `ADD` or a mount.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadPath {
+    /// A path or a pattern. Empty for the whole context.
+    #[prost(string, tag = "1")]
+    pub path: ::prost::alloc::string::String,
+    /// The patterns of `--exclude`.
+    #[prost(string, repeated, tag = "2")]
+    pub excluded: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether `**` matches several levels of directories, as with `--parents`.
+    #[prost(bool, tag = "3")]
+    pub is_recursive: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadFiles {

@@ -4,8 +4,8 @@ use background::blocking;
 pub use builder::{
     BuildRequest, Builder, Built, CacheSource, CacheTarget, CacheUsage, Client, ContextFile,
     ContextSource, CpuQuota, Error, Event, FILES_MAX, FileChunk, FileKind, KeptCache, Listing,
-    NamedContext, Network, PinnedImage, Position, ProgramFailure, Scope, ShellOptions, StepState,
-    Title,
+    NamedContext, Network, PinnedImage, Position, ProgramFailure, ReadPath, Scope, ShellOptions,
+    StepState, Title,
 };
 pub use runtime::spec::Resources;
 

@@ -26,7 +26,7 @@ use crate::resources::{BuildResources, CacheUsage, KeptCache};
 use crate::solve::{Inputs, Solver};
 use crate::step::{ImageRequest, Operation, PlanOptions};
 use crate::view::Files;
-use crate::{assemble, base_image, exchange, fetch};
+use crate::{assemble, base_image, context, exchange, fetch};
 
 /// Builds images. Clones share all state.
 #[derive(Clone)]
@@ -93,6 +93,12 @@ impl Builder {
     /// the oldest. `must_stay` receives the time at which the next part was last used. Blocks.
     pub fn reclaim(&self, must_stay: &dyn Fn(Timestamp) -> bool) -> Result<(), Error> {
         self.resources.reclaim(must_stay)
+    }
+
+    /// Removes the copies of the users' files that no build has read for a day. Blocks.
+    pub fn expire_contexts(&self, now: Timestamp) -> Result<(), Error> {
+        let is_recent = |used_at| now.since(used_at) <= context::UNUSED_MAX;
+        context::remove_unused(&self.resources.contexts(), &is_recent)
     }
 
     /// Writes the cached step that another node requests with [`Client::find_step`]. Blocks.

@@ -3,7 +3,7 @@
 use std::{fmt, io};
 
 use bytes::Bytes;
-use dockerfile::Warning;
+use dockerfile::{ReadPath, Warning};
 use oci::Digest;
 use registry::Credentials;
 use runtime::ExecProcess;
@@ -19,15 +19,9 @@ pub type FileChunks = mpsc::Receiver<Result<FileChunk, String>>;
 /// directory of the user from which the build copies files. Errors are messages for the user.
 #[boxed::future]
 pub trait Client: Send + Sync + 'static {
-    /// Lists the files of a context. The main context of the build has an empty name.
-    async fn list(&self, context: &str) -> Result<Listing, String>;
-
-    /// Like [`Self::list`], but may omit what the build does not need, because a client that cannot
-    /// detect changes must send all that it lists. The build needs `paths` (also patterns) and the
-    /// targets of their symbolic links, or all files if `paths` is empty.
-    async fn list_paths(&self, context: &str, _paths: &[String]) -> Result<Listing, String> {
-        self.list(context).await
-    }
+    /// Lists the files of a context. The main context of the build has an empty name. The listing
+    /// may omit what a build with the sources `paths` does not read.
+    async fn list(&self, context: &str, paths: &[ReadPath]) -> Result<Listing, String>;
 
     /// Sends the content of the files with these indexes in the listing, in this order.
     async fn read(&self, context: &str, file_indexes: Vec<u32>) -> Result<FileChunks, String>;
@@ -66,8 +60,8 @@ pub trait Client: Send + Sync + 'static {
 
 #[derive(Clone, Debug, Default)]
 pub struct Listing {
-    /// Builds with the same origin share a copy of their files, in which only changed files are
-    /// replaced. Empty if the context is not a directory.
+    /// Builds that read the same paths of an origin share a copy of them, in which only changed
+    /// files are replaced. Empty if the context is not a directory.
     pub origin: String,
     /// Time before the files were read, in nanoseconds since the epoch.
     pub listed_at_ns: u64,

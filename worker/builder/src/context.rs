@@ -1,8 +1,9 @@
 //! Copies of build contexts on this node. A context is a directory of a user that a build reads.
 //!
-//! The node keeps the copy of a context between builds, with an index of its files. A build locks a
-//! copy, compares the client's listing with the index (see `sync`), and only reads new and changed
-//! files. Concurrent builds of the same context use separate copies.
+//! A copy only has the paths that its build reads. The node keeps it for a day after the last such
+//! build, with an index of its files. A build locks a copy, compares the client's listing with the
+//! index (see `sync`), and only requests new and changed files. Concurrent builds, and builds that
+//! read other paths, use separate copies.
 //!
 //! ```text
 //! index     a (10:00)   b (10:00)   c (10:00)
@@ -19,10 +20,10 @@ use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, symlink};
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use background::blocking;
+use dockerfile::{ReadPath, Usage};
 use files::{RemoveOnDrop, remove_tree};
 use image::Room;
 use oci::{Digest, Hasher};
@@ -37,6 +38,10 @@ use crate::sync::{self, Changes, Index};
 
 /// Maximum number of builds of the same context at a time.
 const COPIES_MAX: usize = 64;
+/// The time for which a copy stays after its last build.
+pub(crate) const UNUSED_MAX: Duration = Duration::from_hours(24);
+/// Starts the name of each copy. Those of version 0.4 and earlier lack it, and have whole contexts.
+const NAME_PREFIX: &str = "read-";
 /// Size up to which a transferred file waits in memory, because the copy may have it already.
 const COMPARED_BYTES_MAX: usize = 1 << 20;
 /// Names of the directory with the files of a copy, and of the index and the lock next to it.
@@ -62,61 +67,63 @@ impl Context {
     }
 }
 
-/// The paths and patterns that a plan reads in a context; `None` if it can be any file.
-pub(crate) fn needed_paths(plan: &Plan, name: &str) -> Option<Vec<String>> {
+/// The sources that a plan reads in a context, sorted.
+pub(crate) fn read_paths(plan: &Plan, name: &str) -> Vec<ReadPath> {
     let is_context =
         |source: &Source| matches!(source, Source::Context(context) if context == name);
-    if is_context(&plan.result) {
-        return None;
+    if is_context(&plan.result) || plan.steps.iter().any(|step| is_context(&step.base)) {
+        return vec![ReadPath::default()];
     }
-    let mut paths: Vec<&String> = Vec::new();
+    let mut paths = Vec::new();
     for step in &plan.steps {
         match &step.operation {
-            _ if is_context(&step.base) => return None,
             Operation::Copy(copies) => {
-                let copies = copies.iter().filter(|copy| is_context(&copy.from));
-                paths.extend(copies.flat_map(|copy| &copy.sources));
+                for copy in copies.iter().filter(|copy| is_context(&copy.from)) {
+                    paths.extend(copy.sources.iter().map(|source| ReadPath {
+                        path: source.clone(),
+                        excluded: copy.excluded.clone(),
+                        is_recursive: copy.keeps_parents,
+                    }));
+                }
             }
             Operation::Run(run) => {
                 let mounts =
                     run.mounts.iter().filter(|mount| mount.from.as_ref().is_some_and(is_context));
-                paths.extend(mounts.map(|mount| &mount.path));
+                paths.extend(mounts.map(|mount| ReadPath::of_mount(&mount.path)));
             }
             Operation::Fetch(_) | Operation::WorkDir { .. } => {}
         }
     }
-    let normalize = |path: &String| {
-        let names: Vec<&str> = path.split('/').filter(|name| !matches!(*name, "" | ".")).collect();
-        let is_below_root = !names.is_empty() && !names.contains(&"..");
-        // Clients and the builder only agree on the wildcards `*` and `?`.
-        let is_ambiguous =
-            path.contains("**") || path.contains(['[', '\\', '!']) || path.trim() != path;
-        (is_below_root && !is_ambiguous).then(|| names.join("/"))
-    };
-    paths.into_iter().map(normalize).collect()
+    paths.sort_unstable();
+    paths.dedup();
+    paths
 }
 
-/// Transfers the files of the context `name` that have changed since the last build, to a copy in
-/// `directory`. `paths` are the patterns that the build needs; an empty list means all files.
+/// Transfers the files of the context `name` that `paths` select and that have changed since the
+/// last build, to a copy in `directory`.
 pub(crate) async fn receive(
     directory: &Path,
     room: Room,
     client: &dyn Client,
     request: &BuildRequest,
     name: &str,
-    paths: &[String],
+    paths: Vec<ReadPath>,
 ) -> Result<Context, Error> {
-    let mut listing = client.list_paths(name, paths).await.map_err(Error::Client)?;
+    let mut listing = client.list(name, &paths).await.map_err(Error::Client)?;
     // An empty origin means that no earlier copy is reused.
     if !listing.origin.is_empty() {
-        listing.origin = request.scoped(&listing.origin);
+        // Services often build different parts of one directory, which must not evict each other.
+        let sources: Vec<_> = paths.iter().map(|source| &source.path).collect();
+        listing.origin = format!("{sources:?} {}", request.scoped(&listing.origin));
     }
     sync::validate_listing(&listing).map_err(Error::Refused)?;
-    sync::check_unlisted(&listing, paths).map_err(Error::Refused)?;
+    sync::check_unlisted(&listing, &paths).map_err(Error::Refused)?;
     let directory = directory.to_owned();
-    let listing = Arc::new(listing);
-    let listed = Arc::clone(&listing);
-    let (locked, changes) = blocking(move || lock_and_compare(&directory, &listed)).await?;
+    let comparing = blocking(move || {
+        let usages = sync::narrow(&mut listing, &paths);
+        lock_and_compare(&directory, &listing, &usages).map(|compared| (listing, compared))
+    });
+    let (listing, (locked, changes)) = comparing.await?;
     let is_file = |number: &u32| {
         let file = usize::try_from(*number).ok().and_then(|at| listing.files.get(at));
         file.is_some_and(|file| matches!(file.kind, FileKind::File { .. }))
@@ -156,6 +163,19 @@ pub(crate) fn remove_unused(
     Ok(())
 }
 
+/// Removes the whole contexts that earlier versions have left, and the locks of removed copies. No
+/// build may run. Blocks.
+pub(crate) fn remove_leftovers(directory: &Path) -> std::io::Result<()> {
+    for entry in std::fs::read_dir(directory)? {
+        let entry = entry?;
+        let is_copy = entry.file_name().to_string_lossy().starts_with(NAME_PREFIX);
+        if !is_copy || !entry.path().join(FILES).exists() {
+            remove_tree(&entry.path())?;
+        }
+    }
+    Ok(())
+}
+
 /// Number of copies. Blocks.
 pub(crate) fn count(directory: &Path) -> usize {
     let Ok(entries) = std::fs::read_dir(directory) else { return 0 };
@@ -170,10 +190,14 @@ struct LockedCopy {
 }
 
 /// Locks a copy of the context, or an empty one, and compares it with the listing.
-fn lock_and_compare(directory: &Path, listing: &Listing) -> Result<(LockedCopy, Changes), Error> {
+fn lock_and_compare(
+    directory: &Path,
+    listing: &Listing,
+    usages: &[Usage],
+) -> Result<(LockedCopy, Changes), Error> {
     let origin = Digest::of(listing.origin.as_bytes()).hex();
     for number in 0..COPIES_MAX {
-        let directory = directory.join(format!("{}-{number}", &origin[..32]));
+        let directory = directory.join(format!("{NAME_PREFIX}{}-{number}", &origin[..32]));
         let failed = |error| Error::file("use the directory", &directory, error);
         files::create_private_dir(&directory).map_err(failed)?;
         let Some(lock) = files::lock(&directory.join(LOCK)).map_err(failed)? else { continue };
@@ -186,7 +210,7 @@ fn lock_and_compare(directory: &Path, listing: &Listing) -> Result<(LockedCopy, 
             index.clear();
             remove_tree(&directory.join(FILES)).map_err(failed)?;
         }
-        let changes = sync::compare(&mut index, listing);
+        let changes = sync::compare(&mut index, listing, usages);
         let locked = LockedCopy { directory, index, lock };
         return Ok((locked, changes));
     }
@@ -358,6 +382,21 @@ fn set_attributes(file: &File, listed: &ContextFile) -> std::io::Result<()> {
 mod tests {
     use super::*;
     use crate::client::FileChunk;
+
+    #[test]
+    fn contexts_of_earlier_versions_and_unused_locks_are_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let listing = Listing { origin: "here".to_owned(), ..Listing::default() };
+        let (used, changes) = lock_and_compare(dir.path(), &listing, &[]).unwrap();
+        lock_and_compare(dir.path(), &listing, &[]).unwrap();
+        let kept = used.apply_changes(&listing, &changes, None).unwrap().files;
+        let earlier = dir.path().join("0123456789abcdef0123456789abcdef-0/files");
+        std::fs::create_dir_all(&earlier).unwrap();
+        std::fs::write(earlier.join("password"), "secret").unwrap();
+        remove_leftovers(dir.path()).unwrap();
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
+        assert!(kept.exists());
+    }
 
     #[test]
     fn transferred_file_is_only_replaced_if_it_differs_or_is_large() {

@@ -22,7 +22,7 @@
 //! ```text
 //! steps.json      results of steps
 //! salt            random bytes for cache keys that depend on secrets
-//! contexts/       copies of the users' files, one directory per context
+//! contexts/       copies of the files that builds have read, for a day
 //! caches/         contents of cache mounts, by the hash of their ID
 //! work/           layers in progress; emptied at the start
 //! containers/     programs in progress; emptied by the first build
@@ -60,7 +60,7 @@ pub use client::{
     Client, ContextFile, Event, FileChunk, FileChunks, FileKind, Listing, Position, StepState,
     Title,
 };
-pub use dockerfile::Network;
+pub use dockerfile::{Network, ReadPath};
 pub use error::{Error, ProgramFailure};
 pub use platform::parse_platform;
 pub use program::ProgramOptions;

@@ -72,6 +72,10 @@ impl BuildResources {
         files::create_private_dir(&directory.join(CONTEXTS_DIR)).map_err(failed)?;
         // A daemon that has crashed leaves its layers in progress behind.
         remove_entries(&work).map_err(failed)?;
+        // The node must start even then. What remains here expires like any other copy.
+        if let Err(error) = context::remove_leftovers(&directory.join(CONTEXTS_DIR)) {
+            tracing::warn!(%error, "failed to remove the build contexts of earlier versions");
+        }
         Ok(Arc::new(Self {
             step_cache: StepCache::open(directory, images),
             programs: ProgramRunner::new(&directory.join("containers"), program_options),

@@ -225,10 +225,9 @@ impl<'a> Solver<'a> {
         let cell = self.contexts.get(name).ok_or_else(unknown)?;
         let receive = || async {
             let directory = self.job.resources.contexts();
-            // An empty list requests all files.
-            let paths = context::needed_paths(self.plan, name).unwrap_or_default();
+            let paths = context::read_paths(self.plan, name);
             let room = self.job.resources.images().room().clone();
-            context::receive(&directory, room, self.job.client, &self.job.request, name, &paths)
+            context::receive(&directory, room, self.job.client, &self.job.request, name, paths)
                 .await
                 .map(Arc::new)
         };

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use dockerfile::PathPattern;
+use dockerfile::{EntryKind, PathPattern, ReadPath, Usage};
 use oci::Digest;
 use serde::{Deserialize, Serialize};
 
@@ -52,11 +52,35 @@ impl Changes {
     }
 }
 
-/// Compares a listing with a copy. Afterwards, `copy` only contains the unchanged files.
-pub(crate) fn compare(copy: &mut Index, listing: &Listing) -> Changes {
+/// Returns the usage of each listed file, because a client may list more than the build reads. An
+/// entry of which the build only needs the name becomes a directory.
+pub(crate) fn narrow(listing: &mut Listing, paths: &[ReadPath]) -> Vec<Usage> {
+    let entries = listing.files.iter().map(|file| {
+        let kind = match &file.kind {
+            FileKind::Directory => EntryKind::Directory,
+            FileKind::File { .. } => EntryKind::File,
+            FileKind::Symlink { target } => EntryKind::Link { target },
+        };
+        (file.path.as_str(), kind)
+    });
+    let usages = dockerfile::usages(paths, &entries.collect::<Vec<_>>());
+    for (file, usage) in listing.files.iter_mut().zip(&usages) {
+        if *usage == Usage::Name {
+            file.kind = FileKind::Directory;
+        }
+    }
+    usages
+}
+
+/// Compares the used files of a listing with a copy. Afterwards, `copy` only contains the unchanged
+/// files.
+pub(crate) fn compare(copy: &mut Index, listing: &Listing, usages: &[Usage]) -> Changes {
     let mut changes = Changes::default();
     let mut kept = Vec::new();
-    for (position, file) in (0_u32..).zip(&listing.files) {
+    for ((position, file), usage) in (0_u32..).zip(&listing.files).zip(usages) {
+        if *usage == Usage::Nothing {
+            continue;
+        }
         match copy.remove_entry(&file.path) {
             Some((path, old)) if is_same(&old, file) => {
                 kept.push((path, old));
@@ -115,12 +139,12 @@ pub(crate) fn hard_links(copy: &Index) -> Vec<(&str, &str)> {
     links
 }
 
-/// Fails if the build needs a file that the client could not list because of its name. `paths` are
-/// the patterns that the build needs; an empty list means all files.
-pub(crate) fn check_unlisted(listing: &Listing, paths: &[String]) -> Result<(), String> {
-    let patterns: Vec<_> = paths.iter().filter_map(|path| PathPattern::new(path)).collect();
+/// Fails if the build reads a file that the client could not list because of its name.
+pub(crate) fn check_unlisted(listing: &Listing, paths: &[ReadPath]) -> Result<(), String> {
+    let patterns: Vec<_> = paths.iter().filter_map(|read| PathPattern::new(&read.path)).collect();
     for path in &listing.unlisted {
-        if paths.is_empty() || patterns.iter().any(|pattern| pattern.covers(path)) {
+        // The empty path is the whole context.
+        if patterns.iter().any(|pattern| pattern.matches("") || pattern.covers(path)) {
             return Err(format!(
                 "the name of {path} is not valid UTF-8: rename the file, or add it to .dockerignore"
             ));
@@ -194,7 +218,7 @@ mod tests {
         let mut files = old.files.clone();
         files.retain(|file| file.path != "a/gone");
         *files.iter_mut().find(|file| file.path == "link").unwrap() = file("link", plain(), 6);
-        let changes = compare(&mut copy, &listing(files));
+        let changes = compare(&mut copy, &listing(files), &[Usage::Read; 5]);
         assert_eq!(changes.changed, [1, 3, 4], "a/recent, link and unknown are transferred");
         // A changed file is also removed, before its transfer.
         assert_eq!(changes.removed, ["unknown", "link", "a/recent", "a/gone"]);
@@ -223,11 +247,12 @@ mod tests {
     fn unlisted_files_only_stop_builds_that_need_them() {
         let listing =
             Listing { unlisted: vec!["docs/caf\u{fffd}.txt".to_owned()], ..Listing::default() };
-        assert!(check_unlisted(&listing, &[]).is_err());
+        assert!(check_unlisted(&listing, &[ReadPath::default()]).is_err());
         for (path, is_needed) in
             [("src", false), ("docs/*.md", false), ("docs/*.txt", true), ("docs", true)]
         {
-            let checked = check_unlisted(&listing, &[path.to_owned()]);
+            let read = ReadPath { path: path.to_owned(), ..ReadPath::default() };
+            let checked = check_unlisted(&listing, &[read]);
             assert_eq!(checked.is_err(), is_needed, "{path}");
         }
     }

@@ -12,7 +12,7 @@ use registry::Credentials;
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use worker_api::builds::{Client, Event, FileChunk, Listing};
+use worker_api::builds::{Client, Event, FileChunk, Listing, ReadPath};
 use zeroize::Zeroizing;
 
 use super::directory::{Directory, text_of};
@@ -52,11 +52,7 @@ pub(super) struct State {
 
 #[boxed::future]
 impl Client for Caller {
-    async fn list(&self, context: &str) -> Result<Listing, String> {
-        self.list_paths(context, &[]).await
-    }
-
-    async fn list_paths(&self, context: &str, paths: &[String]) -> Result<Listing, String> {
+    async fn list(&self, context: &str, paths: &[ReadPath]) -> Result<Listing, String> {
         let missing = || format!("it has no context {context:?}");
         let session = self.session.as_ref().ok_or_else(missing)?;
         let directory_name = self.directories.get(context).ok_or_else(missing)?;
@@ -67,7 +63,9 @@ impl Client for Caller {
         let patterns = Ignore::client_patterns(&ignore);
         // BuildKit's file transfer takes its filters from these gRPC metadata keys.
         let excluded = patterns.iter().map(|pattern| ("exclude-patterns", pattern.as_str()));
-        let followed = paths.iter().map(|path| ("followpaths", path.as_str()));
+        // Without this filter, the client lists all files, and the builder selects among them.
+        let plain_paths: Option<Vec<String>> = paths.iter().map(plain_path).collect();
+        let followed = plain_paths.iter().flatten().map(|path| ("followpaths", path.as_str()));
         let headers: Vec<_> = excluded.chain(followed).collect();
         let (directory, files) = Directory::list(session, directory_name, &headers).await?;
         self.state.lock().listed.insert(context.to_owned(), directory);
@@ -126,6 +124,16 @@ impl Client for Caller {
         // An error closes the socket of the SSH client in the step, which then reports it.
         drop(session.forward_agent(id, step_socket).await);
     }
+}
+
+/// A source as a filter for the client; `None` if it is the whole context, or if the client could
+/// understand it differently. Clients and the builder only agree on the wildcards `*` and `?`.
+fn plain_path(ReadPath { path, .. }: &ReadPath) -> Option<String> {
+    let names: Vec<&str> = path.split('/').filter(|name| !matches!(*name, "" | ".")).collect();
+    let is_below_root = !names.is_empty() && !names.contains(&"..");
+    let is_ambiguous =
+        path.contains("**") || path.contains(['[', '\\', '!']) || path.trim() != path;
+    (is_below_root && !is_ambiguous).then(|| names.join("/"))
 }
 
 /// Passes an archive to the builder as the only file, with index 0. An empty chunk marks its end.

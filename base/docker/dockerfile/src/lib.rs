@@ -2,8 +2,8 @@
 //!
 //! [`parse`] converts a file to stages and instructions with their line numbers, and [`check()`]
 //! finds likely mistakes. Variables stay unexpanded, because their values depend on base images:
-//! [`Expander`] replaces them. [`Ignore`] selects the files of a build context, and [`excerpt`]
-//! shows the lines of an error.
+//! [`Expander`] replaces them. [`Ignore`] selects the files of a build context, [`usages`] those
+//! that a build reads, and [`excerpt`] shows the lines of an error.
 
 mod check;
 mod document;
@@ -16,6 +16,7 @@ mod heredoc;
 mod ignore;
 mod instruction;
 mod pattern;
+mod reading;
 mod rule;
 mod scanner;
 mod words;
@@ -31,5 +32,6 @@ pub use instruction::{
     Command, Copy, Instruction, Mount, MountKind, MountOptions, Network, Run, Sharing,
 };
 pub use pattern::{PathPattern, is_pattern};
+pub use reading::{EntryKind, ReadPath, Usage, usages};
 pub use rule::{CheckOptions, Rule};
 pub use scanner::decode;

@@ -1,7 +1,8 @@
 //! Answers the questions of the node that builds: for files, secrets and cached steps. On the wire,
 //! a question is a `Response` and an answer is a `Request`, because this client has begun the call.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::fs::File;
 use std::io::Read;
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::output;
-use dockerfile::Ignore;
+use dockerfile::{Ignore, ReadPath};
 use proto::builds as wire;
 use proto::builds::build_request::Request;
 use proto::builds::build_response::Response;
@@ -23,6 +24,7 @@ use super::caches::CacheSource;
 use super::context::{self, Archive, BuildFiles, Listed, Source};
 use super::options::Secret;
 use super::{Build, send};
+use crate::outgoing::{Carrier, Outgoing, PrivateFiles, Verdict, decide};
 
 /// Maximum size of the files in a message. Larger messages do not stay in the processor's cache.
 const CONTENT_BYTES_MAX: usize = 120 << 10;
@@ -33,8 +35,38 @@ const MAIN_CONTEXT: &str = "";
 /// An archive or a cached step is sent as a context with a single file, which has this number.
 const ONLY_FILE: u32 = 0;
 
+/// The rules for the files that are listed, besides the paths that the node names.
+#[derive(Default)]
+pub(super) struct Selection {
+    /// The sources in each context, for a node that does not name them. With `None`, it gets all.
+    pub(super) guess: Option<BTreeMap<String, Vec<ReadPath>>>,
+    pub(super) private: PrivateFiles,
+    /// The warnings about private files, which would otherwise vanish among the progress.
+    pub(super) warnings: RefCell<BTreeSet<String>>,
+}
+
+impl Selection {
+    /// Adds a warning for each private file in the listing of a directory.
+    fn check(&self, directory: &Path, listed: &Listed) {
+        let inodes: BTreeSet<u64> = self.private.ids().map(|(_device, inode)| inode).collect();
+        for file in listed.files.iter().filter(|file| inodes.contains(&file.inode)) {
+            let verdict = decide(Outgoing {
+                name: &file.path,
+                carrier: Carrier::Build,
+                private: self.private.at(&directory.join(&file.path)),
+                is_outside: false,
+                is_deployed: false,
+            });
+            if let Verdict::Warn(warning) = verdict {
+                self.warnings.borrow_mut().insert(warning);
+            }
+        }
+    }
+}
+
 /// The files and secrets of the user. The node gets nothing that the command does not name.
-pub(super) struct Answers {
+pub(super) struct Answers<'a> {
+    selection: &'a Selection,
     requests: mpsc::Sender<wire::BuildRequest>,
     /// The path and the ignore patterns of each context that is a directory, by the context's name.
     directories: BTreeMap<String, (PathBuf, Ignore)>,
@@ -46,12 +78,13 @@ pub(super) struct Answers {
     cache_nodes: Vec<(String, BuildsClient)>,
 }
 
-impl Answers {
+impl<'a> Answers<'a> {
     pub(super) fn new(
         requests: mpsc::Sender<wire::BuildRequest>,
         connection: &Connection,
         files: &BuildFiles,
         build: &Build,
+        selection: &'a Selection,
     ) -> Result<Self, Error> {
         let mut directories = BTreeMap::new();
         let mut archives = BTreeMap::new();
@@ -83,6 +116,7 @@ impl Answers {
             }
         }
         Ok(Self {
+            selection,
             requests,
             directories,
             archives,
@@ -96,7 +130,10 @@ impl Answers {
     pub(super) async fn run(mut self, mut questions: mpsc::Receiver<Response>) -> Infallible {
         while let Some(question) = questions.recv().await {
             let answered = match question {
-                Response::List(context) => self.list(&context).await,
+                Response::List(context) => self.list(&context, None).await,
+                Response::ListPaths(wire::ListPaths { context, paths }) => {
+                    self.list(&context, Some(paths.into_iter().map(from_wire).collect())).await
+                }
                 Response::Read(read) => self.read(read).await,
                 Response::Secret(id) => self.secret(&id).await,
                 Response::FindStep(key) => self.find_step(key).await,
@@ -144,8 +181,9 @@ impl Answers {
         Ok(())
     }
 
-    async fn list(&mut self, context: &str) -> Result<(), String> {
-        let listed = match self.directories.get(context) {
+    /// `paths` are the sources that the build reads, if the node has named them.
+    async fn list(&mut self, context: &str, paths: Option<Vec<ReadPath>>) -> Result<(), String> {
+        let mut listed = match self.directories.get(context) {
             Some((directory, ignore)) => {
                 let directory = directory.clone();
                 let ignore = ignore.clone();
@@ -161,6 +199,16 @@ impl Answers {
             output::note(format_args!(
                 "warning: files whose names are not UTF-8 are not sent, such as {path}"
             ));
+        }
+        if let Some(paths) = paths {
+            listed.narrow(&paths);
+        } else if let Some(guess) = &self.selection.guess {
+            let unread =
+                listed.narrow(guess.get(&context.to_lowercase()).map_or(&[], Vec::as_slice));
+            listed.unlisted.extend(unread);
+        }
+        if let Some((directory, _ignore)) = self.directories.get(context) {
+            self.selection.check(directory, &listed);
         }
         let mut file_batches = listed.files.chunks(MESSAGE_FILES_MAX).peekable();
         let mut unlisted_batches = listed.unlisted.chunks(MESSAGE_FILES_MAX).peekable();
@@ -220,6 +268,10 @@ impl Answers {
         .await;
         Ok(())
     }
+}
+
+fn from_wire(wire::ReadPath { path, excluded, is_recursive }: wire::ReadPath) -> ReadPath {
+    ReadPath { path, excluded, is_recursive }
 }
 
 /// Opens a file of a context without following a symbolic link, which could lead out of it.

@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use ctl_client::error::Error;
-use dockerfile::Ignore;
+use dockerfile::{EntryKind, Ignore, ReadPath, Usage};
 use proto::builds::ContextFile;
 use types::Timestamp;
 
@@ -17,6 +17,9 @@ const FILE_BYTES_MAX: u64 = (4 << 20) + 1;
 const HEADER_BYTES: u64 = 512;
 /// Position of the text `ustar` in that header.
 const TAR_MAGIC_RANGE: std::ops::Range<usize> = 257..262;
+/// The bits of the file type in `st_mode` (`S_IFMT`), and their value for a directory.
+const TYPE_MASK: u32 = 0o170_000;
+const DIRECTORY: u32 = 0o040_000;
 const DOCKERFILE: &str = "Dockerfile";
 /// Name of the file with the patterns that exclude files from a context.
 pub(crate) const IGNORE_FILE: &str = ".dockerignore";
@@ -48,6 +51,38 @@ pub(super) struct Listed {
     pub(super) files: Vec<ContextFile>,
     /// Paths of the files whose names are not UTF-8.
     pub(super) unlisted: Vec<String>,
+}
+
+impl Listed {
+    /// Keeps only what a build with these sources reads. Returns the paths of the other files.
+    pub(super) fn narrow(&mut self, paths: &[ReadPath]) -> Vec<String> {
+        let entries = self.files.iter().map(|file| {
+            let kind = match file.link_target.as_str() {
+                "" if file.mode & TYPE_MASK == DIRECTORY => EntryKind::Directory,
+                "" => EntryKind::File,
+                target => EntryKind::Link { target },
+            };
+            (file.path.as_str(), kind)
+        });
+        let usages = dockerfile::usages(paths, &entries.collect::<Vec<_>>());
+        let mut unread = Vec::new();
+        for (file, usage) in std::mem::take(&mut self.files).into_iter().zip(usages) {
+            match usage {
+                Usage::Read => self.files.push(file),
+                Usage::Name => {
+                    let path = file.path.clone();
+                    self.files.push(ContextFile {
+                        path,
+                        mode: DIRECTORY | 0o755,
+                        ..ContextFile::default()
+                    });
+                    unread.push(file.path);
+                }
+                Usage::Nothing => unread.push(file.path),
+            }
+        }
+        unread
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -293,6 +328,20 @@ mod tests {
         let paths: Vec<_> = listed.files.iter().map(|file| file.path.as_str()).collect();
         assert_eq!(paths, ["dir", "dir/kept", "dir/kept/k", "link", "sub", "sub/x"]);
         assert_eq!(listed.files[3].link_target, "a.log");
+    }
+
+    #[test]
+    fn only_the_files_that_a_build_reads_are_offered() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in ["page", "password", "token"] {
+            std::fs::write(dir.path().join(name), "text").unwrap();
+        }
+        std::os::unix::fs::symlink("page", dir.path().join("link")).unwrap();
+        let mut listed = list(dir.path(), &Ignore::default()).unwrap();
+        let unread = listed.narrow(&["link", "pasword"].map(ReadPath::of_mount));
+        assert_eq!(unread, ["password", "token"]);
+        let sizes: Vec<_> = listed.files.iter().map(|file| (&*file.path, file.size)).collect();
+        assert_eq!(sizes, [("link", 4), ("page", 4), ("password", 0)]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Values of `--build-context` and `--secret`, and the `KEY=VALUE` lists of other flags of `build`.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use ctl_client::error::Error;
@@ -124,6 +124,13 @@ impl FromStr for Secret {
 impl Secret {
     pub(super) fn with_value(id: &str, value: SecretBytes) -> Self {
         Self { id: id.to_owned(), is_in_cache_key: false, source: SecretSource::Value(value) }
+    }
+
+    pub(super) fn file(&self) -> Option<&Path> {
+        match &self.source {
+            SecretSource::File(path) => Some(path),
+            SecretSource::Variable(_) | SecretSource::Value(_) => None,
+        }
     }
 
     pub(super) fn read(&self) -> Result<Zeroizing<Vec<u8>>, Error> {

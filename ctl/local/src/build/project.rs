@@ -14,6 +14,7 @@ use super::Build;
 use super::context::{BuildFiles, default_dockerfile};
 use super::options::Secret;
 use crate::container::new::{Image, PullPolicy};
+use crate::outgoing::PrivateFiles;
 
 // Parses the section `build` of a service as the command line of `swarmctl build`.
 #[derive(Parser)]
@@ -120,7 +121,7 @@ async fn build_one(
         ))
     })?;
     output::note(format_args!("Building {}", service.image()));
-    let image = Box::pin(build.build(connection, &files)).await?;
+    let image = Box::pin(build.build(connection, &files, PrivateFiles::of(project))).await?;
     Ok(Some(image.digest))
 }
 

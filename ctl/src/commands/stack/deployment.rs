@@ -18,6 +18,7 @@ use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::output;
 use ctl_local::build::project::{BuiltServices, build, needs_build};
+use ctl_local::outgoing::Verdict;
 use ctl_local::volume::paths::{Rival, second_writers, written_paths};
 use proto::control::{AcceptedRisks, DeployStackRequest, ObjectProblem, ResolveImages};
 use types::access::ClientRole;
@@ -30,7 +31,7 @@ use super::progress::WaitFlags;
 use super::read_ahead::{ForRequest, ReadAhead, Unchanged};
 use super::request::{DeployFlags, plan_or_problems};
 use super::stored::{Choice, Stored};
-use super::transfer::{IfChanged, Transfer};
+use super::transfer::{IfChanged, Transfer, specs};
 use super::{predecessors, report};
 use crate::commands::route;
 use crate::commands::service::Operation;
@@ -180,6 +181,7 @@ impl<'f> Deployment<'f> {
     ) -> Result<Option<ChangePlan>, Error> {
         if (asks_about_plan && !self.can_refuse_risks)
             || !self.project.mounted_paths().is_empty()
+            || !self.verdicts_about_specs(&ChangePlan::default()).is_empty()
             || !self.new_paths().is_empty()
             || !self.predecessors.is_empty()
         {
@@ -195,6 +197,11 @@ impl<'f> Deployment<'f> {
             }
             result => result.map(Some),
         }
+    }
+
+    /// A plan only decides which verdict a file gets, and not whether it gets one.
+    fn verdicts_about_specs(&self, plan: &ChangePlan) -> Vec<Verdict> {
+        specs::verdicts(&self.project, &self.deployed, &self.spec.services, plan)
     }
 
     /// The services that stay in the stack, although its files lack them.
@@ -296,6 +303,7 @@ impl<'f> Deployment<'f> {
         if has_changed_spec {
             plan = self.dry_run().await?;
         }
+        transfer.in_specs = self.verdicts_about_specs(&plan);
         plan.warnings.extend_from_slice(&self.predecessors);
         plan.warnings.extend(transfer.warnings());
         plan.warnings.extend(transfer.risks());

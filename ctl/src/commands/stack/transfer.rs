@@ -1,9 +1,11 @@
 //! Sends the mounted paths of a project to the nodes of their volumes.
 //!
 //! A deployment lists the files, learns the nodes from a dry run, compares the files with theirs,
-//! asks the user, and sends what is missing. The crate `project_files` describes the protocol.
+//! asks the user, and sends what is missing. The crate `project_files` describes the protocol, and
+//! `ctl_local::outgoing` decides about files that are private or outside the project.
 
 mod missing;
+pub(super) mod specs;
 mod upload;
 mod volume;
 
@@ -17,6 +19,7 @@ use ctl_client::error::Error;
 use ctl_client::flags::node;
 use ctl_client::output::human;
 use ctl_client::output::progress::Progress;
+use ctl_local::outgoing::{PrivateFiles, Verdict};
 use project_files::Change;
 pub(super) use project_files::IfChanged;
 use serde::Serialize;
@@ -39,6 +42,8 @@ pub(super) struct Transfer {
     volumes: Vec<VolumeFiles>,
     /// The missing paths that the user should know about.
     missing: Vec<(String, Missing)>,
+    /// The verdicts of [`specs::verdicts`].
+    pub(super) in_specs: Vec<Verdict>,
 }
 
 /// The mounted paths of one volume, and the node that keeps them.
@@ -93,6 +98,7 @@ impl Transfer {
             .canonicalize()
             .map_err(|source| Error::File { path: project.directory.clone(), source })?;
         let mut tasks = tasks_of(spec);
+        let private = PrivateFiles::of(project);
         let mut places = BTreeMap::new();
         let mut volumes = vec![];
         let mut missing = vec![];
@@ -100,7 +106,7 @@ impl Transfer {
             // A directory must come first, even if it is written as `..` and its child as `./a`.
             paths.sort_by_key(|mounted| mounted.subpath.len());
             places.extend(KeptPaths::of(&paths).map(|place| (name.to_owned(), place)));
-            let mut volume = VolumeFiles::new(name);
+            let mut volume = VolumeFiles::new(name, private.clone());
             for mounted in paths {
                 volume.add(mounted, &directory, &mut tasks).await?;
                 // `add` fails for a path that it cannot read, so an unlisted one does not exist. A
@@ -118,13 +124,14 @@ impl Transfer {
                 }
             }
             volume.note_deployed(&deployed);
+            volume.omit_secrets(&tasks).await?;
             volume.label(&mut tasks).await?;
             // The node creates missing paths by itself.
             if !volume.source.roots.is_empty() {
                 volumes.push(volume);
             }
         }
-        Ok(Self { places, volumes, missing })
+        Ok(Self { places, volumes, missing, in_specs: vec![] })
     }
 
     /// Asks the nodes, whose IDs `volume_nodes` has, what would change. Returns whether their
@@ -223,7 +230,16 @@ impl Transfer {
                 None => format!("Keeping {paths} in volume {volume}"),
             });
         let changed = self.volumes.iter().flat_map(VolumeFiles::changes).map(|(path, _)| path);
-        places.chain(enumeration(changed).map(|paths| format!("Deploying files {paths}"))).collect()
+        let sent = enumeration(changed).map(|paths| format!("Deploying files {paths}"));
+        let omitted = self.verdicts().filter_map(|verdict| match verdict {
+            Verdict::Omit(line) => Some(line),
+            Verdict::Send | Verdict::Warn(_) | Verdict::Ask(_) => None,
+        });
+        places.chain(sent).chain(omitted).collect()
+    }
+
+    fn verdicts(&self) -> impl Iterator<Item = Verdict> {
+        self.volumes.iter().flat_map(VolumeFiles::verdicts).chain(self.in_specs.iter().cloned())
     }
 
     pub(super) fn warnings(&self) -> Vec<String> {
@@ -241,7 +257,11 @@ impl Transfer {
         let missing = [Missing::Stays, Missing::Empty]
             .into_iter()
             .flat_map(|effect| self.missing_with(effect));
-        [filled, special, kept].into_iter().flatten().chain(missing).collect()
+        let private = self.verdicts().filter_map(|verdict| match verdict {
+            Verdict::Warn(warning) => Some(warning),
+            Verdict::Send | Verdict::Ask(_) | Verdict::Omit(_) => None,
+        });
+        [filled, special, kept].into_iter().flatten().chain(missing).chain(private).collect()
     }
 
     fn missing_with(&self, effect: Missing) -> impl Iterator<Item = String> {
@@ -251,12 +271,11 @@ impl Transfer {
 
     /// The risks that the user has to confirm, also in a first deployment.
     pub(super) fn risks(&self) -> Vec<String> {
-        let mut risks: Vec<String> = self
-            .volumes
-            .iter()
-            .flat_map(VolumeFiles::sent_from_outside)
-            .map(|path| format!("{path} is outside the project, and is sent to the node"))
-            .collect();
+        let questions = self.verdicts().filter_map(|verdict| match verdict {
+            Verdict::Ask(risk) => Some(risk),
+            Verdict::Send | Verdict::Warn(_) | Verdict::Omit(_) => None,
+        });
+        let mut risks: Vec<String> = questions.collect();
         risks.extend(self.missing_with(Missing::ReplacesFile));
         risks.extend(self.paths_with(Change::Conflict).map(|paths| {
             format!(

@@ -106,6 +106,7 @@ fn check_classic_builder(docker: &Docker, node: &Node) {
         let flags = format!("-t classic --add-host db:10.9.9.9 --build-arg A={exit_code}");
         format!("DOCKER_BUILDKIT=0 docker build {flags} app")
     };
+    docker.sh("echo unread-4711 > app/password").unwrap();
     let output = docker.sh(&build(0)).unwrap();
     for expected in ["Step 3/3 : RUN echo", "10.9.9.9", "Successfully tagged classic:latest"] {
         assert!(output.contains(expected), "{output}");
@@ -119,6 +120,9 @@ fn check_classic_builder(docker: &Docker, node: &Node) {
     // The archive ends in its second block of 512 bytes.
     let truncated = "tar cC app . | head -c 700 | DOCKER_BUILDKIT=0 docker build -";
     refuses(docker, truncated, "the archive of the context is truncated");
+    // Neither the builds that have succeeded nor those that have failed leave their archives.
+    let search = format!("! grep -rl unread-4711 {}/worker/builds", node.state_dir().display());
+    harness::wait_ok("the archives to be removed", || docker.sh(&search));
 }
 
 /// The client provides the login for base images, and pushes the result.

@@ -34,9 +34,7 @@ impl<'l> Examples<'l> {
         let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy");
         let copy = lab.dir().join("deploy");
         std::fs::create_dir(&copy).unwrap();
-        for part in ["examples", "prometheus"] {
-            run(Command::new("cp").arg("-r").arg(deploy.join(part)).arg(&copy)).unwrap();
-        }
+        run(Command::new("cp").arg("-r").arg(deploy.join("examples")).arg(&copy)).unwrap();
         let dir = copy.join("examples");
         for example in ["wiki", "postgres-standby"] {
             std::fs::write(dir.join(example).join("password"), "correct-horse\n").unwrap();

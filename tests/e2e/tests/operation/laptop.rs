@@ -20,7 +20,7 @@ pub(super) struct Laptop {
     pub(super) context: PathBuf,
     /// The path of the network namespace.
     network: String,
-    swarmctl: PathBuf,
+    pub(super) swarmctl: PathBuf,
 }
 
 impl Laptop {

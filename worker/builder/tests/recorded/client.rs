@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use dockerfile::Ignore;
 use parking_lot::Mutex;
 use swarm_builder::{
-    Client, ContextFile, Event, FileChunk, FileChunks, FileKind, Listing, StepState,
+    Client, ContextFile, Event, FileChunk, FileChunks, FileKind, Listing, ReadPath, StepState,
 };
 use tokio::sync::mpsc;
 use zeroize::Zeroizing;
@@ -24,6 +24,8 @@ pub(crate) struct CaseClient {
     pub(crate) secrets: BTreeMap<String, Vec<u8>>,
     /// The state of each successful step by its title: `Cached` or `Completed`.
     pub(crate) steps: Mutex<BTreeMap<String, StepState>>,
+    /// The paths of the files that the node has requested.
+    pub(crate) sent: Mutex<Vec<String>>,
     pub(crate) warnings: Mutex<Vec<String>>,
     pub(crate) output: Mutex<Vec<u8>>,
 }
@@ -81,7 +83,7 @@ fn list_directory(directory: &Path, parent: &str, ignore: &Ignore, files: &mut V
 
 #[boxed::future]
 impl Client for CaseClient {
-    async fn list(&self, context: &str) -> Result<Listing, String> {
+    async fn list(&self, context: &str, _paths: &[ReadPath]) -> Result<Listing, String> {
         Ok(Listing {
             origin: format!("{:?}", self.contexts.get(context)),
             listed_at_ns: types::Timestamp::now().0,
@@ -96,6 +98,7 @@ impl Client for CaseClient {
         let (sender, receiver) = mpsc::channel(indexes.len());
         for index in indexes {
             let path = &listed[index as usize].path;
+            self.sent.lock().push(path.clone());
             let data = std::fs::read(directory.join(path)).unwrap().into();
             let chunk = FileChunk { file: index, data, is_last: true };
             sender.try_send(Ok(chunk)).unwrap();

@@ -34,6 +34,38 @@ async fn steps_only_run_again_if_their_mounted_files_change() {
     assert_eq!(printed(&node, "echo 2 >lock", dockerfile).await, "2 2");
 }
 
+/// This client lists all files, like those of earlier versions.
+#[tokio::test(flavor = "multi_thread")]
+async fn node_only_receives_the_files_that_a_build_reads_and_keeps_them_for_a_day() {
+    let Some(node) = Node::new() else { return };
+    let script = "mkdir v1 src; touch password lock v1/page src/a.c src/a.o; ln -s v1 site";
+    let client = client_with_context(&node, script);
+    let sent = async |steps: &str| {
+        node.build(request(&format!("FROM busybox\n{steps}")), &client).await.unwrap();
+        std::mem::take(&mut *client.sent.lock()).join(" ")
+    };
+    assert_eq!(sent("COPY site /site\nRUN --mount=source=lock,target=/a :").await, "lock v1/page");
+    assert_eq!(sent("COPY --parents **/*.c /").await, "src/a.c");
+    let with_exclusions = "COPY --exclude=password --exclude=src . /";
+    assert_eq!(sent(with_exclusions).await, "lock v1/page");
+    // A file that has only just changed is requested again, because its time proves nothing yet.
+    while !sent("COPY site /site").await.is_empty() {}
+    sent(with_exclusions).await;
+    assert_eq!(sent("COPY site /site").await, "", "other builds leave this copy alone");
+
+    let error = node.build(request("FROM busybox\nCOPY pasword /"), &client).await.unwrap_err();
+    assert!(error.contains("(did you mean password?)"), "{error}");
+    assert!(client.sent.lock().is_empty());
+
+    let kept_after = |hours: u64| {
+        let now = types::Timestamp(types::Timestamp::now().0 + hours * 3600 * 1_000_000_000);
+        node.builder.expire_contexts(now).unwrap();
+        shell(&node.dir.path().join("builds/contexts"), "find . -path '*/files/*'")
+    };
+    assert!(kept_after(23).contains("v1/page"));
+    assert_eq!(kept_after(25), "");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn each_owner_has_its_own_cache() {
     let Some(node) = Node::new() else { return };

@@ -12,7 +12,7 @@ use runtime::ExecProcess;
 use tokio::net::UnixStream;
 use tokio::sync::{OwnedMutexGuard, mpsc, oneshot};
 use tonic::Status;
-use worker_api::builds::{Client, Event, FILES_MAX, FileChunk, Listing};
+use worker_api::builds::{Client, Event, FILES_MAX, FileChunk, Listing, ReadPath};
 use worker_api::images::Digest;
 use zeroize::Zeroizing;
 
@@ -46,6 +46,8 @@ pub(super) struct RemoteClient {
     shells: Shells,
     /// Whether the client can look up the results of steps that the cache of this node lacks.
     can_find_steps: bool,
+    /// Whether the client can list a part of a context. Those of version 0.4 list all of it.
+    can_list_paths: bool,
 }
 
 /// The kind of an unanswered request, with the channel for its answer.
@@ -72,6 +74,7 @@ impl RemoteClient {
             agents: SshAgents::default(),
             shells,
             can_find_steps: start.asks_for_steps,
+            can_list_paths: start.lists_paths,
         }
     }
 
@@ -180,10 +183,17 @@ impl PendingRequest {
 
 #[boxed::future]
 impl Client for RemoteClient {
-    async fn list(&self, context: &str) -> Result<Listing, String> {
+    async fn list(&self, context: &str, paths: &[ReadPath]) -> Result<Listing, String> {
         let (done, listing) = oneshot::channel();
         let pending = PendingRequest::Listing { listing: Listing::default(), path_bytes: 0, done };
-        self.request(Response::List(context.to_owned()), pending).await;
+        let context = context.to_owned();
+        let request = if self.can_list_paths {
+            let paths = paths.iter().cloned().map(convert::path_to_wire).collect();
+            Response::ListPaths(wire::ListPaths { context, paths })
+        } else {
+            Response::List(context)
+        };
+        self.request(request, pending).await;
         listing.await.unwrap_or_else(|_| Err(GONE.to_owned()))
     }
 

@@ -73,6 +73,7 @@ fn refused_option(start: &wire::Start) -> Option<&'static str> {
         pushes,
         exports: _,
         shell,
+        lists_paths: _,
     } = start;
     let is_url = match source {
         Some(Source::Url(_)) => true,

@@ -10,7 +10,7 @@ use types::container_spec::Ulimit;
 use types::image::Reference;
 use worker_api::builds::{
     BuildRequest, Built, CacheSource, CacheTarget, ContextFile, ContextSource, Error, Event,
-    FileKind, NamedContext, Resources, ShellOptions, StepState,
+    FileKind, NamedContext, ReadPath, Resources, ShellOptions, StepState,
 };
 
 /// The bits of the file type in `st_mode` (`S_IFMT`), and their values for three types.
@@ -18,6 +18,10 @@ const TYPE_MASK: u32 = 0o170_000;
 const DIRECTORY: u32 = 0o040_000;
 const FILE: u32 = 0o100_000;
 const SYMLINK: u32 = 0o120_000;
+
+pub(super) fn path_to_wire(ReadPath { path, excluded, is_recursive }: ReadPath) -> wire::ReadPath {
+    wire::ReadPath { path, excluded, is_recursive }
+}
 
 /// Converts the first message of a build. The caller sets the platforms.
 pub(super) fn request_from_wire(start: wire::Start) -> Result<BuildRequest, String> {

@@ -9,8 +9,10 @@ use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::output::progress::Progress;
 use ctl_client::output::{self, human};
+use ctl_local::outgoing::{Carrier, Outgoing, PrivateFiles, Verdict, decide};
 use failure::chain;
 use project_files::{Change, Comparison, FilePath, IfChanged, Source, Version};
+use types::container_spec::clean_path;
 use types::{Node, NodeId, TaskSpec};
 
 use super::Tasks;
@@ -28,6 +30,9 @@ pub(super) struct VolumeFiles {
     names: BTreeMap<FilePath, String>,
     /// The outermost paths that are, or lead, outside the project.
     outside: Vec<FilePath>,
+    private: PrivateFiles,
+    /// The private paths that the stack is known to have sent before.
+    deployed_private: BTreeSet<FilePath>,
     /// The version that each service has now.
     deployed: BTreeMap<String, Version>,
     /// The services that already mount the volume, without a version.
@@ -38,8 +43,10 @@ pub(super) struct VolumeFiles {
 }
 
 impl VolumeFiles {
-    pub(super) fn new(name: &str) -> Self {
-        Self { name: name.to_owned(), ..Self::default() }
+    pub(super) fn new(name: &str, private: PrivateFiles) -> Self {
+        let mut volume = Self { name: name.to_owned(), private, ..Self::default() };
+        volume.source.wanted = volume.private.ids().collect();
+        volume
     }
 
     /// Lends the source to another thread, for work that grows with the files.
@@ -102,6 +109,112 @@ impl VolumeFiles {
         }
     }
 
+    /// Takes the files of secrets out of the offer, unless a service has been deployed with exactly
+    /// the listing that contains them. [`Self::compare`] finds the others that were sent before.
+    pub(super) async fn omit_secrets(&mut self, tasks: &Tasks<'_>) -> Result<(), Error> {
+        if self.source.found.is_empty() {
+            return Ok(());
+        }
+        let digests = self.with_source(|source| source.offer.digests()).await?;
+        for (service, mounts) in &self.source.offer.mounts {
+            let deployed = self.deployed.get(service).map(|version| &version.listing);
+            if deployed.is_some() && deployed == digests.get(service) {
+                let is_mounted =
+                    |path: &&FilePath| path.ancestors().any(|dir| mounts.contains(&dir));
+                self.deployed_private.extend(self.source.found.keys().filter(is_mounted).cloned());
+            }
+        }
+        let points = self.mount_points(tasks);
+        for path in self.omitted() {
+            self.source.omit(&path, |inner| points.contains(inner));
+        }
+        Ok(())
+    }
+
+    /// The paths over which a container mounts something else, such as the secret over its own
+    /// file, with their directories. In a read-only mount, the container cannot create them.
+    fn mount_points(&self, tasks: &Tasks<'_>) -> BTreeSet<FilePath> {
+        let mut points = BTreeSet::new();
+        for container in tasks.values().map(|task| &task.container) {
+            let files = container.contents().filter_map(|content| Some(content.file()?.0));
+            let others = container.mounts.iter().map(|mount| mount.target.to_string());
+            let targets: Vec<String> = files.chain(others).map(|path| clean_path(&path)).collect();
+            let own = container.mounts.iter().filter(|mount| mount.source == self.name);
+            for mount in own.filter(|mount| mount.read_only) {
+                let directory = format!("{}/", clean_path(&mount.target.to_string()));
+                for inner in targets.iter().filter_map(|target| target.strip_prefix(&directory)) {
+                    let path = format!("{}/{inner}", mount.volume.subpath);
+                    let point = FilePath::new(path.trim_start_matches('/').as_bytes());
+                    points.extend(point.iter().flat_map(FilePath::ancestors));
+                }
+            }
+        }
+        points
+    }
+
+    /// Offers those omitted paths again that the node has received, because a service may read
+    /// them. Returns whether there are any.
+    async fn restore_received(
+        &mut self,
+        connection: &Connection,
+        node: &Node,
+    ) -> Result<bool, Error> {
+        let mut received = self.omitted();
+        received.retain(|path| self.comparison.differs_at(path));
+        if received.is_empty() {
+            return Ok(false);
+        }
+        // What the node would remove may only be an earlier mount point, which is blank.
+        let mut with_blanks = self.source.clone();
+        for path in &received {
+            with_blanks.omit(path, |_| true);
+        }
+        let comparison = self.request_comparison(connection, node, &with_blanks).await?;
+        received.retain(|path| comparison.differs_at(path));
+        for path in &received {
+            self.source.restore(path);
+        }
+        self.deployed_private.extend(received.iter().cloned());
+        Ok(!received.is_empty())
+    }
+
+    fn omitted(&self) -> Vec<FilePath> {
+        let is_omitted = |path: &&FilePath| matches!(self.verdict(path), Verdict::Omit(_));
+        self.source.found.keys().filter(is_omitted).cloned().collect()
+    }
+
+    /// The verdict about a private path.
+    fn verdict(&self, path: &FilePath) -> Verdict {
+        let mut mounts = self.source.offer.mounts.values().flatten();
+        let is_named = mounts.any(|mount| mount.ancestors().any(|dir| dir == *path));
+        decide(Outgoing {
+            name: &self.show(path),
+            carrier: if is_named { Carrier::Mount } else { Carrier::MountedDirectory },
+            private: self.source.found.get(path).and_then(|id| self.private.get(*id)),
+            is_outside: false,
+            is_deployed: self.deployed_private.contains(path),
+        })
+    }
+
+    /// The verdicts about the paths that are private or outside the project.
+    pub(super) fn verdicts(&self) -> impl Iterator<Item = Verdict> {
+        let outside = self.outside.iter().map(|path| {
+            decide(Outgoing {
+                name: &self.show(path),
+                carrier: Carrier::Mount,
+                private: None,
+                is_outside: true,
+                is_deployed: !self.source.offer.attaches_from(path),
+            })
+        });
+        // A node takes no new files for a directory that containers have filled.
+        let private = self.source.found.keys().filter_map(|path| match self.verdict(path) {
+            Verdict::Warn(_) if !self.source.offers(path) => None,
+            verdict => Some(verdict),
+        });
+        outside.chain(private)
+    }
+
     /// The version for each service. Paths that go missing, or appear empty, restart no task.
     async fn versions(&mut self) -> Result<BTreeMap<String, Version>, Error> {
         let mut versions = self.deployed.clone();
@@ -143,21 +256,31 @@ impl VolumeFiles {
         node: &Node,
         if_changed: IfChanged,
     ) -> Result<(), Error> {
-        let hostname = node.hostname().to_owned();
-        let volumes = connection.on_node(node.id.as_str()).volumes()?;
-        let call = async |requests| volumes.compare_files(requests).await;
-        let response = upload(&self.name, &self.source, |_bytes| (), call)
-            .await
-            .map_err(|error| self.failed(&hostname, &error))?;
-        self.comparison = Comparison::from_json(&response.comparison)
-            .map_err(|error| Error::Failed(chain(&error)))?;
+        self.comparison = self.request_comparison(connection, node, &self.source).await?;
+        if self.restore_received(connection, node).await? {
+            self.comparison = self.request_comparison(connection, node, &self.source).await?;
+        }
         self.source.offer.adapt(&self.comparison);
         // The user only agrees to overwrite files in the volumes that the question names.
         let has_conflict =
             self.comparison.changes.values().any(|change| *change == Change::Conflict);
         self.source.offer.if_changed = if has_conflict { if_changed } else { IfChanged::Refuse };
-        self.node = Some((node.id, hostname));
+        self.node = Some((node.id, node.hostname()));
         Ok(())
+    }
+
+    async fn request_comparison(
+        &self,
+        connection: &Connection,
+        node: &Node,
+        source: &Source,
+    ) -> Result<Comparison, Error> {
+        let volumes = connection.on_node(node.id.as_str()).volumes()?;
+        let call = async |requests| volumes.compare_files(requests).await;
+        let response = upload(&self.name, source, |_bytes| (), call)
+            .await
+            .map_err(|error| self.failed(&node.hostname(), &error))?;
+        Comparison::from_json(&response.comparison).map_err(|error| Error::Failed(chain(&error)))
     }
 
     pub(super) async fn send(
@@ -221,12 +344,6 @@ impl VolumeFiles {
     pub(super) fn roots(&self) -> impl Iterator<Item = String> {
         self.source.roots.keys().map(|path| self.show(path))
     }
-
-    /// The paths outside the project from which contents would leave this machine.
-    pub(super) fn sent_from_outside(&self) -> impl Iterator<Item = String> {
-        let sent = self.outside.iter().filter(|path| self.source.offer.attaches_from(path));
-        sent.map(|path| self.show(path))
-    }
 }
 
 #[cfg(test)]
@@ -235,7 +352,7 @@ mod tests {
 
     #[tokio::test]
     async fn work_on_files_leaves_the_thread_of_the_connection_free() {
-        let mut volume = VolumeFiles::new("shop.files");
+        let mut volume = VolumeFiles::new("shop.files", PrivateFiles::default());
         let work = |source: &mut Source| {
             source.special.push(FilePath::default());
             std::thread::current().id()

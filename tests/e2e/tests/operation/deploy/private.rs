@@ -1,0 +1,198 @@
+//! Builds, mounts and configs leave private files on the user's machine.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::process::Command;
+
+use harness::image::ImageRecipe;
+use harness::{Finished, Lab};
+
+use super::{DEPLOY, Running};
+use crate::operation::laptop::Laptop;
+
+const COMPOSE: &str = "
+services:
+  web:
+    build: .
+    command: [busybox, sleep, '100000']
+    stop_signal: SIGKILL
+    deploy: {update_config: {monitor: 0s}, rollback_config: {monitor: 0s}}
+    secrets: [db, {source: db, target: /app/password}]
+secrets:
+  db: {file: ./site/../current}
+  unused: {file: keys}
+";
+
+const GRANTS: &str = "--stack shop --allow image=busybox --allow managers --allow label=label";
+
+const MOUNT: &str = "services: {web: {volumes: ['.:/app:ro']}}";
+
+const FROM_OUTSIDE: &str = "
+services: {web: {configs: [motd], env_file: ../shared.env, label_file: labels}}
+configs: {motd: {file: ../motd}}
+";
+
+/// A node, and the project of a deployer. Each private file has a text that ends with `-4711`.
+fn start(mut lab: Lab) -> (Lab, Laptop) {
+    lab.form_swarm(1, 0).unwrap();
+    lab.load_image(&ImageRecipe::busybox()).unwrap();
+    let laptop = Laptop::of_deployer(&lab, "shop", GRANTS);
+    for (name, text) in [
+        ("compose.yaml", COMPOSE),
+        ("Dockerfile", "FROM busybox:1\nCOPY site /site"),
+        ("site/index", "page\n"),
+        ("password", "password-4711"),
+        ("keys/one", "key-4711"),
+        (".env", "TOKEN=token-4711"),
+        ("../motd", "motd-4711"),
+        ("../shared.env", "SHARED=shared-4711"),
+        ("../labels", "label=label-4711"),
+    ] {
+        laptop.write(name, text);
+    }
+    symlink("password", laptop.dir.join("current")).unwrap();
+    symlink("../labels", laptop.dir.join("labels")).unwrap();
+    fs::hard_link(laptop.dir.join("password"), laptop.dir.join("twin")).unwrap();
+    (lab, laptop)
+}
+
+/// The first words of the private texts that are in a directory of the node.
+fn stored_in(lab: &Lab, directory: &str) -> String {
+    let mut grep = Command::new("grep");
+    grep.args(["-rhoaE", "(password|key|token)-4711"]).arg(lab.node(0).state_dir().join(directory));
+    let found = Finished::run(&mut grep, "").output.replace("-4711", "");
+    let words: std::collections::BTreeSet<&str> = found.lines().collect();
+    Vec::from_iter(words).join(" ")
+}
+
+/// Deploys without `--yes`, and returns the warnings.
+#[track_caller]
+fn deploy(laptop: &Laptop) -> String {
+    let deployed = laptop.finish(DEPLOY);
+    assert_eq!(deployed.code, 0, "{}", deployed.text());
+    deployed.errors.lines().filter(|line| line.starts_with("warning")).collect()
+}
+
+#[test]
+fn private_files_stay_on_the_laptop() {
+    if !harness::has_containers() {
+        return;
+    }
+    let Some(lab) = harness::lab() else { return };
+    let (lab, laptop) = start(lab);
+    assert_eq!(deploy(&laptop), "");
+    assert_eq!(stored_in(&lab, ""), "");
+
+    laptop.write("compose.override.yaml", MOUNT);
+    let warnings = deploy(&laptop);
+    assert!(
+        warnings.contains("./.env is in a mounted") && !warnings.contains("secret"),
+        "{warnings}"
+    );
+    assert_eq!(stored_in(&lab, ""), "token");
+    assert_eq!(lab.node(0).run("exec shop_web.1 busybox cat /app/password"), "password-4711");
+    let before = Running::wait(lab.node(0), "shop", 1);
+    deploy(&laptop);
+    assert_eq!(Running::wait(lab.node(0), "shop", 1), before);
+    // The empty mount point on the node must not count as a secret that was sent before.
+    laptop.write("compose.yaml", &COMPOSE.replace("/app/password", "/password"));
+    deploy(&laptop);
+    assert_eq!(stored_in(&lab, ""), "token");
+
+    check_files_from_outside(&lab, &laptop);
+
+    laptop.write("Dockerfile", "FROM busybox:1\nCOPY . /site");
+    let warnings = deploy(&laptop);
+    for expected in ["reads password, the file of secret db", "reads keys,", "reads .env"] {
+        assert!(warnings.contains(expected), "{warnings}");
+    }
+}
+
+fn check_files_from_outside(lab: &Lab, laptop: &Laptop) {
+    laptop.write("compose.override.yaml", FROM_OUTSIDE);
+    for name in ["motd", "shared.env", "./labels"] {
+        laptop.refuses(DEPLOY, &format!("{name} is outside the project"));
+    }
+    laptop.refuses("stack deploy", "accept it with --yes");
+    assert_eq!(lab.node(0).run("config ls -q"), "");
+    laptop.run(&format!("{DEPLOY} --yes"));
+    assert!(deploy(laptop).contains("motd is outside the project"));
+    for (name, text) in
+        [("../motd", "new"), ("../shared.env", "SHARED=new"), ("../labels", "label=new")]
+    {
+        let earlier = fs::read_to_string(laptop.dir.join(name)).unwrap();
+        laptop.write(name, text);
+        laptop.refuses(DEPLOY, "accept it with --yes");
+        laptop.write(name, &earlier);
+    }
+}
+
+mod slow {
+    use std::path::Path;
+
+    use harness::{Signal, released};
+
+    use super::*;
+
+    #[test]
+    fn stack_of_the_last_release_keeps_its_files_and_loses_its_build_context() {
+        if let Some(reason) = released::LAST.unavailable() {
+            return harness::skip(&reason);
+        }
+        let Some(mut lab) = harness::lab().filter(|_| harness::has_containers()) else { return };
+        let new = lab.programs().clone();
+        let old = released::LAST.programs(&new, Path::new(env!("CARGO_TARGET_TMPDIR"))).unwrap();
+        lab.install(old.clone());
+        let (mut lab, mut laptop) = start(lab);
+        let contexts = "worker/builds/contexts";
+        laptop.swarmctl.clone_from(&new.swarmctl);
+        check_builds_on_the_old_node(&lab, &laptop);
+
+        laptop.swarmctl.clone_from(&old.swarmctl);
+        laptop.write(
+            "compose.override.yaml",
+            &FROM_OUTSIDE.replace("web: {", "web: {volumes: ['.:/app'], "),
+        );
+        deploy(&laptop);
+        assert_eq!(stored_in(&lab, contexts), "key password token");
+        let before = Running::wait(lab.node(0), "shop", 1);
+
+        lab.node(0).stop_daemon(Signal::TERM).unwrap();
+        lab.node_mut(0).install(new.clone());
+        lab.node(0).start_daemon().unwrap();
+        lab.node(0).wait_output("node ls --format {{.Status}}", "Ready\n");
+        harness::wait_ok("the node's session", || {
+            lab.node(0).try_run("exec shop_web.1 busybox true")
+        });
+        assert_eq!(stored_in(&lab, contexts), "");
+        deploy(&laptop);
+        assert_eq!(stored_in(&lab, contexts), "", "the node selects for the old client");
+
+        laptop.swarmctl.clone_from(&new.swarmctl);
+        let warning = "./twin is the file of secret db, and its node has it";
+        assert!(deploy(&laptop).contains(warning));
+        assert_eq!(Running::wait(lab.node(0), "shop", 1), before);
+        // With another listing, only the node knows that it has received the file.
+        laptop.write("notes", "new");
+        assert!(deploy(&laptop).contains(warning));
+        assert_eq!(lab.node(0).run("exec shop_web.1 busybox cat /app/twin"), "password-4711");
+    }
+
+    /// The client guesses what the build reads, and recovers if a base image reads more.
+    fn check_builds_on_the_old_node(lab: &Lab, laptop: &Laptop) {
+        deploy(laptop);
+        assert_eq!(stored_in(lab, ""), "");
+        let project = laptop.dir.display();
+        laptop.write("../base/Dockerfile", "FROM busybox:1\nONBUILD COPY *.yaml /");
+        laptop.write(
+            "../child",
+            "FROM base\nCOPY site /site\nRUN [\"busybox\", \"ls\", \"/compose.yaml\"]",
+        );
+        for line in
+            [format!("-t base {project}/../base"), format!("-f {project}/../child {project}")]
+        {
+            let host = format!("unix://{}", lab.node(0).socket().display());
+            laptop.run(&format!("-H {host} build {line}"));
+        }
+    }
+}

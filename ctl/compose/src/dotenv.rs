@@ -44,6 +44,9 @@ pub fn literal_variables(
     Ok(values.into_iter().filter_map(|(name, value)| Some((name, value?))).collect())
 }
 
+/// Receives the line and the name of each value that has lost a `$NAME`, because that is not set.
+pub(crate) type ReportLoss<'a> = &'a dyn Fn(u32, &str);
+
 /// How the text after `=` becomes a value.
 #[derive(Clone, Copy)]
 enum Meaning<'a> {
@@ -51,6 +54,7 @@ enum Meaning<'a> {
     /// Escapes and variables are replaced.
     Expanded {
         earlier_files: &'a Values,
+        report_loss: ReportLoss<'a>,
     },
 }
 
@@ -60,8 +64,9 @@ pub(crate) fn parse(
     text: &str,
     lookup: &dyn Fn(&str) -> Option<String>,
     earlier_files: &Values,
+    report_loss: ReportLoss,
 ) -> Result<Values, String> {
-    parse_lines(text, lookup, Meaning::Expanded { earlier_files })
+    parse_lines(text, lookup, Meaning::Expanded { earlier_files, report_loss })
 }
 
 fn parse_lines(
@@ -71,12 +76,13 @@ fn parse_lines(
 ) -> Result<Values, String> {
     let mut variables = Values::new();
     let mut rest = text;
+    let mut line = 1;
+    let mut line_start = 0;
     while !rest.is_empty() {
-        let consumed = &text[..text.len() - rest.len()];
-        let with_line_number = |problem: String| {
-            let line = consumed.matches('\n').count() + 1;
-            format!("line {line}: {problem}")
-        };
+        let start = text.len() - rest.len();
+        line += text[line_start..start].matches('\n').count() as u32;
+        line_start = start;
+        let with_line_number = |problem: String| format!("line {line}: {problem}");
         let (current_line, next_lines) = rest.split_once('\n').unwrap_or((rest, ""));
         let content = current_line.trim();
         if content.is_empty() || content.starts_with('#') {
@@ -99,7 +105,7 @@ fn parse_lines(
             rest = next_lines;
             continue;
         };
-        let Meaning::Expanded { earlier_files } = meaning else {
+        let Meaning::Expanded { earlier_files, report_loss } = meaning else {
             variables.insert(name.to_owned(), Some(literal(raw).to_owned()));
             rest = next_lines;
             continue;
@@ -125,8 +131,12 @@ fn parse_lines(
                 let value_in = |values: &Values| values.get(name).cloned().flatten();
                 lookup(name).or_else(|| value_in(&variables)).or_else(|| value_in(earlier_files))
             };
-            let ignore_missing = &mut |_: &str| {};
-            interpolate(&unquoted, &resolve, ignore_missing).map_err(with_line_number)?
+            let mut has_loss = false;
+            let expanded = interpolate(&unquoted, &resolve, &mut |_| has_loss = true);
+            if has_loss {
+                report_loss(line, name);
+            }
+            expanded.map_err(with_line_number)?
         };
         variables.insert(name.to_owned(), Some(value));
     }
@@ -171,7 +181,10 @@ fn quoted(text: &str, quote: char) -> Result<(String, &str), String> {
             return if line.is_empty() || line.starts_with('#') {
                 Ok((value, next_lines))
             } else {
-                Err(format!("unexpected text {line:?} after a quoted value"))
+                // The text stays out of the message, because it can be the rest of a password.
+                Err(format!(
+                    "unexpected text after a quoted value: write \\{quote} for a plain {quote}"
+                ))
             };
         }
         if character != '\\' {
@@ -203,7 +216,7 @@ mod tests {
     fn read(text: &str) -> Result<Values, String> {
         let lookup = |name: &str| (name == "SHELL").then(|| "user".to_owned());
         let earlier_files = [("EARLIER".to_owned(), Some("file".to_owned()))];
-        parse(text, &lookup, &earlier_files.into())
+        parse(text, &lookup, &earlier_files.into(), &|_, _| {})
     }
 
     #[test]
@@ -262,11 +275,14 @@ mod tests {
         for (text, words) in [
             ("A=1\nB C=1", "line 2: \"B C\" is not a name"),
             ("A=\"x", "line 1: a \" is not closed"),
-            ("A='x' y", "line 1: unexpected text \"y\""),
+            ("A='x' y", "line 1: unexpected text after"),
             ("A=${}", "line 1: ${ must be followed"),
         ] {
             let problem = read(text).unwrap_err();
             assert!(problem.contains(words), "{text}: {problem}");
+        }
+        for text in ["A='x'hunter'", "A=x${hunter", "A=x${hunter!"] {
+            assert!(!read(text).unwrap_err().contains("hunter"), "{text}");
         }
     }
 }

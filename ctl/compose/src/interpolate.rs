@@ -105,7 +105,10 @@ impl<'t> Expander<'t> {
             }
             self.push(&value.unwrap_or_default(), is_used)
         } else {
-            Err(format!("expected \"}}\", \":-\", \":?\" or \":+\" after ${{{name}"))
+            // The supposed name stays out of the message, because it can be a part of a password.
+            let problem =
+                "expected \"}\", \":-\", \":?\" or \":+\" after ${NAME: write $$ for a plain $";
+            Err(problem.to_owned())
         }
     }
 

@@ -243,6 +243,7 @@ pub fn cluster_level(spec: &ClusterSpec) -> u32 {
         (NOTIFICATION_LEVEL, spec.notifies_through().is_some()),
         (HEARTBEAT_LEVEL, spec.beats_through().is_some()),
         (ROUTE_OPTIONS_LEVEL, spec.acme_dns().is_some()),
+        (LEGO_5_LEVEL, spec.acme_dns().is_some_and(|dns| dns.is_lego_5)),
     ])
 }
 

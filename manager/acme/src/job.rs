@@ -226,8 +226,8 @@ impl<'a> Attempt<'a> {
             dns,
             credentials: &credentials,
         };
-        let obtained = lego.order(&self.certificate.host).await?;
-        self.record_issued(obtained.pem)
+        let pem = lego.order(&self.certificate.host).await?;
+        self.record_issued(pem)
     }
 
     fn record_failure(&mut self, error: &Error) {

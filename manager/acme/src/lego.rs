@@ -6,10 +6,15 @@
 //!
 //! ```text
 //! /swarm/accounts/ca.example.com_443/swarm/account.json     in memory, read-only
-//! /swarm/accounts/ca.example.com_443/swarm/keys/swarm.key
+//! /swarm/accounts/ca.example.com_443/swarm/swarm.key        keys/swarm.key for version 4
 //! /swarm/accounts/request.pem, root.pem, files/VARIABLE
 //! /swarm/certificates/_.preview.example.com.crt             the result, which is public
 //! ```
+//!
+//! The versions 4 and 5 differ in their command lines and in the files of an account, as lego's
+//! `docs/content/migration/cli.md` describes. The set-up asks the image which one it has.
+
+mod output;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,11 +24,12 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use http::Uri;
 use rcgen::KeyPair;
 use seal::{Plain, StoreKey};
-use types::certificate::{LEGO_DIR, LEGO_FILES_DIR, LegoCall};
+use types::certificate::{LEGO_DIR, LEGO_FILES_DIR, LegoCall, LegoOutcome};
 use types::image::Reference;
 use types::route::{DnsSettings, RouteSettings, host_and_path};
 use types::{SecretBytes, System};
 
+use self::output::{last_message, major_version};
 use crate::authority::Authority;
 use crate::chain::certificate_request;
 use crate::credentials::is_file_content;
@@ -57,7 +63,7 @@ pub(crate) fn check_settings(dns: &DnsSettings) -> Result<(), Error> {
     } else if dns.secret.is_empty() {
         "add --acme-dns-secret with the name of a secret that has the variables of the provider"
     } else if dns.image.parse::<Reference>().is_err() {
-        "--acme-dns-image must be the name of an image, such as goacme/lego:v4"
+        "--acme-dns-image must be the name of an image, such as goacme/lego:v5"
     } else if !dns.domain.is_empty() && !is_host(&dns.domain) {
         "--acme-dns-domain must be a host name such as example.com or *.example.com"
     } else if dns.resolvers.len() > RESOLVERS_MAX {
@@ -68,7 +74,31 @@ pub(crate) fn check_settings(dns: &DnsSettings) -> Result<(), Error> {
     Err(Error::invalid(problem))
 }
 
-/// Orders a certificate for `dns.domain`, and discards it. Returns the image with its digest.
+/// Adds the digest to `dns.image`, and sets the version of its program. One that names no version
+/// counts as 4, so that a build from source and a script around lego 4 can be used.
+#[boxed::future]
+pub async fn identify_lego(internet: &dyn Internet, dns: &mut DnsSettings) -> Result<(), Error> {
+    let call = LegoCall {
+        image: dns.image.clone(),
+        args: vec!["--version".to_owned()],
+        variables: [].into(),
+        files: [].into(),
+        chain_file: String::new(),
+    };
+    let outcome = run(internet, call).await?;
+    dns.is_lego_5 = major_version(&outcome.output).is_some_and(|major| major >= 5);
+    dns.image = outcome.image;
+    Ok(())
+}
+
+async fn run(internet: &dyn Internet, call: LegoCall) -> Result<LegoOutcome, Error> {
+    tokio::time::timeout(RUN_TIMEOUT, internet.run_lego(call))
+        .await
+        .map_err(|_| Error::Unavailable("lego did not finish in time".to_owned()))?
+        .map_err(|problem| Error::Unavailable(shortened(&problem)))
+}
+
+/// Orders a certificate for `dns.domain`, and discards it.
 ///
 /// The order uses an account of its own: an authority remembers for weeks that an account has
 /// validated a name, and would then issue a certificate despite wrong credentials.
@@ -80,30 +110,22 @@ pub async fn prove_dns(
     dns: &DnsSettings,
     credentials: &Credentials,
     store_key: &StoreKey,
-) -> Result<String, Error> {
+) -> Result<(), Error> {
     let (account, _terms) =
         register(internet.clone(), system.clone(), settings, None, store_key).await?;
     let authority = Authority::new(internet.clone(), system, settings, &account.key, store_key)?;
     let lego = Lego { internet: &*internet, authority: &authority, dns, credentials };
-    Ok(lego.order(&dns.domain).await?.image)
-}
-
-pub(crate) struct Obtained {
-    /// The checked chain with its key.
-    pub(crate) pem: Plain,
-    image: String,
+    lego.order(&dns.domain).await.map(drop)
 }
 
 impl Lego<'_> {
-    pub(crate) async fn order(&self, host: &str) -> Result<Obtained, Error> {
+    /// Returns the checked chain with its key.
+    pub(crate) async fn order(&self, host: &str) -> Result<Plain, Error> {
         let account_url = self.authority.account().await?.id().to_owned();
         let key = KeyPair::generate()?;
         let call = self.call(host, &account_url, certificate_request(host, &key)?.pem()?)?;
         let private_key = Plain::new(key.serialize_pem().into_bytes());
-        let outcome = tokio::time::timeout(RUN_TIMEOUT, self.internet.run_lego(call))
-            .await
-            .map_err(|_| Error::Unavailable("lego did not finish in time".to_owned()))?
-            .map_err(|problem| Error::Unavailable(shortened(&problem)))?;
+        let outcome = run(self.internet, call).await?;
         if outcome.code != 0 || outcome.chain.is_empty() {
             let summary = match outcome.code {
                 0 => "the program in the image has written no certificate".to_owned(),
@@ -115,44 +137,72 @@ impl Lego<'_> {
         }
         let pem = Plain::new([&outcome.chain[..], b"\n", &private_key[..]].concat());
         Chain::check(&pem, host)?;
-        Ok(Obtained { pem, image: outcome.image })
+        Ok(pem)
     }
 
-    /// Uses only options that all releases of lego 4 have.
-    fn call(&self, host: &str, account_url: &str, request_pem: String) -> Result<LegoCall, Error> {
-        let Authority { directory_url, root_pem, account_key, .. } = self.authority;
+    /// Uses only options that all releases of lego 4, or of lego 5, have.
+    fn arguments(&self) -> Vec<String> {
+        let mut options = vec![
+            format!("--server={}", self.authority.directory_url),
+            format!("--path={LEGO_DIR}"),
+            format!("--email={USER}"),
+            format!("--csr={LEGO_FILES_DIR}/request.pem"),
+            format!("--dns={}", self.dns.provider),
+            "--accept-tos".to_owned(),
+        ];
+        for resolver in &self.dns.resolvers {
+            options.push(format!("--dns.resolvers={}", SocketAddr::new(*resolver, DNS_PORT)));
+        }
+        if self.dns.is_lego_5 {
+            // Like version 4, it only waits for the servers of the zone. A resolver can remember
+            // for an hour that the record was missing, and the authority does not ask it.
+            let start = ["--log.format=json", "run", "--dns.propagation.disable-rns"];
+            options.splice(..0, start.map(str::to_owned));
+        } else {
+            options.push("run".to_owned());
+        }
+        options
+    }
+
+    /// The account and its key, by their paths.
+    fn account_files(&self, account_url: &str) -> Result<[(String, SecretBytes); 2], Error> {
+        let Authority { directory_url, account_key, .. } = self.authority;
         let url: Uri = directory_url.parse().map_err(Error::invalid)?;
         let server = url.authority().and_then(|server| server.as_str().rsplit('@').next());
-        let account_dir = format!("{}/{USER}", server.unwrap_or_default().replace(':', "_"));
-        let account = serde_json::json!({
-            "email": USER,
-            "registration": {"body": {"status": "valid"}, "uri": account_url},
-        });
+        let dir = format!("{}/{USER}", server.unwrap_or_default().replace(':', "_"));
+        let (account, key_path) = if self.dns.is_lego_5 {
+            let account = serde_json::json!({
+                "id": USER,
+                "email": USER,
+                "keyType": "EC256",
+                "server": directory_url,
+                "registration": {"status": "valid", "accountURL": account_url},
+            });
+            (account, format!("{dir}/{USER}.key"))
+        } else {
+            let account = serde_json::json!({
+                "email": USER,
+                "registration": {"body": {"status": "valid"}, "uri": account_url},
+            });
+            (account, format!("{dir}/keys/{USER}.key"))
+        };
+        Ok([
+            (format!("{dir}/account.json"), SecretBytes::new(account.to_string().into_bytes())),
+            (key_path, ec_private_key(account_key)?),
+        ])
+    }
+
+    fn call(&self, host: &str, account_url: &str, request_pem: String) -> Result<LegoCall, Error> {
         let text = |content: String| SecretBytes::new(content.into_bytes());
         let mut call = LegoCall {
             image: self.dns.image.clone(),
-            args: vec![
-                format!("--server={directory_url}"),
-                format!("--path={LEGO_DIR}"),
-                format!("--email={USER}"),
-                format!("--csr={LEGO_FILES_DIR}/request.pem"),
-                format!("--dns={}", self.dns.provider),
-                "--accept-tos".to_owned(),
-            ],
+            args: self.arguments(),
             variables: [].into(),
-            files: [
-                (format!("{account_dir}/account.json"), text(account.to_string())),
-                (format!("{account_dir}/keys/{USER}.key"), ec_private_key(account_key)?),
-                ("request.pem".to_owned(), text(request_pem)),
-            ]
-            .into(),
+            files: self.account_files(account_url)?.into(),
             chain_file: format!("certificates/{}.crt", host.replace('*', "_")),
         };
-        for resolver in &self.dns.resolvers {
-            call.args.push(format!("--dns.resolvers={}", SocketAddr::new(*resolver, DNS_PORT)));
-        }
-        call.args.push("run".to_owned());
-        let root = root_pem.clone().map(text);
+        call.files.insert("request.pem".to_owned(), text(request_pem));
+        let root = self.authority.root_pem.clone().map(text);
         let mut add_file = |name: &str, path: String, content: SecretBytes| {
             call.variables.insert(name.to_owned(), text(format!("{LEGO_FILES_DIR}/{path}")));
             call.files.insert(path, content);
@@ -191,41 +241,9 @@ fn ec_private_key(pkcs8: &[u8]) -> Result<SecretBytes, Error> {
     Ok(SecretBytes::new(lines.concat()))
 }
 
-/// The output of lego after the last report of its progress, in one line without the time.
-fn last_message(output: &str) -> String {
-    let is_time = |word: &&str| {
-        word.contains(['/', ':'])
-            && word.bytes().all(|byte| byte.is_ascii_digit() || b"/:".contains(&byte))
-    };
-    let lines: Vec<&str> = output.trim_end().lines().collect();
-    let is_progress = |line: &&str| line.contains(" [INFO] ") || line.contains(" [WARN] ");
-    // A program that was killed ends with such a report.
-    let last = lines.len().saturating_sub(1);
-    let start = lines.iter().rposition(is_progress).map_or(0, |found| last.min(found + 1));
-    let words = lines[start..].iter().flat_map(|line| line.split_whitespace().skip_while(is_time));
-    words.collect::<Vec<_>>().join(" ")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn cause_is_what_follows_the_progress() {
-        for (output, expected) in [
-            ("", ""),
-            ("2027/01/04 01:32:25 unrecognized DNS provider: x\n", "unrecognized DNS provider: x"),
-            (
-                "2027/01/04 01:32:25 [WARN] [a.test] acme: cleaning up failed\n\
-                 2027/01/04 01:32:25 [INFO] Deactivating auth\n\
-                 2027/01/04 01:32:25 Could not obtain certificates:\n\terror: one\n[a.test] two\n",
-                "Could not obtain certificates: error: one [a.test] two",
-            ),
-            ("2027/01/04 01:32:25 [INFO] a\n2027/01/04 01:32:26 [INFO] b\n", "[INFO] b"),
-        ] {
-            assert_eq!(last_message(output), expected);
-        }
-    }
 
     #[test]
     fn invalid_settings_name_their_option() {

@@ -20,7 +20,7 @@ pub use credentials::Credentials;
 pub use error::Error;
 pub use internet::{HostInternet, Internet, Offline};
 pub use issuer::Issuer;
-pub use lego::prove_dns;
+pub use lego::{identify_lego, prove_dns};
 
 #[cfg(test)]
 mod tests;

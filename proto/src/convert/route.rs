@@ -20,7 +20,7 @@ messages! {
         proxy, constraints, acme_directory, acme_root, acme_terms, acme_dns,
     }
     required DnsSettings = objects::DnsSettings {
-        provider, image, secret, domain, resolvers, is_proven,
+        provider, image, secret, domain, resolvers, is_proven, is_lego_5,
     }
     default ProxySettings = objects::ProxySettings { http_port, https_port, trusted_proxies }
     omitted RequestCounts = objects::RequestCounts {

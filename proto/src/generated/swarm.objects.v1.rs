@@ -1961,6 +1961,9 @@ pub struct DnsSettings {
     /// Managers set it after the test order. A client clears it to have the order repeated.
     #[prost(bool, tag = "6")]
     pub is_proven: bool,
+    /// Whether the image has version 5 of lego instead of 4. Managers set it.
+    #[prost(bool, tag = "7")]
+    pub is_lego_5: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProxySettings {

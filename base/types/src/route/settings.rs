@@ -44,6 +44,10 @@ pub struct DnsSettings {
     pub resolvers: Vec<IpAddr>,
     /// Managers set it after the test order. A client clears it to have the order repeated.
     pub is_proven: bool,
+    /// Whether the image has version 5 of lego instead of 4. Managers ask the program before the
+    /// test order, and ignore the value of a user.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_lego_5: bool,
 }
 
 impl DnsSettings {

@@ -8,12 +8,15 @@ use clap::Args;
 use ctl_client::error::Error;
 use ctl_client::flags::edit::set;
 use ipnet::IpNet;
+use types::Node;
+use types::feature_level::{LEGO_5_LEVEL, unsupporting_manager};
 use types::route::{DnsSettings, RouteSettings, host_and_path};
 
 /// Managers accept less than this of a root certificate, so they reject a truncated file.
 const ROOT_BYTES_MAX: u64 = 128 << 10;
-/// The official image of lego. Managers store the digest that this name has during the set-up.
-const LEGO_IMAGE: &str = "goacme/lego:v4";
+/// The official images of lego. Managers store the digest that the name has during the set-up.
+const LEGO_IMAGE: &str = "goacme/lego:v5";
+const LEGO_4_IMAGE: &str = "goacme/lego:v4";
 
 #[derive(Args, Debug, Default, PartialEq)]
 pub(super) struct RouteFlags {
@@ -46,7 +49,7 @@ struct DnsFlags {
     /// Secret with the variables of the DNS provider, as NAME=value lines
     #[arg(long = "acme-dns-secret", value_name = "SECRET")]
     secret: Option<String>,
-    /// Image with lego 4 (default goacme/lego:v4)
+    /// Image with lego 4 or 5 (default: the previous one, or goacme/lego:v5)
     #[arg(long = "acme-dns-image", value_name = "IMAGE")]
     image: Option<String>,
     /// Host name of the test certificate (default: the previous one, or that of a route)
@@ -66,10 +69,7 @@ impl DnsFlags {
         if self.is_off() {
             *settings = Some(DnsSettings::default());
         } else if *self != Self::default() {
-            let dns = settings.get_or_insert_with(|| DnsSettings {
-                image: LEGO_IMAGE.to_owned(),
-                ..DnsSettings::default()
-            });
+            let dns = settings.get_or_insert_default();
             set(&mut dns.provider, self.provider.as_deref().map(str::to_ascii_lowercase));
             set(&mut dns.secret, self.secret.clone());
             set(&mut dns.image, self.image.clone());
@@ -83,6 +83,11 @@ impl DnsFlags {
 }
 
 impl RouteFlags {
+    /// Whether these flags set up DNS for the first time, and name no image.
+    pub(super) fn needs_default_image(&self, stored: Option<&DnsSettings>) -> bool {
+        self.sets_up_dns() && self.dns.image.is_none() && stored.is_none()
+    }
+
     /// Whether the manager orders a test certificate before it responds.
     pub(super) fn sets_up_dns(&self) -> bool {
         self.dns != DnsFlags::default() && !self.dns.is_off()
@@ -111,6 +116,14 @@ impl RouteFlags {
         if !self.route_trusted_proxy.is_empty() {
             settings.proxy.trusted_proxies = self.route_trusted_proxy.concat();
         }
+    }
+}
+
+/// Selects the newest version of lego that all managers can run.
+pub(super) fn set_default_image(settings: &mut Option<RouteSettings>, nodes: &[Node]) {
+    let is_supported = unsupporting_manager(nodes, LEGO_5_LEVEL).is_none();
+    if let Some(dns) = settings.as_mut().and_then(|routes| routes.acme_dns.as_mut()) {
+        (if is_supported { LEGO_IMAGE } else { LEGO_4_IMAGE }).clone_into(&mut dns.image);
     }
 }
 
@@ -194,6 +207,8 @@ pub(super) fn confirm_dns(new: Option<&proto::objects::RouteSettings>) -> Result
 
 #[cfg(test)]
 mod tests {
+    use types::NodeRole;
+
     use super::*;
 
     #[test]
@@ -207,7 +222,7 @@ mod tests {
         let provider =
             |name: &str| DnsFlags { provider: Some(name.to_owned()), ..DnsFlags::default() };
         let repeated = DnsSettings { is_proven: false, ..stored.clone() };
-        let first = DnsSettings { image: LEGO_IMAGE.to_owned(), ..repeated.clone() };
+        let first = DnsSettings { image: String::new(), ..repeated.clone() };
         for (flags, mut settings, expected) in [
             (DnsFlags::default(), None, None),
             (DnsFlags::default(), Some(stored.clone()), Some(stored.clone())),
@@ -217,6 +232,39 @@ mod tests {
         ] {
             flags.apply(&mut settings);
             assert_eq!(settings, expected, "{flags:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_first_set_up_without_an_image_gets_the_default() {
+        let flags = |provider: &str, image: Option<&str>| RouteFlags {
+            dns: DnsFlags {
+                provider: Some(provider.to_owned()),
+                image: image.map(str::to_owned),
+                ..DnsFlags::default()
+            },
+            ..RouteFlags::default()
+        };
+        assert!(flags("desec", None).needs_default_image(None));
+        assert!(!flags("desec", None).needs_default_image(Some(&DnsSettings::default())));
+        assert!(!flags("desec", Some("own")).needs_default_image(None));
+        assert!(!flags("off", None).needs_default_image(None));
+    }
+
+    #[test]
+    fn default_is_lego_5_unless_a_manager_is_older() {
+        for (role, feature_level, expected) in [
+            (NodeRole::Manager, LEGO_5_LEVEL, "goacme/lego:v5"),
+            (NodeRole::Worker, LEGO_5_LEVEL - 1, "goacme/lego:v5"),
+            (NodeRole::Manager, LEGO_5_LEVEL - 1, "goacme/lego:v4"),
+        ] {
+            let mut node = types::testing::node(1);
+            node.spec.role = role;
+            node.description.get_or_insert_default().feature_level = feature_level;
+            let acme_dns = Some(DnsSettings::default());
+            let mut settings = Some(RouteSettings { acme_dns, ..RouteSettings::default() });
+            set_default_image(&mut settings, &[node]);
+            assert_eq!(settings.unwrap().acme_dns.unwrap().image, expected);
         }
     }
 }

@@ -104,6 +104,10 @@ impl Update {
         let stored = ClusterSpec::try_from(cluster.spec.unwrap_or_default())
             .map_err(|error| Error::Failed(format!("invalid swarm settings: {error}")))?;
         let mut spec = self.applied_to(stored.clone());
+        if self.routes.needs_default_image(stored.acme_dns()) {
+            let nodes = ctl_client::flags::node::nodes(connection).await?;
+            super::routes::set_default_image(&mut spec.routes, &nodes);
+        }
         if !self.external_ca.is_empty() {
             spec.external_cas = with_root(self.external_ca.clone(), &cluster.root_cert_pem);
         }

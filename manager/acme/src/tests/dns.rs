@@ -121,3 +121,32 @@ async fn failures_of_lego_are_delayed_and_show_no_credential() {
     let account = ["ca.test/swarm/account.json", "ca.test/swarm/keys/swarm.key"];
     assert_eq!(paths, [account, ["files/KEY_PATH", "request.pem"]].concat());
 }
+
+#[tokio::test(start_paused = true)]
+async fn each_version_of_lego_gets_its_own_command_line_and_account() {
+    let options = format!(
+        "--server={URL}/directory --path=/swarm --email=swarm --csr=/swarm/accounts/request.pem \
+         --dns=desec --accept-tos"
+    );
+    let new_line = format!("--log.format=json run --dns.propagation.disable-rns {options}");
+    for (is_lego_5, line, key, status, url) in [
+        (false, format!("{options} run"), "keys/swarm.key", "/body/status", "/uri"),
+        (true, new_line, "swarm.key", "/status", "/accountURL"),
+    ] {
+        let world = World::with_provider().await;
+        let mut cluster = Cluster::clone(world.issuer.store.state().cluster().unwrap());
+        cluster.spec.routes.as_mut().unwrap().acme_dns.as_mut().unwrap().is_lego_5 = is_lego_5;
+        world.apply(Action::Update(cluster.into())).await;
+        world.replace_routes(&format!("{HOST},tls=dns")).await;
+        world.run_leader(61 * DAY).await;
+        assert_eq!(world.lego_times(DAY), [0, 60]);
+        let (_, renewal) = world.authority.records().lego_calls.remove(1);
+        assert_eq!(renewal.args.join(" "), line);
+        assert!(renewal.files.contains_key(&format!("ca.test/swarm/{key}")));
+        let account = renewal.files["ca.test/swarm/account.json"].bytes();
+        let parsed: serde_json::Value = serde_json::from_slice(account).unwrap();
+        let field = |path| parsed["registration"].pointer(path).unwrap().as_str().unwrap();
+        assert_eq!(field(status), "valid");
+        assert!(field(url).starts_with("https://ca.test/"));
+    }
+}

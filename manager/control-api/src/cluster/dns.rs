@@ -3,7 +3,7 @@
 
 use acme::Credentials;
 use store::State;
-use types::feature_level::ROUTE_OPTIONS_LEVEL;
+use types::feature_level::{LEGO_5_LEVEL, ROUTE_OPTIONS_LEVEL};
 use types::route::{DnsSettings, Tls};
 use types::{ClusterSpec, Version};
 
@@ -25,9 +25,11 @@ impl ControlApi {
             return Ok(());
         };
         let stored = before.spec.acme_dns();
+        // Older clients drop the version of lego from settings that they do not change.
+        let is_lego_5 = stored.is_some_and(|dns| dns.is_lego_5);
         let mut dns = match settings.acme_dns.take() {
             Some(dns) if dns.is_off() => return Ok(()),
-            Some(dns) if Some(&dns) != stored => dns,
+            Some(dns) if Some(&DnsSettings { is_lego_5, ..dns.clone() }) != stored => dns,
             // Older clients send the route settings without this part.
             Some(_) | None => {
                 settings.acme_dns = stored.cloned();
@@ -45,10 +47,18 @@ impl ControlApi {
         if dns.domain.is_empty() {
             dns.domain = host_for_proof(&self.store.state())?;
         }
+        let identified = acme::identify_lego(&*self.internet, &mut dns).await;
+        identified.map_err(|error| {
+            Error::Precondition(format!("failed to run lego (--acme-dns-image): {error}"))
+        })?;
+        if dns.is_lego_5 {
+            // The update would be refused as well, but the test order counts towards rate limits.
+            self.check_feature_level(LEGO_5_LEVEL)?;
+        }
         let internet = self.internet.clone();
         let system = self.system.clone();
         let proof = acme::prove_dns(internet, system, settings, &dns, &credentials, &key).await;
-        let image = proof.map_err(|error| {
+        proof.map_err(|error| {
             Error::Precondition(format!(
                 "failed to order a test certificate for {} (--acme-dns-domain): {error}",
                 dns.domain
@@ -57,7 +67,7 @@ impl ControlApi {
         if self.store.state().secret_by_name(&dns.secret).is_none() {
             return Err(Error::Precondition(format!("secret {} was removed", dns.secret)));
         }
-        settings.acme_dns = Some(DnsSettings { image, is_proven: true, ..dns });
+        settings.acme_dns = Some(DnsSettings { is_proven: true, ..dns });
         let after = self.stored_cluster()?;
         if after.spec == before.spec {
             *version = after.meta.version;

@@ -11,7 +11,7 @@ use rcgen::{CertificateParams, CertificateSigningRequestParams, Issuer, KeyPair}
 use seal::Plain;
 use types::SecretSpec;
 use types::certificate::{LegoCall, LegoOutcome};
-use types::feature_level::ROUTE_OPTIONS_LEVEL;
+use types::feature_level::{LEGO_5_LEVEL, ROUTE_OPTIONS_LEVEL};
 use types::route::DnsSettings;
 use types::stack::STACK_LABEL;
 
@@ -21,7 +21,7 @@ use crate::{ClusterUpdate, ControlApi, UpdateContent};
 const DIRECTORY: &str = r#"{"newNonce": "https://ca.test/a", "newAccount": "https://ca.test/b",
     "newOrder": "https://ca.test/c"}"#;
 
-/// Its lego only succeeds with the token `correct`.
+/// Its lego only succeeds with the token `correct`, and with the command line of its version.
 struct Outside;
 
 #[boxed::future]
@@ -40,12 +40,19 @@ impl acme::Internet for Outside {
     }
 
     async fn run_lego(&self, call: LegoCall) -> Result<LegoOutcome, String> {
+        let name = call.image.split('@').next().unwrap();
+        let image = pinned(name);
+        if call.args == ["--version"] {
+            let output = format!("lego version {}.1.0 linux/amd64", &name["lego:".len()..]);
+            return Ok(LegoOutcome { image, code: 0, output, chain: vec![] });
+        }
+        assert_eq!(call.args.last().unwrap() == "run", name == "lego:4", "{call:?}");
         let token = str::from_utf8(call.variables["TOKEN"].bytes()).unwrap();
         let pem = str::from_utf8(call.files["request.pem"].bytes()).unwrap();
         let issuer = Issuer::new(CertificateParams::default(), KeyPair::generate().unwrap());
         let request = CertificateSigningRequestParams::from_pem(pem).unwrap();
         Ok(LegoOutcome {
-            image: "lego:4@pinned".to_owned(),
+            image,
             code: i32::from(token != "correct"),
             output: format!("token {token} is unknown"),
             chain: request.signed_by(&issuer).unwrap().pem().into_bytes(),
@@ -53,15 +60,26 @@ impl acme::Internet for Outside {
     }
 }
 
+fn pinned(name: &str) -> String {
+    format!("{name}@sha256:{}", "0".repeat(64))
+}
+
 fn sealed(api: &ControlApi, name: &str, content: &str) -> Option<Vec<u8>> {
     Some(api.seal_key().seal(name.as_bytes(), Plain::new(content.into())).unwrap())
 }
 
 async fn swarm() -> Fixture {
-    let mut fixture = Fixture::single_manager().await;
+    prepared(Fixture::single_manager().await, ROUTE_OPTIONS_LEVEL).await
+}
+
+/// A swarm with secrets that has not needed lego 5 yet, and whose nodes report `feature_level`.
+async fn prepared(mut fixture: Fixture, feature_level: u32) -> Fixture {
+    let mut cluster = types::Cluster::clone(&fixture.api.stored_cluster().unwrap());
+    cluster.feature_level = ROUTE_OPTIONS_LEVEL;
+    fixture.commit(store::Action::Update(cluster.into())).await;
     for node in fixture.store.state().nodes() {
         let mut upgraded = types::Node::clone(node);
-        upgraded.description.as_mut().unwrap().feature_level = ROUTE_OPTIONS_LEVEL;
+        upgraded.description.get_or_insert_default().feature_level = feature_level;
         fixture.commit(store::Action::Update(upgraded.into())).await;
     }
     fixture.api = fixture.api.with_internet(Arc::new(Outside));
@@ -121,12 +139,12 @@ async fn dns_settings_survive_older_clients_and_hold_their_secret() {
     let fixture = swarm().await;
     let api = &fixture.api;
     let stored = update(api, Some(provider("good", "*.a.test"))).await.unwrap();
-    let image = "lego:4@pinned".to_owned();
+    let image = pinned("lego:4");
     assert_eq!(
         stored,
         Some(DnsSettings { image, is_proven: true, ..provider("good", "*.a.test") })
     );
-    assert!(api.stored_cluster().unwrap().feature_level >= ROUTE_OPTIONS_LEVEL);
+    assert_eq!(api.stored_cluster().unwrap().feature_level, ROUTE_OPTIONS_LEVEL);
     assert_eq!(update(api, None).await.unwrap(), stored);
 
     let error = api.remove_secret("good").await.unwrap_err().to_string();
@@ -144,4 +162,38 @@ async fn dns_settings_survive_older_clients_and_hold_their_secret() {
 
     assert_eq!(update(api, Some(DnsSettings::default())).await.unwrap(), None);
     api.remove_secret("good").await.unwrap();
+}
+
+#[tokio::test]
+async fn image_decides_the_version_of_lego_and_the_feature_level() {
+    let fixture = prepared(Fixture::single_manager().await, LEGO_5_LEVEL).await;
+    let api = &fixture.api;
+    let level = || api.stored_cluster().unwrap().feature_level;
+    let changed = async |dns| {
+        update(api, Some(DnsSettings { is_proven: false, ..dns })).await.unwrap().unwrap()
+    };
+    let first = changed(DnsSettings { is_lego_5: true, ..provider("good", "a.test") }).await;
+    let old = changed(DnsSettings { domain: "b.test".to_owned(), ..first }).await;
+    assert!(!old.is_lego_5);
+    assert_eq!(level(), ROUTE_OPTIONS_LEVEL);
+
+    let new = changed(DnsSettings { image: "lego:5".to_owned(), ..old }).await;
+    assert!(new.is_lego_5);
+    assert_eq!(level(), LEGO_5_LEVEL);
+
+    // An older client drops the field. Without the internet, another test order would fail.
+    let offline = api.clone().with_internet(Arc::new(acme::Offline));
+    let from_older_client = DnsSettings { is_lego_5: false, ..new.clone() };
+    assert_eq!(update(&offline, Some(from_older_client.clone())).await.unwrap(), Some(new.clone()));
+    assert_eq!(changed(from_older_client).await, new);
+    assert!(!changed(DnsSettings { image: "lego:4".to_owned(), ..new }).await.is_lego_5);
+}
+
+#[tokio::test]
+async fn older_manager_prevents_lego_5_before_the_test_order() {
+    let managers = Fixture::with_managers_and_workers(2, 0).await;
+    let fixture = prepared(managers, ROUTE_OPTIONS_LEVEL).await;
+    let dns = DnsSettings { image: "lego:5".to_owned(), ..provider("wrong", "a.test") };
+    let error = update(&fixture.api, Some(dns)).await.unwrap_err();
+    assert!(error.contains("upgrade all managers first"), "{error}");
 }

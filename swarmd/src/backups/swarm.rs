@@ -16,7 +16,8 @@ use manager::store::backups::repository;
 use prost::Message as _;
 use tokio::sync::MutexGuard;
 use types::backup::{
-    BackupResult, BackupSettings, Repository, SWARM_REPOSITORY, Snapshot, Subject, rival,
+    BackupResult, BackupSettings, IMAGE_DEFAULT, Repository, SWARM_REPOSITORY, Snapshot, Subject,
+    rival,
 };
 use types::{ServiceId, System, Timestamp};
 use worker::backup::care::{Job, Next, Occasion};
@@ -79,6 +80,17 @@ impl<'a> SwarmBackup<'a> {
         })
     }
 
+    /// Downloads the image of restic for a command that has the option `--image`, and returns its
+    /// name with the digest.
+    pub(super) async fn pin_image(&self, name: &str) -> Result<String, String> {
+        // restic publishes its image in both registries (`doc/020_installation.rst`).
+        self.restic.pin_image(name).await.map_err(|error| {
+            format!(
+                "{error}; to take restic from another registry, use --image ghcr.io/{IMAGE_DEFAULT}"
+            )
+        })
+    }
+
     /// Saves the swarm at a new destination, and restores it again. Pins the image of restic.
     #[boxed::future]
     pub(super) async fn prove(
@@ -87,7 +99,7 @@ impl<'a> SwarmBackup<'a> {
         mut destination: Repository,
     ) -> Result<BackupSetup, String> {
         let state = api.confirmed_state().await.ok_or("the managers have no quorum")?;
-        destination.image = self.restic.pin_image(&destination.image).await?;
+        destination.image = self.pin_image(&destination.image).await?;
         destination.lines = state.backup_lines();
         let repository = repository(&destination, SWARM_REPOSITORY);
         let listing = match self.job(&repository).snapshots().await {

@@ -52,6 +52,8 @@ fn wrong_settings_are_refused_with_their_cause() {
         "/missing",
     );
     manager.run("leave --force");
+    let restore = setup.replace("backup setup", "restore --from").replace("restic:1", "restic:2");
+    manager.refuses(&restore, "--image ghcr.io/restic/restic:");
     manager.run(&format!("init --advertise-addr {}", manager.address()));
     manager.refuses(&setup, "has the backups of swarm");
     storage.stop();

@@ -1,6 +1,7 @@
 #!/bin/sh
-# Builds the archive of swarm with a compiler from the packages of Debian 12. On other distributions, it does
-# that in a container. Vagrant and Lima run this script in one of their machines.
+# Builds the archive of swarm with a compiler from the packages of Debian 13. On other distributions, it does
+# that in a container. Vagrant and Lima run this script in one of their machines. Debian 12 on Arm could not
+# link static programs for x86-64, because its libc6-dev-amd64-cross names two libraries that it lacks.
 set -eu
 
 usage() {
@@ -11,7 +12,8 @@ Usage: build.sh SOURCES DIRECTORY [ARCHITECTURE...]
 
 Arguments:
   SOURCES       A .tar.gz file with the repository. Without its .git, the version has no commit
-  DIRECTORY     Receives the release: the archives, their checksums and their versions
+  DIRECTORY     Receives the release: the archives, their checksums and versions, and a swarmctl for this
+                machine. An archive is complete once its file VERSION-ARCHITECTURE exists
   ARCHITECTURE  x86_64 or aarch64 [default: that of this machine]
 END
 }
@@ -39,9 +41,9 @@ apt_install() {
         sh "$work/deploy/apt-get.sh" -qq install --no-install-recommends "$@" > /dev/null
 }
 
-# Runs this script in a container with Debian 12. The Rust of other distributions can be too old.
+# Runs this script in a container with Debian 13. The Rust of other distributions can be too old.
 build_in_container() {
-    say "building in a container with Debian 12"
+    say "building in a container with Debian 13"
     if command -v podman > /dev/null; then
         :
     elif command -v dnf > /dev/null; then
@@ -49,10 +51,9 @@ build_in_container() {
     else
         apt_install podman ca-certificates
     fi || die "failed to install podman: install it, or set SWARM_ARCHIVE"
-    mkdir -p "$directory"
     podman run --rm --network host --security-opt label=disable \
         -v "$(realpath "$0"):/build.sh:ro" -v "$(realpath "$sources"):/sources.tar.gz:ro" \
-        -v "$(realpath "$directory"):/dist" docker.io/library/debian:12 sh /build.sh /sources.tar.gz /dist "$@"
+        -v "$directory:/dist" docker.io/library/debian:13 sh /build.sh /sources.tar.gz /dist "$@"
 }
 
 case ${1:-}:$# in
@@ -91,21 +92,22 @@ trap 'exit 1' HUP INT TERM
 tar -xzf "$sources" --no-same-owner -C "$work"
 # The user who fetches the result is not root.
 umask 022
-if ! grep -qx VERSION_CODENAME=bookworm /etc/os-release; then
+mkdir -p "$directory"
+directory=$(realpath "$directory")
+if ! grep -qx VERSION_CODENAME=trixie /etc/os-release; then
     build_in_container "$@"
     exit
 fi
 say "building swarm on $jobs of $(nproc) cores: about $(($# * (MINUTES / jobs + LAST_MINUTES))) minutes"
 # The packages with -web have the current Rust, for Debian's browsers.
 apt_install rustc-web cargo-web gcc libc6-dev binutils ca-certificates git ||
-    die "failed to install Rust from Debian 12: correct the above, or set SWARM_ARCHIVE"
+    die "failed to install Rust from Debian 13: correct the above, or set SWARM_ARCHIVE"
 (
     cd "$work"
+    # xtask first tries the tools of all architectures, and writes each archive as soon as it is built.
     # The time of the files comes from the last commit, if there is one.
     time=$(git log -1 --format=%ct 2> /dev/null || date +%s)
     SOURCE_DATE_EPOCH=$time CARGO_HOME=$work/cargo CARGO_BUILD_JOBS=$jobs \
-        cargo run --quiet --locked --package xtask -- dist --archive "$@" > /dev/null
+        cargo run --quiet --locked --package xtask -- dist --archive --output="$directory" "$@" > /dev/null
 )
-mkdir -p "$directory"
-cp "$work"/target/dist/swarmd-* "$work"/target/dist/VERSION-* "$directory"
-say "built $(cd "$work/target/dist" && echo swarmd-*.tar.gz)"
+say "built $(cd "$directory" && echo swarmd-*.tar.gz)"

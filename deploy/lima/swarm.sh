@@ -48,8 +48,13 @@ larger() {
     awk -v a="$1" -v b="$2" 'BEGIN { print (a > b ? a : b) }'
 }
 
+# Prints the arguments of this script with which a failed build continues.
+retry_arguments() {
+    if [ "$builder" = "$first" ]; then echo up; else echo "dist$unfinished"; fi
+}
+
 # Builds the archives of the architectures $2... in the machine $1, and copies them to the host. Sets
-# `archive` to the last of them.
+# `archive` to the last of them. If the build fails or is interrupted, the finished ones are still copied.
 build() {
     builder=$1
     shift
@@ -62,9 +67,18 @@ build() {
     # programs comes from .git.
     COPYFILE_DISABLE=1 tar -czf "$work/sources.tar.gz" --exclude=./target -C "$root" .
     limactl copy "$work/sources.tar.gz" "$root/deploy/build.sh" "$builder:/tmp/"
-    limactl shell --workdir / "$builder" sudo sh -c \
-        "rm -rf /tmp/dist && sh /tmp/build.sh /tmp/sources.tar.gz /tmp/dist $*"
+    limactl shell --workdir / "$builder" sudo rm -rf /tmp/dist
+    # Ctrl-C only ends the build.
+    trap : INT
+    status=0
+    limactl shell --workdir / "$builder" sudo sh /tmp/build.sh /tmp/sources.tar.gz /tmp/dist "$@" || status=$?
+    trap 'exit 1' INT
+    unfinished=
     for architecture; do
+        if ! limactl shell --workdir / "$builder" test -s "/tmp/dist/VERSION-$architecture"; then
+            unfinished="$unfinished $architecture"
+            continue
+        fi
         name=$(limactl shell --workdir / "$builder" sh -c "cd /tmp/dist && echo swarmd-*-$architecture.tar.gz")
         for file in "VERSION-$architecture" "$name.sha256" "$name"; do
             limactl copy "$builder:/tmp/dist/$file" "$work/$file"
@@ -73,7 +87,9 @@ build() {
         rm -f "$dist"/swarmd-*-"$architecture".tar.gz*
         mv "$work/VERSION-$architecture" "$work/$name.sha256" "$work/$name" "$dist"
         archive=$dist/$name
+        [ "$status" = 0 ] || echo "Kept $archive." >&2
     done
+    [ "$status$unfinished" = 0 ] || die "the build has failed: correct the above, and run \`$0 $(retry_arguments)\`"
 }
 
 dist() {

@@ -1,9 +1,9 @@
 # A node of a swarm in Lima. `deploy/lima/swarm.sh` creates several of them.
 minimumLimaVersion: "1.0.0"
 images:
-  - location: https://cloud.debian.org/images/cloud/bookworm/latest/debian-12-genericcloud-amd64.qcow2
+  - location: https://cloud.debian.org/images/cloud/trixie/latest/debian-13-genericcloud-amd64.qcow2
     arch: x86_64
-  - location: https://cloud.debian.org/images/cloud/bookworm/latest/debian-12-genericcloud-arm64.qcow2
+  - location: https://cloud.debian.org/images/cloud/trixie/latest/debian-13-genericcloud-arm64.qcow2
     arch: aarch64
 cpus: 1
 memory: 1GiB

@@ -1,8 +1,8 @@
 //! The compiler for the other architecture: for 64-bit ARM on x86-64, and the reverse.
 //!
-//! It is the default compiler if rustup has installed the target. Otherwise it is Debian's
-//! `rustc-web`, because Debian's standard libraries fit no other compiler. It is unpacked in the
-//! target directory: an installation would remove Debian's `rustup` and reconfigure dpkg.
+//! It is the default compiler if rustup can add the target. Otherwise it is Debian's `rustc-web`,
+//! which Ubuntu lacks, because Debian's standard libraries fit no other compiler. It is unpacked in
+//! the target directory: an installation would remove Debian's `rustup` and reconfigure dpkg.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -20,6 +20,7 @@ pub(crate) struct Foreign {
     directory: &'static str,
     /// The packages with the linker, the C library and the emulator.
     pub(crate) tools: &'static [packages::Tool],
+    pub(crate) emulator: packages::Tool,
 }
 
 const ARM: Foreign = Foreign {
@@ -28,6 +29,7 @@ const ARM: Foreign = Foreign {
     linker: "aarch64-linux-gnu-gcc",
     directory: "arm-compiler",
     tools: packages::ARM_DIST,
+    emulator: packages::ARM_EMULATOR,
 };
 
 const X86: Foreign = Foreign {
@@ -36,6 +38,7 @@ const X86: Foreign = Foreign {
     linker: "x86_64-linux-gnu-gcc",
     directory: "x86-compiler",
     tools: packages::X86_DIST,
+    emulator: packages::X86_EMULATOR,
 };
 
 pub(crate) const FOREIGN: Foreign = if cfg!(target_arch = "aarch64") { X86 } else { ARM };
@@ -69,15 +72,22 @@ impl Compiler {
         Ok(debian.exists().then_some(Self::Debian(debian)))
     }
 
-    /// Returns the installed compiler, or else downloads Debian's.
+    /// Returns the installed compiler, or else adds the target with rustup, or downloads Debian's.
     pub(crate) fn install() -> Result<Self> {
         if let Some(compiler) = Self::find()? {
             return Ok(compiler);
         }
+        // rustup sets this variable for the cargo that it starts.
+        if std::env::var_os("RUSTUP_TOOLCHAIN").is_some() {
+            match build::run(Command::new("rustup").args(["target", "add", TARGET])) {
+                Ok(()) => return Ok(Self::Default),
+                Err(error) => eprintln!("{error:#}"),
+            }
+        }
         let directory = dist::target_directory()?.join(FOREIGN.directory);
         eprintln!("Unpacking Debian's Rust compiler for {TARGET} in {}", directory.display());
         unpack(&directory).with_context(|| {
-            format!("failed to get Debian's compiler: run `rustup target add {TARGET}`")
+            format!("failed to get a compiler: install Rust from https://rustup.rs, and run `rustup target add {TARGET}`")
         })?;
         Ok(Self::Debian(directory.join(WRAPPER_FILE)))
     }

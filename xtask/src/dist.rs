@@ -7,6 +7,7 @@
 mod deb;
 mod help;
 mod options;
+mod probe;
 mod quick;
 mod rpm;
 pub(crate) mod site;
@@ -107,19 +108,19 @@ impl Release {
     }
 
     /// The command for a program of the release, with an emulator if necessary.
-    fn command(&self, program: &Path) -> Command {
+    fn command(&self, program: &Path) -> Result<Command> {
         if !self.is_foreign() {
-            return Command::new(program);
+            return Ok(Command::new(program));
         }
-        let mut emulator = Command::new(format!("qemu-{}-static", self.architecture));
+        let mut emulator = Command::new(cross::FOREIGN.emulator.path()?);
         emulator.arg(program);
-        emulator
+        Ok(emulator)
     }
 
     /// Like [`Self::command`], for reading the help of the program.
-    fn help_command(&self, program: &Path) -> Command {
+    fn help_command(&self, program: &Path) -> Result<Command> {
         match (&self.native_programs, program.file_name()) {
-            (Some(directory), Some(name)) => Command::new(directory.join(name)),
+            (Some(directory), Some(name)) => Ok(Command::new(directory.join(name))),
             _ => self.command(program),
         }
     }
@@ -143,13 +144,20 @@ impl Release {
         Ok(text.trim().to_owned())
     }
 
-    /// Installs the tools that building and packing need.
-    fn install_tools(&self) {
-        let tools = if self.is_archive_only { packages::DIST_ARCHIVE } else { packages::DIST };
-        packages::install(tools);
-        if self.is_foreign() {
-            packages::install(cross::FOREIGN.tools);
+    /// The tools that building and packing need.
+    fn tools(&self) -> impl Iterator<Item = &'static [packages::Tool]> {
+        let common = if self.is_archive_only { packages::DIST_ARCHIVE } else { packages::DIST };
+        std::iter::once(common).chain(self.is_foreign().then_some(cross::FOREIGN.tools))
+    }
+
+    /// Installs the tools. Unless [`BIN_DIR_VAR`] names the programs, a long build follows, so the
+    /// tools must then be proven to work.
+    fn prepare(&self) -> Result<()> {
+        if std::env::var_os(BIN_DIR_VAR).is_none() {
+            return probe::check(self);
         }
+        self.tools().for_each(packages::install);
+        Ok(())
     }
 
     /// The name of a build tool, such as `objcopy`, for programs of this architecture.
@@ -173,6 +181,10 @@ pub(crate) fn run(words: &[&str]) -> Result<()> {
         Some(directory) => std::path::absolute(directory)?,
         None => target_directory()?.join(OUTPUT_DIR),
     };
+    for architecture in &options.architectures {
+        options.release(architecture)?.prepare()?;
+    }
+    // Each architecture is packed before the next one is built, so a later failure keeps its files.
     let mut native_programs = None;
     for architecture in &options.architectures {
         let release =
@@ -227,7 +239,6 @@ fn create(release: &Release, directory: &Path) -> Result<Vec<PathBuf>> {
 
 /// Returns the directory of the programs. If [`BIN_DIR_VAR`] names one, nothing is built.
 fn build_programs(release: &Release) -> Result<PathBuf> {
-    release.install_tools();
     match std::env::var_os(BIN_DIR_VAR) {
         Some(dir) => Ok(PathBuf::from(dir)),
         None if release.is_quick && release.is_foreign() => compile_foreign_unoptimized(),
@@ -272,7 +283,7 @@ pub(crate) fn archive_for_vm(
         native_programs: Some(tested.to_owned()),
         ..Release::new(architecture)?
     };
-    release.install_tools();
+    probe::check(&release)?;
     let programs = match profile {
         Profile::Dev if release.is_foreign() => compile_foreign_unoptimized()?,
         Profile::Dev => tested.to_owned(),
@@ -299,12 +310,13 @@ pub(crate) fn test_package(programs: &Path, directory: &Path) -> Result<PathBuf>
 
 /// Runs `swarmd --version` from `programs`, and returns the version for dpkg and rpm.
 fn read_package_version(programs: &Path, release: &Release) -> Result<String> {
-    let mut swarmd = release.command(&programs.join("swarmd"));
+    let mut swarmd = release.command(&programs.join("swarmd"))?;
     release.package_version(&output(swarmd.arg("--version"))?)
 }
 
 /// Checks that the Debian package follows Debian's rules.
 fn check_package(files: &[PathBuf], release: &Release) -> Result<()> {
+    packages::install(packages::DIST_CHECK);
     if let Err(error) = Command::new("lintian").arg("--version").output() {
         eprintln!("skipped: checking the Debian package needs lintian: {error}");
         return Ok(());
@@ -419,7 +431,7 @@ fn pack(programs: &Path, output_dir: &Path, release: &Release) -> Result<Vec<Pat
         write_checksum(file)?;
     }
     // `swarmctl upgrade` compares this with the versions of the nodes.
-    let reported = output(release.command(&stripped.join("swarmd")).arg("--version"))?;
+    let reported = output(release.command(&stripped.join("swarmd"))?.arg("--version"))?;
     let version_line = reported.strip_prefix("swarmd ").context("swarmd prints its name")?;
     std::fs::write(output_dir.join(format!("VERSION-{architecture}")), version_line)?;
     for directory in [&temporary, &archive_dir, &debug] {

@@ -1,14 +1,16 @@
 //! The requirements of the commands: privileges, and Debian packages that are installed on demand.
 
 use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 
 use crate::build;
 
 pub(crate) struct Tool {
-    /// A program to look up in `PATH`, or the absolute path of any file of the package.
+    /// A program to look up in `PATH`, a library, or the absolute path of any file of the package.
+    /// Here and in `package`, `a | b` names alternatives, for names that differ between releases.
     file: &'static str,
     package: &'static str,
     /// Completes a sentence that starts with the file.
@@ -17,6 +19,14 @@ pub(crate) struct Tool {
 
 const fn tool(file: &'static str, package: &'static str, purpose: &'static str) -> Tool {
     Tool { file, package, purpose }
+}
+
+impl Tool {
+    /// The path of the installed file.
+    pub(crate) fn path(&self) -> Result<PathBuf> {
+        let Self { file, package, purpose } = self;
+        find(file).with_context(|| format!("install the package {package}: {file} {purpose}"))
+    }
 }
 
 const IP: Tool = tool("ip", "iproute2", "creates the network namespaces of the nodes");
@@ -125,12 +135,16 @@ pub(crate) const SLOW_TEST: &[Tool] = &[
     LINTIAN,
     tool("restic", "restic", "reads a backup without swarmctl"),
     tool("jq", "jq", "reads the answers of real applications"),
-    tool("firefox-esr", "firefox-esr", "opens the dashboard in a second browser"),
+    tool("libgtk-3.so.0", "libgtk-3-0t64 | libgtk-3-0", FOR_FIREFOX),
+    tool("libasound.so.2", "libasound2t64 | libasound2", FOR_FIREFOX),
+    tool("libX11-xcb.so.1", "libx11-xcb1", FOR_FIREFOX),
     tool("wireguard-go", "wireguard-go", "is the VPN between nodes in a test"),
     tool("wg", "wireguard-tools", "configures that VPN"),
-    tool("vagrant", "vagrant-libvirt", "validates the Vagrantfile"),
+    tool("ruby", "ruby", "reads the template for Lima"),
     tool("cloud-init", "cloud-init", "validates user data"),
 ];
+
+const FOR_FIREFOX: &str = "is a library of Firefox, which comes from conda-forge";
 
 /// The tools of `cargo xtask dist --archive`.
 pub(crate) const DIST_ARCHIVE: &[Tool] = &[OBJCOPY];
@@ -139,22 +153,29 @@ pub(crate) const DIST_ARCHIVE: &[Tool] = &[OBJCOPY];
 pub(crate) const RELEASE: &[Tool] = &[OPENSSL];
 
 /// The tools of `cargo xtask dist`.
-pub(crate) const DIST: &[Tool] = &[OBJCOPY, DPKG, RPM, LINTIAN];
+pub(crate) const DIST: &[Tool] = &[OBJCOPY, DPKG, RPM];
+
+/// The tools with which `cargo xtask dist` checks its packages, if they can be installed.
+pub(crate) const DIST_CHECK: &[Tool] = &[LINTIAN];
 
 /// The tools that compile C for ARM on machines of another architecture.
 pub(crate) const ARM_C_COMPILER: &[Tool] = &[AARCH64_GCC, AARCH64_LIBC];
 
 /// The tools of `cargo xtask dist aarch64` on x86-64.
-pub(crate) const ARM_DIST: &[Tool] =
-    &[AARCH64_GCC, AARCH64_LIBC, tool("qemu-aarch64-static", "qemu-user-static", EMULATES)];
+pub(crate) const ARM_DIST: &[Tool] = &[AARCH64_GCC, AARCH64_LIBC, ARM_EMULATOR];
 
 /// The tools of `cargo xtask dist x86_64` on ARM.
 pub(crate) const X86_DIST: &[Tool] = &[
     tool("x86_64-linux-gnu-gcc", "gcc-x86-64-linux-gnu", "links programs for x86-64"),
     tool("/usr/x86_64-linux-gnu/lib/libc.a", "libc6-dev-amd64-cross", "is their C library"),
-    tool("qemu-x86_64-static", "qemu-user-static", EMULATES),
+    X86_EMULATOR,
 ];
 
+// Ubuntu 26.04 no longer has the package qemu-user-static, but all releases have qemu-user.
+pub(crate) const ARM_EMULATOR: Tool =
+    tool("qemu-aarch64 | qemu-aarch64-static", "qemu-user", EMULATES);
+pub(crate) const X86_EMULATOR: Tool =
+    tool("qemu-x86_64 | qemu-x86_64-static", "qemu-user", EMULATES);
 const EMULATES: &str = "runs these programs to read their version and help";
 
 /// Installs the missing tools if possible. Tests that need a missing tool are skipped.
@@ -174,7 +195,7 @@ pub(crate) fn install(tools: &[Tool]) {
     }
     let apt = |args: &[&str]| build::run(apt_get().args(args).stdout(Stdio::null())).is_ok();
     let try_install =
-        |names: &[&str]| apt(&[&["install", "-y", "--no-install-recommends"], names].concat());
+        |names: &[&str]| apt(&[&["satisfy", "-y", "--no-install-recommends"], names].concat());
     if try_install(&packages) {
         return;
     }
@@ -189,6 +210,12 @@ pub(crate) fn install(tools: &[Tool]) {
             eprintln!("apt-get failed to install {package}");
         }
     }
+}
+
+/// Like [`install`], but fails if a tool is still missing.
+pub(crate) fn require(tools: &[Tool]) -> Result<()> {
+    install(tools);
+    tools.iter().try_for_each(|needed| needed.path().map(drop))
 }
 
 /// An `apt-get` that asks no questions, and waits for the locks of apt and dpkg.
@@ -239,15 +266,31 @@ pub(crate) fn is_root() -> bool {
 }
 
 fn is_installed(file: &str) -> bool {
+    find(file).is_some()
+}
+
+fn find(alternatives: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
+    let libraries = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
     // Root's PATH may lack the system directories. `join` leaves an absolute `file` unchanged.
-    let mut dirs = std::env::split_paths(&path).chain(["/usr/sbin".into(), "/sbin".into()]);
-    dirs.any(|dir| dir.join(file).is_file())
+    let dirs =
+        std::env::split_paths(&path).chain(["/usr/sbin", "/sbin", &libraries].map(PathBuf::from));
+    dirs.flat_map(|dir| alternatives.split(" | ").map(move |file| dir.join(file)))
+        .find(|candidate| candidate.is_file())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tool_is_found_under_either_name_or_names_its_package() {
+        for names in ["sh | absent", "absent | sh"] {
+            assert!(tool(names, "dash", "").path().unwrap().ends_with("sh"), "{names}");
+        }
+        let error = tool("absent", "its-package", "is needed").path().unwrap_err();
+        assert_eq!(error.to_string(), "install the package its-package: absent is needed");
+    }
 
     #[test]
     fn chroot_without_mount_is_detected() {

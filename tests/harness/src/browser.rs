@@ -67,8 +67,9 @@ impl Browser {
 
     /// Starts Firefox. If it or its driver is missing, prints why the test is skipped.
     pub fn start_firefox(lab: &Lab) -> Result<Option<Self>> {
-        let is_installed = has_package("firefox-esr", "firefox-esr");
-        let Some(driver) = is_installed.then(|| Client::Geckodriver.install()).flatten() else {
+        let (Some(firefox), Some(driver)) =
+            (Client::Firefox.install(), Client::Geckodriver.install())
+        else {
             return Ok(None);
         };
         let home = lab.dir().join("firefox");
@@ -79,7 +80,7 @@ impl Browser {
             driver.display()
         );
         let options = json!({"moz:firefoxOptions": {
-            "binary": "/usr/bin/firefox-esr",
+            "binary": firefox,
             "args": ["-headless", "--width=1600", "--height=1200"],
             "prefs": {"network.proxy.type": 0},
         }});

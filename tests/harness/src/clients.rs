@@ -60,7 +60,8 @@ pub enum Client {
     /// These check workflows for GitHub and GitLab.
     Actionlint,
     CheckJsonschema,
-    /// The WebDriver for Firefox.
+    /// A second browser, which Ubuntu only has as a snap, and its WebDriver.
+    Firefox,
     Geckodriver,
     /// A script that checks the accessibility of a page.
     Axe,
@@ -113,6 +114,7 @@ impl Client {
             Self::Ntfy => (CondaForge("ntfy=2.21.0"), "bin/ntfy"),
             Self::Actionlint => (CondaForge("actionlint=1.7.12"), "bin/actionlint"),
             Self::CheckJsonschema => (PyPi("check-jsonschema==0.33.0"), ""),
+            Self::Firefox => (CondaForge("firefox=157.0"), "bin/FirefoxApp/firefox"),
             Self::Geckodriver => (CondaForge("geckodriver=0.37.1"), "bin/geckodriver"),
             Self::Axe => (Npm("axe-core@4.14.1"), "node_modules/axe-core/axe.min.js"),
             Self::Traefik => (CondaForge("traefik=3.7.1"), "bin/traefik"),

@@ -332,8 +332,8 @@ fn not_started(step: &RunStep, error: &runtime::Error) -> Error {
     let mut reason = error.fault().map_or_else(|| failure::chain(error), ToString::to_string);
     if !Platform::current().can_run(&step.platform) {
         reason.push_str(&format!(
-            "; this node needs an emulator for programs of {}: install the package qemu-user-static, or \
-             use FROM --platform=$BUILDPLATFORM and a cross compiler",
+            "; this node needs an emulator for programs of {}: install the package qemu-user-static \
+             (on Ubuntu 26.04, qemu-user-binfmt), or use FROM --platform=$BUILDPLATFORM and a cross compiler",
             step.platform
         ));
     }

@@ -50,10 +50,10 @@ impl Help {
 
     /// The help texts of a command and all commands below it, each with the words that select it.
     fn with_subcommands(
-        program: &impl Fn() -> Command,
+        program: &impl Fn() -> Result<Command>,
         words: &[String],
     ) -> Result<Vec<(Vec<String>, Self)>> {
-        let help = Self::of(program(), words)?;
+        let help = Self::of(program()?, words)?;
         let names: Vec<String> = help.commands().map(str::to_owned).collect();
         let mut all = vec![(words.to_vec(), help)];
         for name in names {
@@ -184,7 +184,7 @@ pub(super) fn man_pages(
 
 /// Creates the daemon's configuration file. It lists the options that have only a long form.
 pub(super) fn daemon_options(release: &Release, program: &Path) -> Result<String> {
-    let help = Help::of(release.help_command(program), &[])?;
+    let help = Help::of(release.help_command(program)?, &[])?;
     let mut file = String::from(
         "# Options of the swarm daemon. Restart the service after a change: containers keep running.\n\
          SWARMD_OPTIONS=\"\"\n\n# Available options:\n",

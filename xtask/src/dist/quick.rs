@@ -42,7 +42,7 @@ pub(super) fn mark_programs(directory: &Path, release: &Release) -> Result<()> {
 }
 
 fn read_version(program: &Path, release: &Release) -> Result<String> {
-    let line = output(release.command(program).arg("--version"))?;
+    let line = output(release.command(program)?.arg("--version"))?;
     Ok(line.split_whitespace().nth(1).context("a program prints its name and version")?.to_owned())
 }
 

@@ -10,11 +10,11 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 
 use super::{ARCHITECTURES, Release, output, remove_dir_if_exists, tree};
 use crate::build::{self, BIN_DIR_VAR};
-use crate::{cross, docs, macos, packages, versions};
+use crate::{docs, macos, packages, versions};
 
 /// The directory with the results, in `target`. The name `release` is taken by cargo's profile.
 const SITE_DIR: &str = "release-site";
@@ -45,22 +45,15 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
     let key = key_option.map_or_else(default_key, |file| Ok(file.into()))?;
     let site = Site::new(url, &key)?;
     let directory = super::target_directory()?.join(SITE_DIR);
+    let releases = site.possible_releases()?;
+    let macos_toolchain = macos_toolchain()?;
     site.write(&directory, |staging| {
         // The manual comes first, so that a broken link is reported before the long build.
         docs::pack(staging)?;
-        for architecture in ARCHITECTURES {
-            let release = site.release(architecture)?;
-            if let Err(reason) = prepare_cross_build(&release) {
-                ensure!(!build::is_ci(), "{architecture} needs {reason}");
-                eprintln!("skipped: {architecture} needs {reason}");
-            } else {
-                super::create(&release, staging)?;
-            }
+        for release in &releases {
+            super::create(release, staging)?;
         }
-        site.add_macos_client(staging)?;
-        let has_macos = staging.join(macos::FILE_NAME).exists();
-        ensure!(has_macos || !build::is_ci(), "with CI=true, a release needs swarmctl for macOS");
-        Ok(())
+        macos_toolchain.iter().try_for_each(|toolchain| site.add_macos_client(toolchain, staging))
     })?;
     super::print_sizes(&sorted_files(&directory)?)?;
     println!("Upload these files to {url}. Then this command installs or upgrades swarm:");
@@ -138,16 +131,19 @@ pub(super) fn create_key(file: &Path) -> Result<bool> {
     Ok(true)
 }
 
-/// Installs the compiler for a foreign architecture. The error names what this machine lacks.
-fn prepare_cross_build(release: &Release) -> Result<(), String> {
-    if !release.is_foreign() {
-        return Ok(());
-    }
-    // The programs in that directory would be packed, and they are for this machine.
-    if std::env::var_os(BIN_DIR_VAR).is_some() {
-        return Err(format!("a run without {BIN_DIR_VAR}"));
-    }
-    cross::Compiler::install().map(drop).map_err(|error| format!("a compiler: {error:#}"))
+/// Installs the compiler for macOS. `None` if the release is made without that client.
+fn macos_toolchain() -> Result<Option<macos::Toolchain>> {
+    let toolchain = if std::env::var_os(BIN_DIR_VAR).is_some() {
+        eprintln!("skipped: swarmctl for macOS needs a run without {BIN_DIR_VAR}");
+        None
+    } else {
+        macos::Toolchain::install()?
+    };
+    ensure!(
+        toolchain.is_some() || !build::is_ci(),
+        "with CI=true, a release needs swarmctl for macOS"
+    );
+    Ok(toolchain)
 }
 
 impl Site {
@@ -187,14 +183,32 @@ impl Site {
         Ok(release)
     }
 
-    fn add_macos_client(&self, directory: &Path) -> Result<()> {
-        if std::env::var_os(BIN_DIR_VAR).is_some() {
-            eprintln!("skipped: swarmctl for macOS needs a run without {BIN_DIR_VAR}");
-        } else if let Some(toolchain) = macos::Toolchain::install()? {
-            let mut cargo = toolchain.cargo("build");
-            super::name_site(cargo.arg("--release"), &self.url, &self.public_key);
-            std::fs::copy(macos::link(&mut cargo)?, directory.join(macos::FILE_NAME))?;
+    /// The releases that this machine can build. Outside of CI, the foreign one may be missing.
+    fn possible_releases(&self) -> Result<Vec<Release>> {
+        let mut releases = vec![];
+        for architecture in ARCHITECTURES {
+            let release = self.release(architecture)?;
+            // The programs in that directory would be packed, and they are for this machine.
+            let prepared = if release.is_foreign() && std::env::var_os(BIN_DIR_VAR).is_some() {
+                Err(anyhow!("{architecture} needs a run without {BIN_DIR_VAR}"))
+            } else {
+                release.prepare()
+            };
+            match prepared {
+                Ok(()) => releases.push(release),
+                Err(error) if release.is_foreign() && !build::is_ci() => {
+                    eprintln!("skipped: {error:#}")
+                }
+                Err(error) => return Err(error),
+            }
         }
+        Ok(releases)
+    }
+
+    fn add_macos_client(&self, toolchain: &macos::Toolchain, directory: &Path) -> Result<()> {
+        let mut cargo = toolchain.cargo("build");
+        super::name_site(cargo.arg("--release"), &self.url, &self.public_key);
+        std::fs::copy(macos::link(&mut cargo)?, directory.join(macos::FILE_NAME))?;
         Ok(())
     }
 

@@ -22,7 +22,7 @@ type Topic = (Vec<String>, Help);
 fn reference_page_contains_all_commands() {
     let mut topics = Vec::new();
     for name in ["swarmctl", "swarmd"] {
-        for (mut words, help) in Help::with_subcommands(&|| program(name), &[]).unwrap() {
+        for (mut words, help) in Help::with_subcommands(&|| Ok(program(name)), &[]).unwrap() {
             words.insert(0, name.to_owned());
             topics.push((words, help));
         }

@@ -4,7 +4,7 @@ use super::*;
 
 /// The fake appends each call to the file `$CALLS`. It answers with a machine's addresses (the
 /// second is for the swarm), the SSH configuration and the archive's name, and copies the archive.
-/// It records whether the sources have `.git`. Its build exits with `$BUILD_RESULT`.
+/// It records whether the sources have `.git`. Its build fails for the architectures in `$FAILING`.
 const LIMACTL: &str = r#"#!/bin/sh
 echo "$*" >> "$CALLS"
 case $* in
@@ -13,7 +13,8 @@ case $* in
     *'echo swarmd-'*) echo "$*" | sed 's/.*swarmd-\*/swarmd-1.2.3/' ;;
     'copy swarm-'*) echo built > "$3" ;;
     copy*build.sh*) tar -tzf "$2" | grep -x ./.git/HEAD >> "$CALLS" || true ;;
-    *build.sh*/tmp/dist*) exit "${BUILD_RESULT:-0}" ;;
+    *build.sh*/tmp/dist*) [ -z "${FAILING:-}" ] ;;
+    *'test -s '*) for failing in ${FAILING:-}; do case $* in *$failing) exit 1 ;; esac; done ;;
 esac
 "#;
 
@@ -52,7 +53,7 @@ fn lima_builds_the_archive_once() {
     assert!(!calls.contains("build.sh"), "{calls}");
 
     // A failed build installs nothing and leaves no files.
-    let (is_ok, calls) = up(&[("BUILD_RESULT", "1")]);
+    let (is_ok, calls) = up(&[("FAILING", "x86_64 aarch64")]);
     assert!(!is_ok && !calls.contains("install.sh"), "{calls}");
     assert_eq!(dir.join("target/dist").read_dir().unwrap().count(), 0);
 
@@ -79,18 +80,27 @@ fn lima_builds_a_release_for_both_architectures_with_its_client() {
     let (dir, search_path) = fake_lima("lima-dist");
     tree::create(&dir.join("cargo"), CARGO.as_bytes(), 0o755).unwrap();
     output(Command::new("cp").arg("-r").arg(build::root().join("deploy")).arg(&dir.path)).unwrap();
-    let dist = |architectures: &[&str]| {
+    let dist_with = |architectures: &[&str], failing: &str| {
         let mut shell = Command::new("sh");
         shell.arg(dir.join("deploy/lima/swarm.sh")).arg("dist").args(architectures).env_clear();
-        output(shell.env("PATH", &search_path).env("CALLS", dir.join("calls")))
+        output(
+            shell.env("PATH", &search_path).env("CALLS", dir.join("calls")).env("FAILING", failing),
+        )
     };
+    let dist = |architectures: &[&str]| dist_with(architectures, "");
     assert!(dist(&[]).unwrap_err().to_string().contains("use a clone"));
     tree::create(&dir.join(".git/HEAD"), b"", 0o644).unwrap();
     assert!(dist(&["arm64"]).unwrap_err().to_string().contains("use x86_64 or aarch64"));
     assert!(!dir.join("calls").exists());
 
+    // A failure keeps the finished archive, and its remedy builds only the other one.
+    let error = dist_with(&[], "x86_64").unwrap_err().to_string();
+    assert!(error.ends_with("swarm.sh dist x86_64`"), "{error}");
+    assert!(dir.join("target/dist/swarmd-1.2.3-aarch64.tar.gz").exists());
+    assert!(!dir.join("target/dist/VERSION-x86_64").exists());
+
     tree::create(&dir.join("target/dist/swarmd-0.0.1-x86_64.tar.gz"), b"", 0o644).unwrap();
-    dist(&[]).unwrap();
+    dist(&["x86_64"]).unwrap();
     let files = output(Command::new("ls").env("LC_ALL", "C").arg(dir.join("target/dist"))).unwrap();
     assert_eq!(
         files.replace('\n', " "),

@@ -1,5 +1,7 @@
 //! Tests of the packages and of `deploy` that create Debian systems or need large tools.
 
+mod vagrant;
+
 use std::path::Path;
 use std::process::Stdio;
 
@@ -129,7 +131,7 @@ const BUILD_IN_ROOT: &str = r#"
     cd root/dist
     sha256sum --check swarmd-*.sha256
     tar -xzf swarmd-*.tar.gz -C ../..
-    ls . ../var/tmp"#;
+    LC_ALL=C ls . ../var/tmp"#;
 
 /// Debian's Rust compiles xtask, which packs the programs of the tests. With `COMPILE=1`, it also
 /// compiles the programs, which takes as long as all other tests.
@@ -142,7 +144,7 @@ fn build_script_creates_an_archive_whose_demo_runs() {
     let directory = TempDir::new("build");
     let mut create = Command::new("mmdebstrap");
     create.args(["--quiet", "--variant=apt", "--dpkgopt=force-unsafe-io"]);
-    if let Err(error) = output(create.arg("bookworm").arg(directory.join("root"))) {
+    if let Err(error) = output(create.arg("trixie").arg(directory.join("root"))) {
         println!("missing: cannot create a Debian system: {error:#}");
         return;
     }
@@ -160,7 +162,7 @@ fn build_script_creates_an_archive_whose_demo_runs() {
     let name = format!("swarmd-{}-{}", env!("CARGO_PKG_VERSION"), release().architecture);
     // `ls` at the end of `BUILD_IN_ROOT` finds only the results, and no temporary files.
     let files = format!(
-        ".:\nVERSION-{}\n{name}.tar.gz\n{name}.tar.gz.sha256\n\n../var/tmp:\n",
+        ".:\nVERSION-{}\nswarmctl\n{name}.tar.gz\n{name}.tar.gz.sha256\n\n../var/tmp:\n",
         release().architecture
     );
     assert!(log.ends_with(&files), "{log}");
@@ -223,115 +225,6 @@ fn check_on_debian(codename: &str) -> Result<Vec<String>> {
     assert!(messages.contains("swarmd is not executable"), "{messages}");
     let is_ours = |line: &&str| line.contains("swarmd") && !line.contains("is not executable");
     Ok(messages.lines().filter(is_ours).map(str::to_owned).collect())
-}
-
-#[test]
-fn vagrantfile_is_valid() {
-    if !has_tool("vagrant") {
-        return;
-    }
-    let directory = TempDir::new("vagrant");
-    let archive = directory.join("swarmd.tar.gz");
-    for file in [&archive, &directory.join("swarmd.tar.gz.sha256")] {
-        std::fs::write(file, "").unwrap();
-    }
-    let vagrant = |arguments: &[&str], archive: &Path| {
-        let mut command = Command::new("vagrant");
-        command.args(arguments).current_dir(build::root().join("deploy/vagrant"));
-        command.env("VAGRANT_HOME", directory.join("home"));
-        command.env("VAGRANT_DOTFILE_PATH", directory.join("state"));
-        output(command.env("SWARM_ARCHIVE", archive).env("SWARM_MANAGERS", "3"))
-    };
-    // The libvirt plugin also validates the settings of its machines. Without it, `-p` skips them.
-    let plugins = vagrant(&["plugin", "list"], &archive).unwrap();
-    let validate =
-        if plugins.contains("vagrant-libvirt") { &["validate"][..] } else { &["validate", "-p"] };
-    vagrant(validate, &archive).unwrap();
-    for (invalid, message) in
-        [("/missing.tar.gz", "no such file"), ("http://example.org/a.tar.gz", "use an https URL")]
-    {
-        let error = vagrant(validate, invalid.as_ref()).unwrap_err().to_string();
-        assert!(error.contains(message), "{error}");
-    }
-}
-
-/// Prints the name and source of the first machine's box for each provider.
-const PRINT_BOXES: &str = r#"
-    vagrantfile = Vagrant::Environment.new.vagrantfile
-    boxes = Vagrant::BoxCollection.new(Pathname.new(ENV["VAGRANT_HOME"]))
-    %i[virtualbox libvirt].each do |provider|
-      vm = vagrantfile.machine_config(:"manager-1", provider, boxes, nil, false)[:config].vm
-      puts [vm.box, Array(vm.box_url).first].join(" ")
-    end"#;
-
-/// The default boxes are downloaded without Vagrant's catalog. An empty `SWARM_BOX` selects them.
-#[test]
-fn vagrant_needs_no_registry_and_takes_any_box() {
-    if !has_tool("vagrant") {
-        return;
-    }
-    let directory = TempDir::new("boxes");
-    let boxes = |setting: &str| {
-        let mut ruby = Command::new("ruby");
-        ruby.args(["-rvagrant", "-e", PRINT_BOXES]);
-        ruby.current_dir(build::root().join("deploy/vagrant"));
-        ruby.env("VAGRANT_HOME", &directory.path);
-        ruby.env("VAGRANT_DOTFILE_PATH", directory.join("state"));
-        output_of_success(ruby.env("SWARM_BOX", setting))
-    };
-    // Each output has two lines: one for VirtualBox and one for libvirt.
-    let defaults = boxes("");
-    assert_eq!(defaults.matches(" https://dl.rockylinux.org/").count(), 2);
-    assert!(defaults.contains("-Vbox.") && defaults.contains("-Libvirt."));
-    assert_eq!(boxes("my/debian"), "my/debian \n".repeat(2));
-    for (setting, end) in [
-        ("https://example.org/a", " https://example.org/a\n"),
-        ("boxes/a.box", "/deploy/vagrant/boxes/a.box\n"),
-    ] {
-        let found = boxes(setting);
-        assert!(found.starts_with("swarm-") && found.ends_with(end), "{found}");
-    }
-}
-
-/// Runs the step of `vagrant up` that downloads a box, nested as providers do it, and prints the
-/// address instead of downloading.
-const PRINT_DOWNLOAD: &str = r#"
-    include Vagrant::Action
-    environment = Vagrant::Environment.new
-    machine = environment.machine(:"manager-1", :libvirt)
-    Builtin::HandleBox.define_method(:call) { |env| puts env[:machine].config.vm.box_url }
-    Condition = Struct.new(:app, :env) { def call(env) = app.call(env) }
-    steps = Builder.build(Builtin::Call, Condition) { |_, nested| nested.use Builtin::HandleBox }
-    environment.action_runner.run(steps, machine: machine, action_name: :machine_action_up)"#;
-
-/// Stands in for curl. Only the address that ends with `$ANSWERING` exists.
-const CURL: &str = r#"#!/bin/sh
-case $* in *"$ANSWERING") ;; *) exit 22 ;; esac
-"#;
-
-#[test]
-fn vagrant_downloads_the_box_from_the_address_that_answers() {
-    if !has_tool("vagrant") {
-        return;
-    }
-    let directory = TempDir::new("box-address");
-    tree::create(&directory.join("curl"), CURL.as_bytes(), 0o755).unwrap();
-    let download = |answering: &str, setting: &str| {
-        let mut ruby = Command::new("ruby");
-        ruby.args(["-rvagrant", "-e", PRINT_DOWNLOAD]);
-        ruby.current_dir(build::root().join("deploy/vagrant"));
-        ruby.env("PATH", format!("{}:/usr/bin:/bin", directory.path.display()));
-        ruby.env("VAGRANT_HOME", directory.join("home"));
-        ruby.env("VAGRANT_DOTFILE_PATH", directory.join("state"));
-        output(ruby.env("ANSWERING", answering).env("SWARM_BOX", setting))
-    };
-    for ending in ["64.vagrant.libvirt.box", "64.box"] {
-        let address = download(ending, "").unwrap();
-        assert!(address.ends_with(&format!("{ending}\n")), "{address}");
-    }
-    let error = download("nothing", "").unwrap_err().to_string();
-    assert!(error.contains("SWARM_BOX=URL vagrant up"), "{error}");
-    assert_eq!(download("nothing", "https://example.org/a").unwrap(), "https://example.org/a\n");
 }
 
 #[test]

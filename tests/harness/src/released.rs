@@ -10,7 +10,7 @@ use crate::{Programs, run};
 
 pub const LAST: Release =
     Release { commit: include_str!("../../released/commit.txt").trim_ascii() };
-/// The last release whose proxies cannot protect a route.
+/// The last release whose proxies cannot protect a route, and whose volumes have no owners.
 pub const V0_3_0: Release = Release { commit: "4ca22c6979ef266248bd5ec83113aac1e2f327b6" };
 
 /// Names a directory that already has the programs of the last release.

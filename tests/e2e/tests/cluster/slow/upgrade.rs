@@ -24,13 +24,17 @@ const PORT: u16 = 8080;
 /// Forms a swarm with the programs of the last release. Returns it with the old and the new
 /// programs, or `None` if the test is skipped.
 fn old_swarm() -> Option<(Lab, Programs, Programs)> {
-    if let Some(reason) = released::LAST.unavailable() {
+    swarm_of(&released::LAST)
+}
+
+fn swarm_of(release: &released::Release) -> Option<(Lab, Programs, Programs)> {
+    if let Some(reason) = release.unavailable() {
         skip(&reason);
         return None;
     }
     let mut lab = harness::lab()?;
     let new = lab.programs().clone();
-    let old = released::LAST.programs(&new, Path::new(env!("CARGO_TARGET_TMPDIR"))).unwrap();
+    let old = release.programs(&new, Path::new(env!("CARGO_TARGET_TMPDIR"))).unwrap();
     lab.install(old.clone());
     lab.form_swarm(MANAGERS, WORKERS).unwrap();
     lab.load_example("1").unwrap(); // The image `web:1`.

@@ -75,7 +75,8 @@ impl Backups for BackupService {
         request: Request<SetupRequest>,
     ) -> Result<Response<SetupResponse>, Status> {
         let environment = self.environment()?;
-        let api = environment.control.caught_up_api().await?;
+        let api = environment.control.started_api().await?;
+        api.catch_up_for_write().await.map_err(status::of)?;
         let SetupRequest { repository, skips_tests } = request.into_inner();
         let Some(message) = repository else {
             api.remove_backups().await.map_err(status::of)?;
@@ -142,6 +143,7 @@ impl Backups for BackupService {
             Repository { is_read_only: true, ..destination(repository.unwrap_or_default())? };
         let environment = self.environment()?;
         let backup = SwarmBackup::begin(&environment).await.map_err(Status::failed_precondition)?;
+        backup.pin_image(&destination.image).await.map_err(Status::failed_precondition)?;
         let (fetched, rival) = backup
             .fetch(&destination, &snapshot.to_ascii_lowercase())
             .await

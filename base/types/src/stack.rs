@@ -3,6 +3,7 @@
 pub mod volumes;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +20,8 @@ pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 /// Label of a service that contains its image as written in the stack file, as in Docker.
 pub const STACK_IMAGE_LABEL: &str = "com.docker.stack.image";
 
-/// The meaning that the files of a stack have.
+/// The meaning that the files of a stack have. Code asks for one of its properties, and not which
+/// rules these are, unless it selects, converts or reads the files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rules {
     /// That of `docker stack deploy`.
@@ -27,6 +29,59 @@ pub enum Rules {
     Docker,
     /// That of `docker compose up`: what shares a directory runs together, with that directory.
     Compose,
+}
+
+/// Defines a method of [`Rules`] for each row `name: Type = Docker's value, Compose's value;`.
+macro_rules! properties {
+    ($($(#[$doc:meta])+ $name:ident: $type:ty = $docker:expr, $compose:expr;)+) => {
+        impl Rules {$(
+            $(#[$doc])+
+            #[must_use]
+            pub const fn $name(self) -> $type {
+                match self {
+                    Self::Docker => $docker,
+                    Self::Compose => $compose,
+                }
+            }
+        )+}
+    };
+}
+
+properties! {
+    /// A task gets health checks as soon as it listens, and not only after their interval.
+    probes_once_listening: bool = false, true;
+    /// The time that a task has to become healthy. Compose never stops an unhealthy container, so
+    /// the health checks of published files often leave no time to create a database.
+    start_period_min: Duration = Duration::ZERO, Duration::from_mins(15);
+    /// Other services reach a task while it starts, if its service has no healthy one.
+    is_reachable_while_starting: bool = false, true;
+    /// The only replica has the names of its service in its `/etc/hosts`.
+    has_own_names_in_hosts: bool = false, true;
+    /// A service that is no job can complete its work, as a migration does. Until it ends, it looks
+    /// like a server, so a deployment keeps watching the services that run.
+    completes_without_job: bool = false, true;
+
+    /// The paths beside the files are sent, and become volumes.
+    sends_paths: bool = false, true;
+    /// A volume without a name gets one, so that its data outlasts a task.
+    names_unnamed_volumes: bool = false, true;
+    /// A mount of the type tmpfs can have any options.
+    allows_tmpfs_options: bool = false, true;
+    /// A writable bind mount ties its service to the node that has the data.
+    binds_tie_to_node: bool = false, true;
+    /// Services and replicas that share data or `docker.sock` run, move and are restored together.
+    keeps_sharers_together: bool = false, true;
+    /// All services of the stack prefer the same node.
+    prefers_one_node: bool = false, true;
+
+    /// A deployment expects crashes while the other services of the stack start. Many published
+    /// files give their database no health check, so it runs while it still creates its files.
+    expects_early_crashes: bool = false, true;
+    /// The progress of a deployment describes the application as a whole: it omits the steps of each
+    /// service from a log, counts those that have completed, and says what runs after a failure.
+    summarizes_progress: bool = false, true;
+    /// The error about a port for the web that is taken suggests a route.
+    suggests_routes: bool = false, true;
 }
 
 impl std::fmt::Display for Rules {

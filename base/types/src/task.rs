@@ -239,7 +239,7 @@ impl TaskSpec {
     /// Whether one of its mounts stands for a path beside the Compose file.
     #[must_use]
     pub fn is_project_path(&self, mount: &Mount) -> bool {
-        self.compose.is_some()
+        self.rules().sends_paths()
             && mount.kind == MountKind::Volume
             && Derived::of(&mount.source).is_some_and(|(_, kind)| kind != Derived::Unnamed)
     }

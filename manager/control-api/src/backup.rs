@@ -426,7 +426,8 @@ pub(crate) fn check_shared_volumes(state: &State, service: &Service) -> Result<(
     for other in state.services().filter(|other| other.id != service.id) {
         // Under Compose's rules, services share volumes that no user has declared, and a restore
         // omits what another one has brought back.
-        let may_share = service.spec.task.compose.is_some() && other.spec.task.compose.is_some();
+        let may_share = service.spec.task.rules().keeps_sharers_together()
+            && other.spec.task.rules().keeps_sharers_together();
         let problem = match (own_backup, other.spec.backup()) {
             (Some(own), Some(theirs))
                 if may_share && own.failover.max(theirs.failover).is_zero() =>

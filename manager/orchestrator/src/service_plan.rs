@@ -9,17 +9,12 @@ use types::feature_level::SERVICE_LABELS_LEVEL;
 use types::id::RandomSource;
 use types::route::Route;
 use types::service::ServiceMode;
-use types::stack::Rules;
 use types::update::UpdateState;
 use types::{
     Labels, NodeId, Service, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
 };
 
 use crate::restart;
-
-/// Time to become healthy under Compose's rules. Compose never stops an unhealthy container, so the
-/// health checks of published files often leave no time to create a database.
-const COMPOSE_START_PERIOD: Duration = Duration::from_secs(15 * 60);
 
 /// The planned actions, and the times at which to process the service again.
 pub(crate) struct ServicePlan<'a> {
@@ -82,7 +77,7 @@ impl TaskTemplate {
             // update continues regardless, stopping each slow task would keep the service down.
             start_period_min: match service.rollout().working {
                 Working::Previous if !has_completed => Duration::ZERO,
-                _ => start_period_min(&spec.task),
+                _ => spec.task.rules().start_period_min(),
             },
             routes,
             spec: spec.task.clone(),
@@ -101,7 +96,7 @@ impl TaskTemplate {
             service_labels: task.service_labels.clone(),
             routes: task.routes.clone(),
             listen_timeout: None,
-            start_period_min: start_period_min(&task.spec),
+            start_period_min: task.spec.rules().start_period_min(),
             node: None,
             quick_failures: 0,
         }
@@ -119,13 +114,6 @@ impl TaskTemplate {
     /// The same template for a task that must run on this node.
     pub(crate) fn on_node(self, node: NodeId) -> Self {
         Self { node: Some(node), ..self }
-    }
-}
-
-fn start_period_min(spec: &TaskSpec) -> Duration {
-    match spec.rules() {
-        Rules::Compose => COMPOSE_START_PERIOD,
-        Rules::Docker => Duration::ZERO,
     }
 }
 
@@ -186,7 +174,7 @@ impl<'a> ServicePlan<'a> {
         let is_single = service.spec.mode == ServiceMode::Replicated { replicas: 1 };
         let task = Task {
             node_id,
-            has_service_names: is_single && template.spec.rules() == Rules::Compose,
+            has_service_names: is_single && template.spec.rules().has_own_names_in_hosts(),
             start_period_min: template.start_period_min,
             spec: template.spec,
             spec_version: template.spec_version,
@@ -216,9 +204,12 @@ pub(crate) fn set_desired(task: &Task, desired: TaskState) -> Action {
 #[cfg(test)]
 mod tests {
     use types::deployment::Rollout;
+    use types::stack::Rules;
     use types::update::UpdateStatus;
 
     use super::*;
+
+    const COMPOSE_START_PERIOD: Duration = Duration::from_mins(15);
 
     #[test]
     fn tasks_of_compose_may_start_slowly_except_in_an_update() {

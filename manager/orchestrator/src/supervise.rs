@@ -217,7 +217,7 @@ fn rebooted_node(context: &ServiceContext<'_>, task: &Task) -> Option<NodeId> {
     let node = context.node_of(task)?;
     let returns = task.was_lost()
         && task.spec.lasting_data().is_none()
-        && task.spec.compose.is_none()
+        && !task.spec.rules().prefers_one_node()
         && !context.is_outdated(task)
         && node.status.state == NodeState::Ready
         && node.spec.availability == Availability::Active;

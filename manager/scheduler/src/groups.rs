@@ -12,7 +12,6 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use store::State;
 use types::resources::Resources;
-use types::stack::Rules;
 use types::{Node, NodeId, Service, ServiceId, Task};
 use volumes::{Bond, Group, Placement, Volumes, has_volumes};
 
@@ -133,7 +132,10 @@ impl<'s> Groups<'s> {
 
     /// A number that identifies the group of a task in this pass.
     pub(crate) fn find(&mut self, volumes: &Volumes<'s>, task: &Task, bond: Bond) -> Option<usize> {
-        if bond == Bond::Volumes && !has_volumes(&task.spec) && task.spec.rules() == Rules::Docker {
+        if bond == Bond::Volumes
+            && !has_volumes(&task.spec)
+            && !task.spec.rules().keeps_sharers_together()
+        {
             return None;
         }
         if let Some(position) = self.positions.get(&(task.service_id, bond)) {
@@ -161,7 +163,7 @@ impl<'s> Groups<'s> {
             let users = volumes.socket_users(group.members[0]);
             let mut sockets: BTreeSet<_> =
                 users.filter_map(|user| survey.last_node(user.id)).collect();
-            if task.spec.rules() == Rules::Compose {
+            if task.spec.rules().prefers_one_node() {
                 preferred.push(sockets);
                 if task.spec.placement.preferences.is_empty() {
                     let site = known_site.get_or_insert_with(|| survey.site(group, bond));

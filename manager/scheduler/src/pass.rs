@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use store::{Action, State, TASKS_PER_PLAN};
 use types::fitness::DiskState;
-use types::stack::Rules;
 use types::{NodeId, Task, TaskState, TaskStatus, Timestamp};
 use volumes::{Bond, Placement, Volumes, has_volumes};
 
@@ -104,7 +103,7 @@ impl<'a> Pass<'a> {
             // A task that only prefers the node of its stack leaves the room to those that need it.
             let yields = group.is_none()
                 && task.is_some_and(|task| {
-                    task.spec.rules() == Rules::Compose && task.spec.lasting_data().is_none()
+                    task.spec.rules().prefers_one_node() && task.spec.lasting_data().is_none()
                 });
             ranked.push(((yields, rank), (key, batch)));
         }
@@ -278,7 +277,7 @@ impl<'a> Pass<'a> {
         if requirements.nodes.is_some_and(|nodes| nodes.len() <= 1) {
             return Ok(None);
         }
-        let is_bound = task.spec.rules() == Rules::Compose
+        let is_bound = task.spec.rules().keeps_sharers_together()
             && self.groups.find(&self.volumes, task, Bond::Volumes).is_some();
         let mut selected: Option<BTreeSet<NodeId>> = None;
         for bond in [Bond::Volumes, Bond::Stack] {

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use store::State;
 use types::fitness::DiskState;
-use types::stack::Rules;
 use types::{NodeId, Service, ServiceId, Task, TaskId};
 use volumes::{Bond, Group, Placement, Volumes, runs_on_one_node, written_binds};
 
@@ -35,7 +34,7 @@ pub fn nodes_of_sources(
 ) -> BTreeMap<String, Result<NodeId, NoNode>> {
     let services = state.services_of_stack(stack).map(|service| &**service);
     let members: Vec<&Service> = services
-        .filter(|service| service.spec.task.rules() == Rules::Compose)
+        .filter(|service| service.spec.task.rules().sends_paths())
         .filter(|service| runs_on_one_node(&service.spec))
         .collect();
     let mut users: BTreeMap<&String, Vec<&Service>> = BTreeMap::new();

@@ -9,7 +9,6 @@ use types::dependency::{Dependency, DependencyCondition};
 use types::deployment::{Stage, Working};
 use types::node::NodeState;
 use types::service::{JobIteration, ServiceMode};
-use types::stack::Rules;
 use types::task::RestartCondition;
 use types::update::UpdateState;
 use types::{NodeId, Service, Task, TaskState};
@@ -138,7 +137,7 @@ impl State {
             return service.spec.mode.replicas().unwrap_or(0);
         }
         let task = &service.spec.task;
-        if task.rules() != Rules::Compose
+        if !task.rules().completes_without_job()
             || task.restart_policy.condition == RestartCondition::Any
             || service.spec.mode.is_job()
         {

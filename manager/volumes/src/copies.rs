@@ -216,7 +216,7 @@ pub(crate) fn may_be_truncated(reports: &[NodeVolume]) -> bool {
 #[must_use]
 pub fn is_evicted(state: &State, task: &Task) -> bool {
     // Under Compose's rules, a task without mounts can belong to a group.
-    (!task.spec.container.mounts.is_empty() || task.spec.compose.is_some())
+    (!task.spec.container.mounts.is_empty() || task.spec.rules().keeps_sharers_together())
         && state.volume_moves().iter().any(|moving| moving.evicts(task.id))
 }
 

@@ -12,7 +12,7 @@ use std::path::Path;
 
 use types::container_spec::Mount;
 use types::service::ServiceMode;
-use types::stack::{Rules, STACK_LABEL};
+use types::stack::STACK_LABEL;
 use types::{NodeId, Service, ServiceSpec, Task};
 
 use crate::mounts::lasting_volumes;
@@ -51,7 +51,7 @@ pub fn is_single(spec: &ServiceSpec) -> bool {
 #[must_use]
 pub fn runs_on_one_node(spec: &ServiceSpec) -> bool {
     let task = &spec.task;
-    if is_single(spec) || task.rules() == Rules::Docker || spec.mode.is_global() {
+    if is_single(spec) || !task.rules().keeps_sharers_together() || spec.mode.is_global() {
         return is_single(spec);
     }
     let spreads = task.placement.max_replicas > 0 || !task.placement.preferences.is_empty();
@@ -79,7 +79,7 @@ impl<'s> Volumes<'s> {
         let group = match bond {
             Bond::Volumes => self.sharers(service),
             Bond::Stack => {
-                if service.spec.task.rules() == Rules::Docker {
+                if !service.spec.task.rules().prefers_one_node() {
                     self.socket_users(service).next()?;
                 }
                 let stack = self.state.services_of_stack(service.spec.labels.get(STACK_LABEL)?);
@@ -136,7 +136,7 @@ impl<'s> Volumes<'s> {
     /// Whether `docker.sock` binds a service to the others of its stack, and is no mere preference.
     fn needs_socket_node(&self, service: &'s Service) -> bool {
         let spec = &service.spec;
-        spec.task.rules() == Rules::Compose
+        spec.task.rules().keeps_sharers_together()
             && runs_on_one_node(spec)
             && spec.task.placement.constraints.is_empty()
             && self.socket_users(service).next().is_some()
@@ -158,7 +158,7 @@ impl<'s> Volumes<'s> {
     /// The members of a service's group that move with it under Compose's rules, including itself.
     #[must_use]
     pub fn companions(&self, service: &'s Service) -> Vec<&'s Service> {
-        if service.spec.task.rules() == Rules::Docker || !runs_on_one_node(&service.spec) {
+        if !service.spec.task.rules().keeps_sharers_together() || !runs_on_one_node(&service.spec) {
             return vec![];
         }
         self.sharers(service).members

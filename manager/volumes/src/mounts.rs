@@ -2,7 +2,6 @@
 
 use template::task::{TaskNode, expand};
 use types::container_spec::{Mount, MountKind};
-use types::stack::Rules;
 use types::volume_layout::is_data_path;
 use types::{Node, Platform, Service, Task, TaskId, TaskSpec, Timestamp};
 
@@ -15,7 +14,8 @@ pub fn is_data_bind(mount: &Mount) -> bool {
 /// The bind mounts that tie a task to their node. Under Docker's rules, none does.
 pub fn written_binds(spec: &TaskSpec) -> impl Iterator<Item = &Mount> {
     let mounts = spec.container.mounts.iter();
-    mounts.filter(|mount| spec.rules() == Rules::Compose && !mount.read_only && is_data_bind(mount))
+    mounts
+        .filter(|mount| spec.rules().binds_tie_to_node() && !mount.read_only && is_data_bind(mount))
 }
 
 /// Whether tasks with this spec can depend on the volumes of nodes.

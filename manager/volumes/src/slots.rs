@@ -141,7 +141,7 @@ impl<'s> Volumes<'s> {
     /// Whether the slots of a service are meant to have different copies under this name.
     pub(crate) fn has_rival_slots(&self, claim: &Claim<'_>) -> bool {
         let task = claim.task;
-        let shares_copy = task.spec.compose.is_some()
+        let shares_copy = task.spec.rules().keeps_sharers_together()
             && self.state.service(task.service_id).is_some_and(|own| runs_on_one_node(&own.spec));
         !shares_copy && !has_slot_in_name(claim.mount)
     }

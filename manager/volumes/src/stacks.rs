@@ -126,7 +126,7 @@ impl<'s> Volumes<'s> {
 
     /// The services with Compose's rules in the stack of one that has them, including that one.
     pub fn compose_services_beside(&self, service: &Service) -> impl Iterator<Item = &'s Service> {
-        let has_rules = |service: &Service| service.spec.task.rules() == Rules::Compose;
+        let has_rules = |service: &Service| service.spec.task.rules().keeps_sharers_together();
         let stack = service.spec.labels.get(STACK_LABEL).filter(|_| has_rules(service));
         let services = stack.into_iter().flat_map(|stack| self.state.services_of_stack(stack));
         services.map(|sibling| &**sibling).filter(move |sibling| has_rules(sibling))
@@ -138,7 +138,7 @@ impl<'s> Volumes<'s> {
         task: &Task,
         by_volumes: Option<Placement>,
     ) -> Option<Placement> {
-        if task.spec.rules() == Rules::Docker {
+        if !task.spec.rules().keeps_sharers_together() {
             return by_volumes;
         }
         let by_data =

@@ -112,7 +112,7 @@ impl Probe {
 
     /// Whether a container under these rules gets [`EarlyChecks`].
     pub(crate) fn checks_early(&self, rules: Rules) -> bool {
-        rules == Rules::Compose && !self.has_start_interval
+        rules.probes_once_listening() && !self.has_start_interval
     }
 
     /// Waits until the container is healthy. Returns the reason if it becomes unhealthy. The end of

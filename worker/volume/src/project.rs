@@ -111,7 +111,7 @@ impl VolumeStore {
         for (request, mount) in requests.iter().zip(mounts) {
             // An external volume can have such a name by chance, but its mount has no stack.
             let own_stack = request.options.labels.get(STACK_LABEL).map(String::as_str);
-            if task.spec.compose.is_some()
+            if task.spec.rules().sends_paths()
                 && stack_of(&request.name).is_some_and(|stack| own_stack == Some(stack))
             {
                 by_volume.entry(request.name.as_str()).or_default().push(mount);

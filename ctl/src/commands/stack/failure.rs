@@ -9,7 +9,6 @@ use proto::control::RollbackStackRequest;
 use tonic::Code;
 use types::change_plan::ObjectEffect;
 use types::deployment::Outcome;
-use types::stack::Rules;
 use types::update::UpdateState;
 use types::{ChangePlan, Service};
 
@@ -131,7 +130,7 @@ pub(super) async fn with_present_state(
     stack: &str,
     unfinished: &[Service],
 ) -> Error {
-    if unfinished.iter().all(|service| service.spec.task.rules() == Rules::Docker) {
+    if unfinished.iter().all(|service| !service.spec.task.rules().summarizes_progress()) {
         return error;
     }
     let listed = tokio::time::timeout(STATE_TIMEOUT, all_services(connection, stack)).await;

@@ -498,7 +498,7 @@ pub(super) fn untied_bind_mount(
     let spec = &service.spec;
     let is_tied_by_volume =
         mounts(service).iter().any(|other| survey.is_local_volume(service, other));
-    let is_tied_by_rules = spec.task.compose.is_some() && runs_on_one_node(spec);
+    let is_tied_by_rules = spec.task.rules().keeps_sharers_together() && runs_on_one_node(spec);
     if spec.mode.replicas().is_none()
         || is_tied_by_rules
         || is_tied_by_volume

@@ -12,7 +12,6 @@ use types::deployment::{Outcome, Rollout, Stage, Working};
 use types::feature_level::required_level;
 use types::service::ServiceMode::Replicated;
 use types::service::labels::{AUTOSCALE, BACKUP};
-use types::stack::Rules;
 use types::{Service, ServiceId, ServiceSpec, Task, TaskState, Timestamp, Version};
 
 use super::{ServiceChanged, dependencies, settings};
@@ -202,7 +201,7 @@ fn keep_rules(stored: &ServiceSpec, spec: &mut ServiceSpec) -> Result<(), Error>
     // `docker stack deploy` sends the paths of the laptop as bind mounts.
     let mut paths = old.container.mounts.iter().filter(|mount| old.is_project_path(mount));
     let replaced = paths.find(|mount| {
-        spec.task.rules() == Rules::Docker
+        !spec.task.rules().sends_paths()
             && spec
                 .task
                 .container

@@ -167,7 +167,7 @@ fn left_volume(volumes: &Volumes<'_>, new: &TaskSpec, mount: &Mount) -> Option<S
 /// The lines of an override file that replace a port which is taken, if it is one for the web.
 pub(super) fn route_advice(spec: &ServiceSpec, taken: &PublishedPort) -> Option<String> {
     let is_web = |port: &&PublishedPort| matches!(port.published_port, 80 | 443);
-    if spec.task.rules() == Rules::Docker || !is_web(&taken) || taken.protocol != Protocol::Tcp {
+    if !spec.task.rules().suggests_routes() || !is_web(&taken) || taken.protocol != Protocol::Tcp {
         return None;
     }
     let key = spec.name.strip_prefix(spec.labels.get(STACK_LABEL)?)?.strip_prefix('_')?;

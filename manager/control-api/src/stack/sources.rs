@@ -7,8 +7,8 @@ use store::{Kind, State};
 use types::constraint::all_match;
 use types::container_spec::Mount;
 use types::feature_level::{COMPOSE_LEVEL, supports};
+use types::stack::STACK_LABEL;
 use types::stack::volumes::Derived;
-use types::stack::{Rules, STACK_LABEL};
 use types::{NodeId, Service};
 use volumes::{Obstacle, Volumes, hostname, named_volumes, runs_on_one_node};
 
@@ -98,7 +98,7 @@ impl Draft<'_> {
 
 fn compose_services<'s>(state: &'s State, stack: &str) -> Vec<&'s Service> {
     let services = state.services_of_stack(stack).map(|service| &**service);
-    services.filter(|service| service.spec.task.rules() == Rules::Compose).collect()
+    services.filter(|service| service.spec.task.rules().sends_paths()).collect()
 }
 
 /// The problem of a service with a path, if its tasks must be on several nodes.

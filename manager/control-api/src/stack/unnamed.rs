@@ -7,8 +7,8 @@ use std::sync::Arc;
 use types::ServiceSpec;
 use types::container_spec::{Mount, MountKind, clean_path};
 use types::deployer::CONFINED_LABEL;
+use types::stack::STACK_LABEL;
 use types::stack::volumes::{FROM_IMAGE_LABEL, unnamed_volume};
-use types::stack::{Rules, STACK_LABEL};
 
 use crate::ControlApi;
 
@@ -22,7 +22,7 @@ impl ControlApi {
     ) -> Option<String> {
         // Each completion of a job has its own slot, and would leave a volume behind.
         let has_many_runs = spec.mode.is_job() && !volumes::is_single(spec);
-        if spec.task.rules() == Rules::Docker || has_many_runs {
+        if !spec.task.rules().names_unnamed_volumes() || has_many_runs {
             return None;
         }
         let stack = spec.labels.get(STACK_LABEL)?.clone();

@@ -39,7 +39,7 @@ pub(super) fn check_tmpfs_options(task: &TaskSpec) -> Checked {
     for (index, mount) in task.container.mounts.iter().enumerate() {
         for option in &mount.tmpfs_options {
             let field = format!("ContainerSpec.Mounts[{index}].TmpfsOptions.Options");
-            if task.compose.is_none() {
+            if !task.rules().allows_tmpfs_options() {
                 let problem =
                     format!("{option:?} is not supported for services: use exec or noexec");
                 return Err(Invalid::new(field, problem));

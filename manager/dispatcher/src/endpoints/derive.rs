@@ -13,7 +13,6 @@ use types::endpoint_table::{
 };
 use types::network::{DATA_PATH_PORT_DEFAULT, NetworkAttachment, PublishMode};
 use types::node::NodeDescription;
-use types::stack::Rules;
 use types::trial::{Side, TrialState};
 use types::{Meta, Network, NetworkId, Node, NodeId, Service, ServiceId, Task, TaskId, TaskState};
 
@@ -70,7 +69,9 @@ fn is_up(node: Option<&Node>) -> bool {
 pub(super) fn early_clients(task: &Task) -> EarlyClients {
     if task.status.state >= TaskState::Running || !task.is_runnable() {
         EarlyClients::None
-    } else if task.status.state == TaskState::Starting && task.spec.rules() == Rules::Compose {
+    } else if task.status.state == TaskState::Starting
+        && task.spec.rules().is_reachable_while_starting()
+    {
         EarlyClients::All
     } else {
         EarlyClients::Itself
@@ -340,6 +341,7 @@ pub(super) fn mesh_address(state: &State, node: &Node) -> Option<IpAddr> {
 #[cfg(test)]
 mod tests {
     use types::TaskState::{Ready, Running, Shutdown, Starting};
+    use types::stack::Rules;
 
     use super::*;
 

@@ -408,7 +408,7 @@ fn all_users<'s>(state: &'s State, node: &Node) -> Vec<VolumeUser<'s>> {
     for service in state.services().filter(|service| !service.spec.mode.is_global()) {
         let spec = &service.spec;
         let mut names = Vec::from_iter(named_volumes(&spec.task).map(|mount| mount.source.clone()));
-        if spec.task.compose.is_some() && runs_on_one_node(spec) {
+        if spec.task.rules().keeps_sharers_together() && runs_on_one_node(spec) {
             // The volumes of its slots belong to the group, even while it has no tasks.
             let own = copies.keys().filter(|name| {
                 named_volumes(&spec.task).any(|mount| {

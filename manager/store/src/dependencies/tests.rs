@@ -2,6 +2,7 @@
 
 use types::dependency::Dependency;
 use types::service::JobIteration;
+use types::stack::Rules;
 use types::task::ContainerStatus;
 use types::update::UpdateStatus;
 use types::{ServiceId, ServiceSpec, TaskId, TaskSpec, TaskStatus, Timestamp, Version};

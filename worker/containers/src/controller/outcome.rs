@@ -3,7 +3,6 @@
 use executor::{Error, Exit};
 use runtime::{Container, ExitStatus, RuntimeError};
 use types::Task;
-use types::stack::Rules;
 use types::task::{RestartCondition, TaskCause};
 
 use super::{Inner, temporary};
@@ -47,7 +46,7 @@ fn task_result(exit: &ExitStatus) -> Result<Exit, Error> {
 /// `swarmd --stop-containers` signals the containers, to which servers respond with this code. A
 /// migration that ends at such a time runs again, as it does with each `docker compose up`.
 pub(super) fn may_be_server(task: &Task) -> bool {
-    task.spec.rules() == Rules::Compose
+    task.spec.rules().completes_without_job()
         && task.spec.restart_policy.condition == RestartCondition::OnFailure
         && task.job_iteration.is_none()
 }

@@ -174,7 +174,7 @@ impl AllowList<'_> {
             None => self.suffix(source).is_some(),
             Some((_, Derived::Unnamed)) => true,
             Some((_, Derived::Directory | Derived::Files)) => {
-                rules == Rules::Compose && !source.contains('{')
+                rules.sends_paths() && !source.contains('{')
             }
         }
     }

@@ -258,7 +258,8 @@ impl Tools {
         let runtime = self.runtime().await?.clone();
         // A separate task creates the container, so that a cancellation cannot interrupt that.
         let creating = self.background_tasks.spawn(async move {
-            let created = runtime.create_with(guard.id.as_str(), &spec, secrets).await;
+            let possible = without_refused_limits(&runtime, guard.id.as_str(), spec);
+            let created = runtime.create_with(guard.id.as_str(), &possible, secrets).await;
             guard.container = created.as_ref().ok().cloned();
             (guard, created)
         });
@@ -269,6 +270,24 @@ impl Tools {
         container.start().await.map_err(failed)?;
         Ok((guard, container, process))
     }
+}
+
+/// Removes the limits for which the node has no controller. No user has asked for them, and a node
+/// without backups or certificates is worse off than one whose tools have no limits.
+fn without_refused_limits(runtime: &Runtime, id: &str, mut spec: RuntimeSpec) -> RuntimeSpec {
+    let is_refused = |resources| {
+        let trial = runtime.try_limits(id, &RuntimeSpec { resources, ..RuntimeSpec::default() });
+        // A failed system call has a number. It keeps the limit, and the creation reports it.
+        trial.is_err_and(|error| error.fault().is_some_and(|fault| fault.errno.is_none()))
+    };
+    let Resources { cpu_shares, memory_bytes, .. } = spec.resources;
+    if is_refused(Resources { cpu_shares, ..Resources::default() }) {
+        spec.resources.cpu_shares = None;
+    }
+    if is_refused(Resources { memory_bytes, ..Resources::default() }) {
+        spec.resources.memory_bytes = None;
+    }
+    spec
 }
 
 /// A container without capabilities, which can only write to `/tmp`.

@@ -1,7 +1,5 @@
 //! `bench`: builds everything with the release profile and runs the measurements of `tests/bench`.
 
-use std::process::Command;
-
 use anyhow::Result;
 
 use crate::{build, packages};
@@ -11,6 +9,8 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
     packages::install(packages::BENCH);
     let programs = build::benchmarks()?;
     build::run(
-        Command::new(programs.join("swarm-bench")).args(options).env(build::BIN_DIR_VAR, programs),
+        build::lab_command(programs.join("swarm-bench"))
+            .args(options)
+            .env(build::BIN_DIR_VAR, programs),
     )
 }

@@ -37,7 +37,7 @@ pub(crate) const BIN_DIR_VAR: &str = "SWARM_BIN_DIR";
 pub(crate) const WRAPPER_VAR: &str = "RUSTC_WORKSPACE_WRAPPER";
 
 /// It has no tests, and is slow to build because it contains the daemon, so most builds exclude it.
-const BENCHMARKS_PACKAGE: &str = "swarm-bench";
+pub(crate) const BENCHMARKS_PACKAGE: &str = "swarm-bench";
 
 /// Erases cargo's progress bar from the current line of the terminal.
 const CLEAR_LINE: &str = "\r\x1b[K";
@@ -74,9 +74,9 @@ pub(crate) fn programs() -> Result<PathBuf> {
     build_programs(&[])
 }
 
-/// Like [`programs`], but also builds the programs of `package`, such as the chaos test.
-pub(crate) fn programs_with(package: &str) -> Result<PathBuf> {
-    build_programs(&["-p", package])
+/// Like [`programs`], but also builds the programs of `packages`, such as the chaos test.
+pub(crate) fn programs_with(packages: &[&str]) -> Result<PathBuf> {
+    build_programs(&packages.iter().flat_map(|package| ["-p", package]).collect::<Vec<_>>())
 }
 
 fn build_programs(cargo_args: &[&str]) -> Result<PathBuf> {
@@ -298,6 +298,18 @@ fn parse_progress(line: &str) -> Option<(u32, u32)> {
     let (_, numbers) = line.trim_start().strip_prefix("Building [")?.split_once("] ")?;
     let (done, total) = numbers.split(':').next()?.split_once('/')?;
     Some((done.trim().parse().ok()?, total.parse().ok()?))
+}
+
+/// A command for a program that creates labs. If the directory for temporary files is in memory, as
+/// on Debian 13, it gets one on a disk: nodes would fill the memory, and never wait for a write.
+pub(crate) fn lab_command(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    let mounts = std::fs::read_to_string("/proc/mounts");
+    let is_in_memory = mounts.is_ok_and(|table| table.contains(" /tmp tmpfs "));
+    if is_in_memory && std::env::var_os("TMPDIR").is_none() {
+        command.env("TMPDIR", "/var/tmp");
+    }
+    command
 }
 
 /// Runs a command and fails if it does.

@@ -1,7 +1,5 @@
 //! `chaos`: builds the programs and runs `tests/chaos`.
 
-use std::process::Command;
-
 use anyhow::Result;
 
 use crate::{build, packages};
@@ -9,8 +7,10 @@ use crate::{build, packages};
 pub(crate) fn run(options: &[&str]) -> Result<()> {
     packages::require_root("chaos")?;
     packages::install(packages::CHAOS);
-    let programs = build::programs_with("swarm-chaos")?;
+    let programs = build::programs_with(&["swarm-chaos"])?;
     build::run(
-        Command::new(programs.join("swarm-chaos")).args(options).env(build::BIN_DIR_VAR, programs),
+        build::lab_command(programs.join("swarm-chaos"))
+            .args(options)
+            .env(build::BIN_DIR_VAR, programs),
     )
 }

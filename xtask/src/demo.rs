@@ -1,7 +1,6 @@
 //! `demo`: builds the programs and runs the demo of `tests/harness`.
 
 use std::path::Path;
-use std::process::Command;
 
 use anyhow::{Result, bail};
 
@@ -15,7 +14,7 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
         options.iter().any(|option| *option == "--shell" || option.ends_with("-page"));
     packages::install(if uses_playground { packages::PLAYGROUND } else { packages::DEMO });
     let programs = build::programs()?;
-    build::run(Command::new(programs.join("demo")).args(options))
+    build::run(build::lab_command(programs.join("demo")).args(options))
 }
 
 fn check_options(options: &[&str]) -> Result<()> {

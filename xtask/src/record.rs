@@ -9,7 +9,7 @@ use crate::{build, packages};
 pub(crate) fn run(options: &[&str]) -> Result<()> {
     packages::require_root("record")?;
     packages::install(packages::RECORD);
-    let programs = build::programs_with("swarm-conformance")?;
+    let programs = build::programs_with(&["swarm-conformance"])?;
     build::run(
         Command::new(programs.join("swarm-conformance"))
             .args(options)

@@ -1,6 +1,8 @@
 //! `vm`: packs the programs as a Debian package, and runs `tests/vm` on virtual machines with
 //! several releases of Debian, and on *hosts*: kinds of servers, such as one with a firewall.
 
+mod cgroups;
+
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -48,6 +50,9 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
         profile == Profile::Dev || names_hosts || matches!(options, [] | [FLEET, ..]),
         "{OPTIMIZED} only applies to the hosts and to {FLEET}"
     );
+    if let ["cgroups", names @ ..] = options {
+        return cgroups::run(names);
+    }
     let built = build::vm_tests()?;
     let servers = Servers::new(&built, profile)?;
     if let [FLEET, fleet_options @ ..] = options {
@@ -77,6 +82,10 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
         println!("\nHosts");
         if let Err(error) = servers.run_on_hosts(&[]) {
             failed.push(format!("the hosts: {error:#}"));
+        }
+        println!("\nCgroups");
+        if let Err(error) = cgroups::run(&[]) {
+            failed.push(format!("cgroups: {error:#}"));
         }
         println!("\nFleet");
         if let Err(error) = servers.run_fleet(&[]) {

@@ -36,17 +36,17 @@ fn bursts(programs: &Programs, results: &mut Results, case: &str, networks: &[&s
         let mut removal_times = vec![];
         for run in 0..RUNS {
             let name = format!("s{count}x{run}");
-            let cpu_before = node.cpu_time()?;
-            let [kernel_before, user_before] = node.kernel_and_user_time()?;
+            let before = node.cgroup().cpu_times()?;
             let start = Instant::now();
             client.create(on_networks(spec_with_replicas(&name, count.into()), networks))?;
             client.wait_running(&name, count.into())?;
             start_times.push(start.elapsed().as_secs_f64());
-            let used = node.cpu_time()?.saturating_sub(cpu_before);
+            let after = node.cgroup().cpu_times()?;
+            let used = after.total.saturating_sub(before.total);
             cpu_ms_per_task.push(milliseconds(used) / f64::from(count));
-            let [kernel, user] = node.kernel_and_user_time()?;
-            let kernel = kernel.saturating_sub(kernel_before);
-            let kernel_share = kernel.div_duration_f64(kernel + user.saturating_sub(user_before));
+            let kernel = after.kernel.saturating_sub(before.kernel);
+            let user = after.user.saturating_sub(before.user);
+            let kernel_share = kernel.div_duration_f64(kernel + user);
             kernel_ms_per_task.push(milliseconds(used) * kernel_share / f64::from(count));
 
             let start = Instant::now();

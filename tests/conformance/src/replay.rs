@@ -4,6 +4,7 @@
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
+use harness::cgroup::Controller;
 
 use crate::accepted::{Accepted, Location};
 use crate::action::Compose::{self, Docker, Swarmctl};
@@ -23,6 +24,17 @@ const FACTS_OF_CLIENTS: [(&str, &str); 2] = [
     ("compose/other program continues *", "containers.*"),
 ];
 
+/// A machine without one of these omits the scenarios with limits, and [`FACTS_OF_CONTROLLERS`].
+pub(crate) const CONTROLLERS: [Controller; 5] =
+    [Controller::Cpu, Controller::Cpuset, Controller::Io, Controller::Memory, Controller::Pids];
+
+/// The facts that the probe reads from the cgroup of each container.
+const FACTS_OF_CONTROLLERS: [&str; 5] =
+    ["limit.memory", "limit.period", "limit.pids", "limit.quota", "limit.reservation"];
+
+/// In place of a prefix, it selects the scenarios that need controllers.
+const LIMITS: &str = "limits";
+
 #[derive(Debug, Default)]
 pub struct Report {
     /// Number of scenarios that have only accepted differences.
@@ -36,14 +48,25 @@ pub fn replay(prefix: &str) -> Result<Report> {
     let accepted = files::accepted()?;
     let mut suites = files::suites(files::ALL_SUITES)?;
     let pattern = format!("{prefix}*");
+    let has_all_controllers = CONTROLLERS.into_iter().all(Controller::is_available);
     let is_selected = |suite: &Suite, scenario: &Scenario| {
-        matches(&pattern, &format!("{}/{}", suite.name, scenario.name))
+        let is_named = matches(&pattern, &format!("{}/{}", suite.name, scenario.name));
+        if scenario.needs_controllers() {
+            has_all_controllers && (is_named || prefix == LIMITS)
+        } else {
+            is_named
+        }
     };
     suites.retain(|suite| suite.scenarios.iter().any(|scenario| is_selected(suite, scenario)));
     ensure!(!suites.is_empty(), "no scenario matches {pattern}");
     let suite_runs = workers::for_each(&suites, |suite| {
         let start = Instant::now();
-        let mut run = SuiteRun { accepted: &accepted, report: Report::default(), used: vec![] };
+        let mut run = SuiteRun {
+            accepted: &accepted,
+            has_all_controllers,
+            report: Report::default(),
+            used: vec![],
+        };
         if let Err(error) = run.run_suite(suite, |scenario| is_selected(suite, scenario)) {
             run.report.failures.push(format!("{}: {error:#}\n", suite.name));
         }
@@ -59,7 +82,7 @@ pub fn replay(prefix: &str) -> Result<Report> {
         total.failures.extend(run.report.failures);
         used.extend(run.used);
     }
-    if prefix.is_empty() && has_recorded_clients() {
+    if prefix.is_empty() && has_all_controllers && has_recorded_clients() {
         // After a complete run, an accepted difference that has not appeared is outdated. Those in
         // `builds/` are checked by the tests of the builder instead.
         let is_outdated = |location: &&Location| {
@@ -80,6 +103,7 @@ fn has_recorded_clients() -> bool {
 
 struct SuiteRun<'a> {
     accepted: &'a Accepted,
+    has_all_controllers: bool,
     report: Report,
     /// The accepted differences that have appeared.
     used: Vec<&'a Location>,
@@ -105,6 +129,9 @@ impl SuiteRun<'_> {
                     if matches(scenarios, &name) && !has_recorded_clients() {
                         differences.retain(|difference| !matches(facts, &difference.fact));
                     }
+                }
+                if !self.has_all_controllers {
+                    differences.retain(|found| !FACTS_OF_CONTROLLERS.contains(&&*found.fact));
                 }
                 if !differences.is_empty() {
                     let failure = format!("{name}\n{}", describe(&differences));

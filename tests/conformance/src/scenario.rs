@@ -76,6 +76,13 @@ impl Suite {
 }
 
 impl Scenario {
+    /// Whether it sets a limit or reads a usage, for which the machine needs controllers of cgroups.
+    pub(crate) fn needs_controllers(&self) -> bool {
+        const WORDS: [&str; 6] = ["blkio", "cpu", "mem_limit", "memory", "pids", "/stats"];
+        let mut actions = self.steps.iter().map(|step| step.action.to_lowercase());
+        actions.any(|action| WORDS.iter().any(|word| action.contains(word)))
+    }
+
     /// Whether a shell step (`$ COMMAND`) contains the name of this program as a word.
     pub(crate) fn runs(&self, program: &str) -> bool {
         let has_program = |command: &str| command.split([' ', '(']).any(|word| word == program);

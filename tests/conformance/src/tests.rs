@@ -1,9 +1,11 @@
 //! The comparison with the recordings, and the checks of the files that it reads.
 
+use harness::cgroup::has_controllers;
 use harness::{HostOptions, has_containers};
 
 use crate::compare::compare;
 use crate::engine::CLIENTS;
+use crate::replay::CONTROLLERS;
 use crate::{files, replay};
 
 const PAGE: &str = "../../docs/reference/compatibility.md";
@@ -19,6 +21,8 @@ fn swarmd_answers_as_docker_did() {
     if CLIENTS.iter().any(|client| client.install().is_none()) {
         return;
     }
+    // This only reports the scenarios that `replay` omits. The others run in any case.
+    has_controllers(&CONTROLLERS);
     let prefix = std::env::var("SCENARIO").unwrap_or_default();
     let report = replay(&prefix).unwrap();
     let failure_lines = report.failures.concat();

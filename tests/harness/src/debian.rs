@@ -31,6 +31,10 @@ pub struct Debian {
 impl Debian {
     /// Opens the directory with the downloaded packages. Downloads the base packages if necessary.
     pub fn open(dir: &Path) -> Result<Self> {
+        // Packages come from the host's release, and do not fit those of an earlier one.
+        let release =
+            run(Command::new("sh").args(["-c", ". /etc/os-release; echo $ID$VERSION_ID"]))?;
+        let dir = &dir.join(release.trim());
         fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
         let lock = File::create(dir.join("lock"))?;
         lock.lock()?;

@@ -1,20 +1,30 @@
 //! Properties of real hosts that a lab can imitate: systemd's mounts, IPv6 routers, additional
-//! networks, a DNS server and a small state disk.
+//! networks, a DNS server and a small state disk. Also hides the services of this machine from nodes.
 
-use std::ffi::{CStr, CString};
+use std::ffi::CString;
+use std::fs::{self, File};
+use std::os::fd::AsRawFd as _;
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
 use rustix::mount::{
-    MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind, mount_change,
-    mount_remount, unmount,
+    MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind, mount_bind_recursive,
+    mount_change, mount_remount, unmount,
 };
+use test_machine::cgroup::{self, ROOT as CGROUPS, Version};
 use test_machine::disk::FileSystem;
 use test_machine::network::Subnet;
 use test_machine::run;
 
-const CGROUPS: &str = "/sys/fs/cgroup";
+/// The directories in `/run` that may contain the programs or the files of a lab.
+const KEPT_IN_RUN: [&str; 2] = ["media", "user"];
+
+/// The settings of other container engines that the daemon reads.
+const FOREIGN_SETTINGS: [&str; 4] =
+    ["/etc/cdi", "/etc/containerd", "/etc/docker", "/usr/lib/docker/plugins"];
+
+const RESOLV_CONF: &str = "/etc/resolv.conf";
 
 /// Size of the state disk of [`HostOptions::real`], in MiB.
 const STATE_DISK_MIB: u32 = 256;
@@ -83,24 +93,48 @@ impl HostOptions {
     }
 }
 
-/// Points `/etc/resolv.conf` in the caller's mount namespace to the DNS server of the lab. Called
-/// by the node's init process; `dir` is on a tmpfs that disappears with that process.
-pub fn mount_dns_server(dir: &str) -> Result<()> {
-    const PATH: &str = "/etc/resolv.conf";
-    if !Path::new(PATH).exists() {
-        return Ok(()); // A bind mount needs an existing file, and this host must not change.
+/// Keeps a node from finding Docker, systemd and the resolver of this machine. It gets an empty
+/// `/run`, as after a boot, and the DNS server of the lab. Called by the node's init process.
+pub fn hide_services() -> Result<()> {
+    let cover = |dir: &str| {
+        mount("tmpfs", dir, "tmpfs", MountFlags::empty(), Some(c"mode=755"))
+            .with_context(|| format!("mounting {dir}"))
+    };
+    // With systemd-resolved or NetworkManager, the file is a link into `/run`.
+    let resolv_conf = fs::canonicalize(RESOLV_CONF);
+    let covered_run = File::open("/run")?;
+    cover("/run")?;
+    for name in KEPT_IN_RUN {
+        let source = format!("/proc/self/fd/{}/{name}", covered_run.as_raw_fd());
+        if Path::new(&source).is_dir() {
+            let target = format!("/run/{name}");
+            fs::create_dir(&target)?;
+            mount_bind_recursive(source, &target).context(target)?;
+        }
     }
-    let file = format!("{dir}/resolv.conf");
-    std::fs::write(&file, format!("nameserver {}\n", Subnet::dns_server()))?;
-    mount_bind(&file, PATH).context(PATH)?;
+    FOREIGN_SETTINGS.into_iter().filter(|dir| Path::new(dir).is_dir()).try_for_each(cover)?;
+    // A bind mount needs an existing file, and this host must not change.
+    resolv_conf.map_or(Ok(()), |path| replace_resolver(&path).context(RESOLV_CONF))
+}
+
+/// Points the file at `path` to the DNS server of the lab. `/run` must be the node's own.
+fn replace_resolver(path: &Path) -> Result<()> {
+    let text = format!("nameserver {}\n", Subnet::dns_server());
+    if path.starts_with("/run") {
+        fs::create_dir_all(path.parent().context("a file has a directory")?)?;
+        return Ok(fs::write(path, text)?);
+    }
+    let file = "/run/resolv.conf";
+    fs::write(file, text)?;
+    mount_bind(file, path)?;
     // The bind mount keeps the content available after the file is unlinked.
-    std::fs::remove_file(&file).context(file)
+    Ok(fs::remove_file(file)?)
 }
 
 /// Mounts a disk image in the mount namespace of the caller. Called by the node's init process, so
 /// that the mount ends with it.
 pub fn mount_disk(image: &str, dir: &str) -> Result<()> {
-    std::fs::create_dir_all(dir).with_context(|| dir.to_owned())?;
+    fs::create_dir_all(dir).with_context(|| dir.to_owned())?;
     run(Command::new("mount").args(["-o", "loop", image, dir])).map(drop)
 }
 
@@ -110,19 +144,18 @@ pub fn mount_disk(image: &str, dir: &str) -> Result<()> {
 /// Each controller exists in only one hierarchy, so the host determines the cgroup version. With
 /// version 1, systemd also mounts the empty version 2 hierarchy.
 pub fn mount_cgroups() -> Result<()> {
-    let text = std::fs::read_to_string("/proc/self/cgroup")?;
-    // Lines are ID:CONTROLLERS:PATH; version 2 has no controllers.
-    let controller_lists: Vec<&str> =
-        text.lines().filter_map(|line| line.split(':').nth(1)).collect();
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     let cgroup_flags = flags | MountFlags::RELATIME;
-    // Fails harmlessly on hosts that have no mounted cgroups.
-    let _ = unmount(CGROUPS, UnmountFlags::DETACH);
-    if controller_lists.iter().all(|controllers| controllers.is_empty()) {
-        mount("cgroup2", CGROUPS, "cgroup2", cgroup_flags, None::<&CStr>).context("cgroup2")?;
+    if cgroup::version() == Version::V2 {
+        // A new mount would reset options such as `nsdelegate` for the whole machine.
+        mount_remount(CGROUPS, cgroup_flags | MountFlags::BIND, c"").context("cgroup2")?;
     } else {
+        let text = fs::read_to_string("/proc/self/cgroup")?;
+        // Fails harmlessly on hosts that have no mounted cgroups.
+        let _ = unmount(CGROUPS, UnmountFlags::DETACH);
         mount("tmpfs", CGROUPS, "tmpfs", flags, Some(c"mode=755")).context("tmpfs")?;
-        for controllers in controller_lists {
+        // Lines are ID:CONTROLLERS:PATH; version 2 has no controllers.
+        for controllers in text.lines().filter_map(|line| line.split(':').nth(1)) {
             mount_hierarchy(controllers, cgroup_flags)
                 .with_context(|| format!("failed to mount cgroup hierarchy {controllers:?}"))?;
         }
@@ -140,7 +173,7 @@ fn mount_hierarchy(controllers: &str, flags: MountFlags) -> Result<()> {
         None => (controllers, "cgroup", Some(CString::new(controllers)?)),
     };
     let dir = format!("{CGROUPS}/{name}");
-    std::fs::create_dir(&dir)?;
+    fs::create_dir(&dir)?;
     mount(kind, dir, kind, flags, options.as_deref())?;
     // Controllers that are mounted together also get links with their own names. A single one
     // already has that name.

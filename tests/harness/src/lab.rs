@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use test_machine::cgroup::Cgroup;
 use test_machine::network::{BRIDGE, HUB, Network, Subnet};
 use test_machine::{Namespace, leftovers, run};
 
@@ -27,7 +28,6 @@ const AUTOCONF_PREFIX: Ipv6Addr = Ipv6Addr::new(0xfd79, 0, 0, 0, 0, 0, 0, 0);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 const MANAGER_PORT: u16 = 2377;
 const LOG_LINES_AFTER_PANIC: usize = 40;
-const CGROUP_REMOVAL_ATTEMPTS: u32 = 200;
 
 #[derive(Clone, Debug)]
 pub struct LabOptions {
@@ -83,7 +83,7 @@ impl NamedNamespace {
         run(Command::new("ip").args(["netns", "add", &name]))?;
         let owner = Self { name, is_kept: options.keep };
         let namespace = Namespace::open(Path::new(NAMESPACES_DIR).join(owner.name()))?;
-        namespace.ip("link set lo up")?;
+        namespace.initialize()?;
         Ok((owner, namespace))
     }
 
@@ -369,8 +369,8 @@ impl Drop for Lab {
             }
         }
         drop(self.router.take()); // Stops its thread before the hub is deleted.
-        for cgroup in leftovers::cgroups(&self.name) {
-            remove_cgroup(&cgroup);
+        if let Err(error) = Cgroup::new(&self.name).remove() {
+            eprintln!("{error:#}");
         }
         // In parallel, because with the mount option `discard` each file can take milliseconds.
         // Errors are ignored here, because the removal of the whole directory reports what remains.
@@ -405,24 +405,4 @@ fn unused_name(parent_dir: &Path) -> String {
 
 fn addresses_of_hub(subnet: Subnet) -> [IpAddr; 2] {
     [subnet.address(HUB).into(), subnet.address_v6(HUB).into()]
-}
-
-/// Removes a cgroup, children first.
-fn remove_cgroup(dir: &Path) {
-    let Ok(entries) = std::fs::read_dir(dir) else { return };
-    for entry in entries.flatten() {
-        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            remove_cgroup(&entry.path());
-        }
-    }
-    // Killed processes may remain in the cgroup for a moment. Other errors are not retried.
-    for _ in 0..CGROUP_REMOVAL_ATTEMPTS {
-        match std::fs::remove_dir(dir) {
-            Err(error) if error.kind() == std::io::ErrorKind::ResourceBusy => {
-                std::thread::sleep(Duration::from_millis(10));
-            }
-            Ok(()) | Err(_) => return,
-        }
-    }
-    eprintln!("the cgroup {} is still in use", dir.display());
 }

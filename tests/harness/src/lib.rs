@@ -55,7 +55,7 @@ pub use setup::{
     RAFT_TIMING, finish, lab, lab_on, lab_with, lab_with_busybox, swarm, with_environment,
 };
 pub use test_machine::{
-    Namespace, TIMEOUT, busybox, capture, disk, eventually, has_containers, has_namespaces,
+    Namespace, TIMEOUT, busybox, capture, cgroup, disk, eventually, has_containers, has_namespaces,
     has_package, has_program, leftovers, missing, number_from_env, run, short_or_long, skip,
     uninterrupted, wait_for,
 };

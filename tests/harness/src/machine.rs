@@ -34,7 +34,9 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// the machine.
 const RESULT_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
-const MACHINE_MEMORY: &str = "1G";
+/// QEMU's options for the memory and the processors of a machine.
+const SMALL: [&str; 4] = ["-m", "1G", "-smp", "1"];
+const LARGE: [&str; 4] = ["-m", "4G", "-smp", "2"];
 
 /// Options of the guest's kernel. `mitigations=off` saves time. With `norandmaps`, a program always
 /// has the same addresses, so the emulator translates it only once. The serial getty is masked,
@@ -57,7 +59,7 @@ pub fn isolate(dir: &Path) -> Result<()> {
     std::fs::create_dir_all(dir)?;
     mount("tmpfs", dir, "tmpfs", MountFlags::empty(), None::<&CStr>).context("tmpfs")?;
     let namespace = Namespace::open("/proc/self/ns/net")?;
-    namespace.ip("link set lo up")?;
+    namespace.initialize()?;
     // The bridge that connects the machines stays in this namespace after the handle is dropped.
     Network::with_hub(namespace, Subnet::NODES).map(drop)
 }
@@ -70,6 +72,7 @@ pub struct Machine {
     dir: PathBuf,
     /// Its kernel and its base disk.
     system: System,
+    hardware: [&'static str; 4],
     /// `None` while the machine is off.
     emulator: Option<Emulator>,
 }
@@ -87,8 +90,14 @@ impl Machine {
     /// Creates a machine that is off, with its disk in `dir`.
     pub fn new(number: u8, system: &System, dir: &Path) -> Result<Self> {
         let name = format!("n{number}");
-        let machine =
-            Self { dir: dir.join(&name), name, number, system: system.clone(), emulator: None };
+        let machine = Self {
+            dir: dir.join(&name),
+            name,
+            number,
+            system: system.clone(),
+            hardware: SMALL,
+            emulator: None,
+        };
         std::fs::create_dir_all(&machine.dir)?;
         // The disk is a copy-on-write overlay of the system's disk.
         let mut create = system.tool("qemu-img");
@@ -97,6 +106,11 @@ impl Machine {
         run(Command::new("ip").args(["tuntap", "add", machine.name(), "mode", "tap"]))?;
         run(Command::new("ip").args(["link", "set", machine.name(), "master", BRIDGE, "up"]))?;
         Ok(machine)
+    }
+
+    /// Gives the machine the memory and the processors for a whole lab, from its next start on.
+    pub fn enlarge(&mut self) {
+        self.hardware = LARGE;
     }
 
     pub fn name(&self) -> &str {
@@ -153,7 +167,7 @@ impl Machine {
             ["qemu-system-x86_64", "q35", "tcg,thread=multi", "Westmere"]
         };
         let mut command = self.system.tool(program);
-        command.args(["-nodefaults", "-display", "none", "-M", board, "-m", MACHINE_MEMORY]);
+        command.args(["-nodefaults", "-display", "none", "-M", board]).args(self.hardware);
         command.args(["-accel", accelerator, "-cpu", processor]);
         command
             .arg("-kernel")

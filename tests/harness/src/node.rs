@@ -16,6 +16,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use parking_lot::Mutex;
 use rustix::process::Signal;
+use test_machine::cgroup::Cgroup;
 use test_machine::network::{Network, Subnet};
 use test_machine::{Namespace, eventually};
 
@@ -36,7 +37,8 @@ pub struct Node {
     /// Last part of its addresses, starting at 1.
     number: u8,
     dir: PathBuf,
-    cgroup_parent: String,
+    cgroup: Cgroup,
+    containers_cgroup: Cgroup,
     programs: Programs,
     daemon_args: Vec<String>,
     host: HostOptions,
@@ -64,11 +66,13 @@ impl Node {
         let dir = lab_dir.join(&name);
         std::fs::create_dir_all(&dir).with_context(|| format!("making {}", dir.display()))?;
         let (named_namespace, net) = NamedNamespace::create(format!("{lab}-{name}"), options)?;
+        let cgroup = Cgroup::new(lab).child(&name);
         let node = Self {
             named_namespace,
             net,
             number,
-            cgroup_parent: format!("{lab}/{name}"),
+            containers_cgroup: cgroup.child("containers"),
+            cgroup,
             programs: options.programs.clone(),
             daemon_args: options.daemon_args.clone(),
             host: options.host.clone(),
@@ -177,9 +181,25 @@ impl Node {
         &self.net
     }
 
-    /// Parent cgroup of the containers, relative to the root of each hierarchy.
+    /// The cgroup of the whole node. Only its children have processes, as version 2 demands.
+    pub fn cgroup(&self) -> &Cgroup {
+        &self.cgroup
+    }
+
+    /// The cgroup of PID 1, the daemon and the shims.
+    pub fn daemon_cgroup(&self) -> Cgroup {
+        self.cgroup.child("daemon")
+    }
+
+    /// The parent cgroup of the containers. The daemon creates it with the first one, and adds
+    /// siblings for builds, backups and plugins.
+    pub fn containers_cgroup(&self) -> &Cgroup {
+        &self.containers_cgroup
+    }
+
+    /// The path of [`Self::containers_cgroup`], relative to the root of each hierarchy.
     pub fn cgroup_parent(&self) -> &str {
-        &self.cgroup_parent
+        self.containers_cgroup.path()
     }
 
     pub fn is_on(&self) -> bool {
@@ -189,7 +209,7 @@ impl Node {
     /// Powers on the node without starting the daemon. `bin/node-init.rs` defines the arguments.
     pub fn power_on(&mut self) -> Result<()> {
         let mut command = Command::new(&self.programs.node_init);
-        command.args(["outer", self.namespace(), &self.name, &self.cgroup_parent]);
+        command.args(["outer", self.namespace(), &self.name, self.daemon_cgroup().path()]);
         // The daemon must not read the configuration of a swarmd that is installed on this host.
         command.env("SWARMD_CONFIG_FILE", "/dev/null");
         if self.host.systemd_cgroups {
@@ -258,7 +278,7 @@ impl Node {
             ("--state-dir", path_arg(&self.state_dir_in_node())),
             ("--socket", path_arg(&self.socket())),
             ("--shim", path_arg(&self.programs.shim)),
-            ("--cgroup-parent", self.cgroup_parent.clone()),
+            ("--cgroup-parent", self.cgroup_parent().to_owned()),
             // The registry on the hub has no certificate.
             ("--insecure-registry", Subnet::NODES.ipv4_subnet()),
         ];
@@ -333,20 +353,9 @@ impl Node {
         Ok(self.send_to_init(&format!("rss\t{pid}"))?.parse()?)
     }
 
-    /// CPU time of all current and past processes of the node. Needs a host with cgroup v1.
+    /// CPU time of all current and past processes of the node.
     pub fn cpu_time(&self) -> Result<Duration> {
-        self.cpu_counter("usage")
-    }
-
-    /// The two parts of [`Self::cpu_time`]. They are only sampled at clock ticks.
-    pub fn kernel_and_user_time(&self) -> Result<[Duration; 2]> {
-        Ok([self.cpu_counter("usage_sys")?, self.cpu_counter("usage_user")?])
-    }
-
-    fn cpu_counter(&self, name: &str) -> Result<Duration> {
-        let path = format!("/sys/fs/cgroup/cpuacct/{}/cpuacct.{name}", self.cgroup_parent);
-        let text = std::fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
-        Ok(Duration::from_nanos(text.trim().parse()?))
+        Ok(self.cgroup.cpu_times()?.total)
     }
 
     /// Proportional set size of all processes, in KiB, by program name.

@@ -11,8 +11,11 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::ensure;
+use swarm_harness::cgroup::{self, Cgroup, Version};
 use swarm_harness::image::WEB_PORT;
-use swarm_harness::{HostOptions, Lab, LabOptions, Programs, Signal, ipv6, wait_ok, wait_until};
+use swarm_harness::{
+    HostOptions, Lab, LabOptions, Programs, Signal, ipv6, run, wait_ok, wait_until,
+};
 
 const DISK_MIB: u32 = 16;
 
@@ -69,8 +72,13 @@ fn nodes_can_be_unplugged_and_restarted_and_leave_nothing_behind() {
     lab.node(1).launch_daemon().unwrap();
     wait_until("the node to be reachable again", || Ok(fetch_page(&lab, 1).is_ok()));
 
+    assert!(lab.node(1).cpu_time().unwrap() > Duration::ZERO);
+
     let namespaces = lab.namespaces();
+    let cgroup = Cgroup::new(dir.file_name().unwrap().to_str().unwrap());
+    assert!(!cgroup.directories().is_empty());
     drop(lab);
+    assert!(cgroup.directories().is_empty());
     assert!(!dir.exists());
     for namespace in namespaces {
         assert!(!Path::new("/run/netns").join(&namespace).exists(), "{namespace} is left");
@@ -95,12 +103,36 @@ fn systemd_cgroups_are_mounted_like_systemd_mounts_them() {
         assert!(mount.contains(" shared:"), "{mount}");
     }
     // With cgroup version 1, a read-only tmpfs contains one mount per hierarchy.
-    let has_cgroup_v1 = cgroups.len() > 1;
-    if has_cgroup_v1 {
+    assert_eq!(cgroups.len() > 1, cgroup::version() == Version::V1, "{mounts}");
+    if cgroups.len() > 1 {
         assert!(cgroups[0].contains(" /sys/fs/cgroup ro,"), "{}", cgroups[0]);
         assert!(mounts.contains(" /sys/fs/cgroup/unified "), "{mounts}");
         assert!(mounts.contains(" /sys/fs/cgroup/memory "), "{mounts}");
     }
+}
+
+/// Runs this test again on an imitation of a laptop with Docker and systemd-resolved.
+#[test]
+fn nodes_do_not_notice_the_services_of_the_host() {
+    let Some(mut lab) = new_lab(HostOptions::default()) else { return };
+    if !Path::new("/run/is-imitation").exists() {
+        let script = "mount -t tmpfs tmpfs /run; cd /run
+            mkdir -p upper work systemd/resolve user/1000
+            mount -t overlay -o lowerdir=/etc,upperdir=upper,workdir=work overlay /etc
+            echo nameserver 127.0.0.53 >systemd/resolve/stub-resolv.conf
+            ln -sf ../run/systemd/resolve/stub-resolv.conf /etc/resolv.conf; mkdir -p /etc/docker
+            touch is-imitation docker.sock systemd/resolve/resolv.conf /etc/docker/daemon.json
+            exec \"$0\" --exact nodes_do_not_notice_the_services_of_the_host >&2";
+        let mut again = Command::new("unshare");
+        run(again.args(["--mount", "sh", "-ec", script]).arg(std::env::current_exe().unwrap()))
+            .unwrap();
+        return;
+    }
+    lab.add_node().unwrap();
+    let script = "cat /etc/resolv.conf; find /etc/docker /run ! -type d; ls /run/user";
+    let seen = run(lab.node(0).command("sh").unwrap().args(["-ec", script])).unwrap();
+    let expected = "nameserver 10.0.0.2\n/run/systemd/resolve/stub-resolv.conf\n1000\n";
+    assert_eq!(seen, expected);
 }
 
 #[test]

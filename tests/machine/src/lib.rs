@@ -1,8 +1,10 @@
 //! The machine of a test: its programs, the reasons to skip a test, and the size of tests. The
-//! modules add network namespaces, a root file system for containers, and conditions to wait for.
+//! modules add cgroups, network namespaces, a root file system for containers, and conditions to
+//! wait for.
 
 pub mod busybox;
 pub mod capture;
+pub mod cgroup;
 pub mod disk;
 pub mod leftovers;
 mod namespace;

@@ -12,6 +12,10 @@ use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space}
 
 use crate::run;
 
+/// A new namespace copies the host's settings of IPv4, see `devconf_inherit_init_net` in
+/// `Documentation/admin-guide/sysctl/net.rst` of Linux. Docker and systemd turn these on.
+const INHERITED_SETTINGS: [&str; 3] = ["forwarding", "rp_filter", "promote_secondaries"];
+
 /// An open network namespace. The kernel removes it, with its interfaces, once nothing uses it.
 #[derive(Debug)]
 pub struct Namespace {
@@ -31,8 +35,22 @@ impl Namespace {
         };
         let created = std::thread::spawn(create).join().expect("the thread does not panic");
         let namespace = created.context("failed to create a network namespace")?;
-        namespace.ip("link set lo up")?;
+        namespace.initialize()?;
         Ok(namespace)
+    }
+
+    /// Activates the loopback interface of a new namespace, and undoes what it has inherited.
+    pub fn initialize(&self) -> Result<()> {
+        self.inside(|| {
+            for interface in ["all", "default"] {
+                for name in INHERITED_SETTINGS {
+                    let path = format!("/proc/sys/net/ipv4/conf/{interface}/{name}");
+                    std::fs::write(&path, "0").context(path)?;
+                }
+            }
+            Ok(())
+        })?;
+        self.ip("link set lo up").map(drop)
     }
 
     pub fn open(path: impl AsRef<Path>) -> Result<Self> {

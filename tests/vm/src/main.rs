@@ -4,8 +4,9 @@
 //! `cargo xtask vm` starts this program. To add a test, write a function that receives a healthy
 //! [`Cluster`] and list it below. Tests of the installation receive [`FreshInput`] and create their
 //! own machines. [`hosts`] runs one cluster on each kind of server, and [`fleet`] manages
-//! machines from a client.
+//! machines from a client. [`cgroups`] runs tests of other packages.
 
+mod cgroups;
 mod cluster;
 mod containers;
 mod encryption;
@@ -134,7 +135,7 @@ impl Options {
                 _ => {
                     let names: Vec<&str> = all_tests().collect();
                     bail!(
-                        "unknown test {word:?}: valid are --keep, --basic, --release=NAME, fleet, {}, {}",
+                        "unknown test {word:?}: valid are --keep, --basic, --release=NAME, cgroups, fleet, {}, {}",
                         names.join(", "),
                         hosts::names()
                     );
@@ -162,6 +163,9 @@ fn main() -> Result<()> {
     }
     if words.next_if_eq("fleet").is_some() {
         return fleet::run(words);
+    }
+    if words.next_if_eq("cgroups").is_some() {
+        return cgroups::run(words);
     }
     let options = Options::parse(words)?;
     let dir = options.package.parent().context("a package has a directory")?;

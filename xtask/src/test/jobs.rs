@@ -12,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::idle::CoreTimes;
 use super::results::{self, Results};
-use crate::build::{BIN_DIR_VAR, Executable};
+use crate::build::{BIN_DIR_VAR, Executable, lab_command};
 use crate::selection::LEVELS_PACKAGE;
 
 /// Passes the [`Size`] of the run to the tests, which choose their number of repetitions by it.
@@ -259,7 +259,7 @@ impl Plan<'_> {
     }
 
     fn command(&self, job: &Job<'_>) -> Command {
-        let mut command = Command::new(&job.program.path);
+        let mut command = lab_command(&job.program.path);
         command.current_dir(&job.program.directory);
         command.args(["--show-output", "--exact"]).args(&job.tests);
         command.env(SIZE_VAR, if self.size == Size::Long { "long" } else { "short" });

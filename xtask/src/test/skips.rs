@@ -19,8 +19,8 @@ const PERMITTED: &[&str] = &[
     "the file system stores no labels",
     "the kernel has no SELinux policy",
     // Control groups.
+    "no cgroup controller",
     "no cgroups are mounted",
-    "no memory and pids controllers",
     "the comparison requires cgroup version 1",
     // Devices and file systems.
     "FUSE is not available",

@@ -146,7 +146,7 @@ impl<'a> Team<'a> {
         let cluster = self.cluster;
         self.turn += 1;
         let (manager, _nodes) = cluster.list_nodes(self.random.below(cluster.addresses.len()))?;
-        if !self.turn.is_multiple_of(2) {
+        if !self.turn.is_multiple_of(2) || !super::deployer::is_possible() {
             let socket = cluster.lab().node(manager).socket();
             return Ok(format!("-H unix://{}", socket.display()));
         }

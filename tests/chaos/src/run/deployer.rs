@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use harness::cgroup::Controller;
 
 use super::application::{LOCAL_IMAGE, WORK_TIMEOUT};
 use super::cluster::Cluster;
@@ -20,8 +21,16 @@ const STACK: &str = "guest";
 const JOB_PAUSE: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Whether the containers of a deployer can start, which always have a limit for their memory.
+pub(super) fn is_possible() -> bool {
+    Controller::Memory.is_available()
+}
+
 /// Runs jobs until the faults have ended, or until `is_over` shows that the run has failed.
 pub(super) fn run(cluster: &Cluster, is_over: &AtomicBool) {
+    if !is_possible() {
+        return cluster.print("no deployer takes part: this machine has no memory controller");
+    }
     let mut deployer = Deployer { cluster, job: 0, revoked: Vec::new() };
     let mut next_job_at = Instant::now();
     while cluster.history().healed.is_zero() {

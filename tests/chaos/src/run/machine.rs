@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
-use harness::{Node, Signal, leftovers};
+use harness::{Node, Signal};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::ioctl::{Opcode, Setter, ioctl, opcode};
 
@@ -36,13 +36,6 @@ pub(super) fn tree(root: &Path) -> Vec<PathBuf> {
         }
     }
     paths
-}
-
-/// The cgroups of a node in all hierarchies, parents first.
-pub(super) fn cgroups(node: &Node) -> Vec<PathBuf> {
-    let roots = leftovers::cgroups(node.cgroup_parent());
-    let paths = roots.iter().flat_map(|root| tree(root));
-    paths.filter(|path| path.is_dir()).collect()
 }
 
 /// A path in the file system of a running node.
@@ -120,18 +113,13 @@ fn request<const OPCODE: Opcode>(dir: &File, argument: u32) -> Result<()> {
 
 /// Ends all processes of a node, including frozen ones. Unlike [`cut_power`], it loses no data.
 pub(super) fn switch_off(node: &mut Node) {
-    for cgroup in cgroups(node) {
-        // Processes that cgroup version 1 has frozen cannot be killed. Other cgroups lack the file.
-        drop(std::fs::write(cgroup.join("freezer.state"), "THAWED"));
-    }
+    node.cgroup().make_killable();
     node.power_off();
 }
 
 /// Removes what a real machine would forget: interfaces, rules and cgroups.
 fn clear_kernel(node: &Node) -> Result<()> {
-    for cgroup in cgroups(node).iter().rev() {
-        drop(std::fs::remove_dir(cgroup)); // An empty cgroup that remains does no harm.
-    }
+    node.cgroup().remove()?;
     for line in node.net().ip("-brief link")?.lines() {
         let name = line.split([' ', '@']).next().unwrap_or_default(); // Such as `veth0@if3 UP`.
         if !matches!(name, "lo" | "eth0") {

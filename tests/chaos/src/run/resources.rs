@@ -9,7 +9,7 @@ use harness::{Node, TIMEOUT};
 
 use super::application::PROGRAM;
 use super::cluster::Cluster;
-use super::machine::{cgroups, path_in, tree};
+use super::machine::{path_in, tree};
 use crate::history::Resource;
 
 /// The name of each resource, and its tolerated growth. A worker that became a manager or the
@@ -107,7 +107,7 @@ fn count_resources(node: &Node) -> Result<Counts> {
         processes.count(),
         mounts.count(),
         read("1/net/dev")?.lines().count(), // The two header lines cancel out in the comparison.
-        cgroups(node).len(),
+        node.containers_cgroup().directories().len(),
         descriptors.count(),
         files.count(),
     ])

@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use harness::docker::Docker;
 use harness::docker::http::{connect, request};
 use harness::http::Response;
-use harness::{Node, wait_until};
+use harness::{Node, cgroup, wait_until};
 use serde_json::json;
 
 use crate::docker::containers::{check_transcript, lab_with_box_image};
@@ -42,7 +42,7 @@ fn statistics_have_each_interface_and_processor(node: &Node, docker: &Docker) {
     assert_eq!(interfaces.keys().collect::<Vec<_>>(), ["eth0", "eth1"]);
     let usage = &statistics["cpu_stats"]["cpu_usage"];
     // As in Docker, only version 1 of cgroups has the time of each processor.
-    let has_version_1 = std::path::Path::new("/sys/fs/cgroup/cpuacct").exists();
+    let has_version_1 = cgroup::version() == cgroup::Version::V1;
     assert_eq!(usage["percpu_usage"].is_array(), has_version_1, "{usage}");
 }
 

@@ -1,5 +1,6 @@
 //! The docker CLI runs containers, and reaches those of other nodes.
 
+use harness::cgroup::{Controller, has_controllers};
 use harness::clients::Client;
 use harness::docker::Docker;
 use harness::image::ImageRecipe;
@@ -79,11 +80,17 @@ pub(crate) fn check_container_commands(cli: Client) {
 
 #[test]
 fn docker_cli_uses_containers() {
+    if !has_controllers(&[Controller::Cpu, Controller::Memory]) {
+        return;
+    }
     check_container_commands(Client::Cli29);
 }
 
 #[test]
 fn docker_cli_reaches_the_tasks_of_other_nodes() {
+    if !has_controllers(&[Controller::Pids]) {
+        return;
+    }
     let Some(mut lab) = lab_for_containers(&[]) else { return };
     lab.form_swarm(1, 1).unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();

@@ -10,6 +10,7 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 
 use anyhow::ensure;
 use harness::authority::self_signed;
+use harness::cgroup::{Controller, has_controllers};
 use harness::image::ImageRecipe;
 use harness::site::Site;
 use harness::{Lab, Node, wait_ok};
@@ -98,6 +99,9 @@ impl Shop {
 
 #[test]
 fn files_follow_the_deployments_and_data_stays() {
+    if !has_controllers(&[Controller::Memory]) {
+        return;
+    }
     if !harness::has_containers() {
         return;
     }

@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use harness::cgroup::{Cgroup, Controller, has_controllers};
 use harness::registry::{LabRegistry, Settings};
 use harness::{Node, busybox, has_containers};
 
@@ -140,6 +141,9 @@ fn prepare(node: &Node, dir: &Path) {
 
 #[test]
 fn docker_commands_have_the_same_effect_as_in_docker() {
+    if !has_controllers(&[Controller::Memory]) {
+        return;
+    }
     if !has_containers() || !has_terminals() {
         return;
     }
@@ -163,6 +167,8 @@ fn docker_commands_have_the_same_effect_as_in_docker() {
             problems.push(format!("{text}: {problem}"));
         }
     }
+    // One command names this parent, which the daemon leaves.
+    Cgroup::new("docker-commands.slice").remove().unwrap();
     assert!(problems.is_empty(), "{}", problems.join("\n"));
     // Without a swarm, a service is refused with a hint at both alternatives.
     let error = node.ctl(&["service", "create", "nginx"]).unwrap_err().to_string();

@@ -6,12 +6,13 @@ use std::process::{Child, ChildStdout, Stdio};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use harness::cgroup::{Controller, has_controllers};
 use harness::{HostOptions, Lab, Node, Signal, TIMEOUT, uninterrupted, wait_ok};
 
-/// A lab whose only node runs the service `web`.
-fn lab() -> Option<Lab> {
+/// A lab whose only node runs the service `web`, with these flags.
+fn lab(flags: &str) -> Option<Lab> {
     let lab = harness::lab_with_busybox(HostOptions::default(), &[])?;
-    lab.node(0).run("service create --update-monitor 0s --name web --limit-memory 64m busybox:1");
+    lab.node(0).run(&format!("service create --update-monitor 0s --name web {flags} busybox:1"));
     Some(lab)
 }
 
@@ -72,7 +73,7 @@ fn wait_failure(mut child: Child) -> String {
 
 #[test]
 fn local_ports_lead_to_programs_in_a_container() {
-    let Some(lab) = lab() else { return };
+    let Some(lab) = lab("") else { return };
     let node = lab.node(0);
     let loopback = Ipv4Addr::LOCALHOST;
     let listener = in_container(node, || TcpListener::bind((loopback, 80)));
@@ -171,7 +172,7 @@ fn check_datagrams(program: &UdpSocket, address: SocketAddr) {
 /// Commands that wait for a container end when its daemon fails, with an error.
 #[test]
 fn commands_end_with_their_daemon() {
-    let Some(lab) = lab() else { return };
+    let Some(lab) = lab("") else { return };
     let node = lab.node(0);
     let commands = [
         "exec -i web.1 /bin/busybox cat",
@@ -204,7 +205,10 @@ fn commands_end_with_their_daemon() {
 
 #[test]
 fn usage_and_processes_of_a_container_are_shown() {
-    let Some(lab) = lab() else { return };
+    if !has_controllers(&[Controller::Memory, Controller::Pids]) {
+        return;
+    }
+    let Some(lab) = lab("--limit-memory 64m") else { return };
     let node = lab.node(0);
     let stats = node.run("stats --no-stream");
     let lines: Vec<&str> = stats.lines().collect();

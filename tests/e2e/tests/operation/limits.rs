@@ -1,29 +1,15 @@
 //! A manager keeps working while its containers exhaust its resources, or try to escape.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::ensure;
+use harness::cgroup::{Controller, has_controllers};
 use harness::image::{ImageRecipe, write_archive};
-use harness::{HostOptions, Lab, Node, Signal, busybox, lab_with_busybox, wait_ok, wait_until};
+use harness::{HostOptions, Node, Signal, busybox, lab_with_busybox, wait_ok, wait_until};
 
 /// The disk of 256 MiB counts as full below this: ext4 keeps 2 % of it, about 5 MiB, for itself.
 const FULL_BYTES: u64 = 6 << 20;
 const SLEEP: &str = "busybox sleep 1000";
-
-/// Limits the containers of the first node to 256 MiB and 1000 processes, on a host with cgroup v1.
-/// The caller must start a container first, which creates their cgroup.
-fn limit_containers(lab: &Lab) {
-    let lab_name = lab.dir().file_name().unwrap();
-    for (controller, file, value) in
-        [("memory", "memory.limit_in_bytes", 256_u64 << 20), ("pids", "pids.max", 1000)]
-    {
-        let parent = PathBuf::from("/sys/fs/cgroup").join(controller);
-        if parent.is_dir() {
-            let file = parent.join(lab_name).join("n1").join(file);
-            std::fs::write(file, value.to_string()).unwrap();
-        }
-    }
-}
 
 /// Runs a shell script as a service. It restarts after failures, because starting a process can
 /// fail while another container uses all permitted processes.
@@ -131,11 +117,16 @@ mod slow {
 
     #[test]
     fn manager_works_while_its_containers_attack() {
+        if !has_controllers(&[Controller::Memory, Controller::Pids]) {
+            return;
+        }
         let Some(lab) = lab_with_busybox(HostOptions::default(), &[]) else { return };
         let node = lab.node(0);
         create_service(node, "calm", SLEEP);
         wait_running(node, "calm");
-        limit_containers(&lab);
+        // With the first container, the daemon has set its own limits, which these replace.
+        node.containers_cgroup().limit_memory(256 << 20).unwrap();
+        node.containers_cgroup().limit_processes(1000).unwrap();
         create_service(node, "forks", "bomb() { bomb | bomb & }; bomb; busybox sleep 1000");
         create_service(node, "memory", "while :; do busybox tail /dev/zero; done");
         create_service(node, "output", "while :; do busybox yes; done");

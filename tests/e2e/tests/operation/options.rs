@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
+use harness::cgroup::{Controller, has_controllers};
 use harness::{HostOptions, Lab, Signal, TIMEOUT, uninterrupted, wait_ok};
 
 fn lab(daemon_args: &[&str]) -> Option<Lab> {
@@ -34,6 +35,9 @@ fn wait_output(lab: &Lab, name: &str) -> String {
 
 #[test]
 fn service_has_the_options_of_its_flags() {
+    if !has_controllers(&[Controller::Cpuset]) {
+        return;
+    }
     let Some(lab) = lab(&["--node-generic-resource", "gpu=a,gpu=b"]) else { return };
     let flags = "--init --tty --oom-score-adj 100 --shm-size 1m --sysctl net.core.somaxconn=77 \
                  --device /dev/null:/dev/extra:r --cpuset-cpus 0 --generic-resource gpu=1 \

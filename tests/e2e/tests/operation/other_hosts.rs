@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::ensure;
+use harness::cgroup::Cgroup;
 use harness::{Programs, busybox, eventually, has_containers, leftovers, run, wait_ok, wait_until};
 use rustix::fs::inotify;
 
@@ -101,9 +102,7 @@ impl Drop for Host {
         drop(self.holder.stdin.take());
         let _ = self.daemon.as_mut().map(Child::wait);
         let _ = self.holder.wait();
-        for cgroup in leftovers::cgroups(self.cgroup()) {
-            let _ = run(Command::new("find").arg(cgroup).args(["-type", "d", "-delete"]));
-        }
+        let _ = Cgroup::new(self.cgroup()).remove();
     }
 }
 

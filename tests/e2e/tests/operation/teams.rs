@@ -8,6 +8,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use harness::cgroup::{Controller, has_controllers};
 use harness::image::ImageRecipe;
 use harness::site::Site;
 use harness::{Finished, Lab, words};
@@ -47,6 +48,9 @@ fn swarm() -> Option<Lab> {
 
 #[test]
 fn deployer_builds_and_runs_its_stack_and_reaches_no_other() {
+    if !has_controllers(&[Controller::Memory]) {
+        return;
+    }
     let Some(lab) = swarm() else { return };
     let manager = lab.node(0);
     let flags = "--stack shop --allow route=shop.test --allow exec --allow image=busybox";

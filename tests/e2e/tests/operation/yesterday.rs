@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 
 use harness::browser::Browser;
+use harness::cgroup::{Controller, has_controllers};
 use harness::dashboard::Dashboard;
 use harness::image::ImageRecipe;
 use harness::{Lab, Node, wait_until};
@@ -32,6 +33,9 @@ fn kept_logs(node: &Node) -> Vec<PathBuf> {
 
 #[test]
 fn logs_outlive_tasks_and_reboots_and_stay_with_their_service() {
+    if !has_controllers(&[Controller::Memory]) {
+        return;
+    }
     let Some(mut lab) = harness::lab().filter(|_| harness::has_containers()) else { return };
     lab.form_swarm(1, 1).unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();

@@ -19,6 +19,7 @@ use std::process::Command;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
+use harness::cgroup::{Controller, has_controllers};
 use harness::{Finished, Lab, run, short_or_long, wait_ok};
 use serde_json::Value;
 
@@ -260,6 +261,9 @@ fn locked_manager_continues(stored: &mut Stored) {
 
 #[test]
 fn stored_state_of_earlier_versions_opens() {
+    if !has_controllers(&[Controller::Memory]) {
+        return;
+    }
     if let Some(archive) = std::env::var_os(ARCHIVE_VAR) {
         return archive_opens(Path::new(&archive));
     }

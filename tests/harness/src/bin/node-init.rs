@@ -31,6 +31,7 @@ use anyhow::{Context, Result, bail};
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, WaitOptions};
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
+use swarm_harness::cgroup::{Cgroup, Controller};
 use swarm_harness::host;
 
 /// Directory for data that must not be stored on disk.
@@ -50,10 +51,9 @@ fn main() -> Result<()> {
 
 #[expect(unsafe_code, reason = "unshare is unsafe in rustix; this process has one thread")]
 fn outer(namespace: &str, name: &str, cgroup: &str, mounts: &[&str]) -> Result<()> {
-    // This cgroup only measures CPU time, and only works with cgroup v1, so errors are ignored.
-    let dir = format!("/sys/fs/cgroup/cpuacct/{cgroup}");
-    if std::fs::create_dir_all(&dir).is_ok() {
-        drop(std::fs::write(format!("{dir}/cgroup.procs"), std::process::id().to_string()));
+    // Only benchmarks need the processor time, and they fail if they cannot read it.
+    if Controller::CpuTime.is_available() {
+        Cgroup::new(cgroup).enter(Controller::CpuTime)?;
     }
     let path = format!("/run/netns/{namespace}");
     let file = std::fs::File::open(&path).with_context(|| format!("opening {path}"))?;
@@ -84,11 +84,10 @@ fn inner(name: &str, mounts: &[&str]) -> Result<()> {
     mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
     let no_options = None::<&std::ffi::CStr>;
     mount("proc", "/proc", "proc", MountFlags::empty(), no_options).context("mounting /proc")?;
-    // A tmpfs is empty after a reboot of the node, like `/run` on a real host.
+    host::hide_services()?;
     std::fs::create_dir_all(RUN_DIR).context("making /run/swarm")?;
     mount("tmpfs", RUN_DIR, "tmpfs", MountFlags::empty(), no_options)
         .context("mounting /run/swarm")?;
-    host::mount_dns_server(RUN_DIR)?; // Replaces `/etc/resolv.conf`.
     // Must run before the reaper starts, which would consume the exit status of mount programs.
     let mut remaining = mounts;
     while !remaining.is_empty() {

@@ -113,7 +113,7 @@ impl Base {
     }
 
     /// Like [`Self::create`], with a list of `extra` packages: separated by commas, or empty.
-    fn with_packages(
+    pub fn with_packages(
         dir: &Path,
         label: &'static str,
         release: Release,
@@ -162,6 +162,16 @@ impl Base {
             run(Command::new("chroot").arg(root).args(["dpkg", "--install"]).arg(copy))?;
             let settings = format!("SWARMD_OPTIONS=\"{options}\"\n");
             Ok(fs::write(root.join("etc/default/swarmd"), settings)?)
+        })
+    }
+
+    /// A system without swarm, with the files of a tar archive.
+    pub fn with_archive(&self, archive: &Path) -> Result<System> {
+        self.create_disk("files", &[archive.to_owned()], "", |root| {
+            let copy = root.join("root").join(archive.file_name().context("a file name")?);
+            let mut unpack = Command::new("tar");
+            run(unpack.args(["--keep-directory-symlink", "-xf"]).arg(&copy).arg("-C").arg(root))?;
+            Ok(fs::remove_file(copy)?)
         })
     }
 

@@ -1,5 +1,6 @@
 //! Builds that exceed limits, and builds that are canceled.
 
+use test_machine::cgroup::{Controller, has_controllers};
 use test_machine::eventually;
 
 use crate::Node;
@@ -35,6 +36,14 @@ async fn huge_builds_are_refused() {
         let error = node.build(request(&text), &CaseClient::default()).await.unwrap_err();
         assert!(error.contains(expected), "{expected}: {error}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn memory_of_a_build_is_limited() {
+    if !has_controllers(&[Controller::Memory]) {
+        return;
+    }
+    let Some(node) = Node::new() else { return };
     // `dd` allocates 200 MB, far more than the limit.
     let allocate = r#"RUN ["dd", "if=/dev/zero", "of=/dev/null", "bs=200M", "count=1"]"#;
     let mut memory_limited = request(&format!("FROM busybox\n{allocate}"));

@@ -5,6 +5,7 @@
 
 use std::os::unix::fs::MetadataExt as _;
 
+use test_machine::cgroup::{Controller, has_controllers};
 use test_machine::skip;
 use types::TaskState;
 use types::container_spec::{BindOptions, Device, Mount, MountKind, SeccompMode, Ulimit};
@@ -194,6 +195,9 @@ fn install_cdi_description(json: &str) -> tempfile::TempPath {
 
 #[tokio::test]
 async fn cdi_devices_device_rules_input_and_io_limits_apply() {
+    if !has_controllers(&[Controller::Io]) {
+        return;
+    }
     let Some(machine) = Machine::new() else { return };
     if !std::fs::metadata("/dev/loop0")
         .is_ok_and(|disk| rustix::fs::major(disk.rdev()) == LOOP_MAJOR)
@@ -261,6 +265,9 @@ async fn invalid_devices_are_rejected() {
 
 #[tokio::test]
 async fn memory_is_limited() {
+    if !has_controllers(&[Controller::Memory]) {
+        return;
+    }
     let Some(machine) = Machine::new() else { return };
     let task = with_spec(sh(1, "exec tail /dev/zero"), |spec| {
         spec.resources.limits.memory_bytes = 16 << 20;
@@ -274,6 +281,9 @@ async fn memory_is_limited() {
 
 #[tokio::test]
 async fn processes_are_limited() {
+    if !has_controllers(&[Controller::Pids]) {
+        return;
+    }
     let Some(machine) = Machine::new() else { return };
     let script = "for i in $(seq 20); do sleep 1000 & done; echo all";
     let task = with_spec(sh(1, script), |spec| spec.resources.limits.pids = 8);

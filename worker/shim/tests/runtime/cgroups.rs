@@ -6,14 +6,17 @@ use std::time::Duration;
 
 use runtime::spec::Resources;
 use runtime::{RuntimeSpec, Step};
+use test_machine::cgroup::{Controller, has_controllers};
 use test_machine::{until, with_timeout};
 
-use crate::harness::{Host, add_capability, has_cgroup_v1, rerun_with_mounts};
+use crate::harness::{Host, add_capability, has_cgroup_v1, is_rerun, rerun_with_mounts};
 use crate::limits::memory_limit;
 
 #[tokio::test]
 async fn containers_run_with_cgroup_version_2_only() {
-    let mounts = "umount -R /sys/fs/cgroup && mount -t cgroup2 none /sys/fs/cgroup";
+    // On a host with version 2, a new mount would reset options such as `nsdelegate` for all.
+    let replace = "umount -R /sys/fs/cgroup && mount -t cgroup2 none /sys/fs/cgroup";
+    let mounts = if has_cgroup_v1() { replace } else { "true" };
     if !rerun_with_mounts("cgroups::containers_run_with_cgroup_version_2_only", mounts) {
         return;
     }
@@ -41,10 +44,9 @@ async fn containers_run_with_cgroup_version_2_only() {
     with_timeout(container.remove()).await.unwrap();
 
     // If version 2 lacks the controller for a limit, the start fails instead of ignoring the limit.
-    let controllers = std::fs::read_to_string("/sys/fs/cgroup/cgroup.controllers").unwrap();
     let resources = Resources { pids_max: Some(10), ..Resources::default() };
     let limited = RuntimeSpec { resources, ..host.sh("cat /sys/fs/cgroup/pids.max") };
-    if controllers.contains("pids") {
+    if Controller::Pids.is_available() {
         assert_eq!(host.run(&limited).await.stdout, "10\n");
     } else {
         let error = host.try_run(&limited).await.unwrap_err();
@@ -54,6 +56,9 @@ async fn containers_run_with_cgroup_version_2_only() {
 
 #[tokio::test]
 async fn limits_apply_although_cgroup_hierarchies_are_hidden() {
+    if !is_rerun() && !has_controllers(&[Controller::Memory]) {
+        return;
+    }
     // `ip netns exec` mounts a new /sys.
     let mounts = "umount -l /sys && mount -t sysfs sysfs /sys && [ ! -e /sys/fs/cgroup/memory ]";
     if !rerun_with_mounts("cgroups::limits_apply_although_cgroup_hierarchies_are_hidden", mounts) {
@@ -79,6 +84,9 @@ async fn limits_apply_although_cgroup_hierarchies_are_hidden() {
 /// then cannot join the container's cgroup, because it passes controllers to its children.
 #[tokio::test]
 async fn programs_enter_a_container_with_nested_cgroups() {
+    if !has_controllers(&[Controller::Memory]) {
+        return;
+    }
     let Some(host) = Host::new() else { return };
     if host.options.userns_remap.is_some() {
         return;

@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 
 use runtime::spec::{CpuQuota, IoKind, IoLimit, Resources};
 use runtime::{RuntimeSpec, Unsupported};
+use test_machine::cgroup::{Controller, has_controllers};
 use test_machine::{skip, with_timeout};
 
 use crate::harness::{Host, has_cgroup_v1};
@@ -26,6 +27,9 @@ fn reserving(bytes: u64) -> Resources {
 
 #[tokio::test]
 async fn update_removes_limits() {
+    if !has_controllers(&[Controller::Cpu, Controller::Io, Controller::Memory, Controller::Pids]) {
+        return;
+    }
     const FILES: [[&str; 2]; 6] = [
         ["cpu.cfs_quota_us", "cpu.max"],
         ["cpu.shares", "cpu.weight"],
@@ -65,6 +69,9 @@ async fn update_removes_limits() {
 /// No container has started with a cpuset, so the update must enable that controller itself.
 #[tokio::test]
 async fn update_adds_and_removes_a_cpuset() {
+    if !has_controllers(&[Controller::Cpuset]) {
+        return;
+    }
     let Some(host) = Host::new() else { return };
     let container = host.start(ID, &host.command(&["sleep", "1000"])).await;
     let first_cpu = Resources { cpuset_cpus: "0".to_owned(), ..Resources::default() };
@@ -78,6 +85,9 @@ async fn update_adds_and_removes_a_cpuset() {
 
 #[tokio::test]
 async fn memory_is_reserved() {
+    if !has_controllers(&[Controller::Memory]) {
+        return;
+    }
     let Some(host) = Host::new() else { return };
     let bytes = 20 << 20;
     let spec = RuntimeSpec { resources: reserving(bytes), ..host.command(&["sleep", "1000"]) };
@@ -92,6 +102,9 @@ async fn memory_is_reserved() {
 
 #[tokio::test]
 async fn unsupported_limits_do_not_prevent_the_start() {
+    if !has_controllers(&[Controller::Memory]) {
+        return;
+    }
     let Some(host) = Host::new() else { return };
     let spec = RuntimeSpec {
         resources: Resources {
@@ -110,6 +123,9 @@ async fn unsupported_limits_do_not_prevent_the_start() {
 
 #[tokio::test]
 async fn absent_processors_are_detected_before_the_start() {
+    if !has_controllers(&[Controller::Cpuset]) {
+        return;
+    }
     let Some(host) = Host::new() else { return };
     let mut spec = host.sh("true");
     spec.resources.cpuset_cpus = "0".to_owned();

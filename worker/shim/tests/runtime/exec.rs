@@ -7,6 +7,7 @@ use runtime::control::{EXEC_OUTPUT_BYTES_MAX, EXECS_MAX};
 use runtime::log::Stream;
 use runtime::spec::{ExecSpec, Resources, RuntimeSpec, TerminalSize};
 use runtime::{Error, ExecEvent, ExecProcess, Step};
+use test_machine::cgroup::{Controller, has_controllers};
 use test_machine::{TIMEOUT, until, with_timeout};
 
 use crate::harness::{Host, exec_script, read_log, tmpfs_mount};
@@ -101,6 +102,9 @@ async fn exec_ends_with_its_container() {
 
 #[tokio::test]
 async fn exec_counts_toward_container_limits() {
+    if !has_controllers(&[Controller::Pids]) {
+        return;
+    }
     let Some(host) = Host::new() else { return };
     let spec = RuntimeSpec {
         resources: Resources { pids_max: Some(3), ..Resources::default() },

@@ -13,7 +13,7 @@ use runtime::user_namespace::IdRange;
 use runtime::{
     Container, Error, ExecResult, ExitStatus, ProgramSource, Runtime, RuntimeOptions, Step,
 };
-use test_machine::{TIMEOUT, busybox, has_containers, leftovers, skip, with_timeout};
+use test_machine::{TIMEOUT, busybox, cgroup, has_containers, leftovers, skip, with_timeout};
 
 /// The environment variable that is set while the tests run again with user namespaces.
 pub(crate) const WITH_USER_NAMESPACES: &str = "SWARM_TEST_USER_NAMESPACES";
@@ -30,7 +30,7 @@ fn shim() -> PathBuf {
 
 /// Whether the host uses cgroup version 1.
 pub(crate) fn has_cgroup_v1() -> bool {
-    Path::new("/sys/fs/cgroup/memory").exists()
+    cgroup::version() == cgroup::Version::V1
 }
 
 /// A writable, recursive bind mount of a path of the host, through which no later mounts propagate.
@@ -225,6 +225,11 @@ impl Drop for Host {
 const RERUN_TEST: &str = "SWARM_TEST_RERUN";
 /// The exit code with which that process reports that its mounts failed, which skips the test.
 const MOUNTS_FAILED: i32 = 77;
+
+/// Whether this is the child process of [`rerun_with_mounts`].
+pub(crate) fn is_rerun() -> bool {
+    std::env::var_os(RERUN_TEST).is_some()
+}
 
 /// Runs `test` again in a child process, in a mount namespace that the shell commands `mounts` have
 /// changed, and checks that it passes. Returns `true` only in the child, which runs the test body.

@@ -4,7 +4,8 @@ use runtime::spec::{CpuQuota, Resources};
 use runtime::{RuntimeSpec, Step};
 use rustix::process::Resource;
 use rustix::thread::CapabilitySet;
-use test_machine::{skip, with_timeout};
+use test_machine::cgroup::{Controller, has_controllers};
+use test_machine::with_timeout;
 
 use crate::harness::{Host, has_cgroup_v1};
 
@@ -16,6 +17,9 @@ pub(crate) fn memory_limit(mib: u64) -> Resources {
 
 #[tokio::test]
 async fn killed_child_is_reported_as_out_of_memory() {
+    if !has_controllers(&[Controller::Memory]) {
+        return;
+    }
     let Some(host) = Host::new() else { return };
     let limited = |script: &str| RuntimeSpec { resources: memory_limit(16), ..host.sh(script) };
     // The input has no line break, so `grep` must keep it in memory.
@@ -28,6 +32,9 @@ async fn killed_child_is_reported_as_out_of_memory() {
 
 #[tokio::test]
 async fn memory_limit_applies_to_the_init_process() {
+    if !has_controllers(&[Controller::Memory]) {
+        return;
+    }
     let Some(host) = Host::new() else { return };
     // Doubles a shell variable until the memory is exhausted.
     let script = "x=0123456789; while :; do x=$x$x; done";
@@ -39,6 +46,9 @@ async fn memory_limit_applies_to_the_init_process() {
 
 #[tokio::test]
 async fn pids_limit_is_enforced() {
+    if !has_controllers(&[Controller::Pids]) {
+        return;
+    }
     let Some(host) = Host::new() else { return };
     let resources = Resources { pids_max: Some(5), ..Resources::default() };
     let script = "i=0; while [ $i -lt 20 ]; do sleep 30 & i=$((i+1)); done; echo unreached";
@@ -52,6 +62,9 @@ async fn pids_limit_is_enforced() {
 
 #[tokio::test]
 async fn container_reads_its_own_limits_but_cannot_change_them() {
+    if !has_controllers(&[Controller::Cpu, Controller::Memory, Controller::Pids]) {
+        return;
+    }
     let Some(host) = Host::new() else { return };
     let resources = Resources {
         cpu: Some(CpuQuota::from_nano_cpus(500_000_000)),
@@ -103,6 +116,9 @@ async fn oom_score_and_shm_size_are_set() {
 /// The default limits stop a fork bomb but no normal program.
 #[tokio::test]
 async fn container_without_limits_has_defaults() {
+    if !has_controllers(&[Controller::Pids]) {
+        return;
+    }
     let Some(host) = Host::new() else { return };
     let script = "ulimit -n; ulimit -Hn; ulimit -u
         df -k /dev/shm | tail -n 1 | tr -s ' ' | sed 's/[^ ]* //; s/ .*//' # keeps the size";
@@ -127,6 +143,9 @@ async fn container_without_limits_has_defaults() {
 /// All containers together get at least half of the memory, but leave 128 MiB and some processes.
 #[tokio::test]
 async fn containers_leave_resources_for_the_host() {
+    if !has_controllers(&[Controller::Memory, Controller::Pids]) {
+        return;
+    }
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.sh("sleep 100")).await;
     let parents = host.parent_cgroups();
@@ -139,14 +158,11 @@ async fn containers_leave_resources_for_the_host() {
     let total_kib = meminfo.split_ascii_whitespace().nth(1).expect("MemTotal");
     let total_bytes = total_kib.parse::<u64>().unwrap() * 1024;
     let memory_max = read("memory.limit_in_bytes").or_else(|| read("memory.max"));
-    if let (Some(memory_max), Some(pids)) = (memory_max, read("pids.max")) {
-        let permitted = total_bytes / 2..=total_bytes - (128 << 20);
-        assert!(permitted.contains(&memory_max), "{memory_max} of {total_bytes}");
-        let threads_max = std::fs::read_to_string("/proc/sys/kernel/threads-max").unwrap();
-        assert!(pids < threads_max.trim().parse().unwrap(), "{pids} of {threads_max}");
-    } else {
-        skip("no memory and pids controllers");
-    }
+    let permitted = total_bytes / 2..=total_bytes - (128 << 20);
+    assert!(permitted.contains(&memory_max.unwrap()), "{memory_max:?} of {total_bytes}");
+    let pids = read("pids.max").unwrap();
+    let threads_max = std::fs::read_to_string("/proc/sys/kernel/threads-max").unwrap();
+    assert!(pids < threads_max.trim().parse().unwrap(), "{pids} of {threads_max}");
     with_timeout(container.remove()).await.unwrap();
 }
 

@@ -8,6 +8,7 @@ use runtime::log::Stream;
 use runtime::secrets::ContainerSecrets;
 use runtime::spec::{Namespace, Resources, RuntimeSpec};
 use runtime::{Container, Runtime};
+use test_machine::cgroup::{Controller, has_controllers};
 use test_machine::{leftovers, skip, until, with_timeout};
 
 use crate::harness::{Host, add_capability, read_log};
@@ -100,6 +101,9 @@ async fn container_shares_namespaces_of_the_host() {
 
 #[tokio::test]
 async fn container_pauses_and_gets_new_limits() {
+    if !has_controllers(&[Controller::Memory, Controller::Pids]) {
+        return;
+    }
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.sh("while :; do echo x; sleep 0.01; done")).await;
     let logged_bytes = || read_log(&container.log_dir(), Stream::Stdout).len();
@@ -209,6 +213,9 @@ async fn size_of_written_files_is_limited() {
 
 #[tokio::test]
 async fn container_has_the_requested_parent_cgroup() {
+    if !has_controllers(&[Controller::Pids]) {
+        return;
+    }
     let Some(host) = Host::new() else { return };
     let parent = format!("{}-tenant/a", host.options.cgroup_parent);
     let spec = RuntimeSpec { cgroup_parent: parent.clone(), ..host.sh("exec sleep 1000") };

@@ -7,6 +7,7 @@ use runtime::spec::{
     DeviceKind, DeviceNode, DeviceRule, Hook, IoKind, IoLimit, Resources, RuntimeMount, Seccomp,
 };
 use runtime::{RuntimeSpec, Step};
+use test_machine::cgroup::{Controller, has_controllers};
 use test_machine::{skip, until};
 
 use crate::harness::{Host, bind_mount, has_cgroup_v1, rerun_with_mounts, tmpfs_mount};
@@ -88,6 +89,9 @@ async fn devices_have_their_permissions() {
 
 #[tokio::test]
 async fn processors_swap_and_block_devices_are_limited() {
+    if !has_controllers(&[Controller::Cpuset, Controller::Io, Controller::Memory]) {
+        return;
+    }
     let Some(host) = Host::new() else { return };
     let limit = |kind, rate| IoLimit { major: LOOP_MAJOR, minor: 0, kind, rate };
     let is_v1 = has_cgroup_v1();

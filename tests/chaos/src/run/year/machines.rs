@@ -11,6 +11,7 @@ use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
+use harness::cgroup::Controller;
 use harness::{Lab, LabOptions, Node, Programs, RAFT_TIMING, TIMEOUT};
 
 use super::record;
@@ -21,6 +22,9 @@ use crate::run::machine::{self, hub_port, own_disk, path_in};
 use crate::year::{ForcedStop, NODES, Usage};
 
 const DISK_MIB: u32 = 300;
+// Of 512 MiB, a kernel leaves about 450 MiB, and a daemon gives its containers 384 MiB.
+const MEMORY_BYTES: u64 = 450 << 20;
+const CONTAINERS_MEMORY_BYTES: u64 = 384 << 20;
 const HOUR_SECONDS: i64 = 3600;
 const DAY_SECONDS: i64 = 24 * HOUR_SECONDS;
 /// The file in the lab's directory from which `swarmctl` gets the offset of its clock.
@@ -120,9 +124,12 @@ impl<'a> Machines<'a> {
         std::fs::write(&script, include_str!("boot.sh"))?;
         let text = |path: &Path| path.display().to_string();
         let state = text(&node.dir().join("state"));
+        node.cgroup().limit_memory(MEMORY_BYTES)?;
+        node.containers_cgroup().limit_memory(CONTAINERS_MEMORY_BYTES)?;
         let mut arguments = vec![
             text(&script),
-            node.cgroup_parent().to_owned(),
+            text(&node.daemon_cgroup().entrance(Controller::Memory)?),
+            text(&node.daemon_cgroup().entrance(Controller::Freezer)?),
             state.clone(),
             text(&at_time(lab.programs())),
             self.offset(clock_error_hours),
@@ -130,7 +137,7 @@ impl<'a> Machines<'a> {
             format!("--state-dir={state}"),
             format!("--socket={}", node.socket().display()),
             // The cgroups of builds and backups are siblings of this one.
-            format!("--cgroup-parent={}/containers/all", node.cgroup_parent()),
+            format!("--cgroup-parent={}/all", node.cgroup_parent()),
             format!("--insecure-registry={}/32", lab.outside_addresses()[0]),
         ];
         arguments.extend(RAFT_TIMING.map(str::to_owned));
@@ -163,15 +170,10 @@ impl<'a> Machines<'a> {
 
     /// Stops all processes of a node for a time.
     pub(super) fn freeze_for(&self, node: usize, length: Duration) -> Result<()> {
-        let cgroup = self.cluster.lab().node(node).cgroup_parent().to_owned();
-        let (file, frozen, thawed) = if Path::new("/sys/fs/cgroup/freezer").exists() {
-            (format!("/sys/fs/cgroup/freezer/{cgroup}/freezer.state"), "FROZEN", "THAWED")
-        } else {
-            (format!("/sys/fs/cgroup/{cgroup}/cgroup.freeze"), "1", "0")
-        };
-        std::fs::write(&file, frozen).with_context(|| file.clone())?;
+        let cgroup = self.cluster.lab().node(node).cgroup().clone();
+        cgroup.freeze()?;
         std::thread::sleep(length);
-        std::fs::write(&file, thawed).context(file)
+        cgroup.thaw()
     }
 
     pub(super) fn make_read_only(&self, node: usize) -> Result<()> {

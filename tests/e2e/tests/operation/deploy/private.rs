@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::process::Command;
 
+use harness::cgroup::{Controller, has_controllers};
 use harness::image::ImageRecipe;
 use harness::{Finished, Lab};
 
@@ -75,6 +76,9 @@ fn deploy(laptop: &Laptop) -> String {
 
 #[test]
 fn private_files_stay_on_the_laptop() {
+    if !has_controllers(&[Controller::Memory]) {
+        return;
+    }
     if !harness::has_containers() {
         return;
     }

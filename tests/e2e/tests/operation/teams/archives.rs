@@ -5,6 +5,7 @@ mod slow;
 use std::io::Write as _;
 use std::process::Stdio;
 
+use harness::cgroup::{Controller, has_controllers};
 use harness::image::write_archive;
 use harness::run;
 
@@ -28,6 +29,9 @@ fn add_context(lab: &Lab, user: &Laptop, role: &str) {
 
 #[test]
 fn image_that_a_deployer_has_loaded_survives_its_node() {
+    if !has_controllers(&[Controller::Memory]) {
+        return;
+    }
     if !harness::has_package("skopeo", "skopeo") {
         return;
     }

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, TcpListener, UdpSocket};
 
+use harness::cgroup::{Controller, has_controllers};
 use harness::{Lab, Signal, TIMEOUT, uninterrupted, wait_until};
 
 use super::{Laptop, swarm};
@@ -75,6 +76,9 @@ fn wait_access(lab: &Lab, address: IpAddr, port: u16, expected: &str) {
 
 #[test]
 fn deployers_reach_routes_ports_and_dns_but_no_server_of_a_node() {
+    if !has_controllers(&[Controller::Memory]) {
+        return;
+    }
     let Some(mut lab) = swarm() else { return };
     let later = lab.add_node().unwrap();
     let [manager, worker, newcomer] = [0, 1, later].map(|index| lab.node(index));

@@ -4,7 +4,7 @@
 //! With `COPY current/*.html /site/`, where `current` is a link to `v2`, the build reads the link,
 //! the directory `v2`, and the pages in it. As on the node, no link leads out of the context.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use types::container_spec::clean_path;
 use types::similar::similar;
@@ -132,8 +132,8 @@ impl<'a> Tree<'a> {
         }
     }
 
-    /// Marks an entry and the links behind it, and returns the file or directory at their end.
-    fn follow(&mut self, path: &'a str) -> Option<&'a str> {
+    /// Adds an entry and the links behind it to `way`, and returns the file or directory at their end.
+    fn follow(&self, path: &'a str, way: &mut BTreeSet<&'a str>) -> Option<&'a str> {
         let (mut reached, name) = split(path);
         let mut names = vec![name];
         let mut link_count = 0;
@@ -143,7 +143,7 @@ impl<'a> Tree<'a> {
                 ".." => reached = split(reached).0,
                 name => {
                     let child = self.child(reached, name)?;
-                    self.read(child);
+                    way.insert(child);
                     let EntryKind::Link { target } = self.entries[child].1 else {
                         reached = child;
                         continue;
@@ -166,13 +166,15 @@ impl<'a> Tree<'a> {
     fn sources(&mut self, source: &ReadPath) -> BTreeSet<&'a str> {
         let path = clean_path(&source.path);
         let names: Vec<&str> = path.split('/').filter(|name| !name.is_empty()).collect();
-        let mut reached = BTreeSet::from([ROOT]);
+        // With a pattern, the way to a directory only counts once something in it matches.
+        let mut reached = BTreeMap::from([(ROOT, BTreeSet::new())]);
         for (depth, &name) in names.iter().enumerate() {
             let is_recursive = source.is_recursive && name.contains("**");
             let text = if is_recursive { names[depth..].join("/") } else { name.to_owned() };
             let pattern = PathPattern::new(&text).filter(|_| is_pattern(name));
-            let mut matches = Vec::new();
-            for directory in reached {
+            let is_last = is_recursive || depth + 1 == names.len();
+            for (directory, way) in std::mem::take(&mut reached) {
+                let mut matches = Vec::new();
                 // A mount takes a name such as `[id]` literally.
                 let named = self.child(directory, name);
                 matches.extend(named);
@@ -188,13 +190,26 @@ impl<'a> Tree<'a> {
                     None if named.is_none() && !is_pattern(&path) => self.suggest(directory, name),
                     None => {}
                 }
+                for found in matches {
+                    let mut longer = way.clone();
+                    let end = self.follow(found, &mut longer);
+                    let kind = end.and_then(|end| self.entries.get(end)).map(|(_, kind)| *kind);
+                    if !is_last && kind == Some(EntryKind::File) {
+                        continue;
+                    }
+                    if is_last || !is_pattern(&path) {
+                        std::mem::take(&mut longer).into_iter().for_each(|step| self.read(step));
+                    }
+                    if let Some(end) = end {
+                        reached.entry(end).or_default().append(&mut longer);
+                    }
+                }
             }
-            reached = matches.into_iter().filter_map(|path| self.follow(path)).collect();
             if is_recursive {
                 break;
             }
         }
-        reached
+        reached.into_keys().collect()
     }
 
     fn suggest(&mut self, directory: &str, missing: &str) {
@@ -245,6 +260,10 @@ mod tests {
             ("current/*.html", "current v2 v2/a.html"),
             ("root/a.html", "root v2 v2/a.html v2/sub"),
             ("v[0-1]/*", "v1 v1/a.html"),
+            ("*/a.html", "current root v1 v1/a.html v2 v2/a.html v2/sub"),
+            ("v*/*/b.html", "v2 v2/sub v2/sub/b.html"),
+            ("*/missing", ""),
+            ("password/a", ""),
             ("[id]", "[id]"),
             ("loop/a", "loop"),
             ("pasword", "password?"),

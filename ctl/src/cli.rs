@@ -3,6 +3,7 @@
 pub(crate) mod command_line;
 pub(crate) mod completion;
 pub(crate) mod docker;
+pub(crate) mod effect;
 mod groups;
 pub(crate) mod hints;
 pub(crate) mod names;
@@ -92,7 +93,7 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: service::Command,
     },
-    /// Manage applications that Compose files describe
+    /// Manage the applications that `swarmctl deploy` has started
     Stack {
         #[command(subcommand)]
         command: stack::Command,
@@ -281,6 +282,12 @@ impl Cli {
                 Target::Host(_) => "",
             }),
         }
+    }
+
+    /// Runs a command that can change the swarm, and must therefore not rely on an old state.
+    pub(crate) async fn run_with_quorum(self) -> Result<(), Error> {
+        Box::pin(Self { stale: false, ..self }.run()).await?;
+        ctl_client::connection::stale::check_confirmed()
     }
 
     pub(crate) fn selection(&self) -> Selection {

@@ -22,7 +22,7 @@ use ctl_client::error::Error;
 use ctl_client::output;
 use trace::Span;
 
-use crate::cli::{command_line, completion, docker, names};
+use crate::cli::{command_line, completion, docker, effect, names};
 
 /// Runs the command line, in the syntax of Docker if the program was invoked as `docker`.
 #[must_use]
@@ -52,7 +52,11 @@ fn run_swarmctl() -> Result<(), Error> {
             output::note(format_args!("warning: this command is not traced: {error}"));
         }
         let span = Span::command(|| command.clone());
-        let result = span.run(Box::pin(cli.run())).await;
+        let result = if effect::needs_quorum(&command, arguments) {
+            span.run(Box::pin(cli.run_with_quorum())).await
+        } else {
+            span.run(Box::pin(cli.run())).await
+        };
         trace::finish().await;
         match result {
             Ok(()) => Ok(()),

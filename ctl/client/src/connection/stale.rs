@@ -3,6 +3,7 @@
 //! or an error if the command has to rely on the answer.
 
 use std::sync::Once;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -22,6 +23,8 @@ const NO_QUORUM: &str = "the swarm does not have a leader: too few managers are 
 
 /// Limits the warning to one per command.
 static WARNED: Once = Once::new();
+/// Whether a quorum has confirmed an answer to this command.
+static HAS_CONFIRMATION: AtomicBool = AtomicBool::new(false);
 
 /// How current the answers of a manager have to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,11 +67,23 @@ impl Service<Request<Body>> for ControlChannel {
                     return Ok(Status::unavailable(NO_QUORUM).into_http());
                 }
                 WARNED.call_once(|| output::note(format!("warning: {}", warning(time))));
+            } else if freshness != Freshness::Any
+                && Status::from_header_map(response.headers()).is_none()
+            {
+                HAS_CONFIRMATION.store(true, Ordering::Relaxed);
             }
             Ok(response)
         }
         .boxed()
     }
+}
+
+/// Fails if the managers have only answered this command from an old state.
+pub fn check_confirmed() -> Result<(), crate::error::Error> {
+    if WARNED.is_completed() && !HAS_CONFIRMATION.load(Ordering::Relaxed) {
+        return Err(Status::unavailable(NO_QUORUM).into());
+    }
+    Ok(())
 }
 
 /// The time from a header that only responses without the confirmation of a quorum have.

@@ -27,14 +27,18 @@ pub struct Rm {
 
 impl Rm {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let scopes = Scopes::connect(host).await?;
+        let scopes = Scopes::connect(&host.clone().with_stale(false)).await?;
         let mut errors = vec![];
         for key in self.networks {
             match remove(&scopes, &key).await {
                 Ok(Outcome::Removed) => output::line(key)?,
                 Ok(Outcome::Declined) => {}
                 Err(Error::Refused(status))
-                    if self.force && status.code() == tonic::Code::NotFound => {}
+                    if self.force && status.code() == tonic::Code::NotFound =>
+                {
+                    // The network may only be missing in an old state.
+                    errors.extend(ctl_client::connection::stale::check_confirmed().err());
+                }
                 Err(error) => errors.push(error),
             }
         }

@@ -3,8 +3,7 @@
 use harness::{Signal, wait_until};
 
 /// The commands that change the swarm, in a form that has nothing to do.
-const NEEDLESS: [&str; 17] = [
-    "backup setup --remove",
+const NEEDLESS: [&str; 16] = [
     "config update --label-add a=b motd",
     "deploy --detach -f FILE shop",
     "network prune --force",
@@ -24,8 +23,9 @@ const NEEDLESS: [&str; 17] = [
 ];
 
 /// The others, except for those that need running containers or further machines.
-const CHANGES: [&str; 34] = [
+const CHANGES: [&str; 35] = [
     "backup run",
+    "backup setup --remove",
     "backup test-restore",
     "client create --output FILE.new other",
     "client renew --output FILE.renewed ci",

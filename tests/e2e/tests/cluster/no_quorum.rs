@@ -58,7 +58,7 @@ const CHANGES: [&str; 35] = [
     "token rm missing",
     "unlock-key --rotate",
     "volume move --cancel data",
-    "volume move data",
+    "volume move --to n2 data",
 ];
 
 #[test]

@@ -20,6 +20,7 @@
 //!
 //! - `+fail@3s` fails and `+exit@3s` completes after three seconds.
 //! - `+start@3s` and `+stop@3s` take that long to start or stop; `+busy@3s` first uses two CPUs.
+//! - `+early@30s` passes an early health check, and gets the first regular one after that time.
 //! - `+reject` cannot be prepared, and `+crash` fails before it is ready.
 //! - `+port@81` listens there instead of on port 80, and `+hang` leaves requests unanswered.
 

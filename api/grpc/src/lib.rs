@@ -232,6 +232,7 @@ control_service! {
     }
     streams that read {
         watch_service(WatchServiceRequest) -> ServiceProgress = service::watch;
+        watch_stack(WatchStackRequest) -> StackProgress = service::watch_stack;
         service_logs(ServiceLogsRequest) -> ServiceLogsResponse = service::logs;
     }
 }

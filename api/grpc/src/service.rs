@@ -1,15 +1,16 @@
 //! RPCs for services, and for their tasks, logs and HTTP routes.
 
 use control_api::{
-    ControlApi, Error, ImageOptions, ServiceProgress, ServiceView, TaskProgress, UpdateService,
-    UpdateTo,
+    ControlApi, Error, ImageOptions, ServiceProgress, ServiceView, UpdateService, UpdateTo,
 };
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use proto::control as wire;
 use proto::control::plan_service_request::Change;
+use types::deployment::progress::TaskProgress;
+use types::deployment::verdict::Goal;
 
-use crate::convert::{filters, object, parse, required, version};
+use crate::convert::{enum_value, filters, object, parse, required, version};
 
 pub(crate) async fn create(
     api: &ControlApi,
@@ -107,7 +108,7 @@ pub(crate) async fn list_failing_routes(
     _: wire::ListFailingRoutesRequest,
 ) -> Result<wire::ListFailingRoutesResponse, Error> {
     let routes = api.failing_routes().await.ok_or(Error::NotReady)?;
-    Ok(wire::ListFailingRoutesResponse { routes: routes.iter().map(Into::into).collect() })
+    Ok(routes.as_slice().into())
 }
 
 pub(crate) async fn retry_certificate(
@@ -190,6 +191,27 @@ pub(crate) async fn watch(
     Ok(reports.boxed())
 }
 
+pub(crate) async fn watch_stack(
+    api: &ControlApi,
+    request: wire::WatchStackRequest,
+) -> Result<BoxStream<'static, Result<wire::StackProgress, Error>>, Error> {
+    let mut services = vec![];
+    for service in request.services {
+        services.push((service.key, enum_value::<wire::WatchGoal, Goal>("goal", service.goal)?));
+    }
+    let reports = stream::unfold(api.watch_stack(&services)?, |mut watch| async {
+        let progress = watch.next().await?;
+        let services = progress.services.iter();
+        let report = wire::StackProgress {
+            services: services.map(|(at, own)| (*at as u64, progress_to_wire(own))).collect(),
+            verdict: wire::Verdict::from(progress.verdict).into(),
+            culprit: progress.culprit.map(|at| at as u64),
+        };
+        Some((Ok(report), watch))
+    });
+    Ok(reports.boxed())
+}
+
 pub(crate) async fn logs(
     api: &ControlApi,
     request: wire::ServiceLogsRequest,
@@ -246,6 +268,7 @@ fn progress_to_wire(progress: &ServiceProgress) -> wire::ServiceProgress {
         tasks: progress.tasks.iter().map(task_progress_to_wire).collect(),
         stopping_tasks: progress.stopping_tasks,
         silent_nodes: progress.silent_nodes.iter().cloned().collect(),
+        verdict: Some(wire::Verdict::from(progress.verdict).into()),
     }
 }
 

@@ -13,14 +13,15 @@ use crate::tasks::{failure, remedy};
 pub(crate) const COUNT_MIN: u64 = 3;
 const WINDOW: Duration = Duration::from_hours(1);
 /// The finding ends after this many mean intervals without a crash. So a program that has only
-/// failed while its database was starting is soon forgiven, but one with a slow leak is not.
+/// failed while its database was restarting is soon forgiven, but one with a slow leak is not.
 const QUIET_INTERVALS: u32 = 3;
 const QUIET_TIME_MIN: Duration = Duration::from_mins(1);
 /// The time after the last crash for which the finding is an error.
 const ERROR_TIME: Duration = Duration::from_mins(5);
 
 /// Whether a task with the present settings of its service has ended unexpectedly within the last
-/// hour. A reboot is no crash, and jobs are judged by their runs.
+/// hour. A reboot is no crash, and jobs are judged by their runs. Neither do the crashes count that
+/// a deployment has overcome, as while the database was starting.
 #[must_use]
 pub fn is_recent(service: &Service, task: &Task, now: Timestamp) -> bool {
     let has_crashed = || match task.status.state {
@@ -33,6 +34,7 @@ pub fn is_recent(service: &Service, task: &Task, now: Timestamp) -> bool {
     service.job_status.is_none()
         && now.since(task.status.applied_at.unless_ahead(now)) < WINDOW
         && has_crashed()
+        && task.status.applied_at > service.rollout().recovered_at.unless_ahead(now)
         && specs.iter().any(|spec| spec.task.is_same_work(&task.spec))
 }
 
@@ -74,6 +76,18 @@ mod tests {
         task.status.err = cause.error("");
         task.status.applied_at = Timestamp::from_secs(secs);
         task
+    }
+
+    #[test]
+    fn crashes_before_the_success_of_a_deployment_are_no_finding() {
+        let mut web = testing::service(1);
+        let tasks = [100, 105, 110].map(|secs| crash(&web, secs, TaskCause::Exited(1)));
+        let now = Timestamp::from_secs(121);
+        assert!(finding(&web, &tasks, now).is_some());
+        let recovered_at = Timestamp::from_secs(120);
+        web.rollout =
+            Some(types::deployment::Rollout { recovered_at, ..web.rollout().succeeded() });
+        assert_eq!(finding(&web, &tasks, now), None);
     }
 
     #[test]

@@ -4,9 +4,12 @@
 //! has last run successfully ("worked"). While that is the previous spec, the deployment is in
 //! progress, and that spec stays the target of a rollback. For example, `web:1` works, `web:2`
 //! fails, and a user scales the service and deploys `web:3`: until `web:3` works, a rollback
-//! returns to `web:1` with the new scale. [`TABLE`] has the effect of every command and event.
+//! returns to `web:1` with the new scale. [`TABLE`] has the effect of every command and event, and
+//! [`verdict`] says whether a deployment has worked.
 
+pub mod progress;
 mod table;
+pub mod verdict;
 
 pub use self::table::{Effect, Event, Phase, TABLE};
 use crate::{ChangePlan, SecretBytes, Timestamp, Version};
@@ -54,6 +57,32 @@ pub struct Deployment {
     pub rejects: bool,
     /// For a stack, its [`ChangePlan`] as protobuf. Empty for a service: its specs show them.
     pub changes: SecretBytes,
+    /// The commit of the compose files, if they were deployed from a Git checkout.
+    pub commit: Option<Commit>,
+}
+
+/// The state of a Git checkout.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Commit {
+    /// All hexadecimal digits of the hash.
+    pub hash: String,
+    /// Whether the checkout had changed or untracked files.
+    pub has_changes: bool,
+}
+
+impl Commit {
+    /// Whether the hash is one of SHA-1 or SHA-256.
+    #[must_use]
+    pub fn is_valid(&self) -> bool {
+        matches!(self.hash.len(), 40 | 64) && self.hash.bytes().all(|byte| byte.is_ascii_hexdigit())
+    }
+}
+
+/// The short form of `git describe --always --dirty`.
+impl std::fmt::Display for Commit {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:.7}{}", self.hash, if self.has_changes { "-dirty" } else { "" })
+    }
 }
 
 impl Deployment {
@@ -104,6 +133,11 @@ pub struct Rollout {
     /// Whether the service runs once in a deployment of its stack: it is a job without a schedule,
     /// or another service waits for its completion.
     pub is_migration: bool,
+    /// Whether the new tasks have run for the monitor period, and only their
+    /// [longer watch](crate::Service::longer_watch) remains. Dependent services do not wait for it.
+    pub has_passed_monitor: bool,
+    /// When a deployment has last succeeded although its tasks had crashed before; zero if none has.
+    pub recovered_at: Timestamp,
 }
 
 /// The position of a service in the sequence of its stack's deployment. Earlier releases lose it,
@@ -144,6 +178,7 @@ impl Rollout {
             working: Working::Spec,
             has_taken_over: false,
             has_touched_data: false,
+            has_passed_monitor: false,
             ..self
         }
     }
@@ -159,7 +194,9 @@ pub enum Working {
     Spec,
 }
 
-/// The result of a deployment. A stack has the worst result of its services, which sorts last.
+/// The stored result of a deployment, which selects the targets of rollbacks. The first crash makes
+/// it `Failed`, long before the [`verdict`] gives up. A stack has the worst result of its services,
+/// which sorts last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
     Succeeded,
@@ -185,4 +222,6 @@ pub struct DeploymentView {
     pub changes: ChangePlan,
     /// The progress of a running trial, such as `step 1/2: 5%`; empty if none runs.
     pub trial: String,
+    /// For a rollback, the commit of the deployment that it restores.
+    pub commit: Option<Commit>,
 }

@@ -14,14 +14,16 @@
 //! * Status of a node: `is_awaited` and `copies`.
 //! * Service: `spelling`, `deployment`, its history, `rollout`, `first_stable_version` of its
 //!   trial, and its `logins` for other registries than that of its image.
-//! * Stack: `deployment`, its history, `is_firewalled`, and `credentials` and `removed` of its
-//!   previous objects.
-//! * Task: `routes`, `listen_timeout`, `quick_failures` and `is_stand_in`.
+//! * Stack: `deployment`, its history, `is_firewalled`, `notes`, and `credentials` and `removed`
+//!   of its previous objects.
+//! * Task: `routes`, `listen_timeout`, `ignores_exposed_ports`, `quick_failures`, `is_stand_in`, and
+//!   `regular_check_after` of its container.
 //! * The `created_version` of all objects, and `scheduled_since` and `other_series` of a job.
 //! * The `disk` and the `missing_controllers` of a node.
 //! * The `slots` of the volumes of a node, and its `unlisted_volumes`.
 //! * The `cause` in the status of a task or an update. `proto::legacy` restores it from the text.
 //! * The table of the tags of images.
+//! * The `builds` of a stack, and the `commit` of a deployment.
 //! * The `used_paths` and the `listed_addrs` of a node.
 //! * Backups: `lines`; `test`, `absence` and `failover` of a record; and `counter`, `is_final`,
 //!   `health` and the sizes of its result.

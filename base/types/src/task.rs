@@ -82,7 +82,12 @@ pub struct Task {
     /// replica.
     #[serde(skip)]
     pub has_service_names: bool,
-    /// Number of its predecessors in a row that have ended soon after their start.
+    /// Whether no client expects it on the ports that its image exposes, like a background worker
+    /// with the image of a web server.
+    #[serde(skip)]
+    pub ignores_exposed_ports: bool,
+    /// Number of its predecessors in a row that have ended soon after their start, or before their
+    /// deployment had succeeded.
     #[serde(skip)]
     pub quick_failures: u32,
     /// Whether another task of its slot was still meant to run on an unreachable node when this
@@ -119,6 +124,7 @@ impl Task {
             listen_timeout: None,
             start_period_min: Duration::ZERO,
             has_service_names: false,
+            ignores_exposed_ports: false,
             quick_failures: 0,
             is_stand_in: false,
         }
@@ -208,6 +214,9 @@ pub struct ContainerStatus {
     pub oom_killed: bool,
     /// Ports published in host mode, with the port numbers that the node chose.
     pub ports: Vec<PublishedPort>,
+    /// If an early health check has made the task run, the time from then to the first regular one.
+    #[serde(skip)]
+    pub regular_check_after: Duration,
 }
 
 /// Template for the tasks of a service.

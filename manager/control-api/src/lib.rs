@@ -72,7 +72,7 @@ pub use root::RotateRoot;
 pub use route::route_list;
 pub use service::{
     PlannedMove, RebalancePlan, RunCommand, ServiceChanged, ServiceProgress, ServiceView,
-    ServiceWatch, TaskProgress, UpdateService, UpdateTo,
+    ServiceWatch, StackProgress, StackWatch, UpdateService, UpdateTo,
 };
 pub use stack::{DeployStack, ResolveImages, RollbackGoal, StackRules};
 pub use status::{MembershipStatus, RaftMember};

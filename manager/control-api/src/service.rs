@@ -28,7 +28,8 @@ pub(crate) use promote::stack_services;
 pub use rebalance::{PlannedMove, RebalancePlan};
 pub use update::{UpdateService, UpdateTo};
 pub(crate) use update::{check_change, scale_warning, trial_warning};
-pub use watch::{ServiceProgress, ServiceWatch, TaskProgress};
+pub(crate) use watch::PresentOutcomes;
+pub use watch::{ServiceProgress, ServiceWatch, StackProgress, StackWatch};
 
 /// Maximum number of retries with another random name, if the first one is in use.
 const NAME_RETRIES_MAX: usize = 16;

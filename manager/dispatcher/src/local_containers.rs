@@ -282,6 +282,7 @@ fn new_task(node: NodeId, container: &ConnectedContainer) -> Task {
         listen_timeout: None,
         start_period_min: std::time::Duration::ZERO,
         has_service_names: false,
+        ignores_exposed_ports: false,
         quick_failures: 0,
         is_stand_in: false,
         job_iteration: None,

@@ -1,19 +1,25 @@
-//! A control loop that stores whether a deployment has succeeded or failed, in the `Rollout` of its
-//! service. It covers the deployments that no rolling update monitors: new services, jobs, updates
-//! that replace no task, and those with the failure action `continue`. [`Working`] says whether the
+//! A control loop that stores the success of a deployment once [`judge`] finds it, in the `Rollout`
+//! of its service. Until then, a crash keeps the deployment from being the target of a rollback.
+//!
+//! The loop covers the deployments that no rolling update monitors: new services, jobs, updates that
+//! replace no task, and those with the failure action `continue`. [`Working`] says whether the
 //! current spec (`Spec`), the `Previous` one or `Neither` is proven to work.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use store::{Action, Change, Object, Plan, PlanContext, Planner, State, TASKS_PER_PLAN};
+use types::deployment::progress::Progress;
+use types::deployment::verdict::{Goal, Judgment, Verdict, judge};
 use types::deployment::{Outcome, Rollout, Stage, Working};
-use types::update::MONITOR_DEFAULT;
-use types::{Service, ServiceId, Task, TaskState, Timestamp};
+use types::task::RestartCondition;
+use types::{Service, ServiceId, TaskState, Timestamp};
 
 use crate::job::{active_runs, has_failed};
+use crate::progress::task_progress;
 use crate::revision::is_up_to_date;
-use crate::slot::{has_ended_badly, has_ended_on_its_own};
+use crate::slot::has_ended_badly;
 
 /// Each task of a service adds this time to the interval between its checks, so that the start of
 /// thousands of tasks does not cause thousands of checks.
@@ -107,7 +113,7 @@ impl Planner for Results {
                 self.set(id, None);
                 continue;
             };
-            let (rollout, due) = judge(context.state, service, context.now);
+            let (rollout, due) = result(context.state, service, context.now);
             let count = u32::try_from(context.state.tasks_count_of(id)).unwrap_or(u32::MAX);
             let earliest = context.now.plus(DELAY_PER_TASK * count);
             self.set(id, Some(Check { has_changed: false, earliest, due }));
@@ -125,65 +131,55 @@ impl Planner for Results {
 }
 
 /// The state of the deployment, and the time at which it may change although no task does.
-fn judge(state: &State, service: &Service, now: Timestamp) -> (Rollout, Option<Timestamp>) {
+fn result(state: &State, service: &Arc<Service>, now: Timestamp) -> (Rollout, Option<Timestamp>) {
     let rollout = service.rollout();
     // `has_taken_over` only matters until the deployment has a result.
     let with_outcome = |outcome| Rollout { outcome, has_taken_over: false, ..rollout };
     match rollout.stage {
         Stage::Waiting | Stage::Blocked => return (rollout, None),
-        Stage::Skipped => return (service.clone().skipped(service.job_status).rollout(), None),
+        Stage::Skipped => {
+            return (Service::clone(service).skipped(service.job_status).rollout(), None);
+        }
         Stage::Free => {}
     }
     if service.job_status.is_some() {
         return (with_outcome(outcome_of_job(state, service, now)), None);
     }
-    let tasks = || state.tasks_of_service(service.id);
-    let count_runnable = || tasks().filter(|task| task.is_runnable()).count() as u64;
-    // A global service has no replicas, but one runnable task on each eligible node.
-    let desired = service.spec.mode.replicas().unwrap_or_else(count_runnable);
-    let current: Vec<&Task> = tasks()
-        .filter(|task| {
-            task.desired_state < TaskState::Remove && is_up_to_date(state, service, task)
-        })
-        .map(AsRef::as_ref)
-        .collect();
-    // A program that keeps failing also runs for a moment, so a task only counts as working after
-    // the monitoring period. That of a migration must complete.
-    let proven_at = |task: &Task| match task.status.state {
-        TaskState::Running if task.is_runnable() && !service.is_migration() => {
-            Some(task.status.applied_at.unless_ahead(now).plus(service.spec.update_config.monitor))
+    let stopping_tasks = 0; // Those of removed slots say nothing about the spec.
+    let progress = Progress::new(service.clone(), &task_progress(state, service), stopping_tasks);
+    let Judgment { verdict, review_at } =
+        judge(&progress, &[], Goal::OtherChange, Timestamp::default(), now);
+    let has_failures = state.tasks_of_service(service.id).any(|task| {
+        task.desired_state < TaskState::Remove
+            && has_ended_badly(task)
+            && is_up_to_date(state, service, task)
+    });
+    // A program that must keep running has not worked if it has used up its restarts.
+    let has_given_up =
+        progress.ended() > 0 && service.spec.task.restart_policy.condition == RestartCondition::Any;
+    match verdict {
+        Verdict::Succeeded if progress.desired > 0 && !has_given_up => {
+            let recovered_at = if has_failures { now } else { rollout.recovered_at };
+            (Rollout { recovered_at, ..rollout.succeeded() }, None)
         }
-        // A task that has done its work needs no monitoring.
-        TaskState::Complete if has_ended_on_its_own(task) && !has_ended_badly(task) => Some(now),
-        _ => None,
-    };
-    let proven_times: Vec<Timestamp> = current.iter().copied().filter_map(proven_at).collect();
-    let has_failures = current.iter().any(|task| has_ended_badly(task));
-    let (success, success_at) = match proven_times.iter().max() {
-        Some(at) if proven_times.len() as u64 >= desired => (rollout.succeeded(), Some(*at)),
-        // A service without tasks has succeeded at once, but its spec is not proven to work.
-        None if desired == 0 && !has_failures && rollout.working != Working::Previous => {
-            // The tasks of a global service may not have been created yet.
-            let is_global = service.spec.mode.is_global();
-            let wait = if is_global { MONITOR_DEFAULT } else { Duration::ZERO };
-            (
-                with_outcome(Outcome::Succeeded),
-                Some(service.meta.updated_at.unless_ahead(now).plus(wait)),
-            )
-        }
-        Some(_) | None => (rollout, None),
-    };
-    match success_at {
-        Some(at) if at <= now => (success, None),
         _ if has_failures && rollout.outcome == Outcome::Unfinished => {
-            (with_outcome(Outcome::Failed), success_at)
+            (with_outcome(Outcome::Failed), review_at)
+        }
+        // A service without tasks has succeeded, but its spec is not proven to work.
+        Verdict::Succeeded if !has_failures && rollout.working != Working::Previous => {
+            (with_outcome(Outcome::Succeeded), None)
         }
         // All tasks run and are only being monitored, so the next deployment may treat this spec as
         // working (`has_taken_over`). No update has recorded that, because no task was replaced.
-        Some(_) if rollout.working == Working::Previous && !has_failures => {
-            (Rollout { has_taken_over: true, ..rollout }, success_at)
+        Verdict::Monitored
+            if rollout.working == Working::Previous && !has_failures && progress.running() > 0 =>
+        {
+            let end = progress.monitor_ends_at(now);
+            let has_passed_monitor = end <= now;
+            let due = if has_passed_monitor { review_at } else { Some(end) };
+            (Rollout { has_taken_over: true, has_passed_monitor, ..rollout }, due)
         }
-        _ => (rollout, success_at),
+        _ => (rollout, review_at),
     }
 }
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::Action;
-use types::deployment::Working;
+use store::{Action, State};
+use types::deployment::{Outcome, Working};
 use types::feature_level::SERVICE_LABELS_LEVEL;
 use types::id::RandomSource;
 use types::route::Route;
@@ -14,7 +14,9 @@ use types::{
     Labels, NodeId, Service, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
 };
 
+use crate::exposed::ignores_exposed_ports;
 use crate::restart;
+use crate::slot::has_ended_badly;
 
 /// The planned actions, and the times at which to process the service again.
 pub(crate) struct ServicePlan<'a> {
@@ -50,6 +52,9 @@ pub(crate) struct TaskTemplate {
     /// The node of a task in a numbered slot; `None` lets the scheduler select it.
     node: Option<NodeId>,
     quick_failures: u32,
+    /// Whether its deployment has not succeeded, so that each failure counts as a quick one.
+    lacks_success: bool,
+    ignores_exposed_ports: bool,
 }
 
 impl TaskTemplate {
@@ -84,6 +89,8 @@ impl TaskTemplate {
             spec_version: service.spec_version,
             node: None,
             quick_failures: 0,
+            lacks_success: service.rollout().outcome != Outcome::Succeeded,
+            ignores_exposed_ports: false,
             service_labels: if needs_labels { spec.labels.clone() } else { Labels::new() },
         }
     }
@@ -99,15 +106,25 @@ impl TaskTemplate {
             start_period_min: task.spec.rules().start_period_min(),
             node: None,
             quick_failures: 0,
+            lacks_success: false,
+            ignores_exposed_ports: task.ignores_exposed_ports,
         }
+    }
+
+    /// The same template with what follows from the other services of its stack.
+    pub(crate) fn among_stack(self, state: &State, service: &Service) -> Self {
+        Self { ignores_exposed_ports: ignores_exposed_ports(state, service), ..self }
     }
 
     /// The same template for the restart of `ended`, whose quick failures it continues to count.
     pub(crate) fn after(self, ended: &Task) -> Self {
-        if self.spec.is_same_work(&ended.spec) {
-            Self { quick_failures: restart::quick_failures(ended), ..self }
-        } else {
+        if !self.spec.is_same_work(&ended.spec) {
             self
+        } else if self.lacks_success && has_ended_badly(ended) {
+            // A download or a health check that never passes can make each attempt take minutes.
+            Self { quick_failures: ended.quick_failures.saturating_add(1), ..self }
+        } else {
+            Self { quick_failures: restart::quick_failures(ended), ..self }
         }
     }
 
@@ -181,6 +198,7 @@ impl<'a> ServicePlan<'a> {
             service_labels: template.service_labels,
             routes: template.routes,
             quick_failures: template.quick_failures,
+            ignores_exposed_ports: template.ignores_exposed_ports,
             listen_timeout: template.listen_timeout,
             status: TaskStatus {
                 state: TaskState::New,
@@ -210,6 +228,19 @@ mod tests {
     use super::*;
 
     const COMPOSE_START_PERIOD: Duration = Duration::from_mins(15);
+
+    #[test]
+    fn slow_failures_only_count_until_the_deployment_has_succeeded() {
+        let mut service = types::testing::service(1);
+        let mut ended = Task { quick_failures: 2, ..Task::new(TaskId::MIN, &service, 1) };
+        ended.status.state = TaskState::Failed;
+        ended.status.applied_at = Timestamp::from_secs(600);
+        let count =
+            |service: &Service| TaskTemplate::of_service(service, 0).after(&ended).quick_failures;
+        assert_eq!(count(&service), 3);
+        service.rollout = Some(service.rollout().succeeded());
+        assert_eq!(count(&service), 0);
+    }
 
     #[test]
     fn tasks_of_compose_may_start_slowly_except_in_an_update() {

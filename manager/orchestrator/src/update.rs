@@ -25,8 +25,8 @@ use types::update::{FailureAction, UpdateCause, UpdateState, UpdateStatus};
 use types::{Service, ServiceSpec, Task, TaskState};
 
 pub(crate) use self::failure::{automatic_rollback, fail_because, usable_previous};
+use self::progress::{End, Turn, UpdateProgress};
 pub(crate) use self::progress::{RunningSince, exceeds_ratio, has_failed, monitoring_ends_at};
-use self::progress::{Turn, UpdateProgress};
 use crate::service_context::ServiceContext;
 use crate::service_plan::{ServicePlan, SlotKey, set_desired};
 use crate::slot::{Slot, Slots, has_ended_badly};
@@ -105,14 +105,11 @@ fn advance(
         fail_because(context, status, UpdateCause::TaskFailed(failed.id), plan);
         return None;
     }
-    if let Some(at) = progress.finished_at(context) {
-        if at <= context.now {
+    if let Some(end) = progress.end(context) {
+        if end.completed_at <= context.now {
             store_completion(context, status, &progress, plan);
         } else {
-            if is_taking_over(context.service, &progress) {
-                store_takeover(context.service, plan);
-            }
-            plan.wake(at);
+            monitor(context, &progress, &end, plan);
         }
         return Some(BTreeSet::new());
     }
@@ -121,6 +118,9 @@ fn advance(
     } else if !context.is_rolling_back() && first_version_runs(context, filled) {
         // Records the previous spec as the one that works, so that a rollback can return to it.
         let rollout = Rollout { working: Working::Previous, ..context.service.rollout() };
+        store_rollout(context.service, rollout, plan);
+    } else if progress.is_stuck() && context.service.rollout().outcome == Outcome::Unfinished {
+        let rollout = Rollout { outcome: Outcome::Failed, ..context.service.rollout() };
         store_rollout(context.service, rollout, plan);
     }
     let free_parallelism = context.parallelism().saturating_sub(progress.busy_slots);
@@ -137,6 +137,24 @@ fn advance(
     };
     report_waiting(context, status, &progress, obstacle, plan);
     Some(next)
+}
+
+/// Stores how far the monitoring of the new tasks has come, and waits for its next step.
+fn monitor(
+    context: &ServiceContext<'_>,
+    progress: &UpdateProgress<'_>,
+    end: &End,
+    plan: &mut ServicePlan<'_>,
+) {
+    let stored = context.service.rollout();
+    let has_taken_over = stored.has_taken_over || is_taking_over(context.service, progress);
+    let has_passed_monitor = end.monitored_at <= context.now;
+    let rollout = Rollout { has_taken_over, has_passed_monitor, ..stored };
+    if rollout != stored {
+        store_rollout(context.service, rollout, plan);
+    }
+    let next = if has_passed_monitor { end.completed_at } else { end.monitored_at };
+    plan.wake(next.min(end.completed_at));
 }
 
 /// Up to `count` slots to update now, and the reason if the next one has to wait for a node. A task
@@ -338,7 +356,8 @@ fn report_waiting(
     };
     let described = status.clone().with_remark(reason.as_deref());
     if described != *status {
-        set_status(context, described, plan);
+        // A remark does not change the result.
+        plan.service = Some(Service { update_status: Some(described), ..context.service.clone() });
     }
 }
 

@@ -54,15 +54,21 @@ impl State {
         let only_restarts = rollout.working == Working::Spec && !service.is_migration();
         let mut pending = None;
         let mut seen = BTreeSet::new();
-        let mut edges: Vec<_> = service.spec.depends_on.iter().collect();
-        while let Some(dependency) = edges.pop() {
+        // A service is only required if each dependency on the way to it is.
+        let mut edges =
+            Vec::from_iter(service.spec.depends_on.iter().map(|next| (next, next.required)));
+        while let Some((dependency, is_required)) = edges.pop() {
             let Some(needed) = self.service_by_name(&dependency.service) else { continue };
+            if !is_required && self.has_missed(needed, dependency.condition) {
+                continue;
+            }
             let must_complete = dependency.condition == DependencyCondition::Completed;
-            if is_halted(needed) || (!only_restarts && was_rolled_back_since(needed, rollout.queued()))
+            let has_failed = is_halted(needed)
+                || (!only_restarts && was_rolled_back_since(needed, rollout.queued()))
                 || (must_complete && self.has_failed_run(needed))
                 // A first deployment keeps waiting, because a new database can take long to start.
-                || (must_complete && rollout.working != Working::Neither && self.keeps_failing(needed))
-            {
+                || (must_complete && rollout.working != Working::Neither && self.keeps_failing(needed));
+            if has_failed && is_required {
                 return Some(Obstacle::Failed(self.first_to_fail(needed)));
             }
             let is_pending = match needed.stage() {
@@ -80,8 +86,9 @@ impl State {
                 pending.get_or_insert(&needed.spec.name);
             }
             // A dependency that waits examines its own dependencies.
-            if !needed.stage().is_held() && seen.insert(needed.id) {
-                edges.extend(&needed.spec.depends_on);
+            if !needed.stage().is_held() && seen.insert((needed.id, is_required)) {
+                let further = needed.spec.depends_on.iter();
+                edges.extend(further.map(|next| (next, is_required && next.required)));
             }
         }
         if self.has_earlier_run(service) {
@@ -103,10 +110,13 @@ impl State {
     }
 
     /// Whether an update of the service is due, runs or is monitored. A trial does not count: it can
-    /// last for days, and the stable tasks serve meanwhile.
+    /// last for days, and the stable tasks serve meanwhile. Neither does a longer watch.
     fn is_being_deployed(&self, service: &Service) -> bool {
         if service.spec.mode.is_job() || self.trial_before(service).is_some() {
             return false;
+        }
+        if service.rollout().has_passed_monitor {
+            return self.is_being_updated(service);
         }
         let is_unproven = service.fallback().is_some()
             && service.rollout().outcome == Outcome::Unfinished
@@ -121,7 +131,7 @@ impl State {
     }
 }
 
-fn is_halted(service: &Service) -> bool {
+pub(crate) fn is_halted(service: &Service) -> bool {
     service.stage() == Stage::Blocked || (service.is_paused() && service.trial.is_none())
 }
 

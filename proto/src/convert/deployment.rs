@@ -1,6 +1,7 @@
 //! Conversions of deployments.
 
-use types::deployment::{Deployment, DeploymentView, Outcome, Rollout, Stage, Working};
+use types::deployment::verdict::{Cause, Goal, Verdict};
+use types::deployment::{Commit, Deployment, DeploymentView, Outcome, Rollout, Stage, Working};
 
 use super::message::{enums, messages};
 use crate::{control, objects};
@@ -9,6 +10,7 @@ use crate::{control, objects};
 enums! {
     Stage = objects::DeploymentStage { Free, Waiting, Blocked, Skipped }
     Outcome = objects::DeploymentOutcome { Unfinished, Succeeded, Failed }
+    Goal = control::WatchGoal { Update, OtherChange, Unchanged }
     Working = objects::WorkingSide { Neither, Previous, Spec }
 }
 
@@ -16,12 +18,42 @@ enums! {
 messages! {
     required Deployment = objects::Deployment {
         number, created_at, user, restores, is_automatic, replaced, changes, rejects, created_index,
+        commit,
     }
+    required Commit = objects::Commit { hash, has_changes }
     required Rollout = objects::Rollout {
         outcome, working, previous_number, has_taken_over, has_touched_data, stage, queued_at,
-        is_migration, queued_index,
+        is_migration, queued_index, has_passed_monitor, recovered_at,
     }
     required DeploymentView = control::DeploymentView {
         number, created_at, user, restores, is_automatic, outcome, changes, trial, is_rejected,
+        commit,
     }
+}
+
+/// Converts in both directions between the verdicts, and the causes of a failure, and their names.
+macro_rules! verdicts {
+    ($($state:ident),+; $($cause:ident),+) => {
+        impl From<Verdict> for control::Verdict {
+            fn from(verdict: Verdict) -> Self {
+                match verdict {
+                    $(Verdict::$state => Self::$state,)+
+                    $(Verdict::Failed(Cause::$cause) => Self::$cause,)+
+                }
+            }
+        }
+
+        impl From<control::Verdict> for Verdict {
+            fn from(verdict: control::Verdict) -> Self {
+                match verdict {
+                    $(control::Verdict::$state => Self::$state,)+
+                    $(control::Verdict::$cause => Self::Failed(Cause::$cause),)+
+                }
+            }
+        }
+    };
+}
+verdicts! {
+    Progressing, Monitored, AwaitsPromotion, Succeeded;
+    Paused, RolledBack, Ended, Crashing, Removed
 }

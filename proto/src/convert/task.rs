@@ -26,10 +26,10 @@ messages! {
     required Task = objects::Task {
         id, meta, service_id, service_name, slot, node_id, spec, spec_version, status,
         desired_state, attachments, host_ports, service_labels, job_iteration, routes, listen_timeout,
-        start_period_min, has_service_names, quick_failures, is_stand_in,
+        start_period_min, has_service_names, ignores_exposed_ports, quick_failures, is_stand_in,
     }
     default ContainerStatus = objects::ContainerStatus {
-        container_id, pid, exit_code, oom_killed, ports,
+        container_id, pid, exit_code, oom_killed, ports, regular_check_after,
     }
     required TaskSpec = objects::TaskSpec {
         container, restart_policy, placement, networks, force_update, log_driver, compose,
@@ -71,5 +71,5 @@ macro_rules! without_spec {
 without_spec! {
     id, meta, service_id, service_name, slot, node_id, spec_version, status, desired_state,
     attachments, host_ports, service_labels, job_iteration, routes, listen_timeout,
-    start_period_min, has_service_names, quick_failures, is_stand_in,
+    start_period_min, has_service_names, ignores_exposed_ports, quick_failures, is_stand_in,
 }

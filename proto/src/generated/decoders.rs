@@ -71,6 +71,7 @@
     ("/swarm.control.v1.Control/DeployStack", is_valid::<packages::swarm::control::v1::DeployStackRequest>),
     ("/swarm.control.v1.Control/RollbackStack", is_valid::<packages::swarm::control::v1::RollbackStackRequest>),
     ("/swarm.control.v1.Control/RemoveStack", is_valid::<packages::swarm::control::v1::RemoveStackRequest>),
+    ("/swarm.control.v1.Control/WatchStack", is_valid::<packages::swarm::control::v1::WatchStackRequest>),
     ("/swarm.control.v1.Control/GetStackRules", is_valid::<packages::swarm::control::v1::GetStackRulesRequest>),
     ("/swarm.control.v1.Control/ListDeployments", is_valid::<packages::swarm::control::v1::ListDeploymentsRequest>),
     ("/swarm.control.v1.Control/ListTasks", is_valid::<packages::swarm::control::v1::ListTasksRequest>),

@@ -87,6 +87,7 @@ pub mod control {
     pub const DEPLOY_STACK: Rpc<swarm::control::v1::DeployStackRequest> = Rpc::new("/swarm.control.v1.Control/DeployStack");
     pub const ROLLBACK_STACK: Rpc<swarm::control::v1::RollbackStackRequest> = Rpc::new("/swarm.control.v1.Control/RollbackStack");
     pub const REMOVE_STACK: Rpc<swarm::control::v1::RemoveStackRequest> = Rpc::new("/swarm.control.v1.Control/RemoveStack");
+    pub const WATCH_STACK: Rpc<swarm::control::v1::WatchStackRequest> = Rpc::new("/swarm.control.v1.Control/WatchStack");
     pub const GET_STACK_RULES: Rpc<swarm::control::v1::GetStackRulesRequest> = Rpc::new("/swarm.control.v1.Control/GetStackRules");
     pub const LIST_DEPLOYMENTS: Rpc<swarm::control::v1::ListDeploymentsRequest> = Rpc::new("/swarm.control.v1.Control/ListDeployments");
     pub const LIST_TASKS: Rpc<swarm::control::v1::ListTasksRequest> = Rpc::new("/swarm.control.v1.Control/ListTasks");

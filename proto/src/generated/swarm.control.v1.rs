@@ -879,6 +879,33 @@ pub struct ServiceProgress {
     /// The hostnames of nodes that have further such tasks, but cannot report their end.
     #[prost(string, repeated, tag = "4")]
     pub silent_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Earlier releases send none.
+    #[prost(enumeration = "Verdict", optional, tag = "5")]
+    pub verdict: ::core::option::Option<i32>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WatchStackRequest {
+    #[prost(message, repeated, tag = "1")]
+    pub services: ::prost::alloc::vec::Vec<WatchedService>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchedService {
+    /// The name, ID or ID prefix.
+    #[prost(string, tag = "1")]
+    pub key: ::prost::alloc::string::String,
+    #[prost(enumeration = "WatchGoal", tag = "2")]
+    pub goal: i32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StackProgress {
+    /// By their position in the request: at first all services, and then those that have changed.
+    #[prost(btree_map = "uint64, message", tag = "1")]
+    pub services: ::prost::alloc::collections::BTreeMap<u64, ServiceProgress>,
+    #[prost(enumeration = "Verdict", tag = "2")]
+    pub verdict: i32,
+    /// After a failure, the position of the service that has caused it.
+    #[prost(uint64, optional, tag = "3")]
+    pub culprit: ::core::option::Option<u64>,
 }
 /// The part of a task that progress output needs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -952,6 +979,14 @@ pub struct DeployStackRequest {
     /// If present, any other risk refuses the deployment. Otherwise, all risks are warnings.
     #[prost(message, optional, tag = "9")]
     pub accepted_risks: ::core::option::Option<AcceptedRisks>,
+    /// The builds of the images in the spec, including those that were not repeated.
+    #[prost(message, repeated, tag = "10")]
+    pub builds: ::prost::alloc::vec::Vec<super::super::objects::v1::BuildRecord>,
+    #[prost(message, optional, tag = "11")]
+    pub commit: ::core::option::Option<super::super::objects::v1::Commit>,
+    /// Stored for the next deployment, even if nothing else changes.
+    #[prost(message, optional, tag = "20")]
+    pub notes: ::core::option::Option<super::super::objects::v1::FileNotes>,
 }
 /// The risks of a dry run. Their texts are ignored.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -978,7 +1013,7 @@ pub struct GetStackRulesRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetStackRulesResponse {
     /// Absent if the stack has neither services nor volumes.
     #[prost(enumeration = "super::super::objects::v1::Rules", optional, tag = "1")]
@@ -986,6 +1021,14 @@ pub struct GetStackRulesResponse {
     /// The volumes that already hold directories of the project.
     #[prost(string, repeated, tag = "2")]
     pub directory_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The builds whose images a service has and a node provides, and whose base images are unchanged.
+    #[prost(message, repeated, tag = "3")]
+    pub reusable_builds: ::prost::alloc::vec::Vec<
+        super::super::objects::v1::BuildRecord,
+    >,
+    /// Those of the last deployment.
+    #[prost(message, optional, tag = "20")]
+    pub notes: ::core::option::Option<super::super::objects::v1::FileNotes>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RollbackStackRequest {
@@ -1068,6 +1111,9 @@ pub struct DeploymentView {
     /// Whether it has failed because a user has rolled it back.
     #[prost(bool, tag = "9")]
     pub is_rejected: bool,
+    /// For a rollback, that of the deployment to which it returns.
+    #[prost(message, optional, tag = "10")]
+    pub commit: ::core::option::Option<super::super::objects::v1::Commit>,
 }
 /// The reason why an object was rejected.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1511,6 +1557,9 @@ pub struct ListFailingRoutesRequest {}
 pub struct ListFailingRoutesResponse {
     #[prost(message, repeated, tag = "1")]
     pub routes: ::prost::alloc::vec::Vec<super::super::objects::v1::FailingRoute>,
+    /// The reports of KIND_UNTRUSTED_RELAY. In `routes`, 0.4.0 would take them for errors.
+    #[prost(message, repeated, tag = "2")]
+    pub relayed: ::prost::alloc::vec::Vec<super::super::objects::v1::FailingRoute>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RouteStatus {
@@ -1547,6 +1596,8 @@ pub struct ProxyStatus {
     pub is_down: bool,
     #[prost(string, tag = "4")]
     pub problem: ::prost::alloc::string::String,
+    #[prost(bool, tag = "5")]
+    pub is_disconnected: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RetryCertificateRequest {
@@ -1704,6 +1755,87 @@ impl TaskEffect {
             "TASK_EFFECT_STOP" => Some(Self::Stop),
             "TASK_EFFECT_START" => Some(Self::Start),
             "TASK_EFFECT_WAIT" => Some(Self::Wait),
+            _ => None,
+        }
+    }
+}
+/// What the caller has done to a service. Only after an update is a rollback a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum WatchGoal {
+    Update = 0,
+    OtherChange = 1,
+    Unchanged = 2,
+}
+impl WatchGoal {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Update => "WATCH_GOAL_UPDATE",
+            Self::OtherChange => "WATCH_GOAL_OTHER_CHANGE",
+            Self::Unchanged => "WATCH_GOAL_UNCHANGED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "WATCH_GOAL_UPDATE" => Some(Self::Update),
+            "WATCH_GOAL_OTHER_CHANGE" => Some(Self::OtherChange),
+            "WATCH_GOAL_UNCHANGED" => Some(Self::Unchanged),
+            _ => None,
+        }
+    }
+}
+/// The state of a deployment, with the cause if it has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Verdict {
+    Progressing = 0,
+    /// All tasks run or have ended, and must stay so for the monitor period.
+    Monitored = 1,
+    AwaitsPromotion = 2,
+    Succeeded = 3,
+    Paused = 4,
+    RolledBack = 5,
+    /// A task has failed, and will not be restarted.
+    Ended = 6,
+    /// Too many tasks have failed in a row. The swarm keeps trying.
+    Crashing = 7,
+    Removed = 8,
+}
+impl Verdict {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Progressing => "VERDICT_PROGRESSING",
+            Self::Monitored => "VERDICT_MONITORED",
+            Self::AwaitsPromotion => "VERDICT_AWAITS_PROMOTION",
+            Self::Succeeded => "VERDICT_SUCCEEDED",
+            Self::Paused => "VERDICT_PAUSED",
+            Self::RolledBack => "VERDICT_ROLLED_BACK",
+            Self::Ended => "VERDICT_ENDED",
+            Self::Crashing => "VERDICT_CRASHING",
+            Self::Removed => "VERDICT_REMOVED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "VERDICT_PROGRESSING" => Some(Self::Progressing),
+            "VERDICT_MONITORED" => Some(Self::Monitored),
+            "VERDICT_AWAITS_PROMOTION" => Some(Self::AwaitsPromotion),
+            "VERDICT_SUCCEEDED" => Some(Self::Succeeded),
+            "VERDICT_PAUSED" => Some(Self::Paused),
+            "VERDICT_ROLLED_BACK" => Some(Self::RolledBack),
+            "VERDICT_ENDED" => Some(Self::Ended),
+            "VERDICT_CRASHING" => Some(Self::Crashing),
+            "VERDICT_REMOVED" => Some(Self::Removed),
             _ => None,
         }
     }
@@ -2148,6 +2280,13 @@ pub mod control_client {
             self.0
                 .call(
                     "/swarm.control.v1.Control/RemoveStack",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn watch_stack(&self, request: WatchStackRequest) -> Opening<StackProgress> {
+            self.0
+                .open(
+                    "/swarm.control.v1.Control/WatchStack",
                     Requests::single(Box::new(request)),
                 )
         }
@@ -2606,6 +2745,11 @@ pub mod control_server {
             &self,
             request: Request<RemoveStackRequest>,
         ) -> Result<Response<RemoveStackResponse>, Status>;
+        /// Judges the deployment of the services that a command waits for, now and after each change.
+        async fn watch_stack(
+            &self,
+            request: Request<WatchStackRequest>,
+        ) -> Result<Response<Responses<StackProgress>>, Status>;
         /// Tells a client how to read the files of a stack. Daemons without it only have Docker's rules.
         async fn get_stack_rules(
             &self,
@@ -2856,6 +3000,9 @@ pub mod control_server {
                 }
                 "/swarm.control.v1.Control/RemoveStack" => {
                     call.single(self, Self::remove_stack, one)
+                }
+                "/swarm.control.v1.Control/WatchStack" => {
+                    call.single(self, Self::watch_stack, many)
                 }
                 "/swarm.control.v1.Control/GetStackRules" => {
                     call.single(self, Self::get_stack_rules, one)

@@ -81,6 +81,12 @@ pub struct Rollout {
     /// The version of the store at `queued_at`; 0 if it is unknown.
     #[prost(uint64, tag = "9")]
     pub queued_index: u64,
+    /// Whether only the watch until the first regular health check remains.
+    #[prost(bool, tag = "20")]
+    pub has_passed_monitor: bool,
+    /// When a deployment has last succeeded although its tasks had crashed before; 0 if none has.
+    #[prost(uint64, tag = "21")]
+    pub recovered_at: u64,
 }
 /// Tasks with the new spec run beside the stable ones. The steps are in the label `swarm.update-steps`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -168,6 +174,17 @@ pub struct Deployment {
     /// The version of the store at `created_at`; 0 if it is unknown.
     #[prost(uint64, tag = "9")]
     pub created_index: u64,
+    /// Absent unless the files were in a Git checkout.
+    #[prost(message, optional, tag = "10")]
+    pub commit: ::core::option::Option<Commit>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Commit {
+    #[prost(string, tag = "1")]
+    pub hash: ::prost::alloc::string::String,
+    /// Whether the checkout had changed or untracked files.
+    #[prost(bool, tag = "2")]
+    pub has_changes: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct JobStatus {
@@ -389,7 +406,10 @@ pub struct Task {
     /// Whether its /etc/hosts has the names of its service.
     #[prost(bool, tag = "293")]
     pub has_service_names: bool,
-    /// Number of its predecessors in a row that have ended soon after their start.
+    /// Whether no client expects it on the ports that its image exposes.
+    #[prost(bool, tag = "294")]
+    pub ignores_exposed_ports: bool,
+    /// Number of its predecessors in a row that have ended soon, or before their deployment succeeded.
     #[prost(uint32, tag = "300")]
     pub quick_failures: u32,
     /// Whether it was created beside a task of its slot on an unreachable node.
@@ -483,6 +503,9 @@ pub struct ContainerStatus {
     pub oom_killed: bool,
     #[prost(message, repeated, tag = "140")]
     pub ports: ::prost::alloc::vec::Vec<PublishedPort>,
+    /// Nanoseconds from an early health check that has made the task run to the first regular one.
+    #[prost(uint64, tag = "141")]
+    pub regular_check_after: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TaskSpec {
@@ -1600,6 +1623,51 @@ pub struct Stack {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    #[prost(message, optional, tag = "20")]
+    pub notes: ::core::option::Option<FileNotes>,
+    /// The builds of the images that its services have or can return to, the latest one first.
+    #[prost(message, repeated, tag = "9")]
+    pub builds: ::prost::alloc::vec::Vec<BuildRecord>,
+}
+/// The image that a build has produced for a service, and what it was built from.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BuildRecord {
+    /// The key in the compose files.
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    /// With its digest.
+    #[prost(string, tag = "2")]
+    pub image: ::prost::alloc::string::String,
+    /// One digest of the Dockerfile, the arguments, the platforms and the files at `paths`.
+    #[prost(string, tag = "3")]
+    pub inputs: ::prost::alloc::string::String,
+    /// JSON that only the client interprets.
+    #[prost(string, tag = "4")]
+    pub paths: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "5")]
+    pub bases: ::prost::alloc::vec::Vec<BaseImage>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BaseImage {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub id: ::prost::alloc::string::String,
+    /// The digest that the name has meant in the swarm at the last deployment. The managers set it.
+    #[prost(string, optional, tag = "3")]
+    pub swarm_digest: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// What the client of the last deployment has noted about its files. Each number is a hash.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FileNotes {
+    #[prost(fixed32, optional, tag = "1")]
+    pub directory: ::core::option::Option<u32>,
+    /// The name of the Git repository, with the path of the project in it.
+    #[prost(fixed32, optional, tag = "2")]
+    pub repository: ::core::option::Option<u32>,
+    /// The warnings about the files, which the next deployment does not repeat.
+    #[prost(fixed32, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<u32>,
 }
 /// The objects of a stack before its last deployment.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1829,14 +1897,19 @@ pub struct FailingRoute {
     pub failed: u64,
     #[prost(message, optional, tag = "6")]
     pub failure: ::core::option::Option<RequestFailure>,
+    #[prost(string, optional, tag = "7")]
+    pub task: ::core::option::Option<::prost::alloc::string::String>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RequestFailure {
     #[prost(enumeration = "request_failure::Kind", tag = "1")]
     pub kind: i32,
     /// Only for KIND_STATUS.
     #[prost(uint32, tag = "2")]
     pub status: u32,
+    /// Only for KIND_UNTRUSTED_RELAY.
+    #[prost(string, tag = "3")]
+    pub relay: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `RequestFailure`.
 pub mod request_failure {
@@ -1863,6 +1936,7 @@ pub mod request_failure {
         Abandoned = 7,
         Refused = 8,
         MissingPasswords = 9,
+        UntrustedRelay = 10,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -1881,6 +1955,7 @@ pub mod request_failure {
                 Self::Abandoned => "KIND_ABANDONED",
                 Self::Refused => "KIND_REFUSED",
                 Self::MissingPasswords => "KIND_MISSING_PASSWORDS",
+                Self::UntrustedRelay => "KIND_UNTRUSTED_RELAY",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1896,6 +1971,7 @@ pub mod request_failure {
                 "KIND_ABANDONED" => Some(Self::Abandoned),
                 "KIND_REFUSED" => Some(Self::Refused),
                 "KIND_MISSING_PASSWORDS" => Some(Self::MissingPasswords),
+                "KIND_UNTRUSTED_RELAY" => Some(Self::UntrustedRelay),
                 _ => None,
             }
         }

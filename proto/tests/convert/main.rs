@@ -244,6 +244,8 @@ fn service_roundtrips() {
             trace: Some(types::TraceContext { trace_id: [1; 16], span_id: [2; 8] }),
             trial: Some(types::trial::Trial { share: 5, ..Default::default() }),
             rollout: Some(Rollout {
+                has_passed_monitor: true,
+                recovered_at: Timestamp(12),
                 outcome: Outcome::Failed,
                 working: Working::Previous,
                 previous_number: 3,
@@ -266,6 +268,7 @@ fn service_roundtrips() {
                 rejects: true,
                 replaced: Outcome::Failed,
                 changes: SecretBytes::new(vec![7]),
+                commit: Some(types::deployment::Commit { hash: "5a".into(), has_changes: true }),
             }),
         };
         assert_eq!(Service::try_from(objects::Service::from(&service)), Ok(service));
@@ -285,6 +288,7 @@ fn task_roundtrips() {
             listen_timeout: Some(Duration::from_secs(7)),
             start_period_min: Duration::from_secs(8),
             has_service_names: true,
+            ignores_exposed_ports: true,
             quick_failures: 11,
             is_stand_in: true,
             node_id,

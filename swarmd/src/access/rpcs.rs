@@ -123,6 +123,7 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         in_raft_log(control::RETRY_CERTIFICATE, WRITE),
         unrecorded(control::PLAN_SERVICE, WRITE),
         unrecorded(control::WATCH_SERVICE, READ_STACK),
+        unrecorded(control::WATCH_STACK, READ_STACK),
         unrecorded(control::SERVICE_LOGS, READ_IN_STACK),
         in_raft_log(control::DEPLOY_STACK, WRITE_STACK),
         in_raft_log(control::ROLLBACK_STACK, WRITE_STACK),

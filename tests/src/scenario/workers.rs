@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use store::{Action, State};
-use types::task::TaskCause;
+use types::task::{ContainerStatus, TaskCause};
 use types::{NodeId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp};
 
 use super::{EXIT_ERROR, values};
@@ -26,6 +26,7 @@ pub struct Behavior {
     is_rejected: bool,
     start_time: Duration,
     stop_time: Duration,
+    regular_check_after: Duration,
     /// The time of high CPU usage after the start.
     pub(super) busy_time: Duration,
     fails_after: Option<Duration>,
@@ -53,6 +54,7 @@ impl Behavior {
                 "start" => behavior.start_time = time,
                 "busy" => behavior.busy_time = time,
                 "stop" => behavior.stop_time = time,
+                "early" => behavior.regular_check_after = time,
                 "fail" => behavior.fails_after = Some(time),
                 "exit" => behavior.exits_after = Some(time),
                 _ => panic!("unknown behavior {word:?}"),
@@ -242,7 +244,10 @@ impl Worker {
                         message: record.state.to_string(),
                         err: record.error.clone(),
                         cause: record.cause,
-                        container_status: record.has_container.then(Default::default),
+                        container_status: record.has_container.then(|| ContainerStatus {
+                            regular_check_after: record.behavior.regular_check_after,
+                            ..ContainerStatus::default()
+                        }),
                         ..TaskStatus::default()
                     },
                 });

@@ -3,12 +3,14 @@
 //!
 //! The `team` issues each `command`, as an operator or as a deployer, and checks where its releases
 //! and rollbacks end. The `database` watches the containers, and lets migrations fail as real ones
-//! would. Neither reads how the managers record the progress of a deployment.
+//! would. Neither reads how the managers record the progress of a deployment. Only `waiting` does,
+//! to compare the result of each command with the history.
 
 mod command;
 mod database;
 mod files;
 mod team;
+mod waiting;
 
 use test_machine::short_or_long;
 use types::stack::Rules;
@@ -77,5 +79,29 @@ fn everyday_releases_with_migrations_keep_the_rules() {
         for variant in [commands.to_vec(), [&[ComposeRules][..], commands].concat()] {
             assert_eq!(run(&variant), Ok(()), "{variant:?}");
         }
+    }
+}
+
+#[test]
+fn longer_watch_catches_a_late_crash_and_delays_only_the_command() {
+    use command::Command::{Deploy, Edit, NewPassword, Settle, Wait};
+    use command::Release::{Good, WebCrashesLate};
+    use types::deployment::verdict::{Cause, Verdict as Judged};
+
+    let deploy = Deploy(command::User::Operator);
+    let mut team = Team::start(Files::new(Rules::Compose, RestartCondition::None));
+    // Each row has the version that the web server then runs, and the result of the last command.
+    for (commands, version, result) in [
+        (&[deploy, Wait(20)][..], 1, Some(Judged::Succeeded)),
+        // The database and the web server are watched for 30 s, although their checks are hourly.
+        (&[NewPassword, Edit(Good), deploy, Wait(20)], 2, None),
+        (&[Wait(10)], 2, None),
+        (&[Wait(20)], 2, Some(Judged::Succeeded)),
+        (&[Edit(WebCrashesLate), deploy, Wait(15)], 3, None),
+        (&[Settle], 2, Some(Judged::Failed(Cause::RolledBack))),
+    ] {
+        assert_eq!(commands.iter().try_for_each(|command| team.issue(*command)), Ok(()));
+        let found = (team.versions_of_web(), team.last_result());
+        assert_eq!(found, (vec![version; 2], result), "{commands:?}{}", team.summary());
     }
 }

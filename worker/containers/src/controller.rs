@@ -97,6 +97,8 @@ struct Observed {
     is_oom_reported: bool,
     /// Host-mode ports, if this daemon created the container.
     ports: Option<Vec<PublishedPort>>,
+    /// See [`ContainerStatus::regular_check_after`]. `None` unless this daemon found it healthy.
+    regular_check_after: Option<Duration>,
 }
 
 impl ContainerController {
@@ -278,6 +280,10 @@ impl Controller for ContainerController {
             exit_code: exit.map(|exit| exit.code),
             oom_killed: exit.is_some_and(|exit| exit.oom_killed),
             ports: self.inner.ports(&observed),
+            regular_check_after: observed.regular_check_after.unwrap_or_else(|| {
+                let reported = self.inner.task().status.container_status.clone();
+                reported.map_or(Duration::ZERO, |container| container.regular_check_after)
+            }),
         })
     }
 
@@ -347,13 +353,14 @@ impl Inner {
             return Ok(());
         };
         let early_start = async {
-            if probe.checks_early(self.task().spec.rules()) {
-                ports.until_listening(sockets).await;
-            } else {
+            if !probe.checks_early(self.task().spec.rules()) {
                 std::future::pending::<()>().await;
+            } else if !self.task().ignores_exposed_ports {
+                ports.until_listening(sockets).await;
             }
         };
-        probe.until_healthy(target, early_start).await?;
+        let regular_check_after = probe.until_healthy(target, early_start).await?;
+        self.observed.lock().regular_check_after = Some(regular_check_after);
         // It must also listen on the ports of its routes, which may have changed meanwhile.
         let ports = Ports::new(&self.task(), &self.shared.networks.endpoints(), &[]);
         ports.wait_for_routes(sockets, target.problem).await

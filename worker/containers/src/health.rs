@@ -116,12 +116,13 @@ impl Probe {
     }
 
     /// Waits until the container is healthy. Returns the reason if it becomes unhealthy. The end of
-    /// `early_start` begins the [`EarlyChecks`].
+    /// `early_start` begins the [`EarlyChecks`]. If one of them has passed, the result is the time
+    /// until the first regular check, and otherwise zero.
     pub(crate) async fn until_healthy(
         &self,
         target: CheckTarget<'_>,
         early_start: impl Future<Output = ()>,
-    ) -> Result<(), String> {
+    ) -> Result<Duration, String> {
         let mut history = CheckHistory::start_now();
         let mut early = EarlyChecks { start: pin!(early_start), started: None };
         loop {
@@ -129,11 +130,11 @@ impl Probe {
             while early.is_due_before(regular.as_mut()).await {
                 if self.run_unless_held(target).await == Some(CheckResult::Passed) {
                     self.record(CheckResult::Passed, &mut history, target);
-                    return Ok(());
+                    return Ok(self.interval);
                 }
             }
             match self.check(&mut history, target).await {
-                Verdict::Healthy => return Ok(()),
+                Verdict::Healthy => return Ok(Duration::ZERO),
                 Verdict::Unhealthy(why) => return Err(why),
                 Verdict::Unchanged => {}
             }

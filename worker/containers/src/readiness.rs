@@ -80,7 +80,8 @@ impl Ports {
         }
         let are_published = !published.is_empty();
         // Without a network, no client can reach the ports that are only exposed.
-        let uses_exposed = !are_published && !task.attachments.is_empty();
+        let uses_exposed =
+            !are_published && !task.attachments.is_empty() && !task.ignores_exposed_ports;
         let mut awaited = if uses_exposed {
             exposed.iter().filter_map(|port| parse_exposed(port)).collect()
         } else {
@@ -420,6 +421,8 @@ mod tests {
             aliases: vec![],
         }];
         assert_eq!(awaited_ports(&task, &endpoints), [80, 53]);
+        task.ignores_exposed_ports = true;
+        assert!(awaited_ports(&task, &endpoints).is_empty(), "no client expects them");
         let service = ServiceEndpoint {
             service: task.service_id,
             name: "web".to_owned(),

@@ -285,6 +285,7 @@ impl LocalContainer {
             listen_timeout: None,
             start_period_min: Duration::ZERO,
             has_service_names: false,
+            ignores_exposed_ports: false,
             quick_failures: 0,
             is_stand_in: false,
             job_iteration: None,

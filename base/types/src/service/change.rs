@@ -158,6 +158,7 @@ impl Service {
         }
         // A version that has taken over loses that status when its update pauses or ends.
         rollout.has_taken_over &= self.is_changing() && !self.is_paused();
+        rollout.has_passed_monitor = false;
         self.rollout = Some(rollout);
         self
     }
@@ -281,6 +282,8 @@ impl Service {
             queued_at: queued.time,
             queued_index: queued.version.index,
             is_migration: old_rollout.is_migration,
+            has_passed_monitor: false,
+            recovered_at: old_rollout.recovered_at,
         });
         changed.deployment = Some(Deployment {
             number: old_deployment.number + 1,

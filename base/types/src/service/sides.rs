@@ -6,6 +6,7 @@
 //! shared: after a scale from 2 to 5, both specs have 5 replicas, so a rollback does not undo it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::labels::{ROUTE, UPDATE_PREFIX};
 use super::{Service, ServiceSpec};
@@ -15,6 +16,9 @@ use crate::route::Route;
 use crate::trial::TrialState;
 use crate::update::UpdateState;
 use crate::{Task, TaskSpec};
+
+/// The limit of [`Service::longer_watch`]: the default interval of a health check.
+const LONGER_WATCH_MAX: Duration = Duration::from_secs(30);
 
 impl Service {
     /// The state of its deployment. Older daemons do not store it, so for their services it is
@@ -72,6 +76,22 @@ impl Service {
     pub fn fallback(&self) -> Option<&ServiceSpec> {
         let previous = self.previous_spec.as_ref()?;
         (self.rollout().working == Working::Previous).then_some(previous)
+    }
+
+    /// The shortest monitor period of a task. An early health check lets a new version replace the
+    /// one that works within seconds, so a crash counts until its first regular check.
+    #[must_use]
+    pub fn longer_watch(&self, task: &Task) -> Duration {
+        let is_returning = matches!(
+            self.update_state(),
+            Some(UpdateState::RollbackStarted | UpdateState::RollbackCompleted)
+        );
+        match &task.status.container_status {
+            Some(container) if self.fallback().is_some() && !is_returning => {
+                container.regular_check_after.min(LONGER_WATCH_MAX)
+            }
+            Some(_) | None => Duration::ZERO,
+        }
     }
 
     /// The spec of the tasks that have passed their trial, or needed none. It is the previous one

@@ -2,17 +2,8 @@
 //!
 //! The progress goes to standard error, so that scripts can use standard output.
 //!
-//! The manager streams the service with its tasks. Each message yields a [`Convergence`].
-//! `Converged`, `Paused` and `RolledBack` end the wait at once. `Stable` and `Ended` end it after
-//! they have lasted for the monitor period, which starts again after each `Progressing`. No wait
-//! succeeds while the tasks of removed slots are stopping, because they may still write to volumes.
-//!
-//! ```text
-//! 1 of 2 tasks run   Progressing
-//! 2 of 2 tasks run   Stable        the monitor period starts
-//! 1 of 2 tasks run   Progressing   a task has failed
-//! 2 of 2 tasks run   Stable        the period starts again, and the command succeeds at its end
-//! ```
+//! The managers send the service with its tasks and their [`Verdict`], which this module prints. As
+//! in Docker, the wait for a service that keeps crashing does not end.
 
 use std::io::IsTerminal as _;
 use std::time::Duration;
@@ -23,21 +14,18 @@ use ctl_client::error::Error;
 use ctl_client::flags::wait_timeout::WaitTimeout;
 use ctl_client::output;
 use ctl_client::output::human::go_duration;
-use proto::control::WatchServiceRequest;
-use tokio::time::Instant;
-use types::deployment::Outcome;
+use types::deployment::progress::{Progress, Slot, SlotStage};
+use types::deployment::verdict::{Cause, Goal, Verdict};
 use types::update::UpdateState;
 use types::{Service, TaskId};
 
-use super::progress::{Convergence, Progress, Slot, SlotStage};
+use super::progress::{Report, Watch};
 use super::{image_copies, last_output};
 
 const SLOTS_SHOWN_MAX: usize = 20;
 /// Maximum number of reasons below the first line of a summary.
 const REASONS_SHOWN_MAX: usize = 3;
 const WIDTH_DEFAULT: usize = 80;
-/// Time for which a command waits for the leader to store the result of its deployment.
-const RESULT_WAIT: Duration = Duration::from_secs(1);
 
 /// Flags for waiting.
 #[derive(Args, Clone, Copy, Debug)]
@@ -69,14 +57,11 @@ pub(crate) enum Operation {
 }
 
 impl Operation {
-    /// Treats `Unchanged` as `Update` while an earlier update is still being deployed, so that a
-    /// rollback to the previous spec (the fallback) also fails this command.
-    pub(crate) fn for_service(self, service: &Service) -> Self {
-        let is_deploying = service.fallback().is_some()
-            && matches!(service.update_state(), None | Some(UpdateState::Updating));
+    pub(crate) fn goal(self, service: &Service) -> Goal {
         match self {
-            Self::Unchanged if is_deploying => Self::Update,
-            _ => self,
+            Self::Update | Self::Rebalance | Self::JobRun => Goal::Update,
+            Self::Rollback | Self::Scale => Goal::OtherChange,
+            Self::Unchanged => Goal::without_change(service),
         }
     }
 }
@@ -124,122 +109,63 @@ impl WaitFlags {
     }
 }
 
-/// Shows the progress of a service. An error ends the watch.
-pub(crate) trait ProgressDisplay {
-    fn show(&mut self, progress: &Progress) -> Result<(), Error>;
-    /// Announces that all tasks run, and must now stay stable for this period.
-    fn announce_monitoring(&mut self, monitor: Duration);
-    fn print(&mut self, line: &str);
-    /// Is called while a task has failed. The wait continues, because it may be restarted.
-    async fn note_failure(&mut self, _connection: &Connection, _service: &Service) {}
-}
-
-/// A period in which a service has stayed `Stable`, or has stayed `Ended`.
-struct Steady {
-    since: Instant,
-    convergence: Convergence,
-    progress: Progress,
-}
-
-/// Waits until the state has lasted long enough. While tasks still stop, this never returns.
-async fn period_end(steady: Option<&Steady>, monitor: Duration) -> &Steady {
-    let settled = steady.filter(|steady| steady.progress.stopping_tasks == 0);
-    let Some(steady) = settled else { return std::future::pending().await };
-    let period = time_to_result(&steady.progress, monitor);
-    tokio::time::sleep(period.saturating_sub(steady.since.elapsed())).await;
-    steady
-}
-
 /// Watches a service until all of its tasks run the current spec, or until this cannot be expected.
-pub(crate) async fn watch(
+async fn watch(
     connection: &Connection,
     service: &Service,
     operation: Operation,
-    display: &mut impl ProgressDisplay,
+    display: &mut ProgressOutput,
 ) -> Result<(), Error> {
     let name = &service.spec.name;
-    let operation = operation.for_service(service);
-    let request = WatchServiceRequest { key: service.id.to_string() };
-    let mut views = connection.control().watch_service(request).await?;
-    let monitor = match operation {
-        Operation::Rollback => service.spec.rollback_config.monitor,
-        _ => service.spec.update_config.monitor,
-    };
-    let mut steady: Option<Steady> = None;
-    // A service that has been running all along, or has completed earlier, needs no monitoring.
-    let mut was_always_stable = operation == Operation::Unchanged;
+    let mut watch = Watch::start(connection, &[(service.clone(), operation.goal(service))]).await?;
+    let mut was_monitored = false;
     loop {
-        let message = tokio::select! {
-            message = views.message() => message,
-            steady = period_end(steady.as_ref(), monitor) => {
-                return finish(steady.convergence, &steady.progress, operation, display);
-            }
-        };
-        let view = message
-            .map_err(|status| connection_lost(name, &Error::from(status)))?
-            .ok_or_else(|| connection_lost(name, &"the daemon ended the stream"))?;
-        let Some(progress) = Progress::read(view)? else {
+        let reports = watch.next().await.map_err(|error| match error {
+            Error::Connect(reason) => connection_lost(name, &reason),
+            other => other,
+        })?;
+        let Some(Some(report)) = reports.services.first() else {
             return Err(Error::Failed(format!("service {name} was removed")));
         };
-        // The message shows the service as it was before the change of this command.
-        if progress.service.meta.version < service.meta.version {
-            continue;
-        }
-        display.show(&progress)?;
-        if !progress.failed.is_empty() {
+        display.show(report);
+        if report.has_failed_task {
             display.note_failure(connection, service).await;
         }
-        if let Some(result) = early_result(&progress, operation) {
+        if let Some(result) = early_result(report, operation) {
             return result;
         }
         // Only `early_result` ends a rebalancing, or scaling during a trial or a paused update.
-        let is_update_held = progress.service.trial.is_some() || progress.service.is_paused();
+        let present = &report.progress.service;
+        let is_update_held = present.trial.is_some() || present.is_paused();
         if operation == Operation::Rebalance || (operation == Operation::Scale && is_update_held) {
             continue;
         }
-        let convergence = progress.convergence();
-        was_always_stable &= progress.has_completed()
-            || (convergence == Convergence::Stable && progress.failed.is_empty());
-        // No desired tasks can mean that those of a new global service do not exist yet.
-        if was_always_stable && progress.desired > 0 && progress.stopping_tasks == 0 {
-            return finish(convergence, &progress, operation, display);
+        let is_monitored = report.verdict == Verdict::Monitored && report.progress.ended() == 0;
+        if !std::mem::replace(&mut was_monitored, is_monitored) && is_monitored {
+            display.announce_monitoring(present.spec.update_config.monitor);
         }
-        match convergence {
-            Convergence::Progressing => steady = None,
-            Convergence::Converged | Convergence::RolledBack if progress.stopping_tasks > 0 => {
-                steady = None
+        match report.verdict {
+            Verdict::Progressing | Verdict::Monitored | Verdict::Failed(Cause::Crashing) => {}
+            // A trial that waits for `service promote` has gone as far as this command can take it.
+            Verdict::AwaitsPromotion => return Ok(()),
+            Verdict::Succeeded => {
+                warn_of_silent_nodes(report);
+                display.print(&success(report, operation));
+                return Ok(());
             }
-            Convergence::Stable | Convergence::Ended => match &mut steady {
-                Some(steady) if steady.convergence == convergence => steady.progress = progress,
-                Some(_) | None => {
-                    if convergence == Convergence::Stable {
-                        display.announce_monitoring(monitor);
-                    }
-                    steady = Some(Steady { since: Instant::now(), convergence, progress });
+            Verdict::Failed(cause) => {
+                if cause == Cause::Paused && present.trial.is_none() {
+                    display.print(&remedy_for_pause(present));
                 }
-            },
-            Convergence::RolledBack if operation == Operation::Update => {
-                return Err(Box::pin(last_output::rolled_back(connection, &progress.service)).await);
-            }
-            Convergence::Converged | Convergence::Paused | Convergence::RolledBack => {
-                return finish(convergence, &progress, operation, display);
+                return Err(Box::pin(failure(connection, report, cause, operation)).await);
             }
         }
     }
 }
 
-/// The time for which a service must stay as it is. While the leader has not stored the outcome of
-/// the deployment, the time is longer, so that `service history` shows it once the command ends.
-fn time_to_result(progress: &Progress, monitor: Duration) -> Duration {
-    let outcome = progress.service.rollout.map(|rollout| rollout.outcome);
-    match outcome {
-        Some(Outcome::Unfinished) => progress.stable_period(monitor) + RESULT_WAIT,
-        Some(_) | None => progress.stable_period(monitor),
-    }
-}
-
-/// The result of an operation that ends before, or regardless of, the convergence of its service.
-fn early_result(progress: &Progress, operation: Operation) -> Option<Result<(), Error>> {
+/// The result of an operation that is no deployment, and ends regardless of the verdict.
+fn early_result(report: &Report, operation: Operation) -> Option<Result<(), Error>> {
+    let progress = &report.progress;
     let service = &progress.service;
     match operation {
         Operation::Rebalance if service.rebalancing.is_active() => None,
@@ -254,20 +180,19 @@ fn early_result(progress: &Progress, operation: Operation) -> Option<Result<(), 
             let has_decided_trial = service.trial.is_some_and(|trial| !trial.is_open());
             let is_deploying = service.is_changing() && !has_decided_trial;
             let is_scaled =
-                progress.running_stable_tasks == progress.desired && progress.stopping_tasks == 0;
+                report.running_stable_tasks == progress.desired && progress.stopping_tasks == 0;
             (is_deploying && is_scaled).then(|| {
-                warn_of_silent_nodes(progress);
+                warn_of_silent_nodes(report);
                 Ok(())
             })
         }
-        // A trial that waits for `service promote` has gone as far as this command can take it.
-        _ => progress.awaits_promotion().then_some(Ok(())),
+        _ => None,
     }
 }
 
-fn warn_of_silent_nodes(progress: &Progress) {
-    let name = &progress.service.spec.name;
-    for node in &progress.silent_nodes {
+pub(crate) fn warn_of_silent_nodes(report: &Report) {
+    let name = &report.progress.service.spec.name;
+    for node in &report.silent_nodes {
         output::note(format_args!(
             "warning: a removed task of service {name} may still run on node {node}, which does \
              not answer"
@@ -275,71 +200,63 @@ fn warn_of_silent_nodes(progress: &Progress) {
     }
 }
 
-fn connection_lost(name: &str, reason: &dyn std::fmt::Display) -> Error {
+fn connection_lost(name: &str, reason: &str) -> Error {
     Error::Connect(format!(
         "lost connection while waiting for service {name}: {reason}; the update continues; use \
          `swarmctl service ps {name}` to check progress"
     ))
 }
 
-/// Converts the final state, which is never `Progressing`, to the result of the command.
-fn finish(
-    convergence: Convergence,
-    progress: &Progress,
-    operation: Operation,
-    display: &mut impl ProgressDisplay,
-) -> Result<(), Error> {
-    let name = &progress.service.spec.name;
-    warn_of_silent_nodes(progress);
-    match convergence {
-        Convergence::Progressing | Convergence::Stable | Convergence::Converged => {
-            display.print(&format!("verify: Service {name} converged"));
-            Ok(())
-        }
-        Convergence::Ended if progress.completed_successfully() => {
-            let ended = progress.ended();
-            let desired = progress.desired;
-            display.print(&format!("{ended} of {desired} tasks of service {name} have completed"));
-            Ok(())
-        }
-        Convergence::Ended => {
-            let reason = progress.main_reason().unwrap_or_default();
-            Err(Error::Failed(format!(
-                "{} of {} tasks of service {name} ended and will not be restarted: {reason}",
-                progress.ended(),
-                progress.desired
-            )))
-        }
-        Convergence::Paused if progress.service.trial.is_some() => Err(Error::Failed(format!(
-            "{}; the stable tasks receive all connections: run `swarmctl service rollback {name}`, \
-             or resume with `swarmctl service promote {name}`",
-            progress.update_message()
-        ))),
-        Convergence::Paused => {
-            let action = match operation {
-                Operation::Rollback => "rollback",
-                _ => "update",
-            };
-            let message = progress.update_message();
-            display.print(&remedy_for_pause(&progress.service));
-            Err(Error::Failed(format!("service {action} paused: {message}")))
-        }
-        Convergence::RolledBack => match operation {
-            Operation::Rollback | Operation::Unchanged => {
-                display
-                    .print(&format!("rollback: Service {name} rolled back to its previous spec"));
-                Ok(())
-            }
-            // The number of replicas survives the rollback of an update.
-            Operation::Scale => {
-                display.print(&format!("warning: {}", progress.update_message()));
-                Ok(())
-            }
-            Operation::Update | Operation::Rebalance | Operation::JobRun => {
-                Err(Error::Failed(format!("service rolled back: {}", progress.update_message())))
-            }
-        },
+/// The last line of a wait that has succeeded.
+fn success(report: &Report, operation: Operation) -> String {
+    let Progress { service, desired, .. } = &report.progress;
+    let name = &service.spec.name;
+    let ended = report.progress.ended();
+    if ended > 0 {
+        format!("{ended} of {desired} tasks of service {name} have completed")
+    } else if service.update_state() != Some(UpdateState::RollbackCompleted) {
+        format!("verify: Service {name} converged")
+    } else if operation == Operation::Scale {
+        // The number of replicas survives the rollback of an update.
+        format!("warning: {}", report.update_message())
+    } else {
+        format!("rollback: Service {name} rolled back to its previous spec")
     }
+}
+
+/// The error of a command whose service has failed.
+pub(crate) async fn failure(
+    connection: &Connection,
+    report: &Report,
+    cause: Cause,
+    operation: Operation,
+) -> Error {
+    warn_of_silent_nodes(report);
+    let progress = &report.progress;
+    let name = &progress.service.spec.name;
+    let message = report.update_message();
+    Error::Failed(match cause {
+        Cause::RolledBack => return last_output::rolled_back(connection, &progress.service).await,
+        Cause::Removed => format!("service {name} was removed"),
+        Cause::Crashing => {
+            let reason = progress.main_reason().unwrap_or("they exit with code 0");
+            format!("its tasks fail again and again: {reason}")
+        }
+        Cause::Ended => format!(
+            "{} of {} tasks of service {name} ended and will not be restarted: {}",
+            progress.ended(),
+            progress.desired,
+            progress.main_reason().unwrap_or_default()
+        ),
+        Cause::Paused if progress.service.trial.is_some() => format!(
+            "{message}; the stable tasks receive all connections: run `swarmctl service rollback \
+             {name}`, or resume with `swarmctl service promote {name}`"
+        ),
+        Cause::Paused if operation == Operation::Rollback => {
+            format!("service rollback paused: {message}")
+        }
+        Cause::Paused => format!("service update paused: {message}"),
+    })
 }
 
 fn remedy_for_pause(service: &Service) -> String {
@@ -439,23 +356,22 @@ impl ProgressOutput {
         self.drawn = wrapped.len();
         self.printed = lines.to_vec();
     }
-}
 
-impl ProgressDisplay for ProgressOutput {
-    fn show(&mut self, progress: &Progress) -> Result<(), Error> {
-        let mut lines = summary(progress);
+    fn show(&mut self, report: &Report) {
+        let progress = &report.progress;
+        let mut lines = summary(report);
         let has_few_slots =
             progress.slots.len() <= SLOTS_SHOWN_MAX && progress.desired <= SLOTS_SHOWN_MAX;
-        let shows_slots = has_few_slots && progress.trial_or_rebalancing_line().is_none();
+        let shows_slots = has_few_slots && report.trial_or_rebalancing_line().is_none();
         if self.kind == DisplayKind::Terminal && shows_slots {
             // A line for each slot replaces the reasons below the headline.
             lines.truncate(1);
             lines.extend(slot_lines(progress));
         }
         self.show_lines(lines);
-        Ok(())
     }
 
+    /// Announces that all tasks run, and must now stay stable for this period.
     fn announce_monitoring(&mut self, monitor: Duration) {
         if !monitor.is_zero() {
             let monitor = go_duration(monitor);
@@ -483,17 +399,22 @@ impl ProgressDisplay for ProgressOutput {
 }
 
 /// The number of running tasks, and reasons why others are not running.
-fn summary(progress: &Progress) -> Vec<String> {
+fn summary(report: &Report) -> Vec<String> {
+    let progress = &report.progress;
+    let remark = match progress.running_old() {
+        0 => report.longer_watch_remark().unwrap_or_default().to_owned(),
+        count => format!(", {count} old still running"),
+    };
     let desired = progress.desired;
-    let headline = if let Some(text) = progress.trial_or_rebalancing_line() {
+    let headline = if let Some(text) = report.trial_or_rebalancing_line() {
         text
     } else if progress.service.spec.mode.is_job() {
         let ended = progress.ended();
         format!("job progress: {ended} out of {desired} tasks have ended")
-    } else if progress.is_rolling_back() {
-        format!("rolling back: {} out of {desired} tasks", progress.running())
+    } else if report.is_rolling_back() {
+        format!("rolling back: {} out of {desired} tasks{remark}", progress.running())
     } else {
-        format!("overall progress: {} out of {desired} tasks", progress.running())
+        format!("overall progress: {} out of {desired} tasks{remark}", progress.running())
     };
     let mut lines = vec![match progress.stopping_tasks {
         0 => headline,
@@ -519,7 +440,7 @@ fn slot_lines(progress: &Progress) -> Vec<String> {
             Some(Slot { state, reason, .. }) if reason.is_empty() => {
                 (state.as_str(), String::new())
             }
-            Some(Slot { state, reason, stage: SlotStage::Running }) => {
+            Some(Slot { state, reason, stage: SlotStage::Running, .. }) => {
                 (state.as_str(), labeled(SlotStage::Running, reason))
             }
             Some(Slot { state, reason, .. }) => (state.as_str(), reason.clone()),

@@ -1,42 +1,27 @@
 //! Waits until all services of a stack run, and shows their progress.
-//!
-//! Each service has its own watch, and the first one that fails ends the wait. Under Compose's
-//! rules, a service that runs is followed until the others run too: a migration looks like a server
-//! until it ends, and its failure would leave the services that depend on it waiting forever.
 
 mod board;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::task::Poll;
-use std::time::Duration;
 
 use clap::Args;
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::flags::wait_timeout::WaitTimeout;
-use futures::TryStreamExt as _;
-use futures::stream::FuturesUnordered;
-use proto::control::WatchServiceRequest;
 use types::change_plan::ObjectEffect;
 use types::deployment::Stage;
-use types::stack::Rules;
+use types::deployment::verdict::{Cause, Goal, Verdict};
 use types::{ChangePlan, Service};
 
-use self::board::{Board, SERVICES_SHOWN_MAX, ServiceLine};
-use super::failure::{Failure, RollbackCommand, with_present_state};
+use self::board::{Board, SERVICES_SHOWN_MAX};
+use super::failure::{Failure, with_present_state};
 use super::is_service;
 use super::read_ahead::{ReadAhead, Unchanged};
 use super::rm::DetachFlags;
-use crate::commands::service::progress::Progress;
-use crate::commands::service::wait::{ProgressDisplay as _, watch};
+use crate::commands::service::progress::Watch;
+use crate::commands::service::wait::{failure, warn_of_silent_nodes};
 use crate::commands::service::{Operation, image_copies, last_output};
-
-/// Maximum number of services that are followed while they run. Each needs one of the 128 streams
-/// that a manager allows on a connection.
-const FOLLOWED_MAX: usize = 100;
-/// Time for which a service leaves it to its failed dependency to end the wait with the cause.
-const CAUSE_WAIT: Duration = Duration::from_secs(10);
 
 #[derive(Args, Clone, Copy, Debug)]
 pub(super) struct WaitFlags {
@@ -45,14 +30,12 @@ pub(super) struct WaitFlags {
     /// Suppress progress output
     #[arg(short, long)]
     quiet: bool,
-    #[arg(skip)]
-    rollback: RollbackCommand,
 }
 
 impl WaitFlags {
     /// The flags of `swarmctl deploy` and `swarmctl rollback`, which wait without `--wait`.
     pub(super) fn waiting(timeout: WaitTimeout, quiet: bool) -> Self {
-        Self { detach: DetachFlags::waiting(timeout), quiet, rollback: RollbackCommand::TopLevel }
+        Self { detach: DetachFlags::waiting(timeout), quiet }
     }
 
     /// Waits until all tasks run, unless the user wants to return immediately.
@@ -136,42 +119,12 @@ impl WaitFlags {
                 None => continue,
             };
             unfinished.borrow_mut().push(service.clone());
-            pending.push((service, service_operation));
+            let goal = service_operation.goal(&service);
+            pending.push((service, goal));
         }
-        let board = RefCell::new(Board::new(self.quiet, &pending));
-        let watches = pending.iter().enumerate().map(|(index, (service, operation))| {
-            let mut line = ServiceLine::new(&board, index);
-            async move {
-                let result = follow(connection, service, *operation, &mut line, unfinished).await;
-                result.map_err(|error| Failure {
-                    error,
-                    service: service.spec.name.clone(),
-                    is_rolled_back: line.is_rolled_back
-                        && operation.for_service(service) == Operation::Update,
-                })
-            }
-        });
-        // The first failure ends the wait, because dependent services would wait forever.
-        let mut all_watches =
-            std::pin::pin!(watches.collect::<FuturesUnordered<_>>().try_collect::<()>());
-        // After each poll, the wait ends if no service remains, or they need a `promote` command.
-        let outcome = std::future::poll_fn(|context| {
-            let result = all_watches.as_mut().poll(context);
-            board.borrow_mut().show_once_all_reported();
-            match result {
-                Poll::Pending if board.borrow().only_awaits_promotion() => Poll::Ready(Ok(())),
-                result => result,
-            }
-        });
-        if let Err(failure) = outcome.await {
-            return Err(Box::pin(failure.with_remedy(
-                connection,
-                stack,
-                plan,
-                operation,
-                self.rollback,
-            ))
-            .await);
+        let following = Box::pin(self.follow(connection, &pending, operation, unfinished));
+        if let Err(failure) = following.await {
+            return Err(Box::pin(failure.with_remedy(connection, stack, plan, operation)).await);
         }
         if let Some(known) = known.fresh() {
             images.retain(|image| image_copies::awaits_second_copy(image, &known.nodes));
@@ -179,47 +132,44 @@ impl WaitFlags {
         // Images that no registry has must also reach a second node. The future is large.
         Box::pin(image_copies::wait(connection, images, self.quiet)).await
     }
-}
 
-/// Watches a service until it runs. If it is followed after that, this only returns with an error.
-async fn follow(
-    connection: &Connection,
-    service: &Service,
-    operation: Operation,
-    line: &mut ServiceLine<'_, '_>,
-    unfinished: &RefCell<Vec<Service>>,
-) -> Result<(), Error> {
-    loop {
-        let result = Box::pin(watch(connection, service, operation, line)).await;
-        if result.is_err() && line.has_failed_dependency {
-            tokio::time::sleep(CAUSE_WAIT).await;
+    /// Shows the progress until the managers have a verdict.
+    async fn follow(
+        self,
+        connection: &Connection,
+        services: &[(Service, Goal)],
+        operation: Operation,
+        unfinished: &RefCell<Vec<Service>>,
+    ) -> Result<(), Failure> {
+        let Some((first, _)) = services.first() else { return Ok(()) };
+        let failure_of = |service: &Service, error| Failure {
+            service: service.spec.name.clone(),
+            error,
+            is_rolled_back: false,
+        };
+        let mut watch =
+            Watch::start(connection, services).await.map_err(|error| failure_of(first, error))?;
+        let mut board = Board::new(self.quiet);
+        loop {
+            let reports = watch.next().await.map_err(|error| failure_of(first, error))?;
+            board.show(&reports.services);
+            let members = || services.iter().map(|(service, _)| service).zip(&reports.services);
+            let open = members()
+                .filter(|(_, report)| !report.as_ref().is_some_and(|own| own.verdict.is_reached()));
+            *unfinished.borrow_mut() = open.map(|(service, _)| service.clone()).collect();
+            if reports.verdict.is_reached() {
+                reports.services.iter().flatten().for_each(warn_of_silent_nodes);
+                return Ok(());
+            }
+            let Verdict::Failed(cause) = reports.verdict else { continue };
+            let culprit = reports.culprit.and_then(|position| members().nth(position));
+            let (service, report) = culprit.unwrap_or((first, &None));
+            let error = match report {
+                Some(report) => failure(connection, report, cause, operation).await,
+                None => Error::Failed("it was removed".to_owned()),
+            };
+            let is_rolled_back = cause == Cause::RolledBack;
+            return Err(Failure { is_rolled_back, ..failure_of(service, error) });
         }
-        result?;
-        line.finish();
-        unfinished.borrow_mut().retain(|other| other.id != service.id);
-        if service.spec.task.rules() == Rules::Docker || line.index >= FOLLOWED_MAX {
-            return Ok(());
-        }
-        let progress = next_failure(connection, service, line).await?;
-        unfinished.borrow_mut().push(service.clone());
-        line.show(&progress)?;
     }
-}
-
-async fn next_failure(
-    connection: &Connection,
-    service: &Service,
-    line: &ServiceLine<'_, '_>,
-) -> Result<Progress, Error> {
-    let request = WatchServiceRequest { key: service.id.to_string() };
-    let mut views = connection.control().watch_service(request).await?;
-    while let Some(view) = views.message().await? {
-        let removed = || Error::Failed("it was removed".to_owned());
-        let progress = Progress::read(view)?.ok_or_else(removed)?;
-        if line.has_new_failure(&progress) {
-            return Ok(progress);
-        }
-        line.note_activity(&progress);
-    }
-    Err(Error::Connect("lost the connection to the daemon".to_owned()))
 }

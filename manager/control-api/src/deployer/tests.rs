@@ -186,6 +186,8 @@ async fn other_stacks_are_neither_changed_nor_seen() {
         let options = LogOptions { stdout: true, ..LogOptions::default() };
         assert_refused(api.get_service(key), "not found");
         assert_refused(api.watch_service(key), "not found");
+        let watched = [(key.to_string(), types::deployment::verdict::Goal::Update)];
+        assert_refused(api.watch_stack(&watched), "not found");
         assert_refused(api.service_history(key), "not found");
         assert_refused(api.run_job(key).await, "not found");
         assert_refused(api.promote_service(key, skips_all).await, "not found");

@@ -2,10 +2,12 @@
 
 use store::{Earlier, Object, ObjectId, State};
 use types::change_plan::{ChangePlan, ObjectEffect, ObjectPlan};
-use types::deployment::DeploymentView;
+use types::deployment::{DeploymentView, Outcome};
 use types::{Service, ServiceId, ServiceSpec};
 
-use crate::history::{check_references, find_earlier, service_entries, too_large_error};
+use crate::history::{
+    check_references, find_earlier, is_same_but_for_protections, service_entries, too_large_error,
+};
 use crate::plan::fields;
 use crate::{ControlApi, Error, key};
 
@@ -29,9 +31,40 @@ impl ControlApi {
             previous_spec = spec;
         }
         if let Some(present) = views.last_mut() {
+            present.outcome = super::PresentOutcomes::new(&state, self.system.now()).of(service);
             present.trial = service.trial_position().unwrap_or_default();
         }
         Ok(views)
+    }
+
+    /// The target of a rollback without a number, and a warning if that is not the previous spec. An
+    /// update that has only changed protections or maintenance is no release, and is skipped.
+    pub(super) async fn previous_release(
+        &self,
+        state: &State,
+        service: &Service,
+    ) -> Result<(ServiceSpec, Option<String>), Error> {
+        let present = &service.spec;
+        let previous = service.previous_spec.as_ref().ok_or_else(|| {
+            Error::Precondition(format!("service {} does not have a previous spec", present.name))
+        })?;
+        let at_present_scale = |spec: ServiceSpec| ServiceSpec { mode: present.mode, ..spec };
+        let is_other_release = |entry: &&Earlier| {
+            let spec = entry.spec().map(at_present_scale);
+            entry.outcome != Outcome::Failed
+                && spec.is_none_or(|spec| !is_same_but_for_protections(&spec, present))
+        };
+        if previous != present
+            && is_same_but_for_protections(previous, present)
+            && let Some(entry) =
+                state.history(ObjectId::Service(service.id)).iter().rfind(is_other_release)
+        {
+            let number = entry.deployment.number;
+            let spec = self.earlier_spec(state, service, number).await?;
+            let warning = format!("returning to deployment {number}, and skipping the later ones");
+            return Ok((at_present_scale(spec), Some(warning)));
+        }
+        Ok((previous.clone(), None))
     }
 
     /// The spec of an earlier deployment, if its secrets, configs, networks and image still exist.

@@ -229,6 +229,30 @@ async fn watch_reports_changes_until_service_is_removed() {
 }
 
 #[tokio::test]
+async fn watch_and_history_have_the_same_verdict() {
+    use types::deployment::Outcome;
+    use types::deployment::verdict::{Cause, Goal, Verdict};
+    let fixture = Fixture::manager_with_workers(1).await;
+    let mut spec =
+        ServiceSpec { mode: ServiceMode::Replicated { replicas: 1 }, ..service_named("web") };
+    spec.update_config.monitor = Duration::ZERO;
+    let web = fixture.api.create_service(spec).await.unwrap().service;
+    let watched = ("web".to_owned(), Goal::Update);
+    assert!(fixture.api.watch_stack(&[watched.clone(), watched]).is_err());
+    let mut watch = fixture.api.watch_service("web").unwrap();
+    let shown = || fixture.api.service_history("web").unwrap().pop().unwrap().outcome;
+    let task = fixture.add_task(1, &web, "n2", TaskState::Failed).await;
+    // The leader stores a failure at the first crash, although the task may be restarted.
+    let rollout = types::deployment::Rollout { outcome: Outcome::Failed, ..web.rollout() };
+    fixture.commit(Action::Rollout { service: web.id, version: web.meta.version, rollout }).await;
+    assert_eq!(next_progress(&mut watch).await.verdict, Verdict::Progressing);
+    assert_eq!(shown(), Outcome::Unfinished);
+    fixture.commit(Action::TaskDesired { task, desired: TaskState::Shutdown }).await;
+    assert_eq!(next_progress(&mut watch).await.verdict, Verdict::Failed(Cause::Ended));
+    assert_eq!(shown(), Outcome::Failed);
+}
+
+#[tokio::test]
 async fn watch_reports_last_failed_task_and_its_replacement() {
     let fixture = Fixture::manager_with_workers(1).await;
     let web = fixture.add_service("web").await;

@@ -1,19 +1,20 @@
-//! Watches a service: reports its progress now and after each change.
+//! Judges the deployments of services: for a watch, now and after each change, and for a history.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use orchestrator::{has_slot_on, is_up_to_date};
-use store::{Change, Event, Object, State, Watch};
+use store::{Event, Object, State, Watch};
 use tokio::time::Instant;
-use types::deployment::Stage;
-use types::node::{Availability, NodeState};
-use types::service::ServiceMode;
-use types::{NodeId, Service, ServiceId, Task, TaskId, TaskState};
+use types::deployment::Outcome;
+use types::deployment::progress::{Progress, TaskProgress};
+use types::deployment::verdict::{Goal, Verdict, Wait, judge};
+use types::node::NodeState;
+use types::stack::STACK_LABEL;
+use types::{Service, ServiceId, TaskState, Timestamp};
 
 use super::ServiceView;
-use crate::task::with_wait_reason;
+use crate::validate::Invalid;
 use crate::{ControlApi, Error, key};
 
 /// Minimum time between two reports. A service with hundreds of tasks changes thousands of times
@@ -25,201 +26,224 @@ const REPORT_INTERVAL_MIN: Duration = Duration::from_millis(50);
 pub struct ServiceProgress {
     /// The service. `None` after it was removed.
     pub service: Option<ServiceView>,
-    /// The live tasks, which are those meant to run, sorted by slot. Also contains the newest ended
-    /// task of a slot if no task is live, or if it has failed with the current spec.
+    /// See [`orchestrator::task_progress`].
     pub tasks: Vec<TaskProgress>,
     /// The number of tasks of removed slots whose containers have not ended yet.
     pub stopping_tasks: u64,
     /// The hostnames of nodes that have further such tasks, but cannot report their end.
     pub silent_nodes: BTreeSet<String>,
+    pub verdict: Verdict,
 }
 
-/// Progress of a task.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TaskProgress {
-    pub id: TaskId,
-    /// Slot of the task. 0 in a global service.
-    pub slot: u64,
-    /// ID of the node, if the task is assigned.
-    pub node_id: Option<NodeId>,
-    pub state: TaskState,
-    pub desired_state: TaskState,
-    pub message: String,
-    /// The error message; empty if there is none.
-    pub err: String,
-    /// True if the task runs the current task spec of the service, or if updates skip it.
-    pub current: bool,
+/// Progress of the services that a command waits for.
+#[derive(Clone, Debug)]
+pub struct StackProgress {
+    /// By their position in the request: at first all services, and then those that have changed.
+    pub services: BTreeMap<usize, ServiceProgress>,
+    pub verdict: Verdict,
+    /// After a failure, the position of the service that has caused it.
+    pub culprit: Option<usize>,
+}
+
+/// A watch of some services.
+#[derive(Debug)]
+pub struct StackWatch {
+    api: ControlApi,
+    watch: Watch,
+    wait: Wait,
+    positions: BTreeMap<ServiceId, usize>,
+    /// The last report of each service, and its summary unless the service was removed.
+    members: Vec<(ServiceProgress, Option<Progress>)>,
+    /// The services that have changed since the last report.
+    changed: BTreeSet<ServiceId>,
+    next_report_at: Instant,
+    /// The time at which a verdict changes although nothing else does.
+    review_at: Option<Instant>,
 }
 
 /// A watch of one service.
 #[derive(Debug)]
-pub struct ServiceWatch {
-    id: ServiceId,
-    store: store::Store,
-    watch: Watch,
-    next_report_at: Instant,
-    has_unreported_change: bool,
-    has_reported_removal: bool,
-}
+pub struct ServiceWatch(StackWatch);
 
 impl ControlApi {
     /// Watches the service with this name, ID or ID prefix. The first report is due at once.
     pub fn watch_service(&self, key: &str) -> Result<ServiceWatch, Error> {
+        let goal = Goal::without_change(key::service(&self.state(), key)?);
+        self.watch_stack(&[(key.to_owned(), goal)]).map(ServiceWatch)
+    }
+
+    /// Watches the services with these keys. The first report is due at once.
+    pub fn watch_stack(&self, services: &[(String, Goal)]) -> Result<StackWatch, Error> {
         // The watch begins before the state is read, so that no change is missed.
         let watch = self.store.watch();
-        let id = key::service(&self.state(), key)?.id;
-        Ok(ServiceWatch {
-            id,
-            store: self.store.clone(),
+        let state = self.state();
+        let mut positions = BTreeMap::new();
+        for (position, (key, _)) in services.iter().enumerate() {
+            if positions.insert(key::service(&state, key)?.id, position).is_some() {
+                let problem = format!("{key:?} is repeated, but each service may appear once");
+                return Err(Invalid::new("services", problem).into());
+            }
+        }
+        Ok(StackWatch {
+            api: self.clone(),
             watch,
+            wait: Wait::new(services.iter().map(|(_, goal)| *goal), self.system.now()),
+            members: vec![Default::default(); positions.len()],
+            changed: positions.keys().copied().collect(),
+            positions,
             next_report_at: Instant::now(),
-            has_unreported_change: true,
-            has_reported_removal: false,
+            review_at: Some(Instant::now()),
         })
     }
 }
 
 impl ServiceWatch {
-    /// Returns the current progress first, then the progress after each change. Returns `None`
-    /// after the removal was reported.
-    ///
-    /// This method is cancel-safe.
+    /// Like [`StackWatch::next`].
     pub async fn next(&mut self) -> Option<ServiceProgress> {
-        if self.has_reported_removal {
-            return None;
-        }
-        while !self.has_unreported_change {
-            let event = self.watch.next().await;
-            self.has_unreported_change = self.is_relevant(&event);
-        }
-        tokio::time::sleep_until(self.next_report_at).await;
-        // The report reads the newest state, which includes all events that have arrived since.
-        while self.watch.try_next().is_some() {}
-        self.next_report_at = Instant::now() + REPORT_INTERVAL_MIN;
-        self.has_unreported_change = false;
-        let report = progress(&self.store.state(), self.id);
-        self.has_reported_removal = report.service.is_none();
-        Some(report)
-    }
-
-    fn is_relevant(&self, event: &Event) -> bool {
-        match event {
-            Event::Resync => true,
-            Event::Commit(commit) => {
-                commit.changes.iter().any(|change| self.affects_service(change))
+        loop {
+            if let Some((_, progress)) = self.0.next().await?.services.pop_first() {
+                return Some(progress);
             }
-        }
-    }
-
-    fn affects_service(&self, change: &Change) -> bool {
-        match change.object() {
-            Object::Service(service) => service.id == self.id,
-            Object::Task(task) => task.service_id == self.id,
-            // The state of a node affects the number of running tasks. A new node has none yet.
-            Object::Node(node) => {
-                let Some(Object::Node(old)) = &change.old else { return false };
-                old.status.state != node.status.state
-                    || old.spec.availability != node.spec.availability
-            }
-            Object::Cluster(_)
-            | Object::Secret(_)
-            | Object::Config(_)
-            | Object::Network(_)
-            | Object::Stack(_)
-            | Object::Certificate(_) => false,
         }
     }
 }
 
+impl StackWatch {
+    /// Returns the current progress first, then the progress after each change. Returns `None`
+    /// after the removal of all services was reported.
+    ///
+    /// This method is cancel-safe.
+    pub async fn next(&mut self) -> Option<StackProgress> {
+        while self.changed.is_empty() {
+            let event = match self.review_at {
+                Some(at) => tokio::time::timeout_at(at, self.watch.next()).await.ok(),
+                None if self.members.iter().all(|(_, progress)| progress.is_none()) => return None,
+                None => Some(self.watch.next().await),
+            };
+            let Some(event) = event else { break };
+            self.note(&event);
+        }
+        tokio::time::sleep_until(self.next_report_at).await;
+        // The report reads the newest state, which includes all events that have arrived since.
+        while let Some(event) = self.watch.try_next() {
+            self.note(&event);
+        }
+        self.next_report_at = Instant::now() + REPORT_INTERVAL_MIN;
+        Some(self.report())
+    }
+
+    fn report(&mut self) -> StackProgress {
+        let state = self.api.store.state();
+        let mut changed = BTreeSet::new();
+        for id in std::mem::take(&mut self.changed) {
+            let report = progress(&state, id);
+            let summary = summary(&report);
+            self.members[self.positions[&id]] = (report, summary);
+            changed.insert(self.positions[&id]);
+        }
+        let now = self.api.system.now();
+        let summaries = Vec::from_iter(self.members.iter().map(|(_, summary)| summary.as_ref()));
+        let judgment = self.wait.judge(&summaries, now);
+        self.review_at =
+            judgment.review_at.and_then(|at| Instant::now().checked_add(at.since(now)));
+        let mut services = BTreeMap::new();
+        for (position, verdict) in judgment.services.into_iter().enumerate() {
+            let report = &mut self.members[position].0;
+            if std::mem::replace(&mut report.verdict, verdict) != verdict
+                || changed.contains(&position)
+            {
+                services.insert(position, report.clone());
+            }
+        }
+        StackProgress { services, verdict: judgment.verdict, culprit: judgment.culprit }
+    }
+
+    /// Marks the services that an event affects.
+    fn note(&mut self, event: &Event) {
+        let Event::Commit(commit) = event else {
+            return self.changed.extend(self.positions.keys());
+        };
+        for change in &commit.changes {
+            let id = match (change.object(), &change.old) {
+                (Object::Service(service), _) => service.id,
+                (Object::Task(task), _) => task.service_id,
+                // The state of a node affects the number of running tasks. A new node has none yet.
+                (Object::Node(node), Some(Object::Node(old)))
+                    if old.status.state != node.status.state
+                        || old.spec.availability != node.spec.availability =>
+                {
+                    return self.changed.extend(self.positions.keys());
+                }
+                _ => continue,
+            };
+            if self.positions.contains_key(&id) {
+                self.changed.insert(id);
+            }
+        }
+    }
+}
+
+/// The results that histories show for the present deployments of services.
+pub(crate) struct PresentOutcomes<'s> {
+    state: &'s State,
+    now: Timestamp,
+    /// The services of the stack, which are only read if a deployment has not succeeded.
+    stack: std::cell::OnceCell<Vec<Progress>>,
+}
+
+impl<'s> PresentOutcomes<'s> {
+    pub(crate) fn new(state: &'s State, now: Timestamp) -> Self {
+        Self { state, now, stack: std::cell::OnceCell::new() }
+    }
+
+    /// Success is final. Until then, the result is the one that a command would get. All services
+    /// must belong to the same stack.
+    pub(crate) fn of(&self, service: &Service) -> Outcome {
+        let stored = service.rollout().outcome;
+        if stored == Outcome::Succeeded || service.spec.schedule.is_some() {
+            return stored;
+        }
+        let stack = self.stack.get_or_init(|| {
+            let ids = match service.spec.labels.get(STACK_LABEL) {
+                Some(name) => self.state.services_of_stack(name).map(|member| member.id).collect(),
+                None => vec![service.id],
+            };
+            ids.into_iter().filter_map(|id| summary(&progress(self.state, id))).collect()
+        });
+        let stack = Vec::from_iter(stack);
+        stack.iter().find(|member| member.service.id == service.id).map_or(stored, |own| {
+            judge(own, &stack, Goal::OtherChange, Timestamp::default(), self.now).verdict.outcome()
+        })
+    }
+}
+
+fn summary(report: &ServiceProgress) -> Option<Progress> {
+    let service = Arc::clone(&report.service.as_ref()?.service);
+    Some(Progress::new(service, &report.tasks, report.stopping_tasks))
+}
+
+/// The report of a service, without its verdict.
 fn progress(state: &State, id: ServiceId) -> ServiceProgress {
-    let Some(service) = state.service(id) else {
-        return ServiceProgress::default();
-    };
-    let describe = |task| task_progress(state, service, &with_wait_reason(state, task));
-    let tasks = shown_tasks(state, service).into_iter().map(describe).collect();
-    let mut stopping_tasks = 0;
-    let mut silent_nodes = BTreeSet::new();
+    let mut report = ServiceProgress::default();
+    let Some(service) = state.service(id) else { return report };
+    report.service = Some(ServiceView::new(state, service));
+    report.tasks = orchestrator::task_progress(state, service);
+    for task in &mut report.tasks {
+        if let Some(reason) = state.task(task.id).and_then(|own| state.awaited_dependency(own)) {
+            task.err = reason;
+        }
+    }
     let removed = state
         .tasks_of_service(id)
         .filter(|task| task.desired_state >= TaskState::Remove && task.holds_resources());
     for node in removed.filter_map(|task| state.node(task.node_id?)) {
         match node.status.state {
             // An unknown node soon registers with a new leader, or counts as down.
-            NodeState::Ready | NodeState::Unknown => stopping_tasks += 1,
+            NodeState::Ready | NodeState::Unknown => report.stopping_tasks += 1,
             NodeState::Disconnected | NodeState::Down => {
-                silent_nodes.insert(node.hostname());
+                report.silent_nodes.insert(node.hostname());
             }
         }
     }
-    ServiceProgress {
-        service: Some(ServiceView::new(state, service)),
-        tasks,
-        stopping_tasks,
-        silent_nodes,
-    }
-}
-
-/// Returns the tasks for [`ServiceProgress::tasks`], except those that are about to be removed.
-fn shown_tasks<'a>(state: &'a State, service: &Service) -> Vec<&'a Arc<Task>> {
-    if service.stage() == Stage::Skipped {
-        return vec![];
-    }
-    // All tasks of a global service have slot 0, so their node tells their slots apart.
-    let slot_key = |task: &Task| (task.slot, if task.slot == 0 { task.node_id } else { None });
-    let mut live = vec![];
-    let mut ended: BTreeMap<_, &Arc<Task>> = BTreeMap::new();
-    let tasks = state.tasks_of_service(service.id);
-    for task in tasks.filter(|task| task.job_iteration == service.job_iteration()) {
-        let is_being_removed = task.desired_state >= TaskState::Remove;
-        if task.is_runnable() {
-            live.push(task);
-        } else if !is_being_removed {
-            let newest = ended.entry(slot_key(task)).or_insert(task);
-            if task.meta.creation() >= newest.meta.creation() {
-                *newest = task;
-            }
-        }
-    }
-    let live_slots: BTreeSet<_> = live.iter().map(|task| slot_key(task)).collect();
-    let mut shown = live;
-    for (slot, task) in ended {
-        // Beside a live task, an ended one only explains why the current spec has failed.
-        let is_shown = if live_slots.contains(&slot) {
-            !task.status.err.is_empty() && is_up_to_date(state, service, task)
-        } else {
-            has_slot(state, service, task)
-        };
-        if is_shown {
-            shown.push(task);
-        }
-    }
-    shown.sort_by_key(|task| (slot_key(task), task.meta.creation()));
-    shown
-}
-
-/// Whether the slot of a task still exists. In the mode `global`, that depends on its node.
-fn has_slot(state: &State, service: &Service, task: &Task) -> bool {
-    let node = task.node_id.and_then(|id| state.node(id));
-    !matches!(service.spec.mode, ServiceMode::Global {})
-        || node.is_some_and(|node| has_slot_on(service, node))
-}
-
-/// True if updates skip the task, because it belongs to a global service and its node is paused.
-fn is_skipped(state: &State, service: &Service, task: &Task) -> bool {
-    let node = task.node_id.and_then(|id| state.node(id));
-    let is_paused = node.is_some_and(|node| node.spec.availability == Availability::Pause);
-    is_paused && service.spec.mode.is_global()
-}
-
-fn task_progress(state: &State, service: &Service, task: &Task) -> TaskProgress {
-    TaskProgress {
-        id: task.id,
-        slot: task.slot,
-        node_id: task.node_id,
-        state: task.status.state,
-        desired_state: task.desired_state,
-        message: task.status.message.clone(),
-        err: task.status.err.clone(),
-        current: is_up_to_date(state, service, task) || is_skipped(state, service, task),
-    }
+    report
 }

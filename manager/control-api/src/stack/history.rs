@@ -8,7 +8,7 @@ use types::deployment::{Deployment, DeploymentView, Outcome};
 use super::draft::{Draft, KINDS, stack_objects};
 use crate::history::HistoryEntry;
 use crate::plan::fields;
-use crate::service::stack_services;
+use crate::service::{PresentOutcomes, stack_services};
 use crate::{ControlApi, Error, history};
 
 /// Maximum size of the fields that a deployment records.
@@ -29,7 +29,9 @@ impl ControlApi {
         let earlier =
             stack.map(|stack| state.history(ObjectId::Stack(stack.id))).unwrap_or_default();
         let mut views = vec![];
-        for entry in history::entries(earlier, present_entry(&state, &state, name)) {
+        let outcomes = PresentOutcomes::new(&state, self.system.now());
+        let present = entry_with(&state, &state, name, Some(&outcomes));
+        for entry in history::entries(earlier, present) {
             views.push(self.deployment_view(&entry, store::decode_changes(&entry.deployment)));
         }
         let trials = stack_services(&state, name).filter_map(|service| {
@@ -112,6 +114,16 @@ fn text_bytes(change: &FieldChange) -> usize {
 /// `next` is the state after the change being planned, which can end deployments of services. It
 /// equals `state` if there is no such change.
 pub(super) fn present_entry(state: &State, next: &State, name: &str) -> HistoryEntry {
+    entry_with(state, next, name, None)
+}
+
+/// Like [`present_entry`]. `judged` replaces the stored results of deployments that still go on.
+fn entry_with(
+    state: &State,
+    next: &State,
+    name: &str,
+    judged: Option<&PresentOutcomes<'_>>,
+) -> HistoryEntry {
     let stack = state.stack_by_name(name);
     let recorded = stack.and_then(|stack| stack.deployment.clone());
     let results = stack_services(state, name).filter_map(|service| {
@@ -127,7 +139,8 @@ pub(super) fn present_entry(state: &State, next: &State, name: &str) -> HistoryE
         let entry = entries.into_iter().rfind(|entry| {
             entry.deployment.number <= present_number && is_in_time(&entry.deployment)
         })?;
-        Some((entry.outcome, entry.is_rejected))
+        let outcomes = judged.filter(|_| entry.deployment.number == present_number);
+        Some((outcomes.map_or(entry.outcome, |present| present.of(service)), entry.is_rejected))
     });
     // Among equal outcomes, a real failure takes priority over a rollback by a user.
     let worst = results.max_by_key(|(outcome, is_rejected)| (*outcome, !is_rejected));

@@ -52,6 +52,8 @@ pub(super) struct UpdateProgress<'s> {
     pub(super) has_working_task: bool,
     /// Time at which the last new task arrived.
     last_arrival: Option<Timestamp>,
+    /// Time at which the [longer watch](types::Service::longer_watch) of the last new task ends.
+    longer_watch_ends_at: Timestamp,
     pub(super) failed_slots: usize,
     first_failed: Option<&'s Task>,
     /// A new task that cannot continue, for the status message.
@@ -156,6 +158,10 @@ impl<'s> UpdateProgress<'s> {
         // Tasks of the version that works are only monitored if this update has created them.
         if new.is_in_update || context.working != Working::Spec {
             self.last_arrival = self.last_arrival.max(new.arrival);
+            if let Some((task, at)) = new.live.zip(new.arrival) {
+                let end = at.plus(context.service.longer_watch(task));
+                self.longer_watch_ends_at = self.longer_watch_ends_at.max(end);
+            }
         }
     }
 
@@ -211,14 +217,20 @@ impl<'s> UpdateProgress<'s> {
         self.has_working_task && self.failed_slots < self.tried_slots.max(1)
     }
 
+    /// Whether new tasks have failed, and old ones still wait for them. If the failure action permits
+    /// that, the update never ends, so its end cannot record the failure.
+    pub(super) fn is_stuck(&self) -> bool {
+        self.failed_slots > 0 && self.has_overlap
+    }
+
     /// Returns a failed task if the failure rate exceeds the limit.
     pub(super) fn failure_beyond_ratio(&self, config: &UpdateConfig) -> Option<&'s Task> {
         let slots = self.tried_slots + self.outdated.len();
         if exceeds_ratio(config, self.failed_slots, slots) { self.first_failed } else { None }
     }
 
-    /// Time at which the update is complete, including monitoring. `None` while slots remain.
-    pub(super) fn finished_at(&self, context: &ServiceContext<'_>) -> Option<Timestamp> {
+    /// The end of the update. `None` while slots remain.
+    pub(super) fn end(&self, context: &ServiceContext<'_>) -> Option<End> {
         // An unproven version none of whose tasks has run keeps the update open while they wait.
         let is_untried =
             self.is_pending && !self.has_working_task && context.working == Working::Previous;
@@ -226,12 +238,23 @@ impl<'s> UpdateProgress<'s> {
             return None;
         }
         let config = context.update_config();
-        let monitoring = match config.failure_action {
-            FailureAction::Continue => Duration::ZERO,
-            FailureAction::Pause | FailureAction::Rollback => monitor_time(config),
+        let after = |wait| self.last_arrival.map_or(context.now, |at| at.plus(wait));
+        let monitored_at = after(config.delay.saturating_add(monitor_time(config)));
+        let completed_at = match config.failure_action {
+            FailureAction::Continue => after(config.delay),
+            FailureAction::Pause | FailureAction::Rollback => {
+                monitored_at.max(self.longer_watch_ends_at)
+            }
         };
-        Some(self.last_arrival.map_or(context.now, |at| at.plus(config.delay).plus(monitoring)))
+        Some(End { monitored_at, completed_at })
     }
+}
+
+/// The last times of an update whose slots all have their new task.
+pub(super) struct End {
+    /// Dependent services may continue.
+    pub(super) monitored_at: Timestamp,
+    pub(super) completed_at: Timestamp,
 }
 
 /// True if this number of failures requires the failure action.
@@ -248,6 +271,10 @@ fn monitor_time(config: &UpdateConfig) -> Duration {
     } else {
         config.monitor
     }
+}
+
+fn monitor_time_of(context: &ServiceContext<'_>, task: &Task) -> Duration {
+    monitor_time(context.update_config()).max(context.service.longer_watch(task))
 }
 
 fn update_started_at(context: &ServiceContext<'_>) -> Option<Timestamp> {
@@ -268,7 +295,7 @@ pub(crate) fn monitoring_ends_at(
     running_since: &RunningSince,
 ) -> Option<Timestamp> {
     let task = slot.live().find(|task| context.runs(task) && !context.is_outdated(task))?;
-    Some(arrived_at(task, running_since, context.now)?.plus(monitor_time(context.update_config())))
+    Some(arrived_at(task, running_since, context.now)?.plus(monitor_time_of(context, task)))
 }
 
 /// Time at which a new task was first running, or ended without running.
@@ -291,7 +318,7 @@ pub(crate) fn has_failed(
 ) -> bool {
     let is_early = |since: &Timestamp| {
         task.status.applied_at.since(since.unless_ahead(task.status.applied_at))
-            <= monitor_time(context.update_config())
+            <= monitor_time_of(context, task)
     };
     has_ended_badly(task) && running_since.get(&task.id).is_none_or(is_early)
 }

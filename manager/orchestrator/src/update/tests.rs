@@ -129,7 +129,9 @@ fn update_does_not_complete_with_outdated_tasks() {
         config.failure_action = FailureAction::Continue;
     });
     let fixture = service.tasks([old(1), new(1).ended(Failed), new(1).created(20).is(Starting)]);
-    assert_eq!(fixture.now(30).actions(), NO_ACTIONS);
+    // The update may never end, so its failure is stored at once.
+    let actions = fixture.now(30).actions();
+    assert!(matches!(&actions[..], [only] if only.contains("outcome: Failed")), "{actions:?}");
 }
 
 /// An update of two slots. Its first new task, task 2, has ended in `state` at second `reached`,

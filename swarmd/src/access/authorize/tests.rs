@@ -87,7 +87,7 @@ fn deployers_call_only_rpcs_that_confine_them() {
         GetStackRules GetTask ListDeployments ListNodes ListProcesses ListRoutes \
         ListServices ListTasks LoadAs Promote RemoveOfStack RemoveService RemoveStack \
         RollbackStack RunCommand RunJob ServiceLogs StageFiles UpdateService Wait \
-        WatchService";
+        WatchService WatchStack";
     assert_eq!(methods, expected.split(' ').collect());
 }
 

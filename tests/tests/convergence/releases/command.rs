@@ -16,6 +16,8 @@ pub(super) enum Release {
     MigrationHangs,
     /// The migration succeeds, but the web server does not start.
     WebCrashes,
+    /// The web server passes its early health check, and crashes before the first regular one.
+    WebCrashesLate,
     /// The first version again, whose migration refuses any later schema.
     Reverted,
 }

@@ -68,7 +68,11 @@ impl Files {
     }
 
     pub(super) fn stack(&self) -> StackSpec {
-        let behavior = if self.release == Release::WebCrashes { "+crash" } else { "+start@1s" };
+        let behavior = match self.release {
+            Release::WebCrashes => "+crash",
+            Release::WebCrashesLate => "+start@1s+fail@20s",
+            _ => "+start@1s",
+        };
         let mut web = self.service(WEB, behavior);
         web.mode = ServiceMode::Replicated { replicas: 2 };
         web.update_config.order = UpdateOrder::StartFirst;
@@ -103,7 +107,9 @@ impl Files {
         let behavior = match self.release {
             Release::MigrationFails => "+fail@2s",
             Release::MigrationHangs => "",
-            Release::Good | Release::WebCrashes | Release::Reverted => "+exit@3s",
+            Release::Good | Release::WebCrashes | Release::WebCrashesLate | Release::Reverted => {
+                "+exit@3s"
+            }
         };
         let mut spec = self.service(MIGRATION, behavior);
         // Under Compose's rules, a migration is an ordinary service.
@@ -123,6 +129,8 @@ impl Files {
             spec.update_config.failure_action = FailureAction::Continue;
         }
         let version = if name == DATABASE { 1 } else { self.settings.version };
+        let has_check = self.rules == Rules::Compose && [DATABASE, WEB].contains(&name);
+        let check = if has_check { "+early@3600s" } else { "" };
         let task = Arc::make_mut(&mut spec.task);
         task.compose = (self.rules == Rules::Compose).then(Default::default);
         task.restart_policy.delay = Duration::from_secs(1);
@@ -130,7 +138,7 @@ impl Files {
             vec![NetworkAttachmentSpec { target: NETWORK.into(), ..Default::default() }];
         task.container.image = "app:1".into();
         task.container.env = vec![
-            format!("DOES={behavior}"),
+            format!("DOES={behavior}{check}"),
             format!("PASSWORD={}", self.settings.password),
             format!("VERSION={version}"),
         ];

@@ -11,6 +11,7 @@ use tokio::runtime::Runtime;
 use transport::authorize::{CallerIdentity, Origin};
 use types::access::{Client, ClientRole};
 use types::deployer::Confinement;
+use types::deployment::verdict::{self, Goal};
 use types::node::NodeState;
 use types::service::ServiceMode;
 use types::{ClientId, NodeId, Service, ServiceSpec};
@@ -18,6 +19,7 @@ use types::{ClientId, NodeId, Service, ServiceSpec};
 use super::command::{Command, Release, User};
 use super::database::{Database, running};
 use super::files::{DATABASE, Files, MIGRATION, STACK, Settings, WEB, WORKER};
+use super::waiting::Waiting;
 use crate::convergence::cluster::Manager;
 use crate::convergence::search::{Verdict, ensure};
 
@@ -43,6 +45,8 @@ pub(super) struct Team {
     newest_version: u64,
     /// Whether the last change of the stack has introduced that version, on top of another.
     has_just_released: bool,
+    /// The last deployment or rollback, unless a user has changed a service since.
+    command: Option<Waiting>,
 }
 
 impl Team {
@@ -58,6 +62,7 @@ impl Team {
             goal: None,
             newest_version: 1,
             has_just_released: false,
+            command: None,
         }
     }
 
@@ -110,6 +115,15 @@ impl Team {
         text
     }
 
+    pub(super) fn versions_of_web(&self) -> Vec<u64> {
+        running(&self.manager.world(), WEB).values().map(|settings| settings.version).collect()
+    }
+
+    /// The result of the last deployment or rollback, if its command has ended.
+    pub(super) fn last_result(&self) -> Option<verdict::Verdict> {
+        self.command.as_ref()?.result
+    }
+
     fn api(&self, user: User) -> &ControlApi {
         match user {
             User::Operator => &self.operator,
@@ -130,6 +144,7 @@ impl Team {
         let result = self.runtime.block_on(self.api(user).deploy_stack(request));
         let plan = result.map_err(|error| (DEPLOYS, error.to_string()))?;
         self.database.note_warnings(&plan.warnings);
+        self.command = Some(Waiting::start(&self.manager, self.api(user), &plan, Goal::Update));
         self.database.is_rolled_back = false;
         let settings = self.files.settings;
         let is_good = self.files.release == Release::Good && !self.database.is_locked;
@@ -148,6 +163,8 @@ impl Team {
             Err(error) => return ensure(!has_target, ROLLS_BACK, || error.to_string()),
         };
         self.database.note_warnings(&plan.warnings);
+        self.command =
+            Some(Waiting::start(&self.manager, self.api(user), &plan, Goal::OtherChange));
         self.database.is_rolled_back = true;
         let target = Settings::of(&self.service(WEB).spec.task);
         self.goal = Some((target, ROLLS_BACK));
@@ -163,11 +180,13 @@ impl Team {
         }
         self.manager.publish();
         self.database.excuse_migrations();
+        self.command = None;
         let result = self.runtime.block_on(self.api(user).run_job(MIGRATION));
         result.map(drop).map_err(|error| (DEPLOYS, error.to_string()))
     }
 
-    fn scale(&self, replicas: u64) -> Verdict {
+    fn scale(&mut self, replicas: u64) -> Verdict {
+        self.command = None;
         let web = self.service(WEB);
         let spec = ServiceSpec { mode: ServiceMode::Replicated { replicas }, ..web.spec.clone() };
         let to = UpdateTo::Spec(Box::new(spec));
@@ -177,6 +196,19 @@ impl Team {
     }
 
     fn wait(&mut self, seconds: u64) -> Verdict {
+        let mut left = seconds;
+        // A command that waits reads its progress once a second.
+        while left > 0 && self.command.as_ref().is_some_and(|command| command.result.is_none()) {
+            left -= 1;
+            self.advance(1)?;
+            if let Some(command) = &mut self.command {
+                command.check(&self.manager, &self.operator)?;
+            }
+        }
+        self.advance(left)
+    }
+
+    fn advance(&mut self, seconds: u64) -> Verdict {
         let mut verdict = Ok(());
         self.manager.world().advance_with(Duration::from_secs(seconds), &mut |world| {
             if verdict.is_ok() {
@@ -195,6 +227,8 @@ impl Team {
         let hangs =
             !migrations.is_empty() && migrations == running(&self.manager.world(), MIGRATION);
         self.goal.take_if(|(_, rule)| is_disturbed || (hangs && *rule == DEPLOYS));
+        let has_ended = self.command.as_ref().is_none_or(|command| command.result.is_some());
+        ensure(has_ended || hangs, ENDS, || "its command still waits".to_owned())?;
         for name in [DATABASE, WEB, WORKER] {
             let containers = running(&self.manager.world(), name);
             let service = self.service(name);

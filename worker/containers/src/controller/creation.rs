@@ -128,6 +128,7 @@ impl Inner {
         }
         let sandbox = preparation.sandbox.take();
         *self.observed.lock() = Observed {
+            regular_check_after: None,
             container: Some(container),
             exit: None,
             has_missed_exit: false,

@@ -27,12 +27,12 @@ services:
     deploy:
       replicas: 3
       labels: {swarm.route: 'shop.test,port=8080,tls=off'}
-      update_config: {order: start-first, failure_action: rollback, monitor: MONITOR}
+      update_config: {order: start-first, failure_action: rollback, monitor: 1ms}
       rollback_config: {monitor: 1ms}
 ";
 
-fn write_release(laptop: &Laptop, version: &str, end: &str, monitor: &str) {
-    let text = COMPOSE.replace("VERSION", version).replace("END", end).replace("MONITOR", monitor);
+fn write_release(laptop: &Laptop, version: &str, end: &str) {
+    let text = COMPOSE.replace("VERSION", version).replace("END", end);
     laptop.write("compose.yaml", &text);
 }
 
@@ -63,20 +63,51 @@ fn update_awaits_no_interval_loses_no_request_and_notices_a_crash() {
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     let laptop = Laptop::of_operator(&lab, "shop");
     let site = Site::http("shop.test");
-    write_release(&laptop, "one", "sleep 1000", "1ms");
+    write_release(&laptop, "one", "sleep 1000");
     laptop.run(DEPLOY);
     site.wait(&lab, [0]).unwrap();
 
-    write_release(&laptop, "two", "sleep 1000", "1ms");
+    // The command would wait for the longer watch, but the new version serves long before its end.
+    write_release(&laptop, "two", "sleep 1000");
+    laptop.run(&format!("{DEPLOY} --detach"));
     std::thread::scope(|scope| {
-        let update = scope.spawn(|| laptop.run(DEPLOY));
+        let update = scope.spawn(|| {
+            harness::wait_until("the old tasks to be replaced", || {
+                let states =
+                    lab.node(0).try_run("service ps --format {{.CurrentState}} shop_web")?;
+                Ok(states.matches("Shutdown").count() == 3)
+            });
+        });
         while !update.is_finished() {
             page(&lab, &site);
         }
     });
     assert_served(&lab, &site, "two\n");
 
-    write_release(&laptop, "three", "sleep 0.5; exit 3", "1h");
+    // The crash comes after the monitor period, but before the first regular check.
+    write_release(&laptop, "three", "sleep 2; exit 3");
     laptop.refuses(DEPLOY, "rolled back");
     assert_served(&lab, &site, "two\n");
+    assert!(laptop.run("stack history shop").contains("failed"));
+}
+
+#[test]
+fn worker_with_the_image_of_a_server_awaits_no_port() {
+    if !harness::has_containers() {
+        return;
+    }
+    let Some(mut lab) = harness::lab() else { return };
+    lab.form_swarm(1, 0).unwrap();
+    lab.load_image(&ImageRecipe::busybox()).unwrap();
+    let laptop = Laptop::of_operator(&lab, "shop");
+    let image = "FROM busybox:1\nEXPOSE 8080\nSTOPSIGNAL SIGKILL\nENTRYPOINT [\"busybox\"]\n\
+                 CMD [\"httpd\", \"-f\", \"-p\", \"8080\"]";
+    laptop.write("Dockerfile", image);
+    let keys = "build: ., deploy: {update_config: {monitor: 1ms}}";
+    let services = format!("{{web: {{{keys}}}, worker: {{{keys}, command: sleep 1000}}}}");
+    laptop.write("compose.yaml", &format!("services: {services}"));
+    // A task that waits for a port says so after two seconds.
+    let progress = laptop.finish(DEPLOY).text();
+    assert!(progress.contains("Stack shop is deployed"), "{progress}");
+    assert!(!progress.contains("shop_worker: 0 of 1 tasks, starts within"), "{progress}");
 }

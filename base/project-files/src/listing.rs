@@ -16,6 +16,8 @@ use crate::path::{FilePath, PATH_BYTES_MAX, RawText};
 pub(crate) const ENTRIES_MAX: usize = 200_000;
 /// The bits of a mode that are sent. Files get another owner, so none keeps set-user-ID.
 pub(crate) const PERMISSIONS: u32 = 0o777;
+/// The bit of a mode in which checkouts with the umasks 002 and 022 differ.
+const GROUP_WRITE: u32 = 0o020;
 
 /// The bytes of a regular file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -83,6 +85,13 @@ impl Entry {
         }
     }
 
+    /// Whether `other` is the same entry from a checkout with another umask.
+    pub(crate) fn differs_by_umask(&self, other: &Self) -> bool {
+        self.is_like(other)
+            && self.mode().map(|mode| mode ^ GROUP_WRITE) == other.mode()
+            && self != other
+    }
+
     /// Whether two entries differ at most in their modes.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         match (self, other) {
@@ -103,6 +112,16 @@ impl Listing {
     /// Leaves out exactly these paths.
     pub(crate) fn remove(&mut self, paths: &BTreeSet<FilePath>) {
         self.0.retain(|path, _| !paths.contains(path));
+    }
+
+    /// Gives each of these paths the mode that it has with the other umask.
+    pub(crate) fn change_umask(&mut self, paths: &BTreeSet<FilePath>) {
+        for path in paths {
+            if let Some(Entry::Directory { mode } | Entry::File { mode, .. }) = self.0.get_mut(path)
+            {
+                *mode ^= GROUP_WRITE;
+            }
+        }
     }
 
     /// The part that a service with these mounts sees.

@@ -29,6 +29,9 @@ pub struct Offer {
     /// The paths that each service mounts. Those that the project lacks are not in the listing.
     pub mounts: BTreeMap<String, BTreeSet<FilePath>>,
     pub if_changed: IfChanged,
+    /// Whether the client applies `Comparison::other_umask`. Those of version 0.4 do not.
+    #[serde(default)]
+    pub adapts_modes: bool,
     /// The contents that follow the offer, in this order.
     pub(crate) attached: BTreeSet<Content>,
 }
@@ -67,8 +70,10 @@ impl Offer {
         })
     }
 
-    /// Leaves out what the node does not take, and attaches the contents that it lacks.
+    /// Leaves out what the node does not take, keeps the modes that only a umask would change, and
+    /// attaches the contents that the node lacks. Call it once.
     pub fn adapt(&mut self, comparison: &Comparison) {
+        self.listing.change_umask(&comparison.other_umask);
         self.listing.remove(&comparison.withheld);
         let is_missing = |content: &Content| comparison.missing.contains(content);
         self.attached = self.listing.contents().filter(is_missing).collect();
@@ -158,6 +163,10 @@ pub struct Comparison {
     /// The outermost paths that the project has removed, and that stay among the data of containers.
     pub kept: BTreeSet<FilePath>,
     pub(crate) missing: BTreeSet<Content>,
+    /// The unchanged entries that the node has got from a checkout with another umask. The rest of
+    /// the comparison assumes that they keep that mode, so that their listings keep their digests.
+    #[serde(default)]
+    pub(crate) other_umask: BTreeSet<FilePath>,
     /// Services that have already started with the offered listing, and yet have other files.
     pub outdated: BTreeSet<String>,
     /// Whether the node has everything, so that the offer need not be staged.

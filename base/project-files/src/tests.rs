@@ -67,6 +67,7 @@ impl World {
     fn compare(&self) -> (Source, Comparison) {
         let mut source = Source::default();
         source.offer.if_changed = self.if_changed;
+        source.offer.adapts_modes = true;
         for (number, mount) in self.mounts.iter().enumerate() {
             let mounted = source.add(&self.at("laptop").join(mount), &path(mount)).unwrap();
             source.offer.mounts.insert(number.to_string(), [mounted].into());
@@ -140,6 +141,40 @@ fn edit_arrives_with_its_task_and_leaves_with_a_rollback() {
     world.write("node/files/touched", "3");
     world.start(0, &first).unwrap();
     assert_eq!(world.read(names), "1 3 - 1 own");
+}
+
+#[test]
+fn checkout_with_another_umask_keeps_the_listings() {
+    let mut world = World::new(&["", "dir/a"]);
+    world.write("laptop/dir/a", "1");
+    world.write("laptop/b", "1");
+    let set_modes = |world: &World, modes: [u32; 3]| {
+        for (name, mode) in ["dir", "dir/a", "b"].into_iter().zip(modes) {
+            fs::set_permissions(world.at("laptop").join(name), Permissions::from_mode(mode))
+                .unwrap();
+        }
+    };
+    set_modes(&world, [0o775, 0o664, 0o644]);
+    let first = world.stage().unwrap();
+    set_modes(&world, [0o755, 0o644, 0o644]);
+    assert_eq!(world.deploy(), first, "no task has applied the listings so far");
+    set_modes(&world, [0o755, 0o644, 0o664]);
+    let (source, comparison) = world.compare();
+    assert!(comparison.is_staged && comparison.changes.is_empty(), "{comparison:?}");
+    assert_eq!(source.offer.digests(), first);
+
+    // A client of version 0.4 labels its services with its own modes, so it has to stage those.
+    let mut offer = Offer { adapts_modes: false, ..source.offer };
+    offer.listing = listing_of(&world.at("laptop"));
+    assert!(!world.store.compare(offer).unwrap().is_staged);
+
+    world.write("laptop/b", "2");
+    assert_eq!(world.deploy()["1"], first["1"], "an edit of another file changes no mode");
+    for mode in [0o755, 0o600] {
+        set_modes(&world, [0o755, mode, 0o664]);
+        assert_ne!(world.deploy()["1"], first["1"]);
+        assert_eq!(world.at("node/files/dir/a").metadata().unwrap().mode() & 0o777, mode);
+    }
 }
 
 #[test]

@@ -12,7 +12,7 @@ use super::plan::{self, Action};
 use super::record::Record;
 use super::{FileStore, State};
 use crate::listing::Content;
-use crate::{Comparison, Error, IfChanged, Offer};
+use crate::{Comparison, Error, FilePath, IfChanged, Offer};
 
 /// An offer whose contents have all arrived. Dropping it removes them.
 pub struct Delivery {
@@ -68,6 +68,10 @@ impl FileStore {
             None => Comparison::default(),
         };
         offer.listing.remove(&comparison.withheld);
+        if let Some(state) = state.as_ref().filter(|_| offer.adapts_modes) {
+            comparison.other_umask = state.with_other_umask(&offer)?;
+            offer.listing.change_umask(&comparison.other_umask);
+        }
         for step in plan::steps(top.as_ref(), record, &offer.listing)? {
             let is_named = step.path.ancestors().any(|dir| comparison.kept.contains(&dir));
             if step.action == Action::Keep && !is_named {
@@ -144,6 +148,24 @@ impl FileStore {
 }
 
 impl State {
+    /// The paths of an offer that only differ by a umask from what the volume has received, or
+    /// from what waits for a task that has not started yet.
+    fn with_other_umask(&self, offer: &Offer) -> io::Result<BTreeSet<FilePath>> {
+        let histories = offer.mounts.keys().filter_map(|name| self.record.services.get(name));
+        let digests: BTreeSet<_> =
+            histories.filter_map(|history| history.staged.0.first()).collect();
+        let mut staged = vec![];
+        for digest in digests {
+            staged.extend(self.listing(*digest)?);
+        }
+        let differing = offer.listing.0.iter().filter(|(path, entry)| {
+            let waiting = staged.iter().filter_map(|listing| listing.0.get(*path));
+            let mut known = self.record.received.get(*path).into_iter().chain(waiting);
+            known.find(|old| old.is_like(entry)).is_some_and(|old| old.differs_by_umask(entry))
+        });
+        Ok(differing.map(|(path, _)| path.clone()).collect())
+    }
+
     fn missing(&self, offer: &Offer) -> io::Result<BTreeSet<Content>> {
         let mut missing = BTreeSet::new();
         for content in offer.listing.contents() {

@@ -9,12 +9,13 @@ use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::output::progress::Progress;
 use ctl_client::output::{self, human};
-use ctl_local::outgoing::{Carrier, Outgoing, PrivateFiles, Verdict, decide};
+use ctl_local::outgoing::{Carrier, Outgoing, PrivateFiles, Verdict, decide, with_target};
 use failure::chain;
 use project_files::{Change, Comparison, FilePath, IfChanged, Source, Version};
 use types::container_spec::clean_path;
 use types::{Node, NodeId, TaskSpec};
 
+use super::FileVerdict;
 use super::Tasks;
 use super::upload::upload;
 use crate::commands::stack::off_thread;
@@ -28,8 +29,8 @@ pub(super) struct VolumeFiles {
     pub(super) source: Source,
     /// Each mounted path as the user knows it, such as `./conf`.
     names: BTreeMap<FilePath, String>,
-    /// The outermost paths that are, or lead, outside the project.
-    outside: Vec<FilePath>,
+    /// The outermost paths that are, or lead, outside the project, each with its name in a question.
+    outside: Vec<(FilePath, String)>,
     private: PrivateFiles,
     /// The private paths that the stack is known to have sent before.
     deployed_private: BTreeSet<FilePath>,
@@ -46,6 +47,7 @@ impl VolumeFiles {
     pub(super) fn new(name: &str, private: PrivateFiles) -> Self {
         let mut volume = Self { name: name.to_owned(), private, ..Self::default() };
         volume.source.wanted = volume.private.ids().collect();
+        volume.source.offer.adapts_modes = true;
         volume
     }
 
@@ -91,7 +93,8 @@ impl VolumeFiles {
         if let Some(real) = self.source.roots.get(&written)
             && (mounted.is_outside || !real.starts_with(project))
         {
-            self.outside.push(written.clone());
+            let shown = if mounted.is_outside { name.clone() } else { with_target(&name, real) };
+            self.outside.push((written.clone(), shown));
         }
         self.names.insert(written, name);
         Ok(())
@@ -197,20 +200,24 @@ impl VolumeFiles {
     }
 
     /// The verdicts about the paths that are private or outside the project.
-    pub(super) fn verdicts(&self) -> impl Iterator<Item = Verdict> {
-        let outside = self.outside.iter().map(|path| {
-            decide(Outgoing {
-                name: &self.show(path),
+    pub(super) fn verdicts(&self) -> impl Iterator<Item = FileVerdict> {
+        let outside = self.outside.iter().map(|(path, name)| {
+            let is_changed = self.source.offer.attaches_from(path);
+            let verdict = decide(Outgoing {
+                name,
                 carrier: Carrier::Mount,
                 private: None,
                 is_outside: true,
-                is_deployed: !self.source.offer.attaches_from(path),
-            })
+                is_deployed: !is_changed,
+            });
+            FileVerdict { verdict, is_changed }
         });
         // A node takes no new files for a directory that containers have filled.
         let private = self.source.found.keys().filter_map(|path| match self.verdict(path) {
             Verdict::Warn(_) if !self.source.offers(path) => None,
-            verdict => Some(verdict),
+            verdict => {
+                Some(FileVerdict { verdict, is_changed: self.source.offer.attaches_from(path) })
+            }
         });
         outside.chain(private)
     }

@@ -29,7 +29,10 @@ pub(crate) async fn deploy(
     let accepted_risks = request.accepted_risks.map(|accepted| {
         accepted.risks.into_iter().map(Risk::try_from).collect::<Result<Vec<_>, _>>()
     });
+    let builds = request.builds.into_iter().map(TryInto::try_into).collect::<Result<_, _>>();
     let deployment = DeployStack {
+        builds: builds.map_err(malformed)?,
+        commit: request.commit.map(TryInto::try_into).transpose().map_err(malformed)?,
         spec: object("spec", request.spec)?,
         prune: request.prune,
         dry_run: request.dry_run,
@@ -39,6 +42,7 @@ pub(crate) async fn deploy(
         changes_rules: request.changes_rules,
         volume_nodes: volume_nodes.collect::<Result<_, Invalid>>()?,
         accepted_risks: accepted_risks.transpose().map_err(malformed)?,
+        notes: request.notes.unwrap_or_default().try_into().map_err(malformed)?,
     };
     match api.deploy_stack(deployment).await {
         Ok(plan) => Ok(wire::DeployStackResponse {
@@ -63,10 +67,13 @@ pub(crate) async fn rules(
     api: &ControlApi,
     request: wire::GetStackRulesRequest,
 ) -> Result<wire::GetStackRulesResponse, Error> {
+    let builds = api.reusable_builds(&request.name).await?;
     let stack = api.stack_rules(&request.name)?;
     Ok(wire::GetStackRulesResponse {
         rules: stack.rules.map(|rules| proto::objects::Rules::from(rules).into()),
         directory_volumes: Vec::from_iter(stack.directory_volumes),
+        reusable_builds: builds.iter().map(Into::into).collect(),
+        notes: Some((&stack.notes).into()),
     })
 }
 

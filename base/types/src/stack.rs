@@ -1,8 +1,9 @@
 //! Stacks: the networks, secrets, configs and services that are deployed as one application.
 
+pub mod builds;
 pub mod volumes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -143,6 +144,33 @@ pub struct Stack {
     /// Under Compose's rules, the sources of its volumes and writable bind mounts. Bind mounts and
     /// the volumes of paths have a node. The record outlasts the stack while they may have data.
     pub sources: BTreeMap<String, Option<NodeId>>,
+    /// The builds of the images that its services have or can return to, the latest one first.
+    pub builds: Vec<builds::BuildRecord>,
+    pub notes: FileNotes,
+}
+
+/// The notes of the last deployment's client about its files, for the next deployment. Each number
+/// is a [`fingerprint`], so the managers learn no paths. Older clients note nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FileNotes {
+    /// The absolute path of the project.
+    pub directory: Option<u32>,
+    /// The name of its Git repository, with the path of the project in it.
+    pub repository: Option<u32>,
+    /// The warnings about the files, which the next deployment does not repeat.
+    pub warnings: BTreeSet<u32>,
+}
+
+impl FileNotes {
+    /// The managers drop further warnings, which are then repeated.
+    pub const WARNINGS_MAX: usize = 1024;
+}
+
+/// The 32 bits of FNV-1a, which only have to tell apart the texts of one stack.
+#[must_use]
+pub fn fingerprint(text: &str) -> u32 {
+    let step = |sum: u32, byte: u8| (sum ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+    text.bytes().fold(0x811c_9dc5, step)
 }
 
 /// The objects of a stack before a deployment.

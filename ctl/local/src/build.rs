@@ -20,9 +20,11 @@ mod answers;
 mod caches;
 pub(crate) mod context;
 mod credentials;
+pub mod deployment;
 mod exports;
 mod flags;
 mod guess;
+mod inputs;
 mod node;
 mod options;
 mod progress;
@@ -58,6 +60,13 @@ use crate::outgoing::{Private, PrivateFiles};
 const QUEUE_MAX: usize = 4;
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 
+/// A build that has succeeded.
+pub struct Outcome {
+    built: wire::Built,
+    /// The listings that it has received.
+    sent: Vec<inputs::Sent>,
+}
+
 impl Build {
     #[boxed::local_future]
     pub async fn run(self, host: &Host) -> Result<(), Error> {
@@ -67,9 +76,9 @@ impl Build {
             output::note("warning: limits of CPUs and swap have no effect on builds");
         }
         let connection = host.connect().await?;
-        let built = Box::pin(self.build(&connection, &files, PrivateFiles::default())).await?;
+        let outcome = Box::pin(self.build(&connection, &files, PrivateFiles::default())).await?;
         // `--check` builds no image, so there is no result to report.
-        if self.check { Ok(()) } else { self.report_result(&built) }
+        if self.check { Ok(()) } else { self.report_result(&outcome.built) }
     }
 
     async fn build(
@@ -77,7 +86,7 @@ impl Build {
         connection: &Connection,
         files: &BuildFiles,
         mut private: PrivateFiles,
-    ) -> Result<wire::Built, Error> {
+    ) -> Result<Outcome, Error> {
         for secret in &self.secret {
             if let Some(path) = secret.file() {
                 private.add(path, Private::Secret(secret.id.clone()));
@@ -95,7 +104,7 @@ impl Build {
                 output::note(format_args!("warning: {warning}"));
             }
             match outcome? {
-                Some(built) => return Ok(built),
+                Some(built) => return Ok(Outcome { built, sent: selection.sent.take() }),
                 None => selection.guess = None,
             }
         }

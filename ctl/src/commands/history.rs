@@ -20,12 +20,13 @@ use types::deployment::{DeploymentView, Outcome};
 /// Limits the wait for the audit log, which lasts longer if this machine's clock is ahead.
 const AUDIT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
 
-const COLUMNS: [Column; 6] = [
+const COLUMNS: [Column; 7] = [
     shown("Number", "NUMBER"),
     shown("CreatedSince", "CREATED"),
     hidden("CreatedAt", "CREATED AT"),
     shown("User", "USER"),
     shown("Result", "RESULT"),
+    hidden("Commit", "COMMIT"),
     shown("Summary", "SUMMARY"),
 ];
 
@@ -68,7 +69,12 @@ impl HistoryFlags {
                     }
                 }
             }
-            return print_rows(&COLUMNS, rows, format);
+            let has_commits = views.iter().any(|view| view.commit.is_some());
+            let columns = COLUMNS.map(|column| match column.name {
+                "Commit" if has_commits => shown(column.name, column.header),
+                _ => column,
+            });
+            return print_rows(&columns, rows, format);
         };
         let Some(view) = views.iter().find(|view| view.number == number) else {
             let numbers: Vec<String> = views.iter().map(|view| view.number.to_string()).collect();
@@ -169,6 +175,7 @@ fn deployment_rows(views: &[DeploymentView], is_service: bool, now: Timestamp) -
             created_at,
             view.user.clone(),
             result.to_owned(),
+            view.commit.as_ref().map(ToString::to_string).unwrap_or_default(),
             with_trial(summary::summary(view, is_service), view),
         ];
         row(&COLUMNS, values.map(Into::into))

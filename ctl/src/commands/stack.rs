@@ -2,6 +2,8 @@
 
 mod addresses;
 mod application;
+mod builds;
+mod commit;
 mod config;
 mod deploy;
 mod deployment;
@@ -10,6 +12,7 @@ mod files;
 mod history;
 mod logs;
 mod ls;
+mod notes;
 mod plan;
 mod predecessors;
 mod progress;
@@ -35,21 +38,24 @@ use types::change_plan::ObjectPlan;
 use types::missing::{Missing, NameKind};
 use types::stack::STACK_LABEL;
 
-/// The subcommands of `swarmctl stack`.
+/// The subcommands of `swarmctl stack`. The hidden ones are for people who come from Docker Swarm,
+/// and `swarmctl deploy` and `swarmctl rollback` take their place.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     Config(config::Config),
-    #[command(alias = "up")]
+    #[command(alias = "up", hide = true)]
     Deploy(deploy::Deploy),
     History(history::History),
     Logs(logs::Logs),
     #[command(alias = "list")]
     Ls(ls::Ls),
+    #[command(hide = true)]
     Plan(plan::Plan),
     Promote(promote::Promote),
     Ps(ps::Ps),
     #[command(alias = "remove", alias = "down")]
     Rm(rm::Rm),
+    #[command(hide = true)]
     Rollback(rollback::Rollback),
     Services(services::Services),
 }

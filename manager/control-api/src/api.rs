@@ -36,6 +36,8 @@ pub struct ControlApi {
     pub(crate) deployer: Option<Arc<Confinement>>,
     /// The user for the audit log, see [`Self::on_behalf_of`].
     pub(crate) author: Option<Arc<Author>>,
+    /// The commit for the deployments that the request begins.
+    pub(crate) commit: Option<types::deployment::Commit>,
     pub(crate) events: EventLog,
     pub(crate) store: Store,
     pub(crate) proposer: Arc<dyn Propose>,
@@ -78,6 +80,7 @@ impl ControlApi {
             caller: Caller::Anyone,
             deployer: None,
             author: None,
+            commit: None,
             events: EventLog::default(),
             store,
             proposer,

@@ -10,6 +10,7 @@ use types::change_plan::ChangePlan;
 use types::deployment::{Deployment, DeploymentView, Moment, Outcome};
 use types::image::{ImageName, Reference};
 use types::image_copies::Holders;
+use types::route::{Route, differ_only_in_protections};
 use types::secret::ContentId;
 use types::{Node, Service, ServiceSpec, Timestamp};
 
@@ -35,6 +36,12 @@ pub(crate) fn entries(earlier: &[Earlier], present: HistoryEntry) -> Vec<History
     };
     let mut entries: Vec<_> = earlier.iter().zip(successors).map(entry).collect();
     entries.push(present);
+    for index in 0..entries.len() {
+        let restores = entries[index].deployment.restores;
+        if let Some(restored) = entries.iter().find(|old| Some(old.deployment.number) == restores) {
+            entries[index].deployment.commit = restored.deployment.commit.clone();
+        }
+    }
     entries
 }
 
@@ -84,6 +91,7 @@ impl ControlApi {
             created_at: now.time,
             created_index: now.version.index,
             user: user.unwrap_or_default(),
+            commit: self.commit.clone(),
             ..Deployment::default()
         }
     }
@@ -107,6 +115,7 @@ impl ControlApi {
             is_rejected: entry.is_rejected,
             changes,
             trial: String::new(),
+            commit: deployment.commit.clone(),
         }
     }
 
@@ -151,16 +160,17 @@ fn check_holders(state: &State, name: &Reference) -> Result<(), Vec<String>> {
     Err(holders.nodes().map(Node::hostname).collect())
 }
 
-/// The service after a rollback to an earlier spec, and warnings. Fails if the rollback would
-/// replace the present tasks with tasks that cannot run.
+/// The service after a rollback to an earlier spec with these `routes`, and warnings. Fails if the
+/// rollback would replace the present tasks with tasks that cannot run.
 pub(crate) fn rolled_back(
     state: &State,
     stored: &Service,
-    earlier: ServiceSpec,
+    earlier: &ServiceSpec,
+    routes: &[Route],
     now: Timestamp,
 ) -> Result<(Service, Vec<String>), Error> {
     let had_backup = earlier.backup().is_some();
-    let changed = state.rolled_back(stored, earlier, now);
+    let changed = state.rolled_back(stored, earlier, routes, now);
     let name = &stored.spec.name;
     // A rollback to a spec that has not passed its trial repeats that trial.
     if changed.open_trial().is_some() {
@@ -195,6 +205,50 @@ pub(crate) fn rolled_back(
         ));
     }
     Ok((changed, warnings))
+}
+
+/// Tells where a rollback admits fewer visitors with its `kept` routes than the `earlier` spec did.
+pub(crate) fn kept_protections(earlier: &ServiceSpec, kept: &[Route]) -> Vec<String> {
+    let own = earlier.routes();
+    let is_stricter = |route: &&Route| {
+        route.refuses_visitors() && {
+            let was = own.iter().find(|old| old.has_name_of(route));
+            was.is_none_or(|old| {
+                let as_before =
+                    Route { is_in_maintenance: old.is_in_maintenance, ..Route::clone(route) };
+                as_before != *old || (route.is_in_maintenance && !old.is_in_maintenance)
+            })
+        }
+    };
+    let stricter = kept.iter().filter(is_stricter).map(|route| {
+        format!(
+            "route {} keeps its protection ({}), because a rollback opens nothing: to open it, \
+             deploy the route with other options",
+            route.name(),
+            route.protection().join(", ")
+        )
+    });
+    let dropped = own.iter().filter(|old| !kept.iter().any(|route| route.has_name_of(old)));
+    let omitted = dropped.map(|route| {
+        format!(
+            "route {} does not return, because another service protects it now: remove the route \
+             there, and deploy it again",
+            route.name()
+        )
+    });
+    stricter.chain(omitted).collect()
+}
+
+/// Whether two specs only differ in the protections and the maintenance of their routes, which are
+/// no part of a release.
+pub(crate) fn is_same_but_for_protections(earlier: &ServiceSpec, later: &ServiceSpec) -> bool {
+    let without_routes = |spec: &ServiceSpec| {
+        let mut rest = spec.clone();
+        rest.set_routes(&[]);
+        rest
+    };
+    differ_only_in_protections(&earlier.routes(), &later.routes())
+        && without_routes(earlier) == without_routes(later)
 }
 
 /// The earlier deployment with this number. `present` is the number of the present deployment.

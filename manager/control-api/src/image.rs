@@ -24,6 +24,7 @@ use types::node::NodeImage;
 use types::{Platform, Service, ServiceSpec};
 
 pub(crate) use self::declared::DeclaredVolumes;
+pub(crate) use self::fallback::is_on_a_live_node;
 use self::fallback::{Failure, Verdict, is_from_registry, known_image};
 pub(crate) use self::logins::{forget_unused_logins, store_login};
 use crate::validate::valid;
@@ -267,7 +268,7 @@ impl ControlApi {
 
     /// Waits until this node has reported the image to which the tag now refers in its image store.
     /// Otherwise an update right after a build would pin the previous image.
-    async fn await_own_report(&self, name: &Reference) {
+    pub(crate) async fn await_own_report(&self, name: &Reference) {
         let Some(own_images) = &self.own_images else { return };
         let canonical = name.canonical();
         // The lookup also makes a node with too many images include this one in its report.

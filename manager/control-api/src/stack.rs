@@ -8,6 +8,8 @@
 //! All objects are written in one transaction. If that is too large, networks, secrets and configs
 //! are written earlier and removals later, which is safe because they start nothing.
 
+mod ancestry;
+mod builds;
 mod contents;
 mod deploy;
 mod draft;
@@ -27,13 +29,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use store::{Action, ObjectId, State};
 use types::change_plan::{ChangePlan, ObjectEffect, ObjectPlan};
+use types::deployment::Commit;
 use types::risk::{Risk, RiskKind};
+use types::stack::FileNotes;
+use types::stack::builds::BuildRecord;
 use types::{NodeId, StackSpec};
 
 use crate::api::STALE_RETRIES_MAX;
 use crate::content::Vault;
 use crate::risks::Ending;
-use crate::{ControlApi, Error};
+use crate::{ControlApi, Error, Invalid};
 
 use draft::{Changes, Draft};
 use inputs::Inputs;
@@ -62,6 +67,11 @@ pub struct DeployStack {
     /// The risks that the user has seen in a dry run. Any other one refuses the deployment. With
     /// `None`, all risks are warnings.
     pub accepted_risks: Option<Vec<Risk>>,
+    /// The builds of the images in the spec, including those that the client has not repeated.
+    pub builds: Vec<BuildRecord>,
+    pub commit: Option<Commit>,
+    /// Stored for the next deployment, even if nothing else changes.
+    pub notes: FileNotes,
 }
 
 /// Which images are pinned to the digest that their tag has now.
@@ -75,16 +85,24 @@ pub enum ResolveImages {
 }
 
 impl ControlApi {
-    /// Creates and updates the objects of a stack. Returns them in the order of the compose files.
-    /// A dry run also returns their changed fields and the effects on tasks.
+    /// Creates and updates the objects of a stack. Returns them in the order of the compose files,
+    /// with the fields of the updated ones. A dry run adds those of new ones, and the effects on tasks.
     ///
     /// # Errors
     /// [`Error::Objects`] lists everything that is invalid. Nothing changed then.
     pub async fn deploy_stack(&self, mut request: DeployStack) -> Result<ChangePlan, Error> {
+        let commit = request.commit.take();
+        if let Some(invalid) = commit.as_ref().filter(|commit| !commit.is_valid()) {
+            let problem = format!("{:.70?} must have 40 or 64 hexadecimal digits", invalid.hash);
+            return Err(Invalid::new("Commit", problem).into());
+        }
+        let builds = std::mem::take(&mut request.builds);
         let takeover = self.confine_request(&mut request.spec)?;
         let name = request.spec.name.clone();
         let dry_run = request.dry_run;
         let accepted_risks = request.accepted_risks.take();
+        let mut notes = std::mem::take(&mut request.notes);
+        notes.warnings = notes.warnings.into_iter().take(FileNotes::WARNINGS_MAX).collect();
         let cluster_has_key = !self.stored_cluster()?.content_key.is_empty();
         let mut inputs = Inputs::read(self, request).await?;
         // The vault, which encrypts for the store, only has a key if the stack needs one.
@@ -99,10 +117,13 @@ impl ControlApi {
         }
         let fill_draft = |draft: &mut Draft<'_>| {
             draft.accepted_risks.clone_from(&accepted_risks);
+            draft.notes.clone_from(&notes);
+            draft.new_builds.clone_from(&builds);
             deploy::plan(draft, &inputs)
         };
+        let api = Self { commit, ..self.clone() };
         let (plan, _ids) =
-            self.change_stack(&name, dry_run, Recording::WithServices, fill_draft).await?;
+            api.change_stack(&name, dry_run, Recording::WithServices, fill_draft).await?;
         let warnings = [inputs.warnings, takeover.warnings, plan.warnings].concat();
         Ok(ChangePlan { warnings, ..plan }.with_risks(takeover.risks))
     }
@@ -170,7 +191,8 @@ impl ControlApi {
             fill_draft(&mut draft)?;
             if draft.problems.is_empty() && draft.keeps_rollback_data {
                 self.check_planned_stack(&draft.before, &draft.state, name, draft.stage)?;
-                draft.changes.risks = draft.risks();
+                let risks = draft.risks();
+                draft.changes.risks.extend(risks);
                 if let Some(accepted) = &draft.accepted_risks {
                     check_accepted(&draft.changes.risks, accepted)?;
                 }

@@ -147,6 +147,8 @@ mod tests {
             deployment: None,
             is_firewalled: true,
             sources: [].into(),
+            builds: vec![],
+            notes: types::stack::FileNotes::default(),
         };
         let objects: [Object; 2] = [network.into(), stack.into()];
         fixture.apply(at(0), objects.map(Action::Create).into());

@@ -1,7 +1,9 @@
 //! Conversions of stacks.
 
+use types::stack::builds::{BaseImage, BuildRecord};
 use types::stack::{
-    ComposeOptions, Rules, ServiceCredentials, Stack, StackContent, StackObjects, StackSpec,
+    ComposeOptions, FileNotes, Rules, ServiceCredentials, Stack, StackContent, StackObjects,
+    StackSpec,
 };
 use types::{ConfigSpec, SecretBytes, SecretSpec};
 
@@ -19,8 +21,11 @@ messages! {
     default ComposeOptions = objects::ComposeOptions { privileged, host_pid }
     required StackSpec = objects::StackSpec { name, networks, secrets, configs, services }
     required Stack = objects::Stack {
-        id, meta, name, previous, leaving, deployment, is_firewalled, sources,
+        id, meta, name, previous, leaving, deployment, is_firewalled, sources, notes, builds,
     }
+    required BuildRecord = objects::BuildRecord { service, image, inputs, paths, bases }
+    required BaseImage = objects::BaseImage { name, id, swarm_digest }
+    default FileNotes = objects::FileNotes { directory, repository, warnings }
     default StackObjects = objects::StackObjects {
         networks, secrets, configs, services, credentials, removed,
     }

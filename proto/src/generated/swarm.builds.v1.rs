@@ -461,7 +461,7 @@ pub struct Failure {
     #[prost(uint32, tag = "3")]
     pub last_line: u32,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Built {
     /// Empty if the file was only checked.
     #[prost(string, tag = "1")]
@@ -469,6 +469,15 @@ pub struct Built {
     /// Digest of the manifest.
     #[prost(string, tag = "2")]
     pub digest: ::prost::alloc::string::String,
+    /// The IDs of the images that the build has used, by their names.
+    #[prost(btree_map = "string, string", tag = "3")]
+    pub bases: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// Whether it has read nothing else than those images, files of the client, and URLs with a checksum.
+    #[prost(bool, tag = "4")]
+    pub has_known_inputs: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PruneRequest {

@@ -15,17 +15,21 @@ use types::node::is_public;
 use crate::error::Error;
 use crate::job::Job;
 use crate::platform::parse_platform;
-use crate::request::Scope;
+use crate::request::{PinnedImage, Scope};
 use crate::step::ImageRequest;
 
 /// A downloaded image. If it was stored without a name, also the digest to which its name resolved.
 type Pulled = (ImageId, Option<oci::Digest>);
 
-/// Returns the configuration and layers of an image from another build, the store or a registry.
-pub(crate) async fn find(
-    job: &Job<'_>,
-    image: &ImageRequest,
-) -> Result<(ImageParts, Vec<LayerPin>), Error> {
+pub(crate) struct Base {
+    /// `None` for the image of another build, which need not be in the store.
+    pub(crate) id: Option<ImageId>,
+    pub(crate) parts: ImageParts,
+    pub(crate) layers: Vec<LayerPin>,
+}
+
+/// Returns an image from another build, the store or a registry.
+pub(crate) async fn find(job: &Job<'_>, image: &ImageRequest) -> Result<Base, Error> {
     let invalid_name = |error| Error::Refused(format!("{}: {error}", image.name));
     let name = image.name.parse::<Reference>().map_err(invalid_name)?;
     let platform = parse_platform(&image.platform).map_err(Error::Refused)?;
@@ -35,7 +39,8 @@ pub(crate) async fn find(
         let best = best.filter(|best| built.len() == 1 || platform.can_run(&best.parts.platform));
         let missing =
             || Error::Refused(format!("the target for this context is not built for {platform}"));
-        return best.map(|best| (best.parts.clone(), best.layers.clone())).ok_or_else(missing);
+        let PinnedImage { parts, layers } = best.ok_or_else(missing)?.clone();
+        return Ok(Base { id: None, parts, layers });
     }
     let images = job.resources.images();
     // `--pull` is ignored for a name with a digest, whose content cannot change.
@@ -81,7 +86,7 @@ pub(crate) async fn find(
         images.pin_layer(*layer).ok_or_else(removed)
     });
     let layers = pinned.collect::<Result<_, _>>()?;
-    Ok((parts, layers))
+    Ok(Base { id: Some(id), parts, layers })
 }
 
 /// An image of the node that a deployer has built, or that a grant covers. A digest alone would

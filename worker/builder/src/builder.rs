@@ -175,7 +175,8 @@ async fn build(mut job: Job<'_>, exports: &mut Vec<(Digest, StepResult)>) -> Res
     program::check_hosts_and_ulimits(&job.request)?;
     let mut inputs = Inputs { context: fetch::context(&mut job).await?, ..Inputs::default() };
     let mut base_images = BTreeMap::new();
-    let mut plan = plan_with_base_images(&job, &mut base_images, &mut inputs).await?;
+    let mut bases = BTreeMap::new();
+    let mut plan = plan_with_base_images(&job, &mut base_images, &mut bases, &mut inputs).await?;
     for step in &mut plan.steps {
         let Operation::Run(run) = &mut step.operation else { continue };
         for mount in run.mounts.iter_mut().filter(|mount| mount.kind == MountKind::Cache) {
@@ -202,14 +203,18 @@ async fn build(mut job: Job<'_>, exports: &mut Vec<(Digest, StepResult)>) -> Res
             exports.push((*key, result.clone()));
         }
     }
-    blocking(move || assemble::assemble(&resources, request, &plan, parts, &solved)).await
+    let has_unpinned_download = (plan.steps.iter())
+        .any(|step| matches!(&step.operation, Operation::Fetch(remote) if !remote.is_pinned()));
+    let built = blocking(move || assemble::assemble(&resources, request, &plan, parts, &solved));
+    Ok(Built { bases, has_unpinned_download, ..built.await? })
 }
 
-/// Plans until all base images are known, and adds them to `base_images` and `inputs`. Warnings are
-/// reported even if planning fails.
+/// Plans until all base images are known, and adds them to `base_images`, `ids` and `inputs`.
+/// Warnings are reported even if planning fails.
 async fn plan_with_base_images(
     job: &Job<'_>,
     base_images: &mut BTreeMap<ImageRequest, ImageParts>,
+    ids: &mut BTreeMap<String, ImageId>,
     inputs: &mut Inputs,
 ) -> Result<Plan, Error> {
     let file = dockerfile::parse(&job.request.dockerfile)?;
@@ -223,13 +228,13 @@ async fn plan_with_base_images(
             Err(error) => break Err(error),
         };
         let lookups = missing.into_iter().map(|(image, lines)| async move {
-            let (parts, layers) =
-                base_image::find(job, &image).await.map_err(|error| error.at(lines))?;
-            Ok::<_, Error>((image, parts, layers))
+            let base = base_image::find(job, &image).await.map_err(|error| error.at(lines))?;
+            Ok::<_, Error>((image, base))
         });
-        for (image, parts, layers) in try_join_all(lookups).await? {
-            inputs.images.insert(image.clone(), layers);
-            base_images.insert(image, parts);
+        for (image, base) in try_join_all(lookups).await? {
+            ids.extend(base.id.map(|id| (image.name.clone(), id)));
+            inputs.images.insert(image.clone(), base.layers);
+            base_images.insert(image, base.parts);
         }
     };
     if !warnings.is_empty() {

@@ -172,6 +172,10 @@ pub struct Built {
     pub digest: String,
     /// The image of [`CacheTarget::Image`], which the caller exports and removes.
     pub cache: Option<ImageId>,
+    /// The images of the store that the build has used, by their names.
+    pub bases: BTreeMap<String, ImageId>,
+    /// Whether a step has downloaded something that can change, such as a branch of a repository.
+    pub has_unpinned_download: bool,
 }
 
 impl Built {

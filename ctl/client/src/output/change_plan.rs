@@ -100,14 +100,21 @@ fn push_object(page: &mut String, object: &ObjectPlan) {
         ObjectEffect::Remove => "removed",
     };
     push_line(page, format!("{} {}: {effect}", object.kind, object.name));
+    page.push_str(&fields_text(object));
+}
+
+/// An indented line for each changed key.
+pub fn fields_text(object: &ObjectPlan) -> String {
+    let mut page = String::new();
     for change in report::changes::of_object(object) {
         let sign = match (&change.old, &change.new) {
             (Some(_), Some(_)) => '~',
             (Some(_), None) => '-',
             (None, _) => '+',
         };
-        push_line(page, format!("  {sign} {}", change.text()));
+        push_line(&mut page, format!("  {sign} {}", change.text()));
     }
+    page
 }
 
 #[cfg(test)]

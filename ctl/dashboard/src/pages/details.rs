@@ -133,6 +133,7 @@ fn history(view: &View<'_>, name: &str, rollback: Verb) -> Markup {
                     }
                     span { (report::changes::summary(record, rollback == Verb::RollBack)) }
                     @if !record.trial.is_empty() { span { "(" (record.trial) ")" } }
+                    @if let Some(commit) = &record.commit { code { (commit.to_string()) } }
                     span.note { (report::events::user_name(&record.user)) }
                     (ago(view.now, record.created_at))
                 }

@@ -22,6 +22,7 @@ use tokio::sync::mpsc;
 
 use super::caches::CacheSource;
 use super::context::{self, Archive, BuildFiles, Listed, Source};
+use super::inputs::{Reading, Sent};
 use super::options::Secret;
 use super::{Build, send};
 use crate::outgoing::{Carrier, Outgoing, PrivateFiles, Verdict, decide};
@@ -43,6 +44,8 @@ pub(super) struct Selection {
     pub(super) private: PrivateFiles,
     /// The warnings about private files, which would otherwise vanish among the progress.
     pub(super) warnings: RefCell<BTreeSet<String>>,
+    /// The listings for the paths that the node has named.
+    pub(super) sent: RefCell<Vec<Sent>>,
 }
 
 impl Selection {
@@ -64,12 +67,28 @@ impl Selection {
     }
 }
 
+/// The path and the ignore patterns of each context that is a directory, by the context's name.
+pub(super) type Directories = BTreeMap<String, (PathBuf, Ignore)>;
+
+pub(super) fn directories(files: &BuildFiles, build: &Build) -> Result<Directories, Error> {
+    let mut directories = BTreeMap::new();
+    if let Source::Directory(path) = &files.source {
+        directories.insert(MAIN_CONTEXT.to_owned(), (path.clone(), files.ignore.clone()));
+    }
+    for named in &build.build_context {
+        if let Some(path) = named.directory() {
+            let (ignore, _text) = context::read_ignore(&path.join(context::IGNORE_FILE))?;
+            directories.insert(named.name.clone(), (path, ignore));
+        }
+    }
+    Ok(directories)
+}
+
 /// The files and secrets of the user. The node gets nothing that the command does not name.
 pub(super) struct Answers<'a> {
     selection: &'a Selection,
     requests: mpsc::Sender<wire::BuildRequest>,
-    /// The path and the ignore patterns of each context that is a directory, by the context's name.
-    directories: BTreeMap<String, (PathBuf, Ignore)>,
+    directories: Directories,
     /// The main context if it is an archive, and the archives of `--cache-from` by their paths.
     archives: BTreeMap<String, Archive>,
     listings_by_context: BTreeMap<String, Arc<Listed>>,
@@ -86,23 +105,11 @@ impl<'a> Answers<'a> {
         build: &Build,
         selection: &'a Selection,
     ) -> Result<Self, Error> {
-        let mut directories = BTreeMap::new();
+        let directories = directories(files, build)?;
         let mut archives = BTreeMap::new();
         let mut cache_nodes = Vec::new();
-        match files.source.clone() {
-            Source::Directory(path) => {
-                directories.insert(MAIN_CONTEXT.to_owned(), (path, files.ignore.clone()));
-            }
-            Source::Archive(archive) => {
-                archives.insert(MAIN_CONTEXT.to_owned(), archive);
-            }
-            Source::Empty | Source::Url(_) => {}
-        }
-        for named in &build.build_context {
-            if let Some(path) = named.directory() {
-                let (ignore, _text) = context::read_ignore(&path.join(context::IGNORE_FILE))?;
-                directories.insert(named.name.clone(), (path, ignore));
-            }
+        if let Source::Archive(archive) = &files.source {
+            archives.insert(MAIN_CONTEXT.to_owned(), archive.clone());
         }
         for source in &build.cache_from {
             match source {
@@ -200,8 +207,8 @@ impl<'a> Answers<'a> {
                 "warning: files whose names are not UTF-8 are not sent, such as {path}"
             ));
         }
-        if let Some(paths) = paths {
-            listed.narrow(&paths);
+        if let Some(paths) = &paths {
+            listed.narrow(paths);
         } else if let Some(guess) = &self.selection.guess {
             let unread =
                 listed.narrow(guess.get(&context.to_lowercase()).map_or(&[], Vec::as_slice));
@@ -228,7 +235,10 @@ impl<'a> Answers<'a> {
                 break;
             }
         }
-        self.listings_by_context.insert(context.to_owned(), Arc::new(listed));
+        let shared = Arc::new(listed);
+        let sent = paths.map(|paths| (Reading::new(context, &paths), Arc::clone(&shared)));
+        self.selection.sent.borrow_mut().extend(sent);
+        self.listings_by_context.insert(context.to_owned(), shared);
         Ok(())
     }
 
@@ -275,7 +285,7 @@ fn from_wire(wire::ReadPath { path, excluded, is_recursive }: wire::ReadPath) ->
 }
 
 /// Opens a file of a context without following a symbolic link, which could lead out of it.
-fn open(path: &Path) -> std::io::Result<File> {
+pub(super) fn open(path: &Path) -> std::io::Result<File> {
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     Ok(rustix::fs::open(path, flags, Mode::empty())?.into())
 }

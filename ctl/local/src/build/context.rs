@@ -18,8 +18,8 @@ const HEADER_BYTES: u64 = 512;
 /// Position of the text `ustar` in that header.
 const TAR_MAGIC_RANGE: std::ops::Range<usize> = 257..262;
 /// The bits of the file type in `st_mode` (`S_IFMT`), and their value for a directory.
-const TYPE_MASK: u32 = 0o170_000;
-const DIRECTORY: u32 = 0o040_000;
+pub(super) const TYPE_MASK: u32 = 0o170_000;
+pub(super) const DIRECTORY: u32 = 0o040_000;
 const DOCKERFILE: &str = "Dockerfile";
 /// Name of the file with the patterns that exclude files from a context.
 pub(crate) const IGNORE_FILE: &str = ".dockerignore";

@@ -42,7 +42,10 @@ fn registries(start: &Start) -> BTreeSet<String> {
 }
 
 /// Everything in a file that can be the name of an image.
-fn possible_images(file: &Dockerfile, build_args: &BTreeMap<String, String>) -> Vec<String> {
+pub(super) fn possible_images(
+    file: &Dockerfile,
+    build_args: &BTreeMap<String, String>,
+) -> Vec<String> {
     let expand = |args: &BTreeMap<String, String>, text: &str| {
         let lookup = |name: &str| args.get(name).cloned();
         let expanded = Expander::new(file.escape, &lookup).word(text);

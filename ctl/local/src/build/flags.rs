@@ -233,7 +233,7 @@ impl Build {
     }
 
     /// The values of `--build-arg`. A name without a value takes it from the environment.
-    fn build_args(&self) -> BTreeMap<String, String> {
+    pub(super) fn build_args(&self) -> BTreeMap<String, String> {
         let mut args = BTreeMap::new();
         for text in &self.build_arg {
             if let Some((name, value)) = text.split_once('=') {

@@ -10,18 +10,18 @@ use ctl_client::error::Error;
 use ctl_client::output;
 use types::stack::Rules;
 
-use super::Build;
 use super::context::{BuildFiles, default_dockerfile};
 use super::options::Secret;
+use super::{Build, Outcome};
 use crate::container::new::{Image, PullPolicy};
-use crate::outgoing::PrivateFiles;
+use crate::outgoing::{PrivateFiles, Verdict, decide_about_context};
 
 // Parses the section `build` of a service as the command line of `swarmctl build`.
 #[derive(Parser)]
 #[command(no_binary_name = true)]
-struct Flags {
+pub(super) struct Flags {
     #[command(flatten)]
-    build: Build,
+    pub(super) build: Build,
 }
 
 /// The image digest of each service that a command has handled; `None` if no build was needed. The
@@ -29,8 +29,14 @@ struct Flags {
 #[derive(Default)]
 pub struct BuiltServices(BTreeMap<String, Option<String>>);
 
-/// Builds the image of a service if it has a section `build`, and returns its digest. Its bases,
-/// the services whose images it uses as contexts, come first. `flags` extend those of the file.
+impl BuiltServices {
+    pub(super) fn contains(&self, service: &Service) -> bool {
+        self.0.contains_key(&service.name)
+    }
+}
+
+/// Builds the image of a service if it has a section `build`. Its bases, the services whose images
+/// it uses as contexts, come first. `flags` extend those of the file.
 #[boxed::local_future]
 pub async fn build(
     connection: &Connection,
@@ -38,19 +44,19 @@ pub async fn build(
     service: &Service,
     flags: &[&str],
     BuiltServices(built): &mut BuiltServices,
-) -> Result<Option<String>, Error> {
+) -> Result<Option<Outcome>, Error> {
     let mut base_images = BTreeMap::new();
     // Bases are neither pushed nor only checked: even `--check` of the service needs their images.
     let mut base_flags = flags.to_vec();
     base_flags.retain(|flag| !matches!(*flag, "--push" | "--check"));
     for base in project.build_bases(service).map_err(Error::Failed)? {
         if !built.contains_key(&base.name) {
-            let digest = if needs_build(connection, base).await? {
+            let outcome = if needs_build(connection, base).await? {
                 build_one(connection, project, base, &base_flags, &base_images).await?
             } else {
                 None
             };
-            built.insert(base.name.clone(), digest);
+            built.insert(base.name.clone(), outcome.map(|outcome| outcome.built.digest));
         }
         // A base image that is named with its digest is not searched in a registry by `--pull`.
         let image = match built[&base.name].as_ref().filter(|digest| !digest.is_empty()) {
@@ -64,12 +70,13 @@ pub async fn build(
         // The image was already built as the base of another service, so reuse the cached result.
         flags.retain(|flag| !matches!(*flag, "--no-cache" | "--pull"));
     }
-    let digest = build_one(connection, project, service, &flags, &base_images).await?;
+    let outcome = build_one(connection, project, service, &flags, &base_images).await?;
     // A service that was only checked must still be built if a later one needs it as its base.
     if !flags.contains(&"--check") {
-        built.insert(service.name.clone(), digest.clone());
+        let digest = outcome.as_ref().map(|outcome| outcome.built.digest.clone());
+        built.insert(service.name.clone(), digest);
     }
-    Ok(digest)
+    Ok(outcome)
 }
 
 /// Builds the image of one service. `base_images` has the images of the services that it builds on.
@@ -79,10 +86,35 @@ async fn build_one(
     service: &Service,
     flags: &[&str],
     base_images: &BTreeMap<String, String>,
-) -> Result<Option<String>, Error> {
-    let Some(section) = &service.build else { return Ok(None) };
+) -> Result<Option<Outcome>, Error> {
+    if service.build.is_none() {
+        return Ok(None);
+    }
+    let (build, files) = prepare(project, service, flags, base_images)?;
+    // `compose up` is for the user's own machine, where mounts from outside need no consent either.
+    if project.is_stack() {
+        let named = build.build_context.iter().filter_map(|context| context.directory());
+        // A URL is no path that exists.
+        for context in named.chain([build.path.clone()]).filter(|path| path.exists()) {
+            if let Verdict::Warn(warning) = decide_about_context(&context, &project.directory) {
+                output::note(format_args!("warning: {warning}"));
+            }
+        }
+    }
+    output::note(format_args!("Building {}", service.image()));
+    Box::pin(build.build(connection, &files, PrivateFiles::of(project))).await.map(Some)
+}
+
+/// Turns the section `build` of a service into a command, and reads its Dockerfile.
+pub(super) fn prepare(
+    project: &Project,
+    service: &Service,
+    flags: &[&str],
+    base_images: &BTreeMap<String, String>,
+) -> Result<(Build, BuildFiles), Error> {
     let failed =
         |problem: &str| Error::Failed(format!("services.{}.build: {problem}", service.name));
+    let section = service.build.as_ref().ok_or_else(|| failed("it is missing"))?;
     let tag = format!("--tag={}", service.image());
     let contexts: Vec<String> = section
         .services
@@ -120,15 +152,24 @@ async fn build_one(
             failure::chain(&error)
         ))
     })?;
-    output::note(format_args!("Building {}", service.image()));
-    let image = Box::pin(build.build(connection, &files, PrivateFiles::of(project))).await?;
-    Ok(Some(image.digest))
+    Ok((build, files))
 }
 
 /// Whether a command that runs a service builds its image first. If the sources are missing, as is
 /// common on a server, an existing image is used with a warning.
 #[boxed::local_future]
 pub async fn needs_build(connection: &Connection, service: &Service) -> Result<bool, Error> {
+    needs_build_or_warns(connection, service, &mut |_| true).await
+}
+
+/// Tells whether the missing sources of a service deserve a warning.
+pub type WarnsOf<'a> = &'a mut dyn FnMut(&Service) -> bool;
+
+pub(super) async fn needs_build_or_warns(
+    connection: &Connection,
+    service: &Service,
+    warns_of: WarnsOf<'_>,
+) -> Result<bool, Error> {
     let Some(section) = &service.build else { return Ok(false) };
     let Some(missing) = missing_source(section, service.stack_rules()) else { return Ok(true) };
     // Without `image` in the compose file, no registry has the image, so the node must have it. If
@@ -142,12 +183,14 @@ pub async fn needs_build(connection: &Connection, service: &Service) -> Result<b
             return Ok(true);
         }
     }
-    output::note(format_args!(
-        "warning: services.{}.build: {} does not exist: using the image {} without a build",
-        service.name,
-        missing.display(),
-        service.image()
-    ));
+    if warns_of(service) {
+        output::note(format_args!(
+            "warning: services.{}.build: {} does not exist: using the image {} without a build",
+            service.name,
+            missing.display(),
+            service.image()
+        ));
+    }
     Ok(false)
 }
 

@@ -1,6 +1,6 @@
 //! The steps of a deployment, which `deploy`, `stack deploy` and `stack plan` share.
 //!
-//! 1. Read the compose files with the rules of their stack, and build the images.
+//! 1. Read the compose files with the rules of their stack, and build the images that have changed.
 //! 2. Preview the deployment. A dry run finds its problems and risks, and the nodes of the mounted
 //!    paths. These nodes tell which files differ.
 //! 3. Ask the user about the risks.
@@ -17,22 +17,24 @@ use compose::Project;
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::output;
-use ctl_local::build::project::{BuiltServices, build, needs_build};
-use ctl_local::outgoing::Verdict;
+use ctl_local::build::deployment::Goal;
 use ctl_local::volume::paths::{Rival, second_writers, written_paths};
 use proto::control::{AcceptedRisks, DeployStackRequest, ObjectProblem, ResolveImages};
 use types::access::ClientRole;
+use types::deployment::Commit;
 use types::node::NodeState;
 use types::risk::{Risk, RiskKind};
 use types::stack::Rules;
 use types::{ChangePlan, ServiceSpec, StackSpec, Timestamp};
 
+use super::builds::StackBuilds;
+use super::notes::Notes;
 use super::progress::WaitFlags;
 use super::read_ahead::{ForRequest, ReadAhead, Unchanged};
 use super::request::{DeployFlags, plan_or_problems};
 use super::stored::{Choice, Stored};
-use super::transfer::{IfChanged, Transfer, specs};
-use super::{predecessors, report};
+use super::transfer::{FileVerdict, IfChanged, Transfer, specs};
+use super::{commit, off_thread, predecessors, report};
 use crate::commands::route;
 use crate::commands::service::Operation;
 
@@ -53,8 +55,11 @@ pub(super) struct Deployment<'f> {
     /// Lists the services in the order of `project`.
     pub(super) spec: StackSpec,
     pub(super) rules: Rules,
-    /// The images that a plan has not built, by the name of their service.
-    pub(super) unbuilt_images: BTreeMap<String, String>,
+    pub(super) builds: StackBuilds,
+    commit: Option<Commit>,
+    pub(super) notes: Notes,
+    /// Whether a warning has said that the stack seems to be another application with the same name.
+    pub(super) is_mistaken: bool,
     changes_rules: bool,
     /// Whether the managers refuse each risk that a request does not accept. Those without
     /// Compose's rules may be too old, and some risks of a deployer only appear in a preview.
@@ -76,6 +81,7 @@ impl<'f> Deployment<'f> {
         choice: Choice,
     ) -> Result<Self, Error> {
         let mut files = flags.files(choice)?;
+        let is_named_by_directory = files.is_named_by_directory();
         let lookup = async {
             let connection = host.connect().await?;
             let (stored, for_request) =
@@ -102,7 +108,16 @@ impl<'f> Deployment<'f> {
         }
         let changes_rules = stored.rules.is_some_and(|present| present != rules);
         let deployed = stored.deployed.services.clone();
+        let earlier_notes = stored.notes.clone();
+        let reusable_builds = stored.reusable_builds.clone();
         let mut project = files.load(stored)?;
+        let builds = StackBuilds::new(&project, &deployed, reusable_builds);
+        let notes = Notes::of(&project, earlier_notes).await;
+        let mistake =
+            notes.other_application(&project, &deployed).filter(|_| is_named_by_directory);
+        if let Some(warning) = &mistake {
+            output::note(format!("warning: {warning}"));
+        }
         let mut predecessors = vec![];
         let is_deployer = host.role()? == Some(ClientRole::Deployer);
         if is_deployer {
@@ -117,7 +132,10 @@ impl<'f> Deployment<'f> {
             spec: project.stack(),
             project,
             rules,
-            unbuilt_images: BTreeMap::new(),
+            builds,
+            commit: None,
+            notes,
+            is_mistaken: mistake.is_some(),
             changes_rules,
             can_refuse_risks: rules == Rules::Compose && !is_deployer,
             predecessors,
@@ -130,9 +148,13 @@ impl<'f> Deployment<'f> {
 
     /// Deploys the stack, and prints and returns its changes.
     pub(super) async fn apply(&mut self, question: Question) -> Result<ChangePlan, Error> {
-        if !self.flags.no_build {
-            self.build_images().await?;
+        // This precedes the builds, which would take the names of the other application's images.
+        if self.is_mistaken && question == Question::AboutRisks {
+            confirm().await?;
         }
+        let directory = self.project.directory.clone();
+        self.commit = off_thread(move || commit::of(&directory)).await?;
+        self.select_images(Goal::Deploy).await?;
         let asks_about_plan = question == Question::AboutRisks
             && (!self.is_first() || std::io::stdin().is_terminal());
         if let Some(changes) = Box::pin(self.store_without_preview(asks_about_plan)).await? {
@@ -200,8 +222,8 @@ impl<'f> Deployment<'f> {
     }
 
     /// A plan only decides which verdict a file gets, and not whether it gets one.
-    fn verdicts_about_specs(&self, plan: &ChangePlan) -> Vec<Verdict> {
-        specs::verdicts(&self.project, &self.deployed, &self.spec.services, plan)
+    fn verdicts_about_specs(&self, plan: &ChangePlan) -> Vec<FileVerdict> {
+        specs::verdicts(&self.project, &self.deployed, &self.spec.services, plan, &self.notes)
     }
 
     /// The services that stay in the stack, although its files lack them.
@@ -305,7 +327,7 @@ impl<'f> Deployment<'f> {
         }
         transfer.in_specs = self.verdicts_about_specs(&plan);
         plan.warnings.extend_from_slice(&self.predecessors);
-        plan.warnings.extend(transfer.warnings());
+        plan.warnings.extend(transfer.warnings(&mut self.notes));
         plan.warnings.extend(transfer.risks());
         Ok((plan, transfer))
     }
@@ -333,17 +355,17 @@ impl<'f> Deployment<'f> {
     }
 
     fn is_about_unbuilt_image(&self, problem: &ObjectProblem) -> bool {
-        let mut services = self.project.services.iter().zip(&self.spec.services);
-        // A service without a build can use the image of another one.
-        services.find(|(_, spec)| spec.name == problem.name).is_some_and(|(service, _)| {
-            self.unbuilt_images.values().any(|image| image == service.image())
-        }) && problem.field.ends_with("ContainerSpec.Image")
+        self.builds.unbuilt.contains_key(&problem.name)
+            && problem.field.ends_with("ContainerSpec.Image")
     }
 
     async fn request(&self) -> Result<DeployStackRequest, Error> {
         Ok(DeployStackRequest {
             changes_rules: self.changes_rules,
+            builds: self.builds.records.iter().map(Into::into).collect(),
+            commit: self.commit.as_ref().map(Into::into),
             volume_nodes: self.volume_nodes.clone(),
+            notes: Some((&self.notes.present).into()),
             ..self
                 .flags
                 .request(&self.connection, self.spec.clone(), self.for_request.fresh())
@@ -351,28 +373,9 @@ impl<'f> Deployment<'f> {
         })
     }
 
-    /// Builds the images of the services that need it, and pins them to their digests.
-    async fn build_images(&mut self) -> Result<(), Error> {
-        // Other nodes get the images from whichever node has built them.
-        let connection = &self.connection.on_any_manager();
-        let project = &self.project;
-        let flags: &[&str] = &[];
-        // An image that is the base of several services is only built once.
-        let mut built = BuiltServices::default();
-        for (index, service) in project.services.iter().enumerate() {
-            if needs_build(connection, service).await?
-                && let Some(digest) = build(connection, project, service, flags, &mut built).await?
-            {
-                // A job such as a migration often names this image, and has no build of its own.
-                for (other_index, other) in project.services.iter().enumerate() {
-                    let shares_image = other.build.is_none() && other.image() == service.image();
-                    if other_index == index || shares_image {
-                        self.flags.pin_image(&mut self.spec.services[other_index], &digest);
-                    }
-                }
-            }
-        }
-        Ok(())
+    pub(super) async fn select_images(&mut self, goal: Goal) -> Result<(), Error> {
+        let Self { builds, connection, project, flags, spec, notes, .. } = self;
+        Box::pin(builds.run(connection, project, flags, goal, spec, notes)).await
     }
 }
 

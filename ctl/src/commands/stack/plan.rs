@@ -1,7 +1,6 @@
 //! `swarmctl stack plan` and `swarmctl deploy --plan`
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use clap::Args;
 use ctl_client::connection::connect::Host;
@@ -9,13 +8,14 @@ use ctl_client::error::Error;
 use ctl_client::output;
 use ctl_client::output::change_plan::PlanFlags;
 use ctl_client::output::format::{Format, json, print_objects};
-use ctl_local::build::project::needs_build;
+use ctl_local::build::deployment::Goal;
 use report::changes::IMAGE_FIELD;
 use types::ChangePlan;
 use types::change_plan::{FieldChange, ObjectEffect};
 use types::deployer::PENDING_BUILD_LABEL as BUILD_LABEL;
 use types::stack::Rules;
 
+use super::builds::Unbuilt;
 use super::deployment::Deployment;
 use super::is_service;
 use super::request::DeployFlags;
@@ -50,16 +50,9 @@ impl Plan {
 
 /// Prints what a deployment would change. Builds and sends nothing.
 pub(super) async fn print(mut deployment: Deployment<'_>, flags: &PlanFlags) -> Result<(), Error> {
-    for (service, spec) in deployment.project.services.iter().zip(&mut deployment.spec.services) {
-        if !deployment.flags.no_build && needs_build(&deployment.connection, service).await? {
-            // The new digest is not known yet, so a label makes the managers plan new tasks.
-            let labels = &mut Arc::make_mut(&mut spec.task).container.labels;
-            labels.insert(BUILD_LABEL.to_owned(), String::new());
-            deployment.unbuilt_images.insert(spec.name.clone(), service.image().to_owned());
-        }
-    }
+    deployment.select_images(Goal::Plan).await?;
     let (mut plan, transfer) = Box::pin(deployment.preview()).await?;
-    show_builds(&mut plan, &deployment.unbuilt_images);
+    show_builds(&mut plan, &deployment.builds.unbuilt);
     let files = transfer.changes();
     if flags.format.is_some() {
         let mut object = json(flags.visible(plan));
@@ -73,13 +66,16 @@ pub(super) async fn print(mut deployment: Deployment<'_>, flags: &PlanFlags) -> 
         let more = files.len() - FILES_SHOWN_MAX;
         output::line(format!("... and {more} more files: use --format json"))?;
     }
+    transfer.omitted().try_for_each(output::line)?;
     flags.print(&plan)
 }
 
 /// Shows [`BUILD_LABEL`] as a change of the image. `images_to_build` is keyed by service name.
-fn show_builds(plan: &mut ChangePlan, images_to_build: &BTreeMap<String, String>) {
+fn show_builds(plan: &mut ChangePlan, images_to_build: &BTreeMap<String, Unbuilt>) {
     for object in plan.objects.iter_mut().filter(|object| is_service(object)) {
-        let Some(image) = images_to_build.get(&object.name) else { continue };
+        let Some(Unbuilt { image, has_new_inputs }) = images_to_build.get(&object.name) else {
+            continue;
+        };
         // If the plan has no change of the image, the old one has the same name as the new one.
         let old = match object.fields.iter().find(|change| change.field == IMAGE_FIELD) {
             Some(change) => change.old.clone(),
@@ -94,7 +90,7 @@ fn show_builds(plan: &mut ChangePlan, images_to_build: &BTreeMap<String, String>
             old,
             new: Some(format!("{image} (new build)")),
         });
-        if object.effect == ObjectEffect::Update {
+        if object.effect == ObjectEffect::Update && !has_new_inputs {
             plan.warnings.push(format!(
                 "the plan assumes that the build changes the image of service {}",
                 object.name

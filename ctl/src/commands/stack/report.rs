@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
-use ctl_client::output;
+use ctl_client::output::{self, change_plan};
 use types::ChangePlan;
 use types::change_plan::{ObjectEffect, ObjectPlan};
 
 use super::{all_services, is_service};
 
-/// Prints the warnings of an applied plan, and one line for each changed object, as Docker does, or
-/// else that the stack is up to date.
+/// Prints the warnings of an applied plan, and one line for each changed object, as Docker does,
+/// with its changes below. Without any, prints that the stack is up to date.
 pub(super) async fn print_changes(
     connection: &Connection,
     stack: &str,
@@ -32,7 +32,9 @@ pub(super) async fn print_changes(
             ids.insert(view.service.spec.name, view.service.id);
         }
     }
-    for object in &plan.objects {
+    let mut visible = plan.clone();
+    report::changes::hide_values(&mut visible);
+    for object in &visible.objects {
         let subject = format!("{} {}", object.kind, object.name);
         match (object.effect, ids.get(&object.name)) {
             (ObjectEffect::Create, _) => output::line(format!("Creating {subject}"))?,
@@ -43,6 +45,7 @@ pub(super) async fn print_changes(
             (ObjectEffect::Remove, _) => output::line(format!("Removing {subject}"))?,
             (ObjectEffect::Keep, _) => {}
         }
+        output::write(&change_plan::fields_text(object))?;
     }
     if !has_changes(plan) && plan.target.is_none() {
         output::line(format!("Stack {stack} is up to date: nothing changed"))?;

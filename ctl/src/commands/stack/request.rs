@@ -46,6 +46,9 @@ pub(super) struct DeployFlags {
     /// Use existing images instead of building those of services with a section "build"
     #[arg(long)]
     pub(super) no_build: bool,
+    /// Build the images again without the cache, also if their sources are unchanged
+    #[arg(long, conflicts_with = "no_build")]
+    pub(super) no_cache: bool,
     /// Replace mounted files that have changed both here and on their node
     #[arg(long)]
     pub(super) overwrite_files: bool,
@@ -131,7 +134,7 @@ impl DeployFlags {
         let Ok(ImageName::Reference(name)) = image.value() else { return };
         let pinned = format!("{}@{digest}", name.clone().without_digest().with_default_tag());
         *image = pinned.as_str().into();
-        if matches!(self.resolve_image, ResolveImage::Changed) {
+        if !matches!(self.resolve_image, ResolveImage::Always) {
             // Managers compare this label with the stored one to detect a changed image.
             service.labels.insert(STACK_IMAGE_LABEL.to_owned(), pinned);
         }

@@ -5,7 +5,9 @@ use compose::Deployed;
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use proto::control::GetStackRulesRequest;
-use types::stack::Rules;
+use types::deployment::Outcome;
+use types::stack::builds::BuildRecord;
+use types::stack::{FileNotes, Rules};
 
 use super::all_services;
 
@@ -52,6 +54,8 @@ pub(super) struct Stored {
     /// `None` for a new stack.
     pub(super) rules: Option<Rules>,
     pub(super) deployed: Deployed,
+    pub(super) reusable_builds: Vec<BuildRecord>,
+    pub(super) notes: FileNotes,
     /// Whether the manager predates Compose's rules, and would drop them from a request.
     pub(super) has_old_manager: bool,
 }
@@ -63,11 +67,22 @@ impl Stored {
         let (answer, views) =
             tokio::join!(control.get_stack_rules(request), all_services(connection, stack));
         let mut stored = Self::default();
-        stored.deployed.services.extend(views?.into_iter().map(|view| view.service.spec));
+        let mut has_failed = false;
+        for view in views? {
+            has_failed |= view.service.rollout().outcome == Outcome::Failed;
+            stored.deployed.services.push(view.service.spec);
+        }
         match answer {
             Ok(response) => {
                 stored.rules = response.rules.map(|number| decode(stack, number)).transpose()?;
                 stored.deployed.volumes.extend(response.directory_volumes);
+                let builds = response.reusable_builds.into_iter().map(BuildRecord::try_from);
+                stored.reusable_builds = builds.collect::<Result<_, _>>()?;
+                stored.notes = response.notes.unwrap_or_default().try_into()?;
+                // An earlier warning may explain the failure.
+                if has_failed {
+                    stored.notes.warnings.clear();
+                }
             }
             Err(status) if proto::legacy::is_unknown_to_manager(&status) => {
                 stored.rules = (!stored.deployed.services.is_empty()).then_some(Rules::Docker);

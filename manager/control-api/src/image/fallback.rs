@@ -135,7 +135,7 @@ fn may_be_unlisted(state: &State, digest: &str) -> bool {
     state.nodes().any(|node| node.may_have_unlisted_images()) && !is_on_a_node(state, digest)
 }
 
-fn is_on_a_live_node(state: &State, digest: &str) -> bool {
+pub(crate) fn is_on_a_live_node(state: &State, digest: &str) -> bool {
     let nodes = state.nodes().filter(|node| node.status.state != NodeState::Down);
     nodes
         .flat_map(|node| node.images())

@@ -9,7 +9,8 @@ use types::deployment::Phase;
 use types::feature_level::ROUTE_EXCHANGE_LEVEL;
 use types::risk::Risk;
 use types::secret::ContentId;
-use types::stack::{STACK_LABEL, Stack};
+use types::stack::builds::BuildRecord;
+use types::stack::{FileNotes, STACK_LABEL, Stack};
 use types::update::FailureAction;
 use types::{
     Cluster, Labels, NetworkId, NodeId, Service, ServiceSpec, StackId, Timestamp, Version,
@@ -17,7 +18,7 @@ use types::{
 
 use super::inputs::{UNKNOWN_FIELD, problem_of};
 use crate::deployer::{Stage, is_firewalled};
-use crate::plan::{changed_services, object_name};
+use crate::plan::{changed_services, fields, object_name};
 use crate::risks::Write;
 use crate::service::stack_services;
 use crate::{ControlApi, Error, ObjectProblem};
@@ -81,6 +82,10 @@ pub(super) struct Draft<'a> {
     pub(super) stack: String,
     /// If present, the only risks that the changes may have.
     pub(super) accepted_risks: Option<Vec<Risk>>,
+    /// The notes for the stack's record.
+    pub(super) notes: FileNotes,
+    /// The builds that the request has recorded.
+    pub(super) new_builds: Vec<BuildRecord>,
     /// The state on which the draft is based.
     pub(super) before: Arc<State>,
     /// The state after the changes so far.
@@ -123,6 +128,8 @@ impl<'a> Draft<'a> {
             keeps_rollback_data: true,
             stage: Stage::Planned,
             accepted_risks: None,
+            new_builds: vec![],
+            notes: stored.map(|stored| stored.notes.clone()).unwrap_or_default(),
             before,
         }
     }
@@ -153,6 +160,7 @@ impl<'a> Draft<'a> {
     /// Removes all objects of the stack, and the data for a rollback.
     pub(super) fn remove_whole_stack(&mut self) {
         self.keeps_rollback_data = false;
+        self.notes = FileNotes::default();
         // One-off jobs are no members of the stack, but use its networks and secrets.
         let before = self.before.clone();
         for job in before.services().filter(|service| service.spec.task.is_one_off()) {
@@ -385,6 +393,16 @@ impl<'a> Draft<'a> {
         });
     }
 
+    /// Tells the user what changes in each updated object. The history has its own, limited copy.
+    fn add_updated_fields(&mut self) {
+        for (id, plan) in &mut self.changes.objects {
+            if let (ObjectEffect::Update, Some(new)) = (plan.effect, self.state.object(*id)) {
+                let old = self.before.object(*id);
+                plan.fields = fields::field_changes(old.as_ref(), &new, &self.state);
+            }
+        }
+    }
+
     /// Returns the changes and their actions, if all objects are valid. The last action writes or
     /// removes the stack's own record, with its deployment and what a rollback needs.
     pub(super) fn finish(mut self) -> Result<(Changes, Vec<Action>), Error> {
@@ -397,10 +415,15 @@ impl<'a> Draft<'a> {
         let stored_leaving = stored.as_ref().map(|stack| stack.leaving.clone()).unwrap_or_default();
         let is_unchanged = self.actions.is_empty() && leaving == stored_leaving;
         let sources = self.sources();
+        let builds = self.api.builds_to_store(&self.state, &self.stack, &self.new_builds);
+        let notes = self.notes.clone();
         if is_unchanged && self.keeps_rollback_data {
-            // Another node for a volume is no new deployment.
-            let outdated = stored.filter(|stored| stored.sources != sources);
-            let record = outdated.map(|stored| Stack { sources, ..Stack::clone(&stored) });
+            // Another node for a volume is no new deployment, and neither are other notes or builds.
+            let outdated = stored.filter(|stored| {
+                stored.sources != sources || stored.notes != notes || stored.builds != builds
+            });
+            let record =
+                outdated.map(|stored| Stack { sources, notes, builds, ..Stack::clone(&stored) });
             let actions = record.map(|record| Action::Update(record.into()));
             return Ok((self.changes, Vec::from_iter(actions)));
         }
@@ -408,6 +431,7 @@ impl<'a> Draft<'a> {
         self.api.record_deployments(&self.before, &mut self.actions, self.now);
         let (deployment, previous) =
             if self.keeps_rollback_data { self.deployment_and_previous() } else { (None, None) };
+        self.add_updated_fields();
         let is_needed = deployment.is_some()
             || previous.is_some()
             || !leaving.is_empty()
@@ -425,6 +449,8 @@ impl<'a> Draft<'a> {
                 deployment,
                 is_firewalled,
                 sources,
+                builds,
+                notes,
             })),
             Some(stored) if !is_needed => {
                 Action::Remove { id: ObjectId::Stack(stored.id), version: None }
@@ -435,6 +461,8 @@ impl<'a> Draft<'a> {
                 deployment,
                 is_firewalled,
                 sources,
+                builds,
+                notes,
                 ..Stack::clone(&stored)
             })),
         };

@@ -8,6 +8,7 @@ use store::Kind;
 use types::stack::STACK_IMAGE_LABEL;
 use types::{ServiceSpec, TaskSpec};
 
+use super::builds::service_with_build;
 use super::inputs::problem_of;
 use super::{DeployStack, ResolveImages};
 use crate::{ControlApi, Error, ImageOptions, ObjectProblem};
@@ -68,8 +69,12 @@ impl ControlApi {
             stored_label.is_some() && stored_label == spec.labels.get(STACK_IMAGE_LABEL)
         };
         // An unchanged image is only looked up again if the request demands that.
-        let is_kept =
-            |spec: &ServiceSpec| request.images != ResolveImages::Always && is_unchanged(spec);
+        // A build that the stack already runs needs no lookup, even if another user has made it.
+        let with_build = |spec: &ServiceSpec| service_with_build(&state, &request.spec.name, spec);
+        let is_kept = |spec: &ServiceSpec| {
+            (request.images != ResolveImages::Always && is_unchanged(spec))
+                || with_build(spec).is_some()
+        };
         let unresolved: BTreeMap<_, _> = services
             .iter()
             .filter(|spec| !is_kept(spec))
@@ -89,8 +94,9 @@ impl ControlApi {
             let answer = answers.get(&image_of(spec)).filter(|_| !is_kept(spec));
             // If the service were removed now, `Stored` would leave a deployer's image unchecked.
             let stored = state.service_by_name(&spec.name).filter(|_| self.deployer.is_some());
-            let mut choice = stored.map_or(ImageChoice::Stored, |stored| {
-                ImageChoice::Resolved(stored.spec.task.clone())
+            let source = with_build(spec).or(stored.map(AsRef::as_ref));
+            let mut choice = source.map_or(ImageChoice::Stored, |source| {
+                ImageChoice::Resolved(source.spec.task.clone())
             });
             match answer {
                 None => {}

@@ -118,6 +118,8 @@ impl Draft<'_> {
             deployment: Some(deployment.clone()),
             is_firewalled: true,
             sources: self.sources(),
+            builds: self.api.builds_to_store(&self.state, &self.stack, &self.new_builds),
+            notes: self.notes.clone(),
         };
         let has_no_data = secrets.chain(configs).all(|version| version.data.is_empty());
         has_no_data || fits_in_transaction(&[Action::Create(record().into())])

@@ -1,7 +1,9 @@
 //! Tests for deployments and removals of stacks. Expected results name each object after a sign:
 //! `+` created, `~` updated, `=` unchanged, `-` removed.
 
+mod builds;
 mod history;
+mod protections;
 mod prune;
 mod removal;
 mod rollback;

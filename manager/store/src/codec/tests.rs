@@ -39,7 +39,17 @@ fn stack() -> types::Stack {
         meta: types::Meta::default(),
         name: "shop".into(),
         is_firewalled: true,
+        builds: vec![types::stack::builds::BuildRecord {
+            service: "web".into(),
+            bases: vec![Default::default()],
+            ..Default::default()
+        }],
         sources: [("/srv".into(), Some(NodeId::from_number(9))), ("shop_db".into(), None)].into(),
+        notes: types::stack::FileNotes {
+            directory: Some(0),
+            repository: None,
+            warnings: [7].into(),
+        },
         previous: Some(types::stack::StackObjects {
             services: vec![service().spec],
             credentials: vec![types::stack::ServiceCredentials {

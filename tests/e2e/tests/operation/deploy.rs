@@ -1,7 +1,9 @@
 //! `swarmctl deploy` sends the files of a project, and keeps the data beside them.
 
 mod private;
+mod questions;
 mod slow;
+mod sources;
 mod updates;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -162,6 +162,8 @@ pub(super) fn built_to_wire(built: &Built) -> wire::Built {
     wire::Built {
         id: built.image.as_ref().map(ToString::to_string).unwrap_or_default(),
         digest: built.digest.clone(),
+        bases: built.bases.iter().map(|(name, id)| (name.clone(), id.to_string())).collect(),
+        has_known_inputs: !built.has_unpinned_download,
     }
 }
 

@@ -1,4 +1,4 @@
-//! A team upgrades from the last release, goes on deploying its application, and returns.
+//! A team upgrades from the last release, continues to deploy its application, and returns.
 
 use std::fs;
 use std::path::Path;

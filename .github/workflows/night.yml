@@ -17,6 +17,7 @@ jobs:
           - chaos
           - chaos --days 365
           - chaos --days 365 --managers 1
+          - story
           - audit
     runs-on: ubuntu-24.04
     steps:

@@ -25,6 +25,7 @@ mod record;
 mod recording;
 mod released;
 mod selection;
+mod story;
 mod style;
 #[cfg(test)]
 mod temp_dir;
@@ -63,6 +64,11 @@ Usage: cargo xtask COMMAND
                     --days N       Instead, let N days pass on three small machines, with one
                                    deployment a day. Also takes --seed and --faults
                     --managers N   With --days: 1 or 3 [default: 3]
+  story           Follow the guides in any order with one application, and check the promises to users
+                    --seed N       Seed of the order [default: a new one]
+                    --minutes N    Duration [default: until all pairs of a setting and a step are tried]
+                    --steps LIST   Only these steps, such as release,maintenance,rollback
+                    --shrink       After a failure, drop steps while it still fails
   vm              Run the tests of real kernels and hosts on three virtual machines, for Debian 12,
                   11 and 13, and the README's cluster on six kinds of hosts
                     NAME...        Only run the tests whose names contain NAME
@@ -141,6 +147,7 @@ fn run(args: &[&str]) -> Result<()> {
         ["test", "--quick"] => test::run_quick(),
         ["test", options @ ..] => test::run(options),
         ["chaos", options @ ..] => chaos::run(options),
+        ["story", options @ ..] => story::run(options),
         ["demo", options @ ..] => demo::run(options),
         ["record", options @ ..] => record::run(options),
         ["docs"] => docs::run(),

@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::guarantees::{Tests, in_backticks};
-use crate::{architecture, build, circles, features, released, style, versions, wording};
+use crate::{architecture, build, circles, features, released, story, style, versions, wording};
 
 const FILE_LINES_MAX: usize = 600;
 
@@ -73,6 +73,7 @@ pub(crate) fn check(root: &Path) -> Result<()> {
         check_size(&relative_name(&file), file.metadata()?.len(), &mut errors);
     }
     released::check(root, &mut errors)?;
+    story::check_guides(root, &mut errors)?;
     if let Err(error) = versions::check_unused(root, versions::CURRENT) {
         errors.push(format!("{error:#}"));
     }

@@ -2,7 +2,7 @@
 
 mod books;
 mod containers;
-mod durability;
+pub(crate) mod durability;
 mod laptop;
 mod limits;
 mod linearizability;

@@ -2,6 +2,7 @@
 //!
 //! A seed determines a [`Schedule`]. [`run`] executes it and records a [`History`], and [`check`]
 //! finds the violations in it. [`run_year`] does the same for a [`year::Plan`].
+//! [`story`] follows the guides instead, and checks the promises to users.
 
 pub mod check;
 mod describe;
@@ -10,6 +11,7 @@ pub mod repeat;
 pub mod report;
 mod run;
 pub mod schedule;
+pub mod story;
 pub mod verdict;
 pub mod year;
 

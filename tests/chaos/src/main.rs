@@ -1,20 +1,22 @@
-//! The program of `cargo xtask chaos`.
+//! The program of `cargo xtask chaos` and `cargo xtask story`.
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
+use swarm_chaos::story::{self, Limit};
 use swarm_chaos::year::Plan;
 use swarm_chaos::{History, Schedule, Violation, repeat, verdict};
 
 /// The options that a run with `--days` accepts.
 const YEAR_OPTIONS: [&str; 4] = ["--days", "--managers", "--seed", "--faults"];
+const STORY_OPTIONS: [&str; 4] = ["--seed", "--minutes", "--steps", "--shrink"];
 
 struct Options {
     seed: u64,
-    minutes: u64,
+    minutes: Option<u64>,
     nodes: u64,
     /// Selects a run of simulated days instead of one with overlapping faults.
     days: Option<u64>,
@@ -30,7 +32,11 @@ struct Options {
 }
 
 fn main() -> Result<ExitCode> {
-    let options = parse_options(std::env::args().skip(1))?;
+    let mut words = std::env::args().skip(1).peekable();
+    if words.next_if_eq("story").is_some() {
+        return run_stories(words.collect());
+    }
+    let options = parse_options(words)?;
     let violations = match (&options.recheck_dir, options.days) {
         (Some(dir), _) => {
             let file = dir.join("history.json");
@@ -47,7 +53,7 @@ fn main() -> Result<ExitCode> {
 fn parse_options(mut words: impl Iterator<Item = String>) -> Result<Options> {
     let mut options = Options {
         seed: u64::from(UNIX_EPOCH.elapsed()?.subsec_micros()), // Random, and short.
-        minutes: 10,
+        minutes: None,
         nodes: 5,
         days: None,
         managers: None,
@@ -71,7 +77,7 @@ fn parse_options(mut words: impl Iterator<Item = String>) -> Result<Options> {
         }
         match name {
             "--seed" => options.seed = parse_number(name, &take_value()?, 0..=u64::MAX)?,
-            "--minutes" => options.minutes = parse_number(name, &take_value()?, 1..=1440)?,
+            "--minutes" => options.minutes = Some(parse_number(name, &take_value()?, 1..=1440)?),
             // The first three nodes are the managers.
             "--nodes" => options.nodes = parse_number(name, &take_value()?, 3..=20)?,
             "--days" => options.days = Some(parse_number(name, &take_value()?, 1..=3650)?),
@@ -103,6 +109,26 @@ fn parse_number(name: &str, value: &str, range: RangeInclusive<u64>) -> Result<u
     valid.with_context(|| format!("invalid {name} {value:?}: use a number from {min} to {max}"))
 }
 
+fn run_stories(words: Vec<String>) -> Result<ExitCode> {
+    for word in words.iter().filter(|word| word.starts_with("--")) {
+        let is_valid = STORY_OPTIONS.iter().any(|name| word.split('=').next() == Some(name));
+        ensure!(is_valid, "unknown option {word:?}: use {}", STORY_OPTIONS.join(", "));
+    }
+    let options = parse_options(words.into_iter())?;
+    let limit = match (&options.steps, options.minutes) {
+        (Some(_), Some(_)) => bail!("--minutes cannot be combined with --steps"),
+        (Some(names), None) => Limit::Steps(names.split(',').map(str::to_owned).collect()),
+        (None, Some(minutes)) => Limit::Time(Duration::from_mins(minutes)),
+        (None, None) => Limit::AllPairs,
+    };
+    let failures = story::run(options.seed, limit)?;
+    let Some(first) = failures.first() else { return Ok(ExitCode::SUCCESS) };
+    if options.should_shrink {
+        story::shrink(options.seed, first)?;
+    }
+    Ok(ExitCode::FAILURE)
+}
+
 fn run_year(options: &Options, days: usize) -> Result<Vec<Violation>> {
     let managers = options.managers.unwrap_or(3);
     let plan = Plan::generate(options.seed, days, managers, options.faults.as_deref())?;
@@ -114,7 +140,8 @@ fn run_year(options: &Options, days: usize) -> Result<Vec<Violation>> {
 fn run_and_shrink(options: &Options) -> Result<Vec<Violation>> {
     let nodes = usize::try_from(options.nodes)?;
     let faults = options.faults.as_deref();
-    let mut schedule = Schedule::generate(options.seed, nodes, options.minutes, faults)?;
+    let mut schedule =
+        Schedule::generate(options.seed, nodes, options.minutes.unwrap_or(10), faults)?;
     if let Some(steps) = &options.steps {
         repeat::select(&mut schedule, steps)?;
     }

@@ -42,31 +42,42 @@ pub fn select(schedule: &mut Schedule, list: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Drops steps from a failing schedule while `fails` confirms the failure. Each attempt takes
-/// minutes, so it first tries to drop half of the steps, then quarters, and finally single steps.
+/// Drops steps from a failing schedule while `fails` confirms the failure.
 ///
 /// # Errors
 /// The first error of `fails`.
 pub fn shrink<E>(
-    mut schedule: Schedule,
+    schedule: Schedule,
     mut fails: impl FnMut(&Schedule) -> Result<bool, E>,
 ) -> Result<Schedule, E> {
-    let mut chunk_len = schedule.steps.len();
+    let steps = shrink_steps(schedule.steps.clone(), |steps| {
+        fails(&Schedule { steps: steps.to_vec(), ..schedule.clone() })
+    })?;
+    Ok(Schedule { steps, ..schedule })
+}
+
+/// Each attempt takes minutes, so this first tries to drop half of the steps, then quarters, and
+/// finally single steps.
+pub(crate) fn shrink_steps<T: Clone, E>(
+    mut steps: Vec<T>,
+    mut fails: impl FnMut(&[T]) -> Result<bool, E>,
+) -> Result<Vec<T>, E> {
+    let mut chunk_len = steps.len();
     loop {
-        chunk_len = chunk_len.min(schedule.steps.len()).div_ceil(2);
+        chunk_len = chunk_len.min(steps.len()).div_ceil(2);
         let mut start = 0;
-        while start < schedule.steps.len() {
-            let end = (start + chunk_len).min(schedule.steps.len());
-            let mut shorter = schedule.clone();
-            shorter.steps.drain(start..end);
+        while start < steps.len() {
+            let end = (start + chunk_len).min(steps.len());
+            let mut shorter = steps.clone();
+            shorter.drain(start..end);
             if fails(&shorter)? {
-                schedule = shorter;
+                steps = shorter;
             } else {
                 start = end;
             }
         }
         if chunk_len <= 1 {
-            return Ok(schedule);
+            return Ok(steps);
         }
     }
 }

@@ -6,8 +6,8 @@
 mod addresses;
 mod application;
 mod books;
-mod clients;
-mod cluster;
+pub(crate) mod clients;
+pub(crate) mod cluster;
 mod convergence;
 mod deployer;
 mod end;

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 
+pub use self::guestbook::postgres_archive;
 pub use self::packages::check_packages;
 use crate::applications::report_failed_download;
 use crate::authority::Authority;
@@ -190,6 +191,10 @@ impl Playground {
         let Ok(request) = fs::read_to_string(&path) else { return Ok(()) };
         if request.trim() == "s3" {
             self.start_s3()?;
+            return Ok(fs::remove_file(path)?);
+        }
+        if request.trim() == "postgres" {
+            self.registry.add(guestbook::POSTGRES_IMAGE, &postgres_archive()?)?;
             return Ok(fs::remove_file(path)?);
         }
         if request.trim() == "guestbook" {

@@ -83,7 +83,8 @@ impl Site {
         Ok(chain[0].to_vec())
     }
 
-    fn send(
+    /// Sends a request whose `headers` have the length of its body.
+    pub fn send(
         &self,
         node: IpAddr,
         call: &str,

@@ -117,7 +117,7 @@ fn mark_attempts(history: &History) -> Attempts<'_> {
 }
 
 /// Finds the numbers that `owner` has lost, has despite a failure, or has without an attempt.
-fn compare(owner: &str, attempts: &Attempts<'_>, stored: &BTreeSet<u64>) -> Problems {
+pub(crate) fn compare(owner: &str, attempts: &Attempts<'_>, stored: &BTreeSet<u64>) -> Problems {
     let mut problems = Vec::new();
     for (number, (span, outcome)) in attempts {
         let text = match (outcome, stored.contains(number)) {

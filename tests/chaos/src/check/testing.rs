@@ -51,11 +51,11 @@ pub(super) fn accepts(checker: Checker, change: impl FnOnce(&mut History)) -> bo
     checker(&history).is_empty()
 }
 
-pub(super) fn secs(seconds: u64) -> Time {
+pub(crate) fn secs(seconds: u64) -> Time {
     Time::from_secs(seconds)
 }
 
-pub(super) fn failed() -> Outcome {
+pub(crate) fn failed() -> Outcome {
     Outcome::Failed("refused".to_owned())
 }
 

@@ -78,7 +78,7 @@ fn prune_volumes(cluster: &Cluster, is_over: &AtomicBool) {
 }
 
 /// Calls `action` with the number of each turn, from 1, until `is_over` is set.
-pub(super) fn repeat(is_over: &AtomicBool, pause: Duration, mut action: impl FnMut(u64)) {
+pub(crate) fn repeat(is_over: &AtomicBool, pause: Duration, mut action: impl FnMut(u64)) {
     let mut turn = 0;
     while !is_over.load(Ordering::Relaxed) {
         turn += 1;

@@ -100,7 +100,7 @@ pub(super) fn text(value: &Value) -> &str {
 }
 
 /// From now on, SIGINT and SIGTERM only set this flag. It ends the run, so that the lab is removed.
-pub(super) fn abort_on_signals() -> Result<Arc<AtomicBool>> {
+pub(crate) fn abort_on_signals() -> Result<Arc<AtomicBool>> {
     let is_aborted = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
         signal_hook::flag::register(signal, Arc::clone(&is_aborted))?;

@@ -14,12 +14,10 @@ use crate::image::write_image;
 use crate::layer::{Layer, LayerFiles};
 use crate::run;
 
-/// The two versions of PostgreSQL are really those of this host's Debian and of Debian unstable.
-pub(super) const IMAGES: [(&str, &str); 3] = [
-    ("library/python:3", "python.tar"),
-    ("library/postgres:15", "old.tar"),
-    ("library/postgres:17", "new.tar"),
-];
+/// PostgreSQL 15 and 17 are really the versions of this host's Debian and of Debian unstable.
+pub(super) const IMAGES: [(&str, &str); 2] =
+    [("library/python:3", "python.tar"), ("library/postgres:17", "new.tar")];
+pub(super) const POSTGRES_IMAGE: &str = "library/postgres:15";
 
 /// pip cannot download in the playground, so the image already has what the example installs.
 const PYTHON_PACKAGES: [&str; 5] =
@@ -29,38 +27,48 @@ const POSTGRES_CLIENTS: [&str; 6] =
 /// Debian's own wrapper for these clients needs Perl.
 const CLIENT_WRAPPER: &str = "#!/bin/sh\nexec /usr/lib/postgresql/*/bin/\"${0##*/}\" \"$@\"\n";
 
-/// The directory with the archives of [`IMAGES`]. It is created once, and kept with other downloads.
+/// The directory with the archives of [`IMAGES`].
 pub(super) fn directory() -> Result<PathBuf> {
+    create_once("guestbook", write_images)
+}
+
+/// The archive of [`POSTGRES_IMAGE`], which the story test uses without the others.
+pub fn postgres_archive() -> Result<PathBuf> {
+    let dir = create_once("postgres-image", |debian, dir| {
+        let base = applications::base(&debian.base()?)?;
+        write_postgres(&base, &layer_of(debian, &["postgresql"])?, &dir.join("postgres.tar"))
+    })?;
+    Ok(dir.join("postgres.tar"))
+}
+
+/// Returns a directory that is kept with other downloads. `write` fills it if it is missing.
+fn create_once(name: &str, write: fn(&Debian, &Path) -> Result<()>) -> Result<PathBuf> {
     let downloads = clients::directory()?;
-    let lock = File::create(downloads.join("guestbook.lock"))?;
+    let dir = downloads.join(name);
+    let lock = File::create(dir.with_extension("lock"))?;
     lock.lock()?;
-    let dir = downloads.join("guestbook");
     if !dir.exists() {
         let partial = dir.with_extension("partial");
         fs::create_dir_all(&partial)?;
-        write_images(&Debian::open(&downloads.join("debian"))?, &partial)?;
+        write(&Debian::open(&downloads.join("debian"))?, &partial)?;
         fs::rename(partial, &dir)?;
     }
     Ok(dir)
 }
 
+fn layer_of(debian: &Debian, names: &[&str]) -> Result<Layer> {
+    let mut files = LayerFiles::default();
+    for package in applications::needed_packages(debian, names)? {
+        files.add_package(&package)?;
+    }
+    files.finish()
+}
+
 fn write_images(debian: &Debian, dir: &Path) -> Result<()> {
     let base = applications::base(&debian.base()?)?;
-    let layer_of = |names: &[&str]| -> Result<Layer> {
-        let mut files = LayerFiles::default();
-        for package in applications::needed_packages(debian, names)? {
-            files.add_package(&package)?;
-        }
-        files.finish()
-    };
     let settings = json!({ "Env": ["PIP_BREAK_SYSTEM_PACKAGES=1", "PIP_NO_INDEX=1"] });
-    write_image(
-        "python:3",
-        &settings,
-        &[&base, &layer_of(&PYTHON_PACKAGES)?],
-        &dir.join("python.tar"),
-    )?;
-    write_postgres(&base, &layer_of(&["postgresql"])?, &dir.join("old.tar"))?;
+    let python = layer_of(debian, &PYTHON_PACKAGES)?;
+    write_image("python:3", &settings, &[&base, &python], &dir.join("python.tar"))?;
 
     let root = Client::NewPostgres.install().context("failed to download PostgreSQL")?;
     let archive = dir.join("files.tar");

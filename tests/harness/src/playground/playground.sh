@@ -35,7 +35,9 @@ deploy_shop() {
 case "$# ${1:-} ${2:-}" in
     '1 swarm ') create_swarm ;;
     '1 shop ') create_swarm; deploy_shop ;;
+    '1 postgres ') send postgres ;;
     '1 guestbook ')
+        send postgres
         send guestbook
         cp -r "$(dirname "$request")/guestbook" ~
         create_swarm
@@ -63,6 +65,7 @@ Usage: playground COMMAND
   swarm               Create the three-node swarm of the tutorial
   shop                Create that swarm, and deploy the shop on it
   guestbook           Create that swarm, and the files and images for the guide to PostgreSQL
+  postgres            Add the image postgres:15 to the mirror of Docker Hub
   s3                  Start https://s3.example.com/acme, with the keys example-key and example-secret
 END
         exit 2

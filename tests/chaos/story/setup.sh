@@ -1,0 +1,158 @@
+# shellcheck shell=bash disable=SC2034 # steps.txt uses the variables
+# The first day: a swarm of three machines, and a forum with PostgreSQL in the directory ~/forum.
+# The monitor periods are short, and nodes may be silent for long, because tests share their cores.
+playground postgres
+playground swarm
+swarmctl update --acme https://10.0.0.254:14000/dir --acme-root ~/playground-ca.crt \
+    --replace-after 15s --disconnect-grace 20s
+mkdir -p ~/forum/app/migrations ~/forum/app/site/admin ~/forum/app/site/cgi-bin
+cd ~/forum || exit
+cat > compose.yaml << 'END'
+name: forum
+x-app: &app
+  image: forum:${TAG:-latest}
+  mem_limit: 128m
+  secrets: [login]
+  depends_on: {migrate: {condition: service_completed_successfully}}
+services:
+  db:
+    image: postgres:15
+    restart: always
+    mem_limit: 512m
+    environment: {POSTGRES_PASSWORD_FILE: /run/secrets/admin_password}
+    secrets: [admin_password]
+    volumes: ["data:/var/lib/postgresql/data"]
+    healthcheck: {test: pg_isready -h 127.0.0.1 -U postgres, interval: 5s, start_period: 5m}
+    deploy:
+      labels: {swarm.backup: ""}
+      update_config: {monitor: 1s}
+  migrate:
+    <<: *app
+    command: sh /app/run.sh migrate
+    secrets: [admin_password, login]
+    depends_on: {db: {condition: service_healthy}}
+    deploy: {mode: replicated-job, restart_policy: {condition: none}}
+  web:
+    <<: *app
+    build: app
+    restart: always
+    volumes: ["uploads:/uploads"]
+    healthcheck: {test: "wget -qO /dev/null http://127.0.0.1:8080/version", interval: "${CHECK:-2s}"}
+    deploy:
+      replicas: ${REPLICAS:-2}
+      labels:
+        swarm.backup: ""
+        swarm.update-steps: ${STEPS:-}
+        swarm.route: >-
+          www.example.com,port=8080,maintenance=${MAINTENANCE:-false}
+          www.example.com/admin,port=8080,auth=secret:staff
+      update_config: {order: start-first, parallelism: 0, monitor: 1s, failure_action: rollback}
+      rollback_config: {order: start-first, parallelism: 0, monitor: 1s}
+  worker:
+    <<: *app
+    command: sh /app/run.sh worker
+    restart: always
+    deploy:
+      labels: {swarm.autoscale: "${AUTOSCALE:-}"}
+      update_config: {monitor: 1s, failure_action: rollback}
+      rollback_config: {monitor: 1s}
+  report:
+    <<: *app
+    command: sh /app/run.sh sql 'SELECT count(*) FROM posts'
+    deploy:
+      mode: replicated-job
+      restart_policy: {condition: on-failure, max_attempts: 2}
+      labels: {swarm.schedule: "* * * * *"}
+volumes:
+  data:
+  uploads: {labels: {swarm.writers: many}}
+secrets:
+  admin_password: {file: admin_password}
+  login: {file: login}
+  staff: {file: staff}
+END
+cat > app/Dockerfile << 'END'
+FROM postgres:15 AS client
+RUN mkdir -p /tmp/client/opt && cp /usr/lib/postgresql/*/bin/psql /tmp/client/opt && \
+    for word in $(LD_TRACE_LOADED_OBJECTS=1 /tmp/client/opt/psql); do \
+    case $word in /*) cp -L --parents "$word" /tmp/client ;; esac; done
+FROM busybox:1.37
+COPY --from=client /tmp/client /
+COPY . /app
+CMD ["sh", "/app/run.sh", "web"]
+END
+cat > app/run.sh << 'END'
+set -e
+IFS=: read -r PGUSER PGPASSWORD < /run/secrets/login
+export PGUSER PGPASSWORD PGHOST=db PGDATABASE=postgres PGCONNECT_TIMEOUT=20
+sql() { /opt/psql -qAt -v ON_ERROR_STOP=1 "$@"; }
+cd /app
+case $1 in
+    sql) sql -c "$2" ;;
+    web)
+        [ "$(cat crash 2> /dev/null)" = 0 ] || httpd -f -p 8080 -h site &
+        trap "kill $!; while pidof httpd > /dev/null; do sleep 0.1; done; exit 0" TERM
+        [ ! -e crash ] || { sleep "$(cat crash)"; echo 'out of luck' >&2; exit 1; }
+        wait ;;
+    worker)
+        trap 'exit 0' TERM
+        while true; do sql -c 'UPDATE posts SET seen = true WHERE NOT seen' || true; sleep 10 & wait; done ;;
+    migrate)
+        login="$PGUSER LOGIN SUPERUSER PASSWORD '$PGPASSWORD'"
+        PGUSER=postgres PGPASSWORD=$(cat /run/secrets/admin_password)
+        number=$(sql -c "DO \$\$ BEGIN CREATE ROLE $login; EXCEPTION WHEN duplicate_object THEN END \$\$" \
+            -c 'CREATE TABLE IF NOT EXISTS migrations ()' -c 'SELECT count(*) FROM migrations')
+        [ "$number" = 0 ] || [ -e "migrations/$number" ] || { echo "unknown schema $number" >&2; exit 1; }
+        while number=$((number + 1)); [ -e migrations/$number ]; do
+            sql -1 -f migrations/$number -c 'INSERT INTO migrations DEFAULT VALUES'
+        done ;;
+esac
+END
+cat > app/site/cgi-bin/forum << 'END'
+#!/bin/sh
+number=$QUERY_STRING
+case $REQUEST_METHOD$PATH_INFO in
+    POST/rows) body=$(sh /app/run.sh sql "INSERT INTO posts (number) VALUES ($number)") ;;
+    GET/rows) body=$(sh /app/run.sh sql 'SELECT number FROM posts') ;;
+    POST/uploads) cat > "/uploads/.$number" && mv "/uploads/.$number" "/uploads/$number" ;;
+    GET/uploads) body=$(find /uploads -name '[0-9]*' -exec cat {} +) ;;
+esac || echo 'Status: 500 Internal Server Error'
+printf 'Content-Length: %s\n\n%s' ${#body} "$body"
+END
+chmod +x app/site/cgi-bin/forum
+echo 1 > app/site/version
+echo 'For the staff' > app/site/admin/index.html
+echo 'CREATE TABLE posts (number bigint); INSERT INTO posts VALUES (0)' > app/migrations/1
+echo 'ALTER TABLE posts ADD seen boolean DEFAULT false' > app/migrations/2
+echo first > admin_password
+echo app_1:first > login
+echo anna:password-1 > staff
+touch .env
+
+# What the team knows: its commands, the newest and the running version, and the staff's password.
+deploy='swarmctl deploy --wait-timeout 4m' rollback='swarmctl rollback'
+version=1 served=1 password=1
+new_version() { version=$((version + 1)); echo $version > app/site/version; }
+is_released() { previous=$served served=$version; }
+new_migration() { migration=app/migrations/$(($(find app/migrations -type f | wc -l) + 1)); echo "$1" > "$migration"; }
+new_password() { password=$((password + 1)); echo "anna:password-$password" > "$1"; }
+set_variable() { sed -i "/^$1=/d" .env; echo "$1=$2" >> .env; }
+status() { curl -s -o /dev/null -w '%{http_code}' "$@" https://www.example.com/version; }
+node_of() { swarmctl service ps --filter desired-state=running --format '{{.Node}}' "forum_$1" | sed -n 1p; }
+other_than() { if [ "$1" = machine-2 ]; then echo machine-3; else echo machine-2; fi; }
+node_is() { swarmctl node ls --format '{{.Hostname}} {{.Status}}' | grep -x "$1 $2" > /dev/null; }
+
+# What the test looks at after each step. Jobs come and go, except that a repetition runs no migration.
+tasks() { swarmctl service ls -q | xargs swarmctl service ps --format '{{.ID}} {{.Name}}' "$@" | sed 's/ *\\_//; s/\..*//'; }
+all_tasks() { tasks | grep -v forum_report; }
+running_tasks() { tasks --filter desired-state=running | grep -Ev 'forum_report|forum_migrate|-run-'; }
+check_services() { ! swarmctl service ls --format '{{.Name}} {{.Mode}} {{.Replicas}}' | grep -E ' replicated 0/' >&2; }
+last_result() { swarmctl stack history --format '{{.Result}}' forum | tail -1; }
+login() { printf anna:password-%s "$1" | base64; }
+messages() { cat /mnt/backups/messages 2> /dev/null || true; }
+overview() { swarmctl overview || [ $? = 1 ]; }
+
+# The data begins on the workers.
+swarmctl node update --availability pause machine-1
+$deploy
+swarmctl node update --availability active machine-1

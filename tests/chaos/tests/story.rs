@@ -1,0 +1,19 @@
+//! A short story, with a fixed seed.
+
+use harness::playground::{Playground, postgres_archive};
+use swarm_chaos::story::{self, Limit};
+
+const SEED: u64 = 1;
+const STEPS: usize = 6;
+
+#[test]
+fn swarm_keeps_its_promises_in_a_short_story() {
+    if !Playground::is_testable() {
+        return;
+    }
+    if let Err(error) = postgres_archive() {
+        harness::missing(&format!("cannot download PostgreSQL: {error}"));
+        return;
+    }
+    assert_eq!(story::run(SEED, Limit::Count(STEPS)).unwrap(), Vec::new());
+}

@@ -59,8 +59,14 @@ pub struct RouteStatistics {
     pub other_errors: u64,
     /// Those of `other_errors` whose visitor has waited for long.
     pub unanswered: u64,
-    /// The reason of the last request that was counted as 5xx or as unanswered.
+    /// The reason of the last request that was counted as 5xx.
     pub last_failure: types::route::RequestFailure,
+    /// The responses from 500 on, by the present task that has caused them.
+    pub failures_by_task: std::collections::BTreeMap<types::TaskId, u64>,
+    /// Requests with forwarding headers from a private address that is not trusted.
+    pub relayed: u64,
+    /// The address of a recent one of them.
+    pub relay: Option<std::net::IpAddr>,
     /// Histogram of durations: the upper bound of each bucket in seconds, and the number of
     /// requests in that bucket alone.
     pub durations: Vec<(f64, u64)>,

@@ -11,8 +11,8 @@ use futures::future::join_all;
 use futures::stream::{self, LocalBoxStream};
 use proto::containers::{WatchRequestsRequest, WatchRequestsResponse};
 use tonic::Code;
-use types::Node;
 use types::route::{LoggedRequest, ProxyStatus, RouteList, host_and_path};
+use types::{Node, Timestamp};
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -21,10 +21,12 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 #[command(after_help = "Examples:
   swarmctl route logs -f shop.example.com
   swarmctl route logs --tail 20
+  swarmctl route logs --failed --slow shop.example.com
 
 A line has the time in UTC, the node, the visitor, the method, the path, the status, the time until
 the response began, and the service. The status 499 means that the visitor did not wait for it.
-Each node keeps its last 4,096 requests, in memory and without queries.")]
+A failed or slow request also names its task. Each node keeps its last 4,096 requests, and the
+failed and slow ones of three days, all without their queries.")]
 pub(crate) struct Logs {
     /// Host of a route [default: all requests, with their hosts]
     #[arg(value_name = "HOST")]
@@ -35,6 +37,12 @@ pub(crate) struct Logs {
     /// Number of earlier requests to show [default: all]
     #[arg(short = 'n', long, value_name = "NUMBER")]
     tail: Option<usize>,
+    /// Show only requests with a status from 500 on
+    #[arg(long)]
+    failed: bool,
+    /// Show only requests that took a second or more; with --failed, show both kinds
+    #[arg(long)]
+    slow: bool,
 }
 
 /// A request, and the hostname of the node that has answered it.
@@ -69,15 +77,16 @@ impl Logs {
         };
         let print = |entries: &[Entry]| {
             let mut page = String::new();
-            for entry in entries {
-                let time = entry.request.time.to_string();
-                let clock = time.get("2026-01-01T".len().."2026-01-01T12:00:00".len());
-                let line = format!("{} {}", clock.unwrap_or_default(), entry.describe(&host));
-                output::push_line(&mut page, line);
+            let now = Timestamp::now();
+            for entry in entries.iter().filter(|entry| self.selects(&entry.request)) {
+                let time = show_time(entry.request.time, now);
+                output::push_line(&mut page, format!("{time} {}", entry.describe(&host)));
             }
             output::write(&page)
         };
-        let Reading { earlier, mut later, errors } = read(connection, &host, self.follow).await?;
+        let Reading { mut earlier, mut later, errors } =
+            read(connection, &host, self.follow).await?;
+        earlier.retain(|entry| self.selects(&entry.request));
         print(&earlier[earlier.len().saturating_sub(self.tail.unwrap_or(usize::MAX))..])?;
         if !self.follow {
             return Error::join(errors);
@@ -99,21 +108,34 @@ impl Logs {
         }
         Err(Error::Failed("no node sends its requests: see `swarmctl node ls`".to_owned()))
     }
+
+    fn selects(&self, request: &LoggedRequest) -> bool {
+        !(self.failed || self.slow)
+            || (self.failed && request.status >= 500)
+            || (self.slow && request.duration >= LoggedRequest::SLOW)
+    }
+}
+
+/// The time of day, after the date if it would be ambiguous.
+fn show_time(time: Timestamp, now: Timestamp) -> String {
+    let start = if now.since(time) < Duration::from_hours(24) { "2026-01-01T".len() } else { 0 };
+    time.to_string().chars().take("2026-01-01T12:00:00".len()).skip(start).collect()
 }
 
 impl Entry {
     /// The line without its time. It names the host of the request unless that is `selected_host`.
     /// The caller must escape it.
     pub(crate) fn describe(&self, selected_host: &str) -> String {
-        let LoggedRequest { duration, client, method, host, path, status, service, .. } =
+        let LoggedRequest { duration, client, method, host, path, status, service, task, .. } =
             &self.request;
         // A visitor must not add columns.
         let shown_host =
             if host == selected_host { String::new() } else { host.replace(' ', "%20") };
         let service = if service.is_empty() { "-" } else { service };
+        let task = task.as_ref().map(|name| format!(" {name}")).unwrap_or_default();
         let node = &self.node;
         format!(
-            "{node} {client} {method} {shown_host}{path} {status} {}ms {service}",
+            "{node} {client} {method} {shown_host}{path} {status} {}ms {service}{task}",
             duration.as_millis()
         )
     }
@@ -217,9 +239,16 @@ mod tests {
                 hostname: "vm".to_owned(),
                 addr,
                 is_down: false,
+                is_disconnected: false,
                 problem: String::new(),
             };
             assert_eq!(take_id(&mut nodes, &proxy), expected.id.to_string());
         }
+    }
+
+    #[test]
+    fn request_from_more_than_a_day_ago_has_its_date() {
+        let shown = |now| show_time(Timestamp::from_secs(3600), Timestamp::from_secs(now));
+        assert_eq!([shown(24 * 3600), shown(25 * 3600)], ["01:00:00", "1970-01-01T01:00:00"]);
     }
 }

@@ -1,5 +1,7 @@
 //! The latest requests, in a ring of fixed slots. Recording one allocates and formats nothing, and
 //! never waits, so a reader cannot slow down the proxy. It misses requests instead.
+//!
+//! Only a failed or slow request is also copied to a list, which the daemon fetches and keeps.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -9,13 +11,15 @@ use std::time::{Duration, Instant};
 use http::header::HOST;
 use http::{HeaderValue, Method, Request, Uri};
 use parking_lot::Mutex;
+use proxy_client::notable::{self, UNFETCHED_MAX};
 use proxy_client::{LOGGED_REQUESTS_MAX, LogEntry, LogPage, LogPosition};
 
 use crate::routes::Route;
+use crate::task::Task;
 
 const SLOTS: u64 = LOGGED_REQUESTS_MAX as u64;
-/// The limits for method, host and service. The path has the rest of the text.
-const TEXT_LIMITS: [usize; 4] = [16, 128, 64, TEXT_BYTES];
+/// The limits for method, host, service and task. The path has the rest of the text.
+const TEXT_LIMITS: [usize; 5] = [16, 128, 64, 96, TEXT_BYTES];
 const TEXT_BYTES: usize = 432;
 /// A slot this close to the newest one may have its number, but not yet its content.
 const UNWRITTEN_MAX: u64 = 64;
@@ -28,6 +32,8 @@ pub(crate) struct AccessLog {
     newest: AtomicU64,
     /// The request with the number N is at N modulo their count.
     slots: Box<[Mutex<Option<Slot>>]>,
+    /// The failed and slow requests that the daemon has not fetched.
+    notable: Mutex<Vec<LogEntry>>,
 }
 
 const _: () = assert!(size_of::<Mutex<Option<Slot>>>() <= 512);
@@ -40,8 +46,8 @@ struct Slot {
     duration: Duration,
     client: IpAddr,
     status: u16,
-    lengths: [u16; 4],
-    /// Method, host, service and path, one after the other.
+    lengths: [u16; 5],
+    /// Method, host, service, task and path, one after the other.
     text: [u8; TEXT_BYTES],
 }
 
@@ -56,6 +62,8 @@ pub(crate) struct Pending {
     pub(crate) client: IpAddr,
     /// Set if the request is forwarded to a service.
     pub(crate) route: Option<Arc<Route>>,
+    /// The last task that was tried.
+    pub(crate) task: Option<Arc<Task>>,
     pub(crate) status: u16,
 }
 
@@ -66,6 +74,7 @@ impl AccessLog {
             process: rand::random::<u64>().max(1),
             newest: AtomicU64::new(0),
             slots: (0..SLOTS).map(|_| Mutex::new(None)).collect(),
+            notable: Mutex::default(),
         }
     }
 
@@ -78,6 +87,7 @@ impl AccessLog {
             host: request.headers().get(HOST).cloned(),
             client,
             route: None,
+            task: None,
             status: ABANDONED,
         }
     }
@@ -98,7 +108,7 @@ impl AccessLog {
         };
         for number in first..=newest {
             match self.slot(number).lock().as_ref().filter(|slot| slot.number == number) {
-                Some(slot) => page.entries.push(slot.to_entry()),
+                Some(slot) => page.entries.push(slot.to_entry(self.process)),
                 // The next read begins here, and counts it as missed if it is still not written.
                 None if number > first && newest - number < UNWRITTEN_MAX => break,
                 None => page.missed += 1,
@@ -107,22 +117,53 @@ impl AccessLog {
         }
         page
     }
+
+    fn add_notable(&self, slot: &Slot) {
+        let entry = LogEntry { time_us: notable::now_us(), ..slot.to_entry(self.process) };
+        let mut entries = self.notable.lock();
+        entries.push(entry);
+        if entries.len() >= 2 * UNFETCHED_MAX {
+            notable::thin(&mut entries, UNFETCHED_MAX);
+        }
+    }
+
+    pub(crate) fn has_notable(&self) -> bool {
+        !self.notable.lock().is_empty()
+    }
+
+    pub(crate) fn take_notable(&self) -> Vec<LogEntry> {
+        std::mem::take(&mut self.notable.lock())
+    }
 }
 
 impl Drop for Pending {
     fn drop(&mut self) {
         let ended_at = Instant::now();
         let number = self.log.newest.fetch_add(1, Relaxed) + 1;
-        let Some(mut guard) = self.log.slot(number).try_lock() else { return };
-        let slot = guard.get_or_insert_with(|| Slot {
+        let blank = || Slot {
             number,
             ended_at,
             duration: Duration::ZERO,
             client: self.client,
             status: 0,
-            lengths: [0; 4],
+            lengths: [0; 5],
             text: [0; TEXT_BYTES],
-        });
+        };
+        let is_notable = self.status >= 500 || ended_at - self.started_at >= notable::SLOW;
+        let task = self.task.as_ref().filter(|_| is_notable).map_or("", |task| &task.name);
+        if let Some(mut guard) = self.log.slot(number).try_lock() {
+            self.write(guard.get_or_insert_with(blank), number, ended_at, task);
+        }
+        if is_notable {
+            let mut slot = blank();
+            self.write(&mut slot, number, ended_at, task);
+            self.log.add_notable(&slot);
+        }
+    }
+}
+
+impl Pending {
+    fn write(&self, slot: &mut Slot, number: u64, ended_at: Instant, task: &str) {
         slot.number = number;
         slot.ended_at = ended_at;
         slot.duration = ended_at - self.started_at;
@@ -131,8 +172,13 @@ impl Drop for Pending {
         let in_uri = || self.uri.host().unwrap_or_default().as_bytes();
         let host = self.host.as_ref().map_or_else(in_uri, HeaderValue::as_bytes);
         let service = self.route.as_ref().map_or("", |route| &route.balancer.spec.name);
-        let texts =
-            [self.method.as_str().as_bytes(), host, service.as_bytes(), self.uri.path().as_bytes()];
+        let texts = [
+            self.method.as_str().as_bytes(),
+            host,
+            service.as_bytes(),
+            task.as_bytes(),
+            self.uri.path().as_bytes(),
+        ];
         let mut start = 0;
         for (index, text) in texts.into_iter().enumerate() {
             let length = text.len().min(TEXT_LIMITS[index]).min(TEXT_BYTES - start);
@@ -144,9 +190,9 @@ impl Drop for Pending {
 }
 
 impl Slot {
-    fn to_entry(&self) -> LogEntry {
+    fn to_entry(&self, process: u64) -> LogEntry {
         let mut rest = &self.text[..];
-        let [method, host, service, path] = self.lengths.map(|length| {
+        let [method, host, service, task, path] = self.lengths.map(|length| {
             let text = rest.split_off(..usize::from(length)).unwrap_or_default();
             String::from_utf8_lossy(text).into_owned()
         });
@@ -159,6 +205,9 @@ impl Slot {
             path,
             status: self.status.into(),
             service,
+            task,
+            position: LogPosition { process, number: self.number },
+            time_us: 0,
         }
     }
 }
@@ -195,5 +244,23 @@ mod tests {
         record(log, "/next");
         let third = log.read(second.end);
         assert_eq!((third.missed, third.entries[0].path.as_str()), (1, "/next"));
+    }
+
+    #[test]
+    fn failed_and_slow_requests_wait_for_the_daemon_in_a_bounded_list() {
+        let log: &AccessLog = Box::leak(Box::new(AccessLog::new()));
+        let record = |path: &str, status, duration: Duration| {
+            let mut pending = log.begin(&Request::get(path).body(()).unwrap(), [0; 4].into());
+            pending.status = status;
+            pending.started_at -= duration;
+        };
+        record("/failed?secret", 500, Duration::ZERO);
+        record("/missing", 404, Duration::ZERO);
+        record("/slow?secret", 200, notable::SLOW);
+        (0..10 * UNFETCHED_MAX).for_each(|_| record("/flood", 500, Duration::ZERO));
+        let mut paths = Vec::from_iter(log.take_notable().into_iter().map(|entry| entry.path));
+        assert!(paths.len() <= 2 * UNFETCHED_MAX && !log.has_notable());
+        paths.dedup();
+        assert_eq!(paths, ["/failed", "/slow", "/flood"]);
     }
 }

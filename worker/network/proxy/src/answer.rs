@@ -30,9 +30,10 @@ use crate::redirect::{self, Visit};
 use crate::refusal::Refusal;
 use crate::routes::{Host, Route, Routes};
 use crate::state::State;
+use crate::task::Task;
 use crate::trial::{self, Decision, Side};
 use crate::upload::Upload;
-use crate::{gzip, target};
+use crate::{caching, gzip, target};
 
 /// How long a service has to answer an ACME challenge, before the proxy sends its own answer.
 const CHALLENGE_WAIT: Duration = Duration::from_secs(3);
@@ -52,13 +53,22 @@ enum Handling {
     Respond(Response<Download>),
     Forward {
         forward: Forward,
-        /// Whether the client uses HTTPS, which can end at a trusted load balancer.
-        is_https: bool,
+        reply: Reply,
         /// The proxy's own answer to an ACME challenge, if the service does not know it.
         solution: Option<String>,
         /// The checks of passwords that must succeed first.
         slow_checks: Vec<SlowCheck>,
     },
+}
+
+/// The facts about a request that affect the response of its task.
+struct Reply {
+    /// Whether the client uses HTTPS, which can end at a trusted load balancer.
+    is_https: bool,
+    /// Whether the request has passed a guard.
+    is_protected: bool,
+    /// See [`caching::translate_conditions`].
+    cached_tags: Option<HeaderValue>,
 }
 
 /// Not an `async fn`, because the future must not borrow `peer`.
@@ -82,8 +92,8 @@ pub(crate) fn answer(
             handling = Err(refusal);
         }
         let result = match &mut handling {
-            Ok(Handling::Forward { forward, is_https, solution, .. }) => {
-                let response = from_task(forward, *is_https);
+            Ok(Handling::Forward { forward, reply, solution, .. }) => {
+                let response = from_task(forward, reply, &mut logged.task);
                 match solution.take() {
                     None => response.await,
                     Some(solution) => Ok(Box::pin(response_or_solution(response, solution)).await),
@@ -164,6 +174,9 @@ fn decide(
         Err(_) => None,
     };
     let route = route?;
+    if !is_trusted && headers::is_relayed(request.headers(), peer.address) {
+        route.counters.stable.count_relayed(peer.address);
+    }
     let is_https = peer.is_tls || (is_trusted && headers::was_https(request.headers()));
     if let Some(other_host) = &route.spec.redirect {
         logged.route = Some(Arc::clone(route));
@@ -173,9 +186,9 @@ fn decide(
     if host.has_tls && !is_https && !has_challenge_route {
         // Without a certificate, the redirect would lead to a failing handshake.
         state.keys.load().get(&host.name, state).ok_or(Refusal::NoCertificate)?;
-        return redirect::to_https(&routes, &name, uri).map(Handling::Respond);
+        return redirect::to_own_https(&routes, &name, &request).map(Handling::Respond);
     }
-    let slow_checks = pass_guards(state, &routes, (host, route), peer, &mut request, logged)?;
+    let checks = pass_guards(state, &routes, (host, route), peer, &mut request, logged)?;
     logged.route = Some(Arc::clone(route));
     let visitor_text = visitor.and_then(|address| address.to_string().try_into().ok());
     let origin = Origin {
@@ -185,13 +198,16 @@ fn decide(
         is_tls: is_https,
         is_trusted,
     };
-    let outgoing = to_outgoing(request, route, &origin, &peer.logins)?;
+    let mut outgoing = to_outgoing(request, route, &origin, &peer.logins)?;
+    let cached_tags =
+        route.spec.compresses.then(|| caching::translate_conditions(&mut outgoing.head)).flatten();
+    let reply = Reply { is_https, is_protected: checks.is_some(), cached_tags };
     let forward = to_forward(state, route, outgoing, logged);
-    Ok(Handling::Forward { forward, is_https, solution, slow_checks })
+    Ok(Handling::Forward { forward, reply, solution, slow_checks: checks.unwrap_or_default() })
 }
 
 /// Checks a request against the guard of its route, and against that of a route whose path it
-/// resembles. After a refusal, `logged` has the route that has refused.
+/// resembles. After a refusal, `logged` has the route that has refused. `None` means no guard.
 fn pass_guards(
     state: &State,
     routes: &Routes,
@@ -199,7 +215,7 @@ fn pass_guards(
     peer: &Peer,
     request: &mut Request<Incoming>,
     logged: &mut Pending,
-) -> Result<Vec<SlowCheck>, Refusal> {
+) -> Result<Option<Vec<SlowCheck>>, Refusal> {
     let own = Some(route).filter(|route| route.guard.is_some());
     let lookalike = host.guarded_lookalike(request.uri().path());
     let guarded = [own, lookalike.filter(|other| !Arc::ptr_eq(other, route))];
@@ -214,7 +230,7 @@ fn pass_guards(
             logged.route = Some(Arc::clone(route));
             // A visitor without permission, or maintenance, is no failure of the route.
             if refusal.failure().is_some() {
-                route.counters.stable.count_refusal(*refusal, Duration::ZERO);
+                route.counters.stable.count_outcome(Err(*refusal), None, Duration::ZERO);
             }
         });
         slow_checks.extend(checked?);
@@ -222,7 +238,7 @@ fn pass_guards(
     if guarded.into_iter().flatten().any(|route| route.spec.passwords.is_some()) {
         request.headers_mut().remove(AUTHORIZATION);
     }
-    Ok(slow_checks)
+    Ok(guarded.iter().any(Option::is_some).then_some(slow_checks))
 }
 
 async fn run_checks(state: &'static State, checks: Vec<SlowCheck>) -> Result<(), Refusal> {
@@ -342,20 +358,25 @@ fn side_and_selector(route: &Route, head: &Parts, visitor: IpAddr) -> (Decision,
     (decision.unwrap_or_default(), address_hash.unwrap_or_else(rand::random))
 }
 
-async fn from_task(forward: &mut Forward, is_https: bool) -> Result<Response<Download>, Refusal> {
+async fn from_task(
+    forward: &mut Forward,
+    reply: &Reply,
+    tried: &mut Option<Arc<Task>>,
+) -> Result<Response<Download>, Refusal> {
     let Ok(permit) = forward.state.request_permits.try_acquire() else {
         forward.state.warn(format_args!("too many open requests"));
         // A trial must not blame its candidates for this.
-        forward.count(Side::Stable, Err(Refusal::Unavailable));
+        forward.count(Side::Stable, Err(Refusal::Unavailable), None);
         return Err(Refusal::Unavailable);
     };
     if forward.decision.is_copied {
         forward.shadow();
     }
-    let mut response = forward.run().await?;
+    let mut response = forward.run(tried).await?;
     response.body_mut().permit = Some(permit); // The request counts until its body is dropped.
     *response.version_mut() = Version::HTTP_11;
     let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
+    let is_unchanged = response.status() == StatusCode::NOT_MODIFIED;
     let headers = response.headers_mut();
     let protocol = if is_upgrade { headers.remove(UPGRADE) } else { None };
     headers::rewrite_response(headers);
@@ -363,11 +384,17 @@ async fn from_task(forward: &mut Forward, is_https: bool) -> Result<Response<Dow
         headers::set_upgrade(headers, protocol);
     }
     if let Some(cookie_value) = forward.decision.new_cookie {
-        trial::set_cookie(headers, cookie_value, is_https);
+        trial::set_cookie(headers, cookie_value, reply.is_https);
+    }
+    if reply.is_protected {
+        caching::make_private(headers);
+    }
+    if is_unchanged && let Some(cached_tags) = &reply.cached_tags {
+        caching::confirm_cached(headers, cached_tags);
     }
     if forward.route.spec.compresses
         && gzip::mark(&mut response)
-        && gzip::is_accepted(&forward.request.head)
+        && headers::accepts_gzip(&forward.request.head)
     {
         forward.state.compressors.apply(&mut response);
     }

@@ -1,12 +1,16 @@
 //! Counts the responses of one side of a route: its old version, or the new one in a trial.
 
-use std::sync::atomic::{AtomicI32, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use http::StatusCode;
+use parking_lot::Mutex;
 use proxy_client::{DURATION_BOUNDS, FailureKind, RouteCounts, STATUS_CLASSES};
 
 use crate::refusal::Refusal;
+use crate::task::Task;
 use crate::trial::Side;
 
 /// Browsers cancel many requests that they no longer need. Only a visitor who has waited for this
@@ -20,27 +24,55 @@ pub(crate) struct Counters {
     duration_sum_us: AtomicU64,
     other_errors: AtomicU64,
     unanswered: AtomicU64,
-    /// A [`FailureKind`].
-    last_failure: AtomicI32,
-    last_status: AtomicU32,
+    failures: Mutex<Failures>,
+    relayed: AtomicU64,
+    relay: Mutex<Option<IpAddr>>,
+    /// Whether `relay` was set since the last reading. Until the next, no request needs its lock.
+    has_new_relay: AtomicBool,
+}
+
+#[derive(Default)]
+struct Failures {
+    last: Option<FailureKind>,
+    last_status: u16,
+    by_task: Vec<(Arc<Task>, u64)>,
 }
 
 impl Counters {
-    /// Counts the response of a task.
-    pub(crate) fn count_response(&self, status: StatusCode, duration: Duration) {
-        if status.as_u16() >= 500 {
-            self.last_status.store(status.as_u16().into(), Relaxed);
-            self.last_failure.store(FailureKind::Status.into(), Relaxed);
+    /// Counts the response of a task, or the proxy's own answer. `task` is the last that was tried.
+    pub(crate) fn count_outcome(
+        &self,
+        outcome: Result<StatusCode, Refusal>,
+        task: Option<&Arc<Task>>,
+        duration: Duration,
+    ) {
+        let failure = match outcome {
+            Ok(status) => (status.as_u16() >= 500).then_some(FailureKind::Status),
+            Err(refusal) => refusal.failure(),
+        };
+        if failure.is_some() {
+            let mut failures = self.failures.lock();
+            failures.last = failure;
+            if let Ok(status) = outcome {
+                failures.last_status = status.as_u16();
+            }
+            if let Some(task) = task {
+                match failures.by_task.iter_mut().find(|(known, _)| Arc::ptr_eq(known, task)) {
+                    Some((_, count)) => *count += 1,
+                    None => failures.by_task.push((Arc::clone(task), 1)),
+                }
+            }
         }
-        self.count(status, duration);
+        self.count(outcome.unwrap_or_else(Refusal::status), duration);
     }
 
-    /// Counts a request that the proxy has answered itself.
-    pub(crate) fn count_refusal(&self, refusal: Refusal, duration: Duration) {
-        if let Some(kind) = refusal.failure() {
-            self.last_failure.store(kind.into(), Relaxed);
+    /// Counts a request that seems to come through a load balancer which is not trusted.
+    pub(crate) fn count_relayed(&self, relay: IpAddr) {
+        if !self.has_new_relay.load(Relaxed) {
+            self.has_new_relay.store(true, Relaxed);
+            *self.relay.lock() = Some(relay);
         }
-        self.count(refusal.status(), duration);
+        self.relayed.fetch_add(1, Relaxed);
     }
 
     fn count(&self, status: StatusCode, duration: Duration) {
@@ -56,7 +88,6 @@ impl Counters {
         self.count(StatusCode::from_u16(499).expect("it has three digits"), duration);
         self.count_other_error();
         if duration >= PATIENCE {
-            self.last_failure.store(FailureKind::Abandoned.into(), Relaxed);
             self.unanswered.fetch_add(1, Relaxed);
         }
     }
@@ -72,6 +103,10 @@ impl Counters {
 
     pub(crate) fn read(&self, service: String, route: String, side: Side) -> RouteCounts {
         let read = |counts: &[AtomicU64]| counts.iter().map(|count| count.load(Relaxed)).collect();
+        let mut failures = self.failures.lock();
+        failures.by_task.retain(|(task, _)| !task.is_removed());
+        let by_task = failures.by_task.iter().map(|(task, count)| (task.id.clone(), *count));
+        self.has_new_relay.store(false, Relaxed);
         RouteCounts {
             service,
             route,
@@ -81,8 +116,11 @@ impl Counters {
             duration_sum: self.duration_sum_us.load(Relaxed) as f64 / 1e6,
             other_errors: self.other_errors.load(Relaxed),
             unanswered: self.unanswered.load(Relaxed),
-            last_failure: self.last_failure.load(Relaxed),
-            last_status: self.last_status.load(Relaxed),
+            last_failure: failures.last.unwrap_or_default().into(),
+            last_status: failures.last_status.into(),
+            failures_by_task: by_task.collect(),
+            relayed: self.relayed.load(Relaxed),
+            relay: self.relay.lock().map(|address| address.to_string()).unwrap_or_default(),
         }
     }
 }
@@ -95,18 +133,18 @@ mod tests {
     fn last_failure_outlasts_successes_and_mistakes_of_visitors() {
         let counters = Counters::default();
         let read = || {
-            counters.count_response(StatusCode::OK, Duration::ZERO);
-            counters.count_refusal(Refusal::InvalidBody, Duration::ZERO);
+            counters.count_outcome(Ok(StatusCode::OK), None, Duration::ZERO);
+            counters.count_outcome(Err(Refusal::InvalidBody), None, Duration::ZERO);
             counters.count_abandoned(PATIENCE / 2);
             let counts = counters.read(String::new(), String::new(), Side::Stable);
             (counts.last_failure(), counts.last_status, counts.unanswered)
         };
         assert_eq!(read(), (FailureKind::Unknown, 0, 0));
-        counters.count_refusal(Refusal::NoTask, Duration::ZERO);
+        counters.count_outcome(Err(Refusal::NoTask), None, Duration::ZERO);
         assert_eq!(read(), (FailureKind::NoTask, 0, 0));
-        counters.count_response(StatusCode::SERVICE_UNAVAILABLE, Duration::ZERO);
+        counters.count_outcome(Ok(StatusCode::SERVICE_UNAVAILABLE), None, Duration::ZERO);
         assert_eq!(read(), (FailureKind::Status, 503, 0));
         counters.count_abandoned(PATIENCE);
-        assert_eq!(read(), (FailureKind::Abandoned, 503, 1));
+        assert_eq!(read(), (FailureKind::Status, 503, 1));
     }
 }

@@ -23,9 +23,9 @@ use crate::state::State;
 use crate::task::{IDLE_TIMEOUT, Load, Task};
 use crate::upload::{Progress, Stage, Upload, UploadState};
 
-/// Longest pause in an upload before the response begins. Later pauses are not limited, because
-/// they are normal for bidirectional streams.
-const UPLOAD_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The time for which an upload may pause before the response begins, if the route's timeout is
+/// shorter. Later pauses are not limited, because they are normal for bidirectional streams.
+const UPLOAD_PAUSE: Duration = Duration::from_secs(60);
 
 /// Time in which the last task that can serve a request must accept a connection. A lost packet or
 /// a full listen queue costs a second or more, until the kernel tries again.
@@ -231,12 +231,13 @@ async fn wait_for_expiry(
     timeout: Option<Duration>,
 ) -> Refusal {
     let timeout = timeout.unwrap_or(Duration::MAX);
+    let pause_max = timeout.max(UPLOAD_PAUSE);
     let without_body = UploadState { stage: Stage::Complete, since: sent };
     loop {
         let UploadState { stage, since } = progress.map_or(without_body, |shared| *shared.lock());
         let (limit, refusal) = match stage {
-            Stage::AwaitsClient => (UPLOAD_PAUSE_MAX, Refusal::SlowUpload),
-            Stage::AwaitsTask => (UPLOAD_PAUSE_MAX, Refusal::Timeout),
+            Stage::AwaitsClient => (pause_max, Refusal::SlowUpload),
+            Stage::AwaitsTask => (pause_max, Refusal::Timeout),
             Stage::Complete => (timeout, Refusal::Timeout),
             Stage::Broken => return Refusal::InvalidBody,
         };
@@ -257,14 +258,29 @@ mod tests {
     async fn stalled_upload_blames_the_side_that_pauses() {
         let timeout = Duration::from_secs(7);
         for (stage, refusal, limit) in [
-            (Stage::AwaitsClient, Refusal::SlowUpload, UPLOAD_PAUSE_MAX),
-            (Stage::AwaitsTask, Refusal::Timeout, UPLOAD_PAUSE_MAX),
+            (Stage::AwaitsClient, Refusal::SlowUpload, UPLOAD_PAUSE),
+            (Stage::AwaitsTask, Refusal::Timeout, UPLOAD_PAUSE),
             (Stage::Complete, Refusal::Timeout, timeout),
         ] {
             let start = tokio::time::Instant::now();
             let upload = Arc::new(UploadState { stage, since: start.into() }.into());
             assert_eq!(wait_for_expiry(start.into(), Some(&upload), Some(timeout)).await, refusal);
             assert_eq!(start.elapsed().as_secs(), limit.as_secs());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn longer_timeout_of_the_route_also_governs_a_pause_in_the_upload() {
+        let hour = Duration::from_hours(1);
+        for stage in [Stage::AwaitsClient, Stage::AwaitsTask] {
+            for (timeout, hours) in [(Some(hour), 1), (None, 24)] {
+                let start = tokio::time::Instant::now();
+                let upload = Arc::new(UploadState { stage, since: start.into() }.into());
+                let expiry = wait_for_expiry(start.into(), Some(&upload), timeout);
+                let expired = tokio::time::timeout(24 * hour, expiry).await;
+                assert_eq!(expired.is_ok(), timeout.is_some());
+                assert_eq!(start.elapsed().as_secs(), hours * hour.as_secs());
+            }
         }
     }
 }

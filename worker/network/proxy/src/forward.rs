@@ -69,8 +69,12 @@ impl Drop for Forward {
 }
 
 impl Forward {
-    /// Tries tasks until one responds, and counts the result.
-    pub(crate) async fn run(&mut self) -> Result<Response<Download>, Refusal> {
+    /// Tries tasks until one responds, and counts the result. `tried` always has the last task,
+    /// also if the client leaves and this future is dropped.
+    pub(crate) async fn run(
+        &mut self,
+        tried: &mut Option<Arc<Task>>,
+    ) -> Result<Response<Download>, Refusal> {
         let mut failed = Vec::new();
         let mut side = self.decision.side();
         let mut refusal = Refusal::NoTask;
@@ -81,9 +85,10 @@ impl Forward {
         {
             if next_side != side && !failed.is_empty() {
                 // Counts the failure for this side, or a response of the other side would hide it.
-                self.count(side, Err(refusal));
+                self.count(side, Err(refusal), failed.last());
             }
             side = next_side;
+            *tried = Some(Arc::clone(&task));
             if side == Side::Candidate {
                 self.first_candidate.get_or_insert_with(|| Arc::clone(&task));
             }
@@ -100,7 +105,7 @@ impl Forward {
             };
             match result {
                 Ok(mut response) => {
-                    self.count(side, Ok(response.status()));
+                    self.count(side, Ok(response.status()), Some(&task));
                     let candidate = (side == Side::Candidate).then(|| Arc::clone(&task));
                     response.body_mut().tally =
                         Tally::new(&self.route.counters, candidate, &response);
@@ -116,7 +121,7 @@ impl Forward {
             }
             failed.push(task);
         }
-        self.count(side, Err(refusal));
+        self.count(side, Err(refusal), failed.last());
         Err(refusal)
     }
 
@@ -181,12 +186,15 @@ impl Forward {
     }
 
     /// Counts the status of a task's response, or the proxy's own answer.
-    pub(crate) fn count(&mut self, side: Side, outcome: Result<StatusCode, Refusal>) {
+    pub(crate) fn count(
+        &mut self,
+        side: Side,
+        outcome: Result<StatusCode, Refusal>,
+        task: Option<&Arc<Task>>,
+    ) {
         self.awaited = None;
-        let Some(counters) = self.counters(side) else { return };
-        match outcome {
-            Ok(status) => counters.count_response(status, self.start.elapsed()),
-            Err(refusal) => counters.count_refusal(refusal, self.start.elapsed()),
+        if let Some(counters) = self.counters(side) {
+            counters.count_outcome(outcome, task, self.start.elapsed());
         }
     }
 
@@ -232,11 +240,11 @@ impl Forward {
     /// Sends a shadow copy, and reads its response only to count it.
     async fn run_and_discard(mut self) {
         let limit = COPY_TIMEOUT.max(Duration::from_millis(self.route.spec.timeout_ms));
-        match timeout(limit, self.run()).await {
+        match timeout(limit, self.run(&mut None)).await {
             // An endless response is no error.
             Ok(Ok(response)) => _ = timeout(COPY_TIMEOUT, discard(response.into_body())).await,
             Ok(Err(_)) => {} // `run` has counted the refusal.
-            Err(_elapsed) => self.count(self.decision.side(), Err(Refusal::Timeout)),
+            Err(_elapsed) => self.count(self.decision.side(), Err(Refusal::Timeout), None),
         }
     }
 }

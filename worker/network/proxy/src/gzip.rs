@@ -5,16 +5,16 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use flate2::{Compress, Compression, FlushCompress};
 use http::header::{
-    ACCEPT_ENCODING, ACCEPT_RANGES, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE,
-    CONTENT_TYPE, ETAG, RANGE, VARY,
+    ACCEPT_RANGES, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE,
+    VARY,
 };
-use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use hyper::body::{Body, Frame};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::body::Download;
+use crate::caching;
 use crate::headers::{elements, has_element};
 
 /// The fastest level that adapts its codes to the text. Level 1 of zlib-rs does not.
@@ -49,20 +49,6 @@ impl Default for Compressors {
     fn default() -> Self {
         Self { permits: Semaphore::new(COMPRESSORS_MAX), idle: Mutex::default() }
     }
-}
-
-/// Whether the response to this request may be compressed. It has no body after `HEAD`, and a client
-/// that asks for a range counts the bytes of the original.
-pub(crate) fn is_accepted(request: &Parts) -> bool {
-    let names_gzip = |element: &[u8]| {
-        let mut parts = element.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
-        let is_zero = |weight: &[u8]| weight.iter().all(|byte| b"qQ=0.".contains(byte));
-        parts.next().is_some_and(|coding| coding.eq_ignore_ascii_case(b"gzip"))
-            && !parts.any(is_zero)
-    };
-    request.method != Method::HEAD
-        && !request.headers.contains_key(RANGE)
-        && elements(&request.headers, &ACCEPT_ENCODING, b',').any(names_gzip)
 }
 
 /// Marks a response that compression would change with `Vary`, so that caches keep both forms apart.
@@ -115,11 +101,7 @@ impl Compressors {
         for name in ["content-md5", "content-digest", "repr-digest", "digest"] {
             headers.remove(name);
         }
-        if let Some(tag) = headers.get_mut(ETAG).filter(|tag| !tag.as_bytes().starts_with(b"W/"))
-            && let Ok(weak) = HeaderValue::try_from([b"W/", tag.as_bytes()].concat())
-        {
-            *tag = weak;
-        }
+        caching::tag_as_compressed(headers);
         let reused = self.idle.lock().pop();
         let compressor =
             reused.unwrap_or_else(|| Compress::new_gzip(Compression::new(LEVEL), WINDOW_BITS));
@@ -220,7 +202,7 @@ mod tests {
         ] {
             let (mut head, ()) = http::Request::new(()).into_parts();
             head.headers = headers(lines);
-            assert_eq!(is_accepted(&head), expected, "{lines}");
+            assert_eq!(crate::headers::accepts_gzip(&head), expected, "{lines}");
         }
     }
 

@@ -3,9 +3,11 @@
 use std::net::{IpAddr, SocketAddr};
 
 use http::header::{
-    CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, HOST, TE, TRANSFER_ENCODING, UPGRADE,
+    ACCEPT_ENCODING, CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, HOST, RANGE, TE,
+    TRANSFER_ENCODING, UPGRADE,
 };
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 use crate::refusal::Refusal;
 
@@ -100,6 +102,36 @@ pub(crate) fn was_https(headers: &HeaderMap) -> bool {
     first_scheme.is_some_and(|scheme| {
         [&b"https"[..], b"wss"].iter().any(|secure| scheme.eq_ignore_ascii_case(secure))
     })
+}
+
+/// Whether a request seems to come through a load balancer in a private network. A public address
+/// does not count, because anybody can send such headers.
+pub(crate) fn is_relayed(headers: &HeaderMap, peer: IpAddr) -> bool {
+    let is_private = match peer {
+        // 100.64.0.0/10 is the shared address space of RFC 6598, which VPNs and clouds use.
+        IpAddr::V4(address) => {
+            address.is_private()
+                || address.is_link_local()
+                || matches!(address.octets(), [100, 64..128, ..])
+        }
+        IpAddr::V6(address) => address.is_unique_local() || address.is_unicast_link_local(),
+    };
+    (is_private || peer.is_loopback())
+        && (headers.contains_key(FORWARDED_FOR) || headers.contains_key(FORWARDED_PROTO))
+}
+
+/// Whether the response to this request may be compressed. It has no body after `HEAD`, and a client
+/// that asks for a range counts the bytes of the original.
+pub(crate) fn accepts_gzip(request: &Parts) -> bool {
+    let names_gzip = |element: &[u8]| {
+        let mut parts = element.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
+        let is_zero = |weight: &[u8]| weight.iter().all(|byte| b"qQ=0.".contains(byte));
+        parts.next().is_some_and(|coding| coding.eq_ignore_ascii_case(b"gzip"))
+            && !parts.any(is_zero)
+    };
+    request.method != Method::HEAD
+        && !request.headers.contains_key(RANGE)
+        && elements(&request.headers, &ACCEPT_ENCODING, b',').any(names_gzip)
 }
 
 pub(crate) fn expects_continue(headers: &HeaderMap) -> bool {
@@ -239,7 +271,7 @@ fn remove_connection_options(headers: &mut HeaderMap) {
     }
 }
 
-fn remove_where(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
+pub(crate) fn remove_where(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
     let unwanted = headers.keys().filter(|name| is_unwanted(name.as_str()));
     for name in unwanted.cloned().collect::<Vec<_>>() {
         headers.remove(name);
@@ -247,13 +279,32 @@ fn remove_where(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
 }
 
 /// Turns several headers with this name into one. Joining valid values cannot fail.
-fn join(headers: &mut HeaderMap, name: HeaderName, separator: &[u8]) {
+pub(crate) fn join(headers: &mut HeaderMap, name: HeaderName, separator: &[u8]) {
     let all = headers.get_all(&name);
     let has_several = all.iter().nth(1).is_some();
     if has_several {
         let values: Vec<_> = all.iter().map(HeaderValue::as_bytes).collect();
         if let Ok(joined) = HeaderValue::try_from(values.join(separator)) {
             headers.insert(name, joined);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_private_addresses_count_as_load_balancers() {
+        let headers = HeaderMap::from_iter([(FORWARDED_PROTO, HeaderValue::from_static("https"))]);
+        for (peers, expected) in [
+            ("10.0.0.1 172.16.0.1 192.168.0.1 100.64.0.1 127.0.0.1 fd00::1 ::1", true),
+            ("203.0.113.1 100.128.0.1 2001:db8::1", false),
+        ] {
+            for peer in peers.split(' ').map(|text| text.parse().unwrap()) {
+                assert_eq!(is_relayed(&headers, peer), expected, "{peer}");
+                assert!(!is_relayed(&HeaderMap::new(), peer));
+            }
         }
     }
 }

@@ -12,6 +12,7 @@ mod answer;
 mod balancer;
 mod batch;
 mod body;
+mod caching;
 mod clients;
 mod connection;
 mod counters;

@@ -121,7 +121,9 @@ async fn sweep(state: &State) {
         state.routes.load().tasks().for_each(|task| task.sweep(now));
         if phase != Phase::Serving {
             let retired_since = *retired_at.get_or_insert(now);
-            if state.clients.count() == 0 || now - retired_since >= RETIREMENT_MAX {
+            // While there is a daemon, it still fetches the last failed and slow requests.
+            let is_fetched = phase == Phase::Stale || !state.access_log.has_notable();
+            if (state.clients.count() == 0 && is_fetched) || now - retired_since >= RETIREMENT_MAX {
                 return;
             }
         }
@@ -204,6 +206,7 @@ impl Process {
             keys: request.wants_handover.then(|| state.keys.load().export()),
             failure: String::new(),
             log: request.log_after.map(|after| state.access_log.read(after)),
+            notable: state.access_log.take_notable(),
             knows_guards: true,
         };
         let handed_over: &[OwnedFd] = if request.wants_handover { &self.listeners } else { &[] };

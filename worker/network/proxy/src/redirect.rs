@@ -1,18 +1,29 @@
 //! The redirects of the proxy: to HTTPS, and to another host. Both keep path and query.
 
 use http::header::LOCATION;
-use http::{Response, StatusCode, Uri};
+use http::{Request, Response, StatusCode, Uri};
 
 use crate::body::Download;
 use crate::refusal::Refusal;
 use crate::routes::{Host, Routes};
-use crate::target;
+use crate::{headers, target};
 
-pub(crate) fn to_https(
+/// Sends a request over plain HTTP to its own URL with HTTPS. Behind a load balancer that ends TLS
+/// and is not trusted, that is a loop, so the body names its cause.
+pub(crate) fn to_own_https<B>(
     routes: &Routes,
     host: &str,
-    uri: &Uri,
+    request: &Request<B>,
 ) -> Result<Response<Download>, Refusal> {
+    let mut response = to_https(routes, host, request.uri())?;
+    if headers::was_https(request.headers()) {
+        let cause = "X-Forwarded-Proto only counts from the addresses of --route-trusted-proxy\n";
+        *response.body_mut() = Download::from_text(cause);
+    }
+    Ok(response)
+}
+
+fn to_https(routes: &Routes, host: &str, uri: &Uri) -> Result<Response<Download>, Refusal> {
     to("https", host, Some(routes.https_port).filter(|port| *port != 443), uri)
 }
 

@@ -22,6 +22,7 @@ const SILENT_SWEEPS: u8 = 3;
 
 pub(crate) struct Task {
     pub(crate) id: String,
+    pub(crate) name: String,
     pub(crate) node: String,
     pub(crate) address: Ipv4Addr,
     /// Hash of the ID, for session affinity.
@@ -47,6 +48,7 @@ impl Task {
     pub(crate) fn new(backend: &Backend) -> Self {
         Self {
             id: backend.task.clone(),
+            name: backend.name.clone(),
             node: backend.node.clone(),
             address: backend.address.into(),
             hash: hash(backend.task.as_bytes()),

@@ -1,10 +1,11 @@
 //! Decides which side of a trial (a canary or blue-green deployment) receives a request. A cookie
 //! gives each visitor a number below 100. At a share of 30 %, 0 to 29 reach the candidates.
 
-use http::header::{CACHE_CONTROL, COOKIE, SET_COOKIE};
-use http::{HeaderMap, HeaderValue};
+use http::HeaderMap;
+use http::header::{COOKIE, SET_COOKIE};
 use proxy_client::{Match, Trial};
 
+use crate::caching;
 use crate::headers::elements;
 
 const COOKIE_NAME: &str = "swarm-trial";
@@ -85,17 +86,7 @@ pub fn set_cookie(headers: &mut HeaderMap, number: u32, is_tls: bool) {
     let secure = if is_tls { "; Secure" } else { "" };
     let cookie = format!("{COOKIE_NAME}={number}; Path=/; HttpOnly; SameSite=Lax{secure}");
     headers.append(SET_COOKIE, cookie.try_into().expect("it is printable"));
-    // `private` replaces the directives for shared caches.
-    let mut directives = b"private".to_vec();
-    for directive in elements(headers, &CACHE_CONTROL, b',') {
-        let lower = directive.to_ascii_lowercase();
-        if !matches!(&*lower, b"" | b"public" | b"private") && !lower.starts_with(b"s-maxage") {
-            directives.extend(b", ".iter().chain(directive));
-        }
-    }
-    // Parts of valid headers form a valid one. Otherwise, no caching would be the safe choice.
-    let value = directives.try_into().unwrap_or(HeaderValue::from_static("no-store"));
-    headers.insert(CACHE_CONTROL, value);
+    caching::make_private(headers);
 }
 
 fn has_match(headers: &HeaderMap, wanted: &Match) -> bool {

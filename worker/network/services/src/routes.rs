@@ -107,10 +107,15 @@ fn route_statistics(counts: RouteCounts) -> Option<RouteStatistics> {
         FailureKind::NoTask => RequestFailure::NoTask,
         FailureKind::Overloaded => RequestFailure::Overloaded,
         FailureKind::Timeout => RequestFailure::Timeout,
-        FailureKind::Abandoned => RequestFailure::Abandoned,
         FailureKind::MissingPasswords => RequestFailure::MissingPasswords,
     };
+    let by_task = counts.failures_by_task.into_iter();
     Some(RouteStatistics {
+        failures_by_task: by_task
+            .filter_map(|(id, count)| Some((id.parse().ok()?, count)))
+            .collect(),
+        relayed: counts.relayed,
+        relay: counts.relay.parse().ok(),
         last_failure,
         unanswered: counts.unanswered,
         service: counts.service.parse().ok()?,
@@ -243,6 +248,7 @@ fn backend(task: &TaskEndpoint, ingress: NetworkId) -> Option<Backend> {
     Some(Backend {
         address: ipv4.into(),
         task: task.task.to_string(),
+        name: task.name.clone(),
         node: task.node.to_string(),
         is_candidate: task.is_candidate,
         other_routes: task.other_routes.iter().map(proxy_route).collect(),

@@ -50,4 +50,13 @@ pub struct LogEntry {
     /// Empty if the process has answered by itself.
     #[prost(string, tag = "8")]
     pub service: String,
+    /// The name of the last task that was tried. Only [notable](crate::notable) requests have it.
+    #[prost(string, tag = "9")]
+    pub task: String,
+    #[prost(message, required, tag = "10")]
+    pub position: LogPosition,
+    /// The time of the response since the Unix epoch. Only set for an entry that leaves the ring of
+    /// the process as a notable one, where an age would become wrong.
+    #[prost(uint64, tag = "11")]
+    pub time_us: u64,
 }

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::kept_log::KeptLog;
+use crate::notable::now_us;
 use crate::{Keys, LogPage, LogPosition, ProgramSource, Service, Status, Table};
 
 /// Longest time for which a call waits for the proxy process.
@@ -14,7 +16,8 @@ pub(crate) const WAIT_MAX: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub struct Options {
     pub program: ProgramSource,
-    /// The Unix socket on which the process listens for the daemon. Its directory must exist.
+    /// The Unix socket on which the process listens for the daemon. Its directory must exist,
+    /// and also gets the file with the failed and slow requests.
     pub socket: PathBuf,
 }
 
@@ -35,6 +38,7 @@ pub struct Proxy {
     desired: watch::Sender<Desired>,
     outcome: watch::Receiver<Outcome>,
     log_reads: mpsc::Sender<LogRead>,
+    kept: Arc<KeptLog>,
 }
 
 /// A call of [`Proxy::read_log`], and the channel for its result.
@@ -67,8 +71,15 @@ impl Proxy {
         let (desired, desired_receiver) = watch::channel(Desired::default());
         let (outcome_sender, outcome) = watch::channel(Outcome::default());
         let (log_reads, log_read_receiver) = mpsc::channel(1);
-        let service = Service::new(options, desired_receiver, outcome_sender, log_read_receiver);
-        (Self { desired, outcome, log_reads }, service)
+        let kept = Arc::new(KeptLog::new(options.socket.with_extension("requests")));
+        let service = Service::new(
+            options,
+            desired_receiver,
+            outcome_sender,
+            log_read_receiver,
+            Arc::clone(&kept),
+        );
+        (Self { desired, outcome, log_reads, kept }, service)
     }
 
     /// Starts or changes the proxy; `None` ends it. A port that another program uses is not an
@@ -111,6 +122,15 @@ impl Proxy {
         Some(status)
     }
 
+    /// The first page of a reader: the latest requests, after the earlier failed and slow ones.
+    pub async fn read_whole_log(&self) -> Result<LogPage, Error> {
+        let page = self.read_log(LogPosition::default()).await?;
+        let kept = Arc::clone(&self.kept);
+        let reading = tokio::task::spawn_blocking(move || kept.complete(page, now_us()));
+        let failed = |error| Error::Failed(format!("failed to read the kept requests: {error}"));
+        reading.await.map_err(|_| Error::Ended)?.map_err(failed)
+    }
+
     /// The requests that the process has answered after a position. There are none while no process
     /// runs.
     pub async fn read_log(&self, after: LogPosition) -> Result<LogPage, Error> {
@@ -149,7 +169,8 @@ mod tests {
         let (_service, outcome) = watch::channel(Outcome { call_number: 0, status });
         let desired = Desired { table: Some(Arc::default()), ..Desired::default() };
         let log_reads = mpsc::channel(1).0;
-        let proxy = Proxy { desired: watch::Sender::new(desired), outcome, log_reads };
+        let kept = Arc::new(KeptLog::new(PathBuf::new()));
+        let proxy = Proxy { desired: watch::Sender::new(desired), outcome, log_reads, kept };
         let status = proxy.status().await.unwrap();
         assert_eq!((status.routes, status.error), (vec![], Error::Timeout.to_string()));
     }

@@ -6,8 +6,10 @@
 
 mod access_log;
 mod client;
+mod kept_log;
 mod keys;
 pub mod message;
+pub mod notable;
 mod ports;
 mod process;
 mod service;

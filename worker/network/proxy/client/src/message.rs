@@ -8,7 +8,7 @@ use std::os::fd::{BorrowedFd, OwnedFd};
 use fd_socket::{Channel, MESSAGE_BYTES_MAX};
 use prost::Message;
 
-use crate::{Keys, LogPage, LogPosition, Status, Table};
+use crate::{Keys, LogEntry, LogPage, LogPosition, Status, Table};
 
 pub const WARNINGS_MAX: usize = 10;
 
@@ -84,6 +84,9 @@ pub struct Response {
     /// False for a process of a release that ignores the guards and redirects of routes.
     #[prost(bool, tag = "7")]
     pub knows_guards: bool,
+    /// The failed and slow requests since the previous response.
+    #[prost(message, repeated, tag = "8")]
+    pub notable: Vec<LogEntry>,
 }
 
 /// A piece of a message, which may be larger than a frame. `Debug` is omitted: it can contain keys.

@@ -10,6 +10,7 @@ use tokio::net::UnixStream;
 use tokio::time::timeout;
 
 use crate::client::{Desired, WAIT_MAX};
+use crate::kept_log::KeptLog;
 use crate::message::{
     self, LARGE_BYTES_MAX, Listeners, LostNodes, Request, Response, WARNING_CHARS_MAX, WARNINGS_MAX,
 };
@@ -32,11 +33,13 @@ pub(crate) struct Process {
     listeners: Option<Vec<(u32, bool)>>,
     /// Its warnings that are not logged yet, at most [`WARNINGS_MAX`].
     warnings: Vec<String>,
+    /// Receives its failed and slow requests.
+    kept: Arc<KeptLog>,
 }
 
 impl Process {
     /// Connects to the process that listens on `socket`, if there is one.
-    pub(crate) fn find(socket: &Path) -> io::Result<Option<Self>> {
+    pub(crate) fn find(socket: &Path, kept: &Arc<KeptLog>) -> io::Result<Option<Self>> {
         let stream = match fd_socket::connect(socket) {
             Err(error) if fd_socket::is_not_listening(&error) => return Ok(None),
             result => UnixStream::from_std(result?)?,
@@ -49,11 +52,16 @@ impl Process {
             sent: Desired::default(),
             listeners: None,
             warnings: Vec::new(),
+            kept: Arc::clone(kept),
         }))
     }
 
     /// Starts a process that listens on `socket`. Its greeting reports whether it could start.
-    pub(crate) async fn start(program: Arc<DetachedProgram>, socket: &Path) -> io::Result<Self> {
+    pub(crate) async fn start(
+        program: Arc<DetachedProgram>,
+        socket: &Path,
+        kept: &Arc<KeptLog>,
+    ) -> io::Result<Self> {
         let path = socket.to_owned();
         let stdin = tokio::task::spawn_blocking(move || program.start(&path, &[])).await??;
         let mut channel = Channel::new(UnixStream::from_std(stdin)?);
@@ -62,7 +70,8 @@ impl Process {
         if !greeting.failure.is_empty() {
             return Err(io::Error::other(printable(&greeting.failure)));
         }
-        let found = Self::find(socket)?.ok_or_else(|| io::Error::other("it exited immediately"))?;
+        let found =
+            Self::find(socket, kept)?.ok_or_else(|| io::Error::other("it exited immediately"))?;
         Ok(Self { knows_guards: greeting.knows_guards, ..found })
     }
 
@@ -151,7 +160,8 @@ impl Process {
             message::send(&mut self.channel, &request, descriptors).await?;
             message::receive::<Response>(&mut self.channel, bytes_max).await
         };
-        let (response, received) = self.peer.unless_hung(exchange).await?;
+        let (mut response, received) = self.peer.unless_hung(exchange).await?;
+        self.kept.add(std::mem::take(&mut response.notable));
         let warnings = response.warnings.iter().take(WARNINGS_MAX - self.warnings.len());
         self.warnings.extend(warnings.map(|text| printable(text)));
         self.release = printable(&response.release);

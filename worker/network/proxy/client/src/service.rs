@@ -25,6 +25,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::client::{Desired, LogRead, Outcome, WAIT_MAX};
+use crate::kept_log::KeptLog;
 use crate::ports::Ports;
 use crate::process::Process;
 use crate::{Error, Keys, LogPage, LogPosition, Options, PROGRAM, Status, Table};
@@ -43,6 +44,7 @@ pub struct Service {
     desired: watch::Receiver<Desired>,
     outcome: watch::Sender<Outcome>,
     log_reads: mpsc::Receiver<LogRead>,
+    kept: Arc<KeptLog>,
     /// The program of the current release, loaded when it is first needed.
     program: Option<Arc<DetachedProgram>>,
     ports: Ports,
@@ -64,12 +66,14 @@ impl Service {
         desired: watch::Receiver<Desired>,
         outcome: watch::Sender<Outcome>,
         log_reads: mpsc::Receiver<LogRead>,
+        kept: Arc<KeptLog>,
     ) -> Self {
         Self {
             options,
             desired,
             outcome,
             log_reads,
+            kept,
             program: None,
             ports: Ports::default(),
             process: None,
@@ -90,10 +94,14 @@ impl Service {
             shutdown.cancelled().await;
             sleep(WAIT_MAX).await;
         };
+        let kept = Arc::clone(&self.kept);
         tokio::select! {
             () = overdue => {}
             () = Box::pin(self.serve(&shutdown)) => {}
+            () = kept.maintain() => {}
         }
+        // A disk that hangs must not hold up the shutdown.
+        let _ = timeout(WAIT_MAX, kept.flush()).await;
     }
 
     async fn serve(&mut self, shutdown: &CancellationToken) {
@@ -204,7 +212,7 @@ impl Service {
     }
 
     async fn adopt(&mut self) -> io::Result<()> {
-        self.process = Process::find(&self.options.socket)?;
+        self.process = Process::find(&self.options.socket, &self.kept)?;
         if let Some(process) = &mut self.process {
             self.inherited_keys = process.adopt(&mut self.ports).await?;
         }
@@ -245,7 +253,7 @@ impl Service {
             return Ok(());
         }
         let temporary_socket = self.options.socket.with_extension("next");
-        let mut process = Process::start(program, &temporary_socket).await?;
+        let mut process = Process::start(program, &temporary_socket, &self.kept).await?;
         process.configure(&without_status_request(desired.clone())).await?;
         std::fs::rename(temporary_socket, &self.options.socket)?;
         if let Some(mut old) = self.process.replace(process) {
@@ -273,7 +281,7 @@ impl Service {
 
     async fn stop(&mut self) {
         if self.process.is_none() {
-            self.process = Process::find(&self.options.socket).ok().flatten();
+            self.process = Process::find(&self.options.socket, &self.kept).ok().flatten();
         }
         self.ports = Ports::default();
         end(&mut self.process).await;

@@ -1,6 +1,6 @@
 //! State and counters of a proxy.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use prost::{Enumeration, Message};
 
@@ -60,12 +60,21 @@ pub struct RouteCounts {
     /// Those of `other_errors` whose visitor has waited for long, so that the task seems to hang.
     #[prost(uint64, tag = "8")]
     pub unanswered: u64,
-    /// The reason of the last request that was counted as 5xx or as unanswered.
+    /// The reason of the last request that was counted as 5xx.
     #[prost(enumeration = "FailureKind", tag = "9")]
     pub last_failure: i32,
     /// The last status from 500 on with which a task has answered.
     #[prost(uint32, tag = "10")]
     pub last_status: u32,
+    /// The responses from 500 on, by the ID of the present task that has caused them.
+    #[prost(btree_map = "string, uint64", tag = "11")]
+    pub failures_by_task: BTreeMap<String, u64>,
+    /// Requests with forwarding headers from a private address that is not trusted.
+    #[prost(uint64, tag = "12")]
+    pub relayed: u64,
+    /// The address of a recent one of them.
+    #[prost(string, tag = "13")]
+    pub relay: String,
 }
 
 /// The reason why a visitor has not received a proper response.
@@ -80,7 +89,7 @@ pub enum FailureKind {
     NoTask = 4,
     Overloaded = 5,
     Timeout = 6,
-    Abandoned = 7,
+    // A process of 0.4.0 sends 7 for a visitor who has given up, which decodes as `Unknown`.
     MissingPasswords = 8,
 }
 
@@ -90,6 +99,8 @@ impl RouteCounts {
             && self.duration_buckets.len() == DURATION_BOUNDS.len() + 1
             && self.other_errors < COUNT_MAX
             && self.unanswered < COUNT_MAX
+            && self.relayed < COUNT_MAX
+            && self.failures_by_task.values().all(|&count| count < COUNT_MAX)
             && self.responses.iter().chain(&self.duration_buckets).all(|&count| count < COUNT_MAX)
             && (0.0..COUNT_MAX as f64).contains(&self.duration_sum)
     }

@@ -55,6 +55,9 @@ pub struct Backend {
     /// The routes for which this task has another port or protocol, as during an update.
     #[prost(message, repeated, tag = "5")]
     pub other_routes: Vec<Route>,
+    /// The name of the task, such as `web.2`.
+    #[prost(string, tag = "6")]
+    pub name: String,
 }
 
 /// A host and path that lead to a service.

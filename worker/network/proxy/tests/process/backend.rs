@@ -4,7 +4,7 @@
 //! default, the body is `URI {HEADERS} N bytes`. Task N never answers `/hang?N`, and closes the
 //! connection at `/close?N`. `/refuse` and `/grpc?STATUS` end a gRPC call, `/break` and `/stall`
 //! send half a body, `/echo` returns the request's body, `/text` returns it as HTML, and `/socket`
-//! is an echoing WebSocket.
+//! is an echoing WebSocket. Task N answers `/fail?N` with 500.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -88,6 +88,10 @@ impl Tasks {
                 };
                 let body = text_body("part").with_trailers(no_trailers).map_frame(|frame| frame);
                 response.header("content-length", 9).body(body.boxed())?
+            }
+            "/fail" if is_for_this_task => response.status(500).body(text_body(""))?,
+            "/text" if request.headers().get("if-none-match").is_some_and(|tag| tag == "\"1\"") => {
+                response.status(304).header("etag", "\"1\"").body(text_body(""))?
             }
             "/text" => {
                 let typed = response.header("content-type", "text/html").header("etag", "\"1\"");

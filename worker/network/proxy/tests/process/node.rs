@@ -43,6 +43,7 @@ pub(crate) fn task(number: u32) -> Backend {
         node: format!("n{number}"),
         is_candidate: number == 2,
         other_routes: vec![],
+        name: format!("web.{number}"),
     }
 }
 

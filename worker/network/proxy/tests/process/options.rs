@@ -182,9 +182,11 @@ async fn text_is_compressed_whole_and_flushed_at_each_pause() {
     for lines in [1_000, 300_000, 1_000] {
         let text = Vec::from_iter((0..lines).map(|number: u32| number.to_string())).join("\n");
         let response = client.send_request(compressible(text_body(&text))).await.unwrap();
-        for (name, value) in
-            [("content-encoding", "gzip"), ("vary", "Accept-Encoding"), ("etag", "W/\"1\"")]
-        {
+        for (name, value) in [
+            ("content-encoding", "gzip"),
+            ("vary", "Accept-Encoding"),
+            ("etag", "\"1-swarm-gzip\""),
+        ] {
             assert_eq!(response.headers()[name], value);
         }
         let body = response.into_body().collect().await.unwrap().to_bytes();
@@ -208,4 +210,47 @@ async fn text_is_compressed_whole_and_flushed_at_each_pause() {
         assert_eq!(decoder.get_ref(), expected.as_bytes());
         send_part();
     }
+}
+
+#[tokio::test]
+async fn tag_of_a_compressed_response_saves_and_revalidates() {
+    let mut node = node!();
+    node.change(|service| service.routes[0].compresses = true).await;
+    assert_has(&get("/", "if-match: \"1-swarm-gzip\"\n").await, r"if-match: \1\,");
+    let response = get("/text", "accept-encoding: gzip\nif-none-match: \"1-swarm-gzip\"\n").await;
+    assert_has(&response, "1.1 304");
+    assert_eq!(header(&response, "etag"), Some("\"1-swarm-gzip\""));
+}
+
+#[tokio::test]
+async fn responses_behind_any_protection_are_private() {
+    let mut node = node!();
+    set_file(&mut node, "secret:staff", USERS).await;
+    add_route(&mut node, "a.test", "/admin", with_passwords).await;
+    let allow = |route: &mut Route| route.allow = vec!["127.0.0.1/32".into()];
+    add_route(&mut node, "a.test", "/office", allow).await;
+    for (path, expected) in [
+        ("/", "public, max-age=9"),
+        ("/admin", "private, max-age=9"),
+        ("/ADMIN", "private, max-age=9"),
+        ("/office", "private, max-age=9"),
+    ] {
+        let response = get(path, &login("anna:pw")).await;
+        assert_eq!(header(&response, "cache-control"), Some(expected), "{path}");
+    }
+}
+
+#[tokio::test]
+async fn load_balancer_is_counted_until_it_is_trusted() {
+    let mut node = node!();
+    let relayed = "x-forwarded-for: 192.0.2.7\nx-forwarded-proto: https\n";
+    get("/", "").await;
+    assert_has(&get("/", relayed).await, "1.1 200");
+    assert_has(&get("s.test/", relayed).await, "--route-trusted-proxy");
+    node.table.trusted_proxies = vec!["127.0.0.1/32".into()];
+    node.apply().await;
+    get("/", relayed).await;
+    let routes = node.proxy.status().await.unwrap().routes;
+    let counts = Vec::from_iter(routes.iter().map(|route| (route.relayed, &*route.relay)));
+    assert_eq!(counts, [(1, "127.0.0.1"); 2]);
 }

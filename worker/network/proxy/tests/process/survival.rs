@@ -136,3 +136,32 @@ async fn upgrade_under_load_fails_no_request() {
     tokio::join!(load, upgrade);
     node.http2().await; // The new process has received the keys.
 }
+
+#[tokio::test]
+async fn failed_requests_name_their_task_and_outlast_a_crash_and_an_upgrade() {
+    let mut node = node!();
+    let failures = async |node: &crate::node::Node| {
+        let entries = node.proxy.read_whole_log().await.unwrap().entries.into_iter();
+        let failed = entries.filter(|entry| entry.status >= 500);
+        Vec::from_iter(
+            failed.map(|entry| format!("{} {} {}", entry.path, entry.status, entry.task)),
+        )
+    };
+    get("/fail?1", "").await;
+    assert_eq!(node.stable_counts().await.failures_by_task, [("t1".to_owned(), 1)].into());
+    assert_eq!(failures(&node).await, ["/fail 500 web.1"]);
+    let old_pids = node.pids();
+    node.signal(Signal::KILL);
+    until("a new process", async || node.pids().iter().any(|pid| !old_pids.contains(pid))).await;
+    node.apply().await;
+    until("the file", async || node.dir.path().join("proxy.requests").exists()).await;
+
+    let new_program = node.dir.path().join("next");
+    std::fs::write(&new_program, [std::fs::read(PROGRAM).unwrap(), vec![0]].concat()).unwrap();
+    node.restart_daemon(new_program).await;
+    get("/close?1", "").await; // The new daemon does not know the old process yet.
+    let old_pids = node.pids();
+    node.apply().await;
+    until("the upgrade", async || !node.pids().iter().any(|pid| old_pids.contains(pid))).await;
+    assert_eq!(failures(&node).await, ["/fail 500 web.1", "/close 502 web.1"]);
+}

@@ -8,25 +8,32 @@ use types::route::LoggedRequest;
 
 use super::Networks;
 
+const _: () = assert!(proxy_client::notable::SLOW.as_nanos() == LoggedRequest::SLOW.as_nanos());
+
 /// The position of one reader in the access log.
 pub struct AccessLog {
     proxy: Proxy,
-    position: LogPosition,
+    /// `None` before the first read.
+    position: Option<LogPosition>,
 }
 
 impl Networks {
     /// A reader that begins with the oldest request that is kept. `None` if the node cannot have a
     /// proxy.
     pub fn access_log(&self) -> Option<AccessLog> {
-        Some(AccessLog { proxy: self.routes()?.proxy.clone(), position: LogPosition::default() })
+        Some(AccessLog { proxy: self.routes()?.proxy.clone(), position: None })
     }
 }
 
 impl AccessLog {
     /// The requests since the last call, and the number of those that are no longer kept.
     pub async fn read(&mut self) -> Result<(Vec<LoggedRequest>, u64), String> {
-        let page = self.proxy.read_log(self.position).await.map_err(|error| error.to_string())?;
-        self.position = page.end;
+        let result = match self.position {
+            Some(position) => self.proxy.read_log(position).await,
+            None => self.proxy.read_whole_log().await,
+        };
+        let page = result.map_err(|error| error.to_string())?;
+        self.position = Some(page.end);
         let now = Timestamp::now();
         Ok((page.entries.into_iter().map(|entry| to_request(entry, now)).collect(), page.missed))
     }
@@ -43,5 +50,6 @@ fn to_request(entry: LogEntry, now: Timestamp) -> LoggedRequest {
         path: entry.path,
         status: entry.status,
         service: entry.service,
+        task: Some(entry.task).filter(|name| !name.is_empty()),
     }
 }

@@ -40,6 +40,8 @@ pub struct Objects<'a> {
     pub tasks: &'a [Task],
     pub routes: &'a RouteList,
     pub failing_routes: &'a [FailingRoute],
+    /// The networks of `--route-trusted-proxy`.
+    pub trusted_proxies: &'a [String],
     pub clients: &'a [Client],
     pub backups: &'a BackupList,
     /// `None` if the managers do not list them.
@@ -62,6 +64,7 @@ impl Objects<'_> {
         let nodes: Vec<Node> = self.nodes.iter().map(|view| view.node.clone()).collect();
         let mut found = services::findings(self.services, self.tasks, &nodes, now);
         found.extend(requests::findings(self.failing_routes, self.services, now));
+        found.extend(requests::of_relays(self.failing_routes, self.services, self.trusted_proxies));
         if let Some(list) = self.volumes {
             found.extend(volumes::findings(list, self.services, &nodes));
         }

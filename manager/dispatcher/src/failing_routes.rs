@@ -8,7 +8,7 @@ use proto::dispatcher as wire;
 use store::State;
 use tokio::time::Instant;
 use types::NodeId;
-use types::route::FailingRoute;
+use types::route::{FailingRoute, RequestFailure};
 
 /// A node repeats its report every ten seconds, unless it is lost or no longer serves routes.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(25);
@@ -24,8 +24,12 @@ impl FailingRoutes {
             return;
         }
         // Invalid entries are skipped.
-        let routes = message.routes.into_iter().flat_map(FailingRoute::try_from);
-        let known = routes.filter(|route| exists(state, route)).take(state.routes().count());
+        let routes =
+            message.routes.into_iter().chain(message.relayed).flat_map(FailingRoute::try_from);
+        let counts =
+            |route: &FailingRoute| route.failure != RequestFailure::Refused && exists(state, route);
+        // A route can have errors, and a load balancer that is not trusted.
+        let known = routes.filter(counts).take(2 * state.routes().count());
         self.0.lock().insert(node, (Instant::now(), known.collect()));
     }
 
@@ -43,19 +47,20 @@ fn exists(state: &State, failing: &FailingRoute) -> bool {
     routes.iter().flatten().any(|route| route.name() == failing.route)
 }
 
-/// Adds up the reports about each route. The proxy with most failures gives the reason.
+/// Adds up the reports about each route. The proxy with most failures gives the reason and the task.
 fn sums<'a>(reports: impl Iterator<Item = &'a FailingRoute>) -> Vec<FailingRoute> {
     let mut by_route = BTreeMap::new();
     for report in reports {
         let add = |sum: &mut FailingRoute| {
             if report.failed > sum.failed {
                 sum.failure = report.failure;
+                sum.task.clone_from(&report.task);
             }
             sum.period = sum.period.max(report.period);
             sum.requests = sum.requests.saturating_add(report.requests);
             sum.failed = sum.failed.saturating_add(report.failed);
         };
-        let entry = by_route.entry((report.service, &report.route));
+        let entry = by_route.entry((report.service, &report.route, report.relay()));
         entry.and_modify(add).or_insert_with(|| report.clone());
     }
     by_route.into_values().collect()
@@ -65,7 +70,6 @@ fn sums<'a>(reports: impl Iterator<Item = &'a FailingRoute>) -> Vec<FailingRoute
 mod tests {
     use store::{Action, Transaction};
     use types::network::NetworkSpec;
-    use types::route::RequestFailure;
     use types::{Meta, Network, NetworkId, NodeRole, ServiceId, Timestamp, Version, testing};
 
     use super::*;
@@ -96,15 +100,25 @@ mod tests {
             requests: failed,
             failed,
             failure: RequestFailure::NoTask,
+            task: None,
         };
         let reports = FailingRoutes::default();
         for node in [1, 2, 3].map(NodeId::from_number) {
-            let routes = ["invented.test", "web.test"].map(|name| (&failing(name, 10)).into());
-            reports.record(&state, node, wire::FailingRoutes { routes: routes.into() });
+            let routes = ["invented.test", "web.test"].map(|name| failing(name, 10));
+            reports.record(&state, node, routes[..].into());
         }
         assert_eq!(reports.current(&state), [failing("web.test", 20)]);
         reports.record(&state, NodeId::from_number(1), wire::FailingRoutes::default());
         assert_eq!(reports.current(&state), [failing("web.test", 10)]);
+
+        // A load balancer is not added to the errors, and 0.4.0 does not see it.
+        let with = |failure| FailingRoute { failure, ..failing("web.test", 7) };
+        let relayed = with(RequestFailure::UntrustedRelay([10, 0, 0, 9].into()));
+        let message =
+            wire::FailingRoutes::from(&[with(RequestFailure::Refused), relayed.clone()][..]);
+        assert_eq!((message.routes.len(), message.relayed.len()), (1, 1));
+        reports.record(&state, NodeId::from_number(1), message);
+        assert_eq!(reports.current(&state), [failing("web.test", 10), relayed]);
         tokio::time::advance(REPORT_AGE_MAX).await;
         assert_eq!(reports.current(&state), []);
     }

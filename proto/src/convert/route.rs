@@ -31,7 +31,7 @@ messages! {
         service = service_id
     }
     required FailingRoute = objects::FailingRoute {
-        route, period, requests, failed, failure;
+        route, period, requests, failed, failure, task;
         service = service_id
     }
     required AcmeAccount = objects::AcmeAccount { key, thumbprint }
@@ -47,9 +47,9 @@ messages! {
     }
     required RouteList = control::ListRoutesResponse { routes, proxies, settings }
     required LoggedRequest = crate::containers::LoggedRequest {
-        time, duration, client, method, host, path, status, service,
+        time, duration, client, method, host, path, status, service, task,
     }
-    required ProxyStatus = control::ProxyStatus { hostname, addr, is_down, problem }
+    required ProxyStatus = control::ProxyStatus { hostname, addr, is_down, is_disconnected, problem }
 }
 
 /// Older clients cannot parse all options of a route, so those are in a field of their own.
@@ -84,9 +84,33 @@ impl Field<control::RouteStatus> for RouteStatus {
     }
 }
 
+impl From<&[FailingRoute]> for dispatcher::FailingRoutes {
+    fn from(reports: &[FailingRoute]) -> Self {
+        let (relayed, failing): (Vec<_>, _) =
+            reports.iter().partition(|report| report.relay().is_some());
+        let encode = |list: Vec<&FailingRoute>| list.into_iter().map(Into::into).collect();
+        Self { routes: encode(failing), relayed: encode(relayed) }
+    }
+}
+
+impl From<&[FailingRoute]> for control::ListFailingRoutesResponse {
+    fn from(reports: &[FailingRoute]) -> Self {
+        let dispatcher::FailingRoutes { routes, relayed } = reports.into();
+        Self { routes, relayed }
+    }
+}
+
+impl control::ListFailingRoutesResponse {
+    /// Decodes both lists.
+    pub fn into_routes(self) -> Result<Vec<FailingRoute>, ConvertError> {
+        self.routes.into_iter().chain(self.relayed).map(TryInto::try_into).collect()
+    }
+}
+
 /// A reason that only a later release knows decodes as `Unknown`.
 impl Field<Option<objects::RequestFailure>> for RequestFailure {
     fn encode(&self) -> Option<objects::RequestFailure> {
+        let mut relay = None;
         let (kind, status) = match *self {
             Self::Unknown => (Kind::Unknown, 0),
             Self::Status(status) => (Kind::Status, status),
@@ -98,8 +122,16 @@ impl Field<Option<objects::RequestFailure>> for RequestFailure {
             Self::Abandoned => (Kind::Abandoned, 0),
             Self::Refused => (Kind::Refused, 0),
             Self::MissingPasswords => (Kind::MissingPasswords, 0),
+            Self::UntrustedRelay(address) => {
+                relay = Some(address);
+                (Kind::UntrustedRelay, 0)
+            }
         };
-        Some(objects::RequestFailure { kind: kind.into(), status: status.into() })
+        Some(objects::RequestFailure {
+            kind: kind.into(),
+            status: status.into(),
+            relay: relay.encode(),
+        })
     }
 
     fn decode(message: Option<objects::RequestFailure>) -> Result<Self, ConvertError> {
@@ -115,6 +147,7 @@ impl Field<Option<objects::RequestFailure>> for RequestFailure {
             Kind::Abandoned => Self::Abandoned,
             Kind::Refused => Self::Refused,
             Kind::MissingPasswords => Self::MissingPasswords,
+            Kind::UntrustedRelay => Self::UntrustedRelay(super::decode("relay", failure.relay)?),
         })
     }
 }

@@ -1,7 +1,6 @@
 //! The responses of the control API as domain types, for its clients. A view is an object together
 //! with data that the manager derives for it.
 
-use types::route::FailingRoute;
 use types::volume_move::{MoveReport, VolumeMove};
 use types::{ChangePlan, Config, Network, Node, Secret, Service, Task};
 
@@ -119,7 +118,6 @@ responses! {
     UpdateServiceResponse::into_service -> Service = decode_single(service);
     RunJobResponse::into_service -> Service = decode_single(service);
     PromoteResponse::into_services -> Vec<Service> = decode_list(services);
-    ListFailingRoutesResponse::into_routes -> Vec<FailingRoute> = decode_list(routes);
     GetTaskResponse::into_task -> Task = decode_single(task);
     ListTasksResponse::into_tasks -> Vec<Task> = decode_list(tasks);
     GetSecretResponse::into_secret -> Secret = decode_single(secret);

@@ -264,6 +264,9 @@ pub struct LoggedRequest {
     /// Empty if the proxy has answered by itself.
     #[prost(string, tag = "8")]
     pub service: ::prost::alloc::string::String,
+    /// For a failed or slow request, the name of the last task that was tried.
+    #[prost(string, optional, tag = "9")]
+    pub task: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchStatisticsRequest {

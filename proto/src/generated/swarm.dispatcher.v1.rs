@@ -856,6 +856,9 @@ pub struct Routing {
 pub struct FailingRoutes {
     #[prost(message, repeated, tag = "1")]
     pub routes: ::prost::alloc::vec::Vec<super::super::objects::v1::FailingRoute>,
+    /// The reports of KIND_UNTRUSTED_RELAY. In `routes`, 0.4.0 would take them for errors.
+    #[prost(message, repeated, tag = "2")]
+    pub relayed: ::prost::alloc::vec::Vec<super::super::objects::v1::FailingRoute>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RequestReports {

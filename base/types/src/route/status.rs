@@ -51,6 +51,8 @@ pub struct ProxyStatus {
     pub hostname: String,
     pub addr: Option<IpAddr>,
     pub is_down: bool,
+    /// Whether its daemon has no connection to the managers, so that the proxy learns of no change.
+    pub is_disconnected: bool,
     /// Why it does not serve all ports; empty without a problem.
     pub problem: String,
 }
@@ -102,6 +104,19 @@ pub struct FailingRoute {
     pub failed: u64,
     /// The reason of the last failure.
     pub failure: RequestFailure,
+    /// The name of the replica that has caused nearly all failures, while others have not.
+    pub task: Option<String>,
+}
+
+impl FailingRoute {
+    /// The load balancer, if this report is about one that is not trusted instead of about errors.
+    #[must_use]
+    pub fn relay(&self) -> Option<IpAddr> {
+        match self.failure {
+            RequestFailure::UntrustedRelay(address) => Some(address),
+            _ => None,
+        }
+    }
 }
 
 /// The reason why a visitor has not received a proper response.
@@ -123,10 +138,13 @@ pub enum RequestFailure {
     Timeout,
     /// The visitor has waited for long, and has given up.
     Abandoned,
-    /// The route has worked, but all responses since then have a status from 400 to 499.
+    /// A series of responses from 400 to 499. Only nodes of 0.4.0 report it, and it is ignored.
     Refused,
     /// The proxy has no valid content of the secret that the option `auth` names.
     MissingPasswords,
+    /// The request has forwarding headers from this private address, which is not trusted. It need
+    /// not have failed, but the proxy has taken the load balancer for the visitor.
+    UntrustedRelay(IpAddr),
 }
 
 /// An entry of the access log: a request that a proxy has answered.
@@ -147,9 +165,14 @@ pub struct LoggedRequest {
     pub status: u32,
     /// Empty if the proxy has answered by itself.
     pub service: String,
+    /// For a failed or slow request, the name of the last task that was tried.
+    pub task: Option<String>,
 }
 
 impl LoggedRequest {
+    /// The duration from which a request is slow.
+    pub const SLOW: Duration = Duration::from_secs(1);
+
     /// Whether it was sent to a host, which can be a wildcard. An empty one matches all requests.
     #[must_use]
     pub fn is_for(&self, host: &str) -> bool {

@@ -90,12 +90,15 @@ impl StoredObjects {
     }
 
     pub(crate) fn objects(&self) -> Objects<'_> {
+        let proxy =
+            self.cluster.spec.as_ref().and_then(|spec| spec.routes.as_ref()?.proxy.as_ref());
         Objects {
             nodes: &self.nodes,
             services: &self.services,
             tasks: &self.tasks,
             routes: &self.routes,
             failing_routes: &self.failing_routes,
+            trusted_proxies: proxy.map_or(&[], |settings| &settings.trusted_proxies),
             clients: &self.clients,
             backups: &self.backups,
             volumes: self.volumes.as_ref(),

@@ -63,13 +63,17 @@ impl ControlApi {
         let stored_tasks = examined.flat_map(|view| state.tasks_of_service(view.service.id));
         let tasks = Vec::from_iter(stored_tasks.map(|task| Task::clone(task)));
         let volumes = self.list_volumes();
+        let cluster = self.stored_cluster()?;
+        let trusted_proxies =
+            cluster.spec.routes.iter().flat_map(|settings| &settings.proxy.trusted_proxies);
         let objects = Objects {
             nodes,
             services: &services,
             tasks: &tasks,
             routes: &route_list(&state),
             failing_routes: &failing_routes,
-            clients: &Vec::from_iter(self.stored_cluster()?.access.clients.values().cloned()),
+            trusted_proxies: &Vec::from_iter(trusted_proxies.map(ToString::to_string)),
+            clients: &Vec::from_iter(cluster.access.clients.values().cloned()),
             backups: &self.list_backups(),
             volumes: Some(&volumes),
             // The receiver cannot be informed that it is unreachable.

@@ -276,6 +276,7 @@ impl Swarm {
             requests: 40,
             failed: 40,
             failure: RequestFailure::NoTask,
+            task: None,
         }];
         self.fixture.commit(Action::Update(web.into())).await;
         self.fixture.insert(task).await;

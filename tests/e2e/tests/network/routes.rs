@@ -71,10 +71,16 @@ fn failing_route_is_known_to_every_manager_and_to_the_next_leader() {
         overview.contains("error: web: ")
             && overview.contains("503, because the service is scaled to 0")
     };
+    let relayed = ["X-Forwarded-For: 192.0.2.7"];
     wait_until("the finding", || {
-        lab.outside(|| Site::http("service").request(follower.address(), "GET /", &[]))?;
+        lab.outside(|| Site::http("service").request(follower.address(), "GET /?a", &relayed))?;
         Ok(is_reported())
     });
+    let [balancer, _ipv6] = lab.outside_addresses();
+    follower
+        .wait_printed("overview", &format!("swarmctl update --route-trusted-proxy {balancer}`"));
+    let failed = follower.run("route logs --failed service");
+    assert!(failed.contains(" GET / 503 ") && !failed.contains(" GET / 200 "), "{failed}");
     // No further request is needed, because the node of the proxy remembers the failures.
     leader.stop_daemon(Signal::KILL).unwrap();
     wait_until("another leader", || Ok(follower.leader()? != leader.name()));

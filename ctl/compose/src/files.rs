@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::context::{Context, Variables, normalize};
+use crate::dotenv::Values;
 use crate::extends::Extends;
 use crate::fields::Item;
 use crate::interpolate::interpolate;
@@ -13,7 +14,7 @@ use crate::node::{Map, Node, Tag, Value};
 use crate::problem::{NO_KEY_PATH, SourceFile};
 use crate::scalar;
 use crate::source::Input;
-use crate::{user_path, yaml};
+use crate::{content_files, user_path, yaml};
 
 /// Names of the file that describes the project of a directory, the preferred one first.
 const MAIN_NAMES: [&str; 4] =
@@ -84,7 +85,7 @@ pub(crate) fn locate(context: &mut Context) -> Option<Vec<PathBuf>> {
 }
 
 /// The directory at which relative paths start, if the user selects it.
-pub(crate) fn project_directory(input: &Input) -> Option<PathBuf> {
+fn project_directory(input: &Input) -> Option<PathBuf> {
     let directory = input.project_directory.as_ref()?;
     Some(normalize(&input.directory.join(directory)))
 }
@@ -139,6 +140,22 @@ pub(crate) fn override_name(context: &Context, directory: &Path) -> Option<&'sta
     OVERRIDE_NAMES.into_iter().find(|name| context.has_file(&directory.join(name)))
 }
 
+/// The path relative to the working directory, as the user would write it.
+fn shown_name(context: &Context, path: &Path) -> String {
+    path.strip_prefix(&context.input.directory).unwrap_or(path).display().to_string()
+}
+
+/// Parses the files that the user has selected. Some of them may be empty, but not all.
+pub(crate) fn parse_selected(context: &Context, paths: &[PathBuf]) -> Option<Documents> {
+    let documents = parse(context, paths, project_directory(context.input))?;
+    if documents.nodes.is_empty() {
+        let name = shown_name(context, paths.first()?);
+        context.file_error(&name, "the file is empty: it must contain services");
+        return None;
+    }
+    Some(documents)
+}
+
 /// Parses files. Their relative paths start at `directory`, by default that of the first file.
 pub(crate) fn parse(
     context: &Context,
@@ -152,8 +169,7 @@ pub(crate) fn parse(
     let mut nodes = vec![];
     let mut are_all_valid = true;
     for path in paths {
-        // Messages name the file relative to the working directory, as the user would write it.
-        let name = path.strip_prefix(working_directory).unwrap_or(path).display().to_string();
+        let name = shown_name(context, path);
         let text = match context.read_text(path) {
             Ok(text) => text,
             Err(error) => {
@@ -169,11 +185,6 @@ pub(crate) fn parse(
             continue;
         };
         documents.retain(|document| !matches!(document.value, Value::Null));
-        // An empty file is only reported if it is the first problem.
-        if documents.is_empty() && are_all_valid {
-            context.file_error(&file.name, "the file is empty: it must contain services");
-            are_all_valid = false;
-        }
         nodes.extend(documents);
     }
     are_all_valid.then_some(Documents { directory, nodes })
@@ -218,6 +229,7 @@ impl Documents {
                 context.problems.error(&document.position, NO_KEY_PATH, message);
                 return None;
             }
+            content_files::note_secrets(context, &document);
             include(context, variables, &mut document, trail)?;
             extends.apply(&mut document, merged.as_ref())?;
             let empty = Node::new(&document.position, Value::Map(Map::new()));
@@ -381,16 +393,25 @@ fn read_included(item: &Item, variables: &Variables, trail: &mut Vec<PathBuf>) -
         return None;
     }
     let documents = parse(context, &paths, directory)?;
+    if documents.nodes.is_empty() {
+        return Some(Node::new(&item.node.position, Value::Map(Map::new())));
+    }
     let mut variables = variables.clone();
-    if env_files.is_empty() {
+    let names_env_files = !env_files.is_empty();
+    if !names_env_files {
         env_files.extend(context.dotenv_in(&documents.directory));
     }
-    for (name, error) in context.add_variables(&mut variables, &env_files) {
+    let mut read = vec![];
+    let keep = |path: &Path, values: &Values| read.push((path.to_owned(), values.clone()));
+    for (name, error) in context.add_variables(&mut variables, &env_files, keep) {
         item.error(format_args!("{name}: {error}"));
     }
     let outer_len = trail.len();
     trail.extend(paths);
     let merged = documents.merge(context, &variables, trail);
     trail.truncate(outer_len);
+    for (path, values) in read.into_iter().filter(|_| names_env_files) {
+        content_files::note_included_values(context, &path, values, merged.as_ref()?);
+    }
     merged
 }

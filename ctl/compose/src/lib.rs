@@ -63,7 +63,7 @@ pub use containers::{
 pub use develop::{Reaction, WatchRule};
 pub use dotenv::literal_variables;
 pub use hooks::{Hook, Hooks, InitContainer};
-pub use loading::{has_files, load, project_name};
+pub use loading::{has_files, is_named_by_directory, load, project_name};
 pub use origin::Object;
 pub use problem::{Errors, Origin, Position, Problem};
 pub use project::Project;

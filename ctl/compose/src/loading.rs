@@ -33,21 +33,30 @@ pub fn has_files(input: &Input, source: &dyn Source) -> bool {
 pub fn project_name(input: &Input, source: &dyn Source) -> Option<String> {
     let mut context = Context::new(input, source);
     let paths = files::locate(&mut context)?;
-    let documents = files::parse(&context, &paths, files::project_directory(input))?;
-    Some(choose_name(&context, &documents))
+    let documents = files::parse_selected(&context, &paths)?;
+    let name = explicit_name(&context, &documents);
+    Some(name.unwrap_or_else(|| name_from_directory(&documents.directory)))
 }
 
-fn choose_name(context: &Context, documents: &files::Documents) -> String {
+/// Whether nothing but its directory gives the project a name.
+pub fn is_named_by_directory(input: &Input, source: &dyn Source) -> bool {
+    let mut context = Context::new(input, source);
+    let paths = files::locate(&mut context);
+    let documents = paths.and_then(|paths| files::parse_selected(&context, &paths));
+    documents.is_some_and(|documents| explicit_name(&context, &documents).is_none())
+}
+
+fn explicit_name(context: &Context, documents: &files::Documents) -> Option<String> {
     let given_name = context.input.name.clone().or_else(|| context.given_project_name());
-    let explicit_name = given_name.or_else(|| documents.name(context));
-    explicit_name.unwrap_or_else(|| name_from_directory(&documents.directory))
+    given_name.or_else(|| documents.name(context))
 }
 
 fn read(context: &mut Context) -> Option<Project> {
     let paths = files::locate(context)?;
-    let documents = files::parse(context, &paths, files::project_directory(context.input))?;
+    let documents = files::parse_selected(context, &paths)?;
     let directory = documents.directory.clone();
-    let name = choose_name(context, &documents);
+    let name =
+        explicit_name(context, &documents).unwrap_or_else(|| name_from_directory(&directory));
     if !is_valid_name(&name) {
         let message = "use letters, digits, \"-\" and \"_\", with a letter or digit at the start";
         context.file_error(&format!("project name {name:?}"), message);

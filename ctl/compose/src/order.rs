@@ -183,7 +183,9 @@ pub(crate) fn check_and_prune_dependencies(context: &Context, project: &mut Proj
                     // Docker expresses a disabled health check as the test `NONE`.
                     let healthcheck = other.spec.task.container.healthcheck.as_ref();
                     let is_disabled = healthcheck.is_some_and(|check| check.test == ["NONE"]);
-                    if dependency.condition == DependencyCondition::Healthy && is_disabled {
+                    let needs_check =
+                        dependency.required && dependency.condition == DependencyCondition::Healthy;
+                    if needs_check && is_disabled {
                         let problem = "has no health check: use service_started";
                         reject(service, name, format!("service {name:?} {problem}"));
                     }

@@ -152,3 +152,22 @@ fn including_file_changes_included_services() {
     assert_eq!(container.image, "db:12");
     assert_eq!(container.env, ["A=own", "B=1"]);
 }
+
+#[test]
+fn only_the_merged_files_need_services() {
+    let main = "services: {a: {image: x}}";
+    for empty in ["", "# Add your own settings here.\n", "---\n# none\n", "services:\n  # none\n"] {
+        let overridden = FakeSource::new(main).with_file("compose.override.yaml", empty);
+        let including = FakeSource::new(&format!("include: [b]\n{main}")).with_file("b", empty);
+        for loaded in [
+            overridden.load(super::COMPOSE_STACK),
+            overridden.load(crate::Target::Containers),
+            overridden.load_files(DOCKER_STACK, &["compose.override.yaml", "compose.yaml"]),
+            including.load(super::COMPOSE_STACK),
+        ] {
+            assert_eq!(loaded.unwrap().services.len(), 1, "{empty:?}");
+        }
+    }
+    let source = FakeSource::new("# none").with_file("compose.override.yaml", "");
+    assert!(source.errors(super::COMPOSE_STACK).starts_with("compose.yaml: the file is empty"));
+}

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use types::dependency::{Dependency, DependencyCondition};
-use types::deployment::{Stage, Working};
+use types::deployment::{Outcome, Stage, Working};
 use types::node::NodeState;
 use types::service::{JobIteration, ServiceMode};
 use types::task::RestartCondition;
@@ -14,6 +14,7 @@ use types::update::UpdateState;
 use types::{NodeId, Service, Task, TaskState};
 
 use crate::State;
+use crate::sequence::is_halted;
 
 /// Number of failures after which a migration with unlimited attempts fails its deployment.
 pub const MIGRATION_FAILURES_MAX: usize = 5;
@@ -73,7 +74,10 @@ impl State {
     ) -> Option<String> {
         service.spec.depends_on.iter().find_map(|dependency| {
             let needed = self.service_by_name(&dependency.service)?;
-            if needed.stage() == Stage::Skipped || !applies(dependency, needed) {
+            if needed.stage() == Stage::Skipped
+                || !applies(dependency, needed)
+                || (!dependency.required && self.has_missed(needed, dependency.condition))
+            {
                 return None;
             }
             let name = &needed.spec.name;
@@ -93,6 +97,29 @@ impl State {
             };
             (!is_met).then(|| format!("waiting for {name} {goal}"))
         })
+    }
+
+    /// Whether the present version of a service has failed to meet a condition. As in Docker Compose,
+    /// that ends the wait for an optional dependency, although later attempts may succeed.
+    pub(crate) fn has_missed(&self, service: &Service, condition: DependencyCondition) -> bool {
+        let tasks = || {
+            let all = self.tasks_of_service(service.id);
+            all.filter(|task| is_of_present_run(service, task))
+        };
+        let lacks_node = tasks().any(|task| {
+            task.is_runnable()
+                && task.status.state == TaskState::Pending
+                && !task.status.err.is_empty()
+        });
+        let has_failed = if condition == DependencyCondition::Completed {
+            self.has_failed_run(service) || self.keeps_failing(service)
+        } else {
+            let ends = [TaskState::Complete, TaskState::Failed, TaskState::Rejected];
+            // The result outlasts the failed tasks, which a short history does not keep.
+            service.rollout().outcome == Outcome::Failed
+                || tasks().any(|task| ends.contains(&task.status.state))
+        };
+        lacks_node || has_failed || is_halted(service)
     }
 
     /// The service whose open trial must end before the rolling update of `service`: that service

@@ -11,7 +11,7 @@ pub struct Dependency {
     pub condition: DependencyCondition,
     /// Whether an update of the awaited service also replaces the tasks of the dependent one.
     pub restart: bool,
-    /// Whether the dependent also waits for a missing service. True by default, as in Compose.
+    /// If false, the dependent goes ahead when the other service is missing or has failed.
     pub required: bool,
 }
 

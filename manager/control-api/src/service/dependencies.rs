@@ -43,7 +43,7 @@ pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<(), Error> {
         }
         let Some(needed) = state.service_by_name(name) else { continue };
         let problem = match dependency.condition {
-            DependencyCondition::Healthy if disables_healthcheck(needed) => {
+            DependencyCondition::Healthy if dependency.required && disables_healthcheck(needed) => {
                 "has no health check: add one, or wait until the service has started"
             }
             DependencyCondition::Completed if is_endless(needed) => {

@@ -45,12 +45,20 @@ fn why_waiting(
     edit: impl FnOnce(&mut Service),
     tasks: Vec<Task>,
 ) -> Option<String> {
+    let restart = on_update == OnUpdate::Restart;
+    let dependency = Dependency { service: "db".into(), condition, restart, required: true };
+    why_waiting_for(dependency, edit, tasks)
+}
+
+fn why_waiting_for(
+    dependency: Dependency,
+    edit: impl FnOnce(&mut Service),
+    tasks: Vec<Task>,
+) -> Option<String> {
     let spec = |name: &str| ServiceSpec { name: name.into(), ..ServiceSpec::default() };
     let mut db = Service::new(DB, spec("db"));
     edit(&mut db);
     let job_iteration = db.job_iteration();
-    let restart = on_update == OnUpdate::Restart;
-    let dependency = Dependency { service: "db".into(), condition, restart, required: true };
     let web = Service::new(WEB, ServiceSpec { depends_on: vec![dependency], ..spec("web") });
     let mut state = State::default();
     let mut apply = |object: Object| {
@@ -156,5 +164,30 @@ fn finished_migration_has_started_under_the_rules_of_compose() {
         };
         let reason = why_waiting(Started, OnUpdate::Keep, migration, vec![task(1, state)]);
         assert_eq!(reason.is_none(), is_met, "{rules:?} {condition:?} {state}");
+    }
+}
+
+#[test]
+fn optional_dependency_is_awaited_until_it_fails() {
+    let ended = |state| Task { desired_state: TaskState::Shutdown, ..task(1, state) };
+    let mut without_node = task(1, TaskState::Pending);
+    without_node.status.err = "no suitable node".into();
+    for (condition, tasks, waits) in [
+        (Healthy, vec![], true),
+        (Healthy, vec![task(1, TaskState::Pending)], true),
+        (Healthy, vec![task(1, Starting)], true),
+        (Healthy, vec![ended(Failed), task(1, Starting)], false),
+        (Healthy, vec![ended(Complete), task(1, Starting)], false),
+        (Healthy, vec![without_node], false),
+        (Started, vec![ended(TaskState::Rejected)], false),
+        (Completed, vec![ended(Failed), task(1, Running)], true),
+        (Completed, vec![ended(Failed)], false),
+    ] {
+        for required in [false, true] {
+            let dependency =
+                Dependency { service: "db".into(), condition, restart: false, required };
+            let reason = why_waiting_for(dependency, |_| {}, tasks.clone());
+            assert_eq!(reason.is_some(), waits || required, "{condition:?} {required} {tasks:?}");
+        }
     }
 }

@@ -291,6 +291,17 @@ async fn rollback_skips_releases_that_were_replaced_before_their_migration() {
 }
 
 #[tokio::test]
+async fn no_kind_of_rollback_selects_a_release_whose_migration_has_never_run() {
+    let fixture = Fixture::single_manager().await;
+    deploy(&fixture, release(1, 1)).await;
+    deploy(&fixture, release(1, 2)).await;
+    for goal in [RollbackGoal::Earlier, RollbackGoal::Other] {
+        let error = fixture.api.roll_back_stack("shop", goal, NO_DRY_RUN).await.unwrap_err();
+        assert!(error.to_string().contains("--to"), "{goal:?}: {error}");
+    }
+}
+
+#[tokio::test]
 async fn rollback_after_a_secret_update_keeps_the_release() {
     let fixture = with_logins(&["old", "old"]).await;
     update_login(&fixture, Some("new"), None).await;
@@ -332,7 +343,7 @@ async fn removal_warns_of_a_running_migration() {
 async fn files_undo_a_label_that_was_set_during_an_update() {
     let fixture = with_second_migration_running().await;
     let mut web = stored_service(&fixture, "shop_web");
-    web.spec.labels.insert("team".into(), "a".into());
+    web.spec.labels.insert("swarm.rebalance".into(), "false".into());
     fixture
         .api
         .update_service(UpdateService::to(web.id, web.meta.version, web.spec))
@@ -340,7 +351,7 @@ async fn files_undo_a_label_that_was_set_during_an_update() {
         .unwrap();
     end_migration(&fixture, TaskState::Complete).await;
     let plan = try_deploy(&fixture, release(1, 3), Unlisted::Keep).await.unwrap();
-    assert!(plan.risks.iter().any(|risk| risk.subject == "label team"), "{plan:?}");
+    assert!(plan.risks.iter().any(|risk| risk.subject == "label swarm.rebalance"), "{plan:?}");
 }
 
 #[tokio::test]
@@ -472,5 +483,36 @@ async fn rollback_only_stops_a_service_that_the_files_had_stopped() {
         let warnings = roll_back(&fixture, None).await.unwrap().warnings.concat();
         assert_eq!(stored_service(&fixture, "shop_web").spec.mode.replicas(), Some(expected));
         assert_eq!(warnings.contains("shop_web from 1 to 0"), in_files, "{warnings}");
+    }
+}
+
+#[tokio::test]
+async fn optional_migration_is_awaited_but_its_failure_stops_nothing() {
+    let fixture = Fixture::single_manager().await;
+    for (version, expected) in [(1, &["db1", "migrate1"][..]), (2, &["migrate2"])] {
+        let mut spec = release(1, version);
+        spec.services[2].depends_on[0].required = false;
+        deploy(&fixture, spec).await;
+        assert_eq!(settle(&fixture).await, expected);
+        assert_eq!(end_migration(&fixture, TaskState::Failed).await, [format!("web{version}")]);
+    }
+}
+
+#[tokio::test]
+async fn failure_behind_an_optional_dependency_stops_nothing() {
+    let fixture = with_first_release().await;
+    for version in [2, 3] {
+        let mut spec = release(1, version);
+        let mut front = spec.services[0].clone();
+        front.name = "shop_front".into();
+        container(&mut front).hostname = format!("front{version}");
+        let service = "shop_web".to_owned();
+        front.depends_on =
+            vec![Dependency { service, condition: Healthy, restart: false, required: false }];
+        spec.services.push(front);
+        deploy(&fixture, spec).await;
+        assert_eq!(settle(&fixture).await, [format!("migrate{version}")]);
+        assert_eq!(end_migration(&fixture, TaskState::Failed).await, [format!("front{version}")]);
+        assert_eq!(stored_service(&fixture, "shop_web").stage(), Stage::Blocked);
     }
 }

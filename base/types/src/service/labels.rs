@@ -16,7 +16,7 @@ use crate::route::{self, Route};
 use crate::trial::{self, Match, Step};
 
 /// Prefix of the keys of the labels that belong to a deployment, and are rolled back with it.
-pub(super) const UPDATE_PREFIX: &str = "swarm.update-";
+pub const UPDATE_PREFIX: &str = "swarm.update-";
 pub const UPDATE_LISTEN_TIMEOUT: &str = "swarm.update-listen-timeout";
 pub const UPDATE_STEPS: &str = "swarm.update-steps";
 pub const UPDATE_MATCH: &str = "swarm.update-match";

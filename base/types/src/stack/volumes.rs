@@ -180,11 +180,10 @@ fn hint(text: &str) -> String {
     characters.map(|character| if is_plain(character) { character } else { '_' }).collect()
 }
 
-/// The 32 bits of FNV-1a, which only have to tell apart the names of one stack.
+/// The fingerprint of a text, as a part of a name.
 #[must_use]
 pub fn hash(text: &str) -> String {
-    let step = |sum: u32, byte: u8| (sum ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-    format!("{:08x}", text.bytes().fold(0x811c_9dc5, step))
+    format!("{:08x}", super::fingerprint(text))
 }
 
 #[cfg(test)]

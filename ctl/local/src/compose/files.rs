@@ -24,14 +24,18 @@ pub struct Machine {
 impl Machine {
     /// Reads an application, and prints its warnings.
     pub fn load(&self, input: &Input) -> Result<Project, Error> {
-        let project = compose::load(input, self).map_err(|compose::Errors(problems)| {
-            let errors = problems.iter().map(|problem| Error::Failed(problem.to_string()));
-            Error::Several(errors.collect())
-        })?;
+        let project = self.load_quietly(input)?;
         for warning in &project.warnings {
             output::note(format_args!("warning: {warning}"));
         }
         Ok(project)
+    }
+
+    pub fn load_quietly(&self, input: &Input) -> Result<Project, Error> {
+        compose::load(input, self).map_err(|compose::Errors(problems)| {
+            let errors = problems.iter().map(|problem| Error::Failed(problem.to_string()));
+            Error::Several(errors.collect())
+        })
     }
 }
 

@@ -57,12 +57,15 @@ impl DeployApplication {
                 "Stack {name} keeps Docker's rules: `--rules compose` converts it."
             ));
         }
-        if !deployment.leftovers().is_empty() {
-            output::note(format!(
+        if !deployment.leftovers().is_empty() && !deployment.is_mistaken {
+            let warning = format!(
                 "warning: stack {name} keeps services that the files lack or do not enable ({}): \
                  --prune removes them",
                 failure::list(&deployment.leftovers())
-            ));
+            );
+            if deployment.notes.add(&warning) {
+                output::note(warning);
+            }
         }
         if self.plan.plan {
             return Box::pin(plan::print(deployment, &self.plan)).await;

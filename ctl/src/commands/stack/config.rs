@@ -40,7 +40,11 @@ impl Config {
             None => stored_if_known(host, &mut files).await,
         };
         files.input.keeps_variables = self.skip_interpolation;
-        Ok(output::write(&files.load(stored)?.to_yaml())?)
+        let project = files.load(stored)?;
+        for warning in &project.warnings {
+            output::note(format!("warning: {warning}"));
+        }
+        Ok(output::write(&project.to_yaml())?)
     }
 }
 

@@ -94,10 +94,16 @@ impl Files {
         Ok(stored)
     }
 
-    /// Reads the application, and prints its warnings.
+    /// Whether the stack only has the name of the directory. [`Self::find_stack`] hides that.
+    pub(super) fn is_named_by_directory(&self) -> bool {
+        let input = Input { target: Target::Stack(self.choice.rules(None)), ..self.input.clone() };
+        input.name.is_none() && compose::is_named_by_directory(&input, &self.machine)
+    }
+
+    /// Reads the application. The caller prints its warnings.
     pub(super) fn load(self, stored: Stored) -> Result<Project, Error> {
         let target = Target::Stack(self.choice.rules(stored.rules));
-        self.machine.load(&Input { target, deployed: stored.deployed, ..self.input })
+        self.machine.load_quietly(&Input { target, deployed: stored.deployed, ..self.input })
     }
 }
 

@@ -28,6 +28,7 @@ use types::{ServiceSpec, StackSpec, TaskSpec};
 
 use self::missing::Missing;
 use self::volume::VolumeFiles;
+use super::notes::Notes;
 
 /// A larger transfer is probably a mistake, such as the data of a local trial.
 const UNASKED_BYTES_MAX: u64 = 100 << 20;
@@ -43,7 +44,14 @@ pub(super) struct Transfer {
     /// The missing paths that the user should know about.
     missing: Vec<(String, Missing)>,
     /// The verdicts of [`specs::verdicts`].
-    pub(super) in_specs: Vec<Verdict>,
+    pub(super) in_specs: Vec<FileVerdict>,
+}
+
+#[derive(Clone)]
+pub(super) struct FileVerdict {
+    verdict: Verdict,
+    /// Whether the swarm does not have this content of the file yet.
+    is_changed: bool,
 }
 
 /// The mounted paths of one volume, and the node that keeps them.
@@ -231,18 +239,23 @@ impl Transfer {
             });
         let changed = self.volumes.iter().flat_map(VolumeFiles::changes).map(|(path, _)| path);
         let sent = enumeration(changed).map(|paths| format!("Deploying files {paths}"));
-        let omitted = self.verdicts().filter_map(|verdict| match verdict {
-            Verdict::Omit(line) => Some(line),
-            Verdict::Send | Verdict::Warn(_) | Verdict::Ask(_) => None,
-        });
-        places.chain(sent).chain(omitted).collect()
+        places.chain(sent).chain(self.omitted()).collect()
     }
 
-    fn verdicts(&self) -> impl Iterator<Item = Verdict> {
+    /// A line for each private file that stays on this machine.
+    pub(super) fn omitted(&self) -> impl Iterator<Item = String> {
+        self.verdicts().filter_map(|file| match file.verdict {
+            Verdict::Omit(line) => Some(line),
+            Verdict::Send | Verdict::Warn(_) | Verdict::Ask(_) => None,
+        })
+    }
+
+    fn verdicts(&self) -> impl Iterator<Item = FileVerdict> {
         self.volumes.iter().flat_map(VolumeFiles::verdicts).chain(self.in_specs.iter().cloned())
     }
 
-    pub(super) fn warnings(&self) -> Vec<String> {
+    /// The warnings that are new, or about a private file that has changed.
+    pub(super) fn warnings(&self, notes: &mut Notes) -> Vec<String> {
         let filled = enumeration(self.volumes.iter().flat_map(VolumeFiles::filled)).map(|paths| {
             format!("the files in {paths} are not sent, because the node has its own data there")
         });
@@ -257,11 +270,16 @@ impl Transfer {
         let missing = [Missing::Stays, Missing::Empty]
             .into_iter()
             .flat_map(|effect| self.missing_with(effect));
-        let private = self.verdicts().filter_map(|verdict| match verdict {
-            Verdict::Warn(warning) => Some(warning),
-            Verdict::Send | Verdict::Ask(_) | Verdict::Omit(_) => None,
-        });
-        [filled, special, kept].into_iter().flatten().chain(missing).chain(private).collect()
+        let all = [filled, special, kept].into_iter().flatten().chain(missing);
+        let mut warnings = Vec::from_iter(all.filter(|warning| notes.add(warning)));
+        for FileVerdict { verdict, is_changed } in self.verdicts() {
+            if let Verdict::Warn(warning) = verdict
+                && (notes.add(&warning) || is_changed)
+            {
+                warnings.push(warning);
+            }
+        }
+        warnings
     }
 
     fn missing_with(&self, effect: Missing) -> impl Iterator<Item = String> {
@@ -271,7 +289,7 @@ impl Transfer {
 
     /// The risks that the user has to confirm, also in a first deployment.
     pub(super) fn risks(&self) -> Vec<String> {
-        let questions = self.verdicts().filter_map(|verdict| match verdict {
+        let questions = self.verdicts().filter_map(|file| match file.verdict {
             Verdict::Ask(risk) => Some(risk),
             Verdict::Send | Verdict::Warn(_) | Verdict::Omit(_) => None,
         });

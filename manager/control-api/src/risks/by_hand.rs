@@ -10,11 +10,12 @@ use store::{Earlier, Object, ObjectId, State};
 use types::change_plan::{FieldChange, ObjectEffect};
 use types::deployment::Deployment;
 use types::risk::{Risk, RiskKind};
+use types::service::labels::UPDATE_PREFIX;
 use types::stack::{STACK_LABEL, StackObjects};
 use types::{Service, ServiceSpec, Stack};
 
 use super::{abbreviated, risk};
-use crate::plan::fields::{REPLICAS_FIELD, field_changes};
+use crate::plan::fields::{REPLICAS_FIELD, ROUTE_FIELD, field_changes};
 
 /// The risk names the settings, but not their values, which can be passwords.
 pub(super) fn undone(before: &State, old: &Service, new: &Service) -> Option<Risk> {
@@ -95,6 +96,10 @@ fn undone_without_entry(
         if change.field == REPLICAS_FIELD {
             return old.spec.autoscale().is_none().then(|| "the number of replicas".to_owned());
         }
+        // A rollback of the stack keeps protections, which its files do not have.
+        if change.field == ROUTE_FIELD && present.restores.is_some() {
+            return None;
+        }
         // A rollback of the service can also undo the labels of several deployments.
         setting_name(&change).filter(|_| change.field.starts_with("Labels.") && !has_returned)
     };
@@ -113,11 +118,16 @@ fn differences(
     field_changes(from.map(object).as_ref(), &object(to), state)
 }
 
-/// The name of a changed setting; `None` for the mode, and for fields that follow from the image.
+/// The name of a changed setting. `None` for the mode, for fields that follow from the image, and for
+/// what has no effect on running tasks: the manner of updates, and labels that are no settings.
 fn setting_name(change: &FieldChange) -> Option<String> {
     let field =
         change.field.trim_start_matches("TaskTemplate.").trim_start_matches("ContainerSpec.");
-    if field.starts_with("Mode.") || field.starts_with("Placement.Platforms") {
+    let omitted = ["Mode.", "Placement.Platforms", "UpdateConfig", "RollbackConfig", "DependsOn"];
+    let is_idle_label = |key: &str| !key.starts_with("swarm.") || key.starts_with(UPDATE_PREFIX);
+    if omitted.iter().any(|start| field.starts_with(start))
+        || change.field.strip_prefix("Labels.").is_some_and(is_idle_label)
+    {
         return None;
     }
     match (field, &change.old, &change.new) {

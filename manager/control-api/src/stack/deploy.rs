@@ -28,15 +28,14 @@ pub(super) fn plan(draft: &mut Draft<'_>, inputs: &Inputs) -> Result<(), Error> 
     for spec in &inputs.networks {
         draft.attempt(Kind::Network, &spec.name, |draft| deploy_network(draft, spec));
     }
-    let routes: Vec<_> = inputs.services.iter().flat_map(|service| service.spec.routes()).collect();
     for (spec, data) in &inputs.secrets {
         draft.attempt(Kind::Secret, &spec.name, |draft| {
-            draft.deploy_content::<SecretId>(spec, data.as_ref(), &inputs.vault, &routes)
+            draft.deploy_content::<SecretId>(spec, data.as_ref(), &inputs.vault, &inputs.services)
         });
     }
     for (spec, data) in &inputs.configs {
         draft.attempt(Kind::Config, &spec.name, |draft| {
-            draft.deploy_content::<ConfigId>(spec, data.as_ref(), &inputs.vault, &routes)
+            draft.deploy_content::<ConfigId>(spec, data.as_ref(), &inputs.vault, &inputs.services)
         });
     }
     deploy_services(draft, inputs);
@@ -128,8 +127,10 @@ fn deploy_service(
     draft.select_versions(&mut task.container);
     let warning = draft.api.name_volumes(&mut spec, stored.as_ref().map(|stored| &stored.spec));
     draft.changes.warnings.extend(warning.filter(|_| !inputs.may_lack_images));
-    draft.changes.warnings.extend(validate::warnings(&spec));
     let old = stored.as_ref().map(|stored| &stored.spec);
+    let known = old.map(validate::warnings).unwrap_or_default();
+    let added = validate::warnings(&spec).into_iter().filter(|warning| !known.contains(warning));
+    draft.changes.warnings.extend(added);
     draft.changes.warnings.extend(crate::backup::omission_warning(old, &spec));
     draft.changes.warnings.extend(crate::route::check::plaintext_warning(&draft.state, &spec));
     let Some(stored) = stored else {
@@ -155,7 +156,9 @@ fn deploy_service(
     if let Some(json) = &input.credentials {
         store_login(inputs.vault.key()?, &mut changed, &input.spec, json.clone())?;
     }
-    draft.changes.warnings.extend(crate::service::trial_warning(&stored, &changed));
+    if changed.spec != stored.spec {
+        draft.changes.warnings.extend(crate::service::trial_warning(&stored, &changed));
+    }
     let is_unchanged = changed.spec == stored.spec
         && changed.scaling == stored.scaling
         && changed.logins == stored.logins;

@@ -10,7 +10,7 @@ use types::container_spec::{Mount, MountKind};
 use types::feature_level::COMPOSE_LEVEL;
 use types::network::{Protocol, PublishedPort};
 use types::stack::volumes::Derived;
-use types::stack::{Rules, STACK_LABEL};
+use types::stack::{FileNotes, Rules, STACK_LABEL};
 use types::{Service, ServiceSpec, Task, TaskSpec};
 use volumes::{Volumes, fixed_name, hostname};
 
@@ -25,6 +25,7 @@ pub struct StackRules {
     /// `None` if the stack has neither services nor data.
     pub rules: Option<Rules>,
     pub directory_volumes: BTreeSet<String>,
+    pub notes: FileNotes,
 }
 
 impl ControlApi {
@@ -35,6 +36,7 @@ impl ControlApi {
         Ok(StackRules {
             rules: volumes.rules_of(name),
             directory_volumes: volumes.directory_volumes(name),
+            notes: state.stack_by_name(name).map(|stack| stack.notes.clone()).unwrap_or_default(),
         })
     }
 }

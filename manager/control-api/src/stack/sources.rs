@@ -9,7 +9,8 @@ use types::container_spec::Mount;
 use types::feature_level::{COMPOSE_LEVEL, supports};
 use types::stack::STACK_LABEL;
 use types::stack::volumes::Derived;
-use types::{NodeId, Service};
+use types::volume::allows_many_writers;
+use types::{NodeId, Service, ServiceSpec};
 use volumes::{Obstacle, Volumes, hostname, named_volumes, runs_on_one_node};
 
 use super::draft::Draft;
@@ -51,7 +52,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, requested: &BTreeMap<String, NodeId>) 
             })
         });
         draft.problems.extend(problem);
-        if spec.mode.replicas().is_some_and(|count| count > 1) && runs_on_one_node(spec) {
+        if is_tied_unawares(spec) && !stored.is_some_and(|old| is_tied_unawares(&old.spec)) {
             draft.changes.warnings.push(format!(
                 "all replicas of service {} run on one node, because they share local files: to \
                  spread them, use configs for settings, and an NFS volume for data",
@@ -99,6 +100,15 @@ impl Draft<'_> {
 fn compose_services<'s>(state: &'s State, stack: &str) -> Vec<&'s Service> {
     let services = state.services_of_stack(stack).map(|service| &**service);
     services.filter(|service| service.spec.task.rules().sends_paths()).collect()
+}
+
+/// Whether several replicas must stay on one node, and no mount says that they share it on purpose.
+fn is_tied_unawares(spec: &ServiceSpec) -> bool {
+    spec.mode.replicas().is_some_and(|count| count > 1)
+        && runs_on_one_node(spec)
+        && !named_volumes(&spec.task).any(|mount| {
+            mount.volume.driver_config.is_local() && allows_many_writers(&mount.volume.labels)
+        })
 }
 
 /// The problem of a service with a path, if its tasks must be on several nodes.

@@ -4,28 +4,31 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use compose::{FileRole, Project, UsedFile};
-use ctl_local::outgoing::{Carrier, Outgoing, PrivateFiles, Verdict, decide};
+use ctl_local::outgoing::{Carrier, Outgoing, PrivateFiles, Verdict, decide, with_target};
 use types::change_plan::{ObjectEffect, ObjectPlan};
 use types::{ChangePlan, ServiceSpec};
+
+use super::{FileVerdict, Notes};
 
 /// The field of a plan that shows a new content of a config.
 const VERSION_FIELD: &str = "Version";
 
 /// The verdicts about these files, without those that are simply sent. `deployed` and `new` are the
 /// services of the stack before and after the deployment.
-pub(crate) fn verdicts(
+pub(in super::super) fn verdicts(
     project: &Project,
     deployed: &[ServiceSpec],
     new: &[ServiceSpec],
     plan: &ChangePlan,
-) -> Vec<Verdict> {
+    notes: &Notes,
+) -> Vec<FileVerdict> {
     let private = PrivateFiles::of(project);
     let directory = project.directory.canonicalize().ok();
-    let mut verdicts = vec![];
+    let mut verdicts: Vec<FileVerdict> = vec![];
     for UsedFile { local, role } in &project.used_files {
         let is_deployed = match role {
             FileRole::Config(name) => !plan.objects.iter().any(|object| adds_content(object, name)),
-            FileRole::Variables(_) | FileRole::Labels(_) => {
+            FileRole::Variables(_) | FileRole::IncludedValues(_) | FileRole::Labels(_) => {
                 let sent = entries_in(role, new);
                 if sent.is_empty() {
                     continue;
@@ -36,16 +39,25 @@ pub(crate) fn verdicts(
         };
         let shown = local.strip_prefix(&project.directory).map(|rest| Path::new(".").join(rest));
         let real = local.canonicalize().ok().zip(directory.as_ref());
+        let is_outside = real.as_ref().is_none_or(|(file, directory)| !file.starts_with(directory));
+        let name = match (shown, real) {
+            (Ok(link), Some((target, _))) if is_outside => {
+                with_target(&link.to_string_lossy(), &target)
+            }
+            (shown, _) => shown.as_ref().unwrap_or(local).display().to_string(),
+        };
+        // Only a release without notes has sent a file from outside without a question.
+        let has_consent = is_deployed && notes.has_earlier();
         let verdict = decide(Outgoing {
-            name: &shown.as_ref().unwrap_or(local).to_string_lossy(),
+            name: &name,
             carrier: Carrier::Spec,
             private: private.at(local),
-            is_outside: real.is_none_or(|(file, directory)| !file.starts_with(directory)),
+            is_outside: is_outside && !has_consent,
             is_deployed,
         });
         // Several services often share one file.
-        if verdict != Verdict::Send && !verdicts.contains(&verdict) {
-            verdicts.push(verdict);
+        if verdict != Verdict::Send && verdicts.iter().all(|known| known.verdict != verdict) {
+            verdicts.push(FileVerdict { verdict, is_changed: !is_deployed });
         }
     }
     verdicts
@@ -65,6 +77,11 @@ fn entries_in<'a>(role: &'a FileRole, services: &[ServiceSpec]) -> BTreeSet<&'a 
         if let FileRole::Variables(pairs) = role {
             let env: BTreeSet<&String> = container.env.iter().collect();
             found.extend(pairs.iter().filter(|pair| env.contains(pair)));
+        } else if let FileRole::IncludedValues(values) = role {
+            let texts = [&container.env, &container.command, &container.args].into_iter().flatten();
+            for text in texts.chain(container.labels.values()) {
+                found.extend(values.iter().filter(|value| text.contains(value.as_str())));
+            }
         } else if let FileRole::Labels(labels) = role {
             let same =
                 labels.iter().filter(|(key, value)| container.labels.get(*key) == Some(value));

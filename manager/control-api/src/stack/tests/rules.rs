@@ -3,8 +3,8 @@
 use types::container_spec::{Mount, MountKind};
 use types::node::{NodeDescription, NodeImage, NodeVolume, SlotName};
 use types::service::ServiceMode;
-use types::stack::ComposeOptions;
 use types::stack::Rules::{self, Compose, Docker};
+use types::stack::{ComposeOptions, FileNotes};
 use types::task::ContainerStatus;
 use types::{FEATURE_LEVEL, Node, TaskStatus};
 
@@ -43,7 +43,7 @@ async fn add_volume(fixture: &Fixture, node: &str, name: &str) {
 }
 
 /// The stack `s` with the services `s_1`, `s_2` and so on. The words of a service are mounts as
-/// `SOURCE=TARGET`, `@NODE` for a constraint, `global`, `twice`, `apart` or an image.
+/// `SOURCE=TARGET`, `@NODE` for a constraint, `global`, `twice`, `apart`, `many`, `typo` or an image.
 fn request(rules: Rules, services: &[&str]) -> DeployStack {
     let specs = (1..).zip(services).map(|(number, words)| {
         let mut spec = service_named(&format!("s_{number}"));
@@ -71,6 +71,11 @@ fn add_setting(spec: &mut ServiceSpec, word: &str) {
             "global" => spec.mode = ServiceMode::Global {},
             "twice" => spec.mode = ServiceMode::Replicated { replicas: 2 },
             "apart" => task.placement.max_replicas = 1,
+            "typo" => task.placement.constraints.push("node.name!=a".into()),
+            "many" => {
+                let labels = &mut task.container.mounts[0].volume.labels;
+                labels.insert(types::volume::WRITERS_LABEL.to_owned(), word.to_owned());
+            }
             image => task.container.image = image.into(),
         }
     }
@@ -281,4 +286,40 @@ async fn taken_port_of_the_web_comes_with_the_lines_for_a_route() {
     let problems = rejected_problems(&fixture, application.spec).await;
     let mut advice = problems.iter().flat_map(|problem| &problem.advice);
     assert!(advice.any(|text| text.ends_with(lines)), "{problems:?}");
+}
+
+#[tokio::test]
+async fn deployment_only_warns_of_what_it_adds() {
+    let fixture = swarm().await;
+    for (services, expected) in [
+        (["s.files=/f", "web:1"], None),
+        (["s.files=/f twice", "web:1"], Some("all replicas of service s_1")),
+        (["s.files=/f twice", "web:1"], None),
+        (["s.files=/g twice", "uploads=/u many twice"], None),
+        (["s.files=/g twice", "uploads=/u many twice typo"], Some("unknown key")),
+        (["s.files=/g twice", "uploads=/u many twice typo db:1"], None),
+    ] {
+        let plan = accept(&fixture, request(Compose, &services)).await;
+        let is_risk = |text: &&String| plan.risks.iter().any(|risk| risk.to_string() == **text);
+        let warnings = Vec::from_iter(plan.warnings.iter().filter(|text| !is_risk(text)));
+        assert_eq!(warnings.len(), usize::from(expected.is_some()), "{services:?}: {warnings:?}");
+        assert!(expected.is_none_or(|text| warnings[0].contains(text)), "{warnings:?}");
+    }
+}
+
+#[tokio::test]
+async fn notes_are_no_deployment_and_end_with_the_stack() {
+    let fixture = swarm().await;
+    let stored = || fixture.api.stack_rules("s").unwrap().notes;
+    for directory in [Some(1), Some(2)] {
+        let notes = FileNotes { directory, repository: None, warnings: (0..5000).collect() };
+        accept(&fixture, DeployStack { notes, ..request(Compose, &["s_db=/d"]) }).await;
+        assert_eq!(stored().directory, directory);
+        assert_eq!(stored().warnings.len(), FileNotes::WARNINGS_MAX);
+    }
+    let state = fixture.store.state();
+    assert_eq!(state.stack_by_name("s").unwrap().deployment.as_ref().unwrap().number, 1);
+    add_volume(&fixture, "n2", "s_db").await;
+    fixture.api.remove_stack("s", NO_WAIT).await.unwrap();
+    assert_eq!(stored(), FileNotes::default());
 }

@@ -26,9 +26,10 @@ secrets:
 
 const GRANTS: &str = "--stack shop --allow image=busybox --allow managers --allow label=label";
 
-const MOUNT: &str = "services: {web: {volumes: ['.:/app:ro']}}";
+const MOUNT: &str = "services: {web: {volumes: ['.:/app:ro']}}\nsecrets: {unused: {file: other}}";
 
 const FROM_OUTSIDE: &str = "
+include: [{path: included.yaml, env_file: ../included.env}]
 services: {web: {configs: [motd], env_file: ../shared.env, label_file: labels}}
 configs: {motd: {file: ../motd}}
 ";
@@ -40,7 +41,7 @@ fn start(mut lab: Lab) -> (Lab, Laptop) {
     let laptop = Laptop::of_deployer(&lab, "shop", GRANTS);
     for (name, text) in [
         ("compose.yaml", COMPOSE),
-        ("Dockerfile", "FROM busybox:1\nCOPY site /site"),
+        ("Dockerfile", "FROM busybox:1\nCOPY site /site\nCOPY */index /"),
         ("site/index", "page\n"),
         ("password", "password-4711"),
         ("keys/one", "key-4711"),
@@ -48,6 +49,8 @@ fn start(mut lab: Lab) -> (Lab, Laptop) {
         ("../motd", "motd-4711"),
         ("../shared.env", "SHARED=shared-4711"),
         ("../labels", "label=label-4711"),
+        ("included.yaml", "services: {web: {environment: {URL: 'db://${WORD}'}}}"),
+        ("../included.env", "WORD=word-4711"),
     ] {
         laptop.write(name, text);
     }
@@ -68,7 +71,7 @@ fn stored_in(lab: &Lab, directory: &str) -> String {
 
 /// Deploys without `--yes`, and returns the warnings.
 #[track_caller]
-fn deploy(laptop: &Laptop) -> String {
+pub(super) fn deploy(laptop: &Laptop) -> String {
     let deployed = laptop.finish(DEPLOY);
     assert_eq!(deployed.code, 0, "{}", deployed.text());
     deployed.errors.lines().filter(|line| line.starts_with("warning")).collect()
@@ -88,6 +91,8 @@ fn private_files_stay_on_the_laptop() {
     assert_eq!(stored_in(&lab, ""), "");
 
     laptop.write("compose.override.yaml", MOUNT);
+    let plan = laptop.run(&format!("{DEPLOY} --plan"));
+    assert!(plan.contains("Leaving out ./keys, the file of secret unused"), "{plan}");
     let warnings = deploy(&laptop);
     assert!(
         warnings.contains("./.env is in a mounted") && !warnings.contains("secret"),
@@ -96,14 +101,22 @@ fn private_files_stay_on_the_laptop() {
     assert_eq!(stored_in(&lab, ""), "token");
     assert_eq!(lab.node(0).run("exec shop_web.1 busybox cat /app/password"), "password-4711");
     let before = Running::wait(lab.node(0), "shop", 1);
-    deploy(&laptop);
+    assert_eq!(deploy(&laptop), "");
     assert_eq!(Running::wait(lab.node(0), "shop", 1), before);
+    laptop.write(".env", "TOKEN=token-4711\nOTHER=1");
+    assert!(deploy(&laptop).contains("./.env is in a mounted"));
     // The empty mount point on the node must not count as a secret that was sent before.
     laptop.write("compose.yaml", &COMPOSE.replace("/app/password", "/password"));
     deploy(&laptop);
     assert_eq!(stored_in(&lab, ""), "token");
 
     check_files_from_outside(&lab, &laptop);
+
+    laptop.write("../context/Dockerfile", "FROM busybox:1");
+    laptop.write("compose.yaml", &COMPOSE.replace("build: .", "build: ../context"));
+    let warnings = deploy(&laptop);
+    assert!(warnings.contains("/context is outside the project"), "{warnings}");
+    laptop.write("compose.yaml", COMPOSE);
 
     laptop.write("Dockerfile", "FROM busybox:1\nCOPY . /site");
     let warnings = deploy(&laptop);
@@ -114,16 +127,21 @@ fn private_files_stay_on_the_laptop() {
 
 fn check_files_from_outside(lab: &Lab, laptop: &Laptop) {
     laptop.write("compose.override.yaml", FROM_OUTSIDE);
-    for name in ["motd", "shared.env", "./labels"] {
+    let target = laptop.dir.join("labels").canonicalize().unwrap();
+    let link = format!("./labels (through a link: {})", target.display());
+    for name in ["motd", "shared.env", "included.env", &link] {
         laptop.refuses(DEPLOY, &format!("{name} is outside the project"));
     }
     laptop.refuses("stack deploy", "accept it with --yes");
     assert_eq!(lab.node(0).run("config ls -q"), "");
     laptop.run(&format!("{DEPLOY} --yes"));
-    assert!(deploy(laptop).contains("motd is outside the project"));
-    for (name, text) in
-        [("../motd", "new"), ("../shared.env", "SHARED=new"), ("../labels", "label=new")]
-    {
+    assert_eq!(deploy(laptop), "");
+    for (name, text) in [
+        ("../motd", "new"),
+        ("../shared.env", "SHARED=new"),
+        ("../labels", "label=new"),
+        ("../included.env", "WORD=another"),
+    ] {
         let earlier = fs::read_to_string(laptop.dir.join(name)).unwrap();
         laptop.write(name, text);
         laptop.refuses(DEPLOY, "accept it with --yes");
@@ -174,11 +192,12 @@ mod slow {
 
         laptop.swarmctl.clone_from(&new.swarmctl);
         let warning = "./twin is the file of secret db, and its node has it";
-        assert!(deploy(&laptop).contains(warning));
+        let warnings = deploy(&laptop);
+        assert!(warnings.contains(warning) && warnings.contains("motd is outside"), "{warnings}");
         assert_eq!(Running::wait(lab.node(0), "shop", 1), before);
         // With another listing, only the node knows that it has received the file.
         laptop.write("notes", "new");
-        assert!(deploy(&laptop).contains(warning));
+        assert_eq!(deploy(&laptop), "");
         assert_eq!(lab.node(0).run("exec shop_web.1 busybox cat /app/twin"), "password-4711");
     }
 

@@ -224,7 +224,9 @@ secrets:
             Ok(())
         });
     }
-    let plan = shell.run("ctl stack plan", &["shop_web: updated", "(new build)", "1 start"]);
+    shell.run("ctl stack plan", &["shop_web: unchanged"]);
+    let script = "echo planned >app/f; ctl stack plan";
+    let plan = shell.run(script, &["shop_web: updated", "(new build)", "1 start"]);
     assert!(!plan.contains("Labels"), "{plan}");
     assert_eq!(shell.run("ctl secret ls -q", &[]), "", "the swarm must not get the secret");
     // Without its placement on the worker, the same file also runs as a local application.

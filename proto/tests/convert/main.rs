@@ -306,6 +306,7 @@ fn task_roundtrips() {
                     pid: 2,
                     exit_code: Some(0),
                     oom_killed: true,
+                    regular_check_after: Duration::from_secs(9),
                     ports: vec![PublishedPort {
                         target_port: 80,
                         published_port: 32_768,

@@ -17,7 +17,7 @@ use crate::scenario::{Scenario, Step};
 
 /// Time limit of a step with the operator `...`, such as `GET /x ... status 200`, which is repeated
 /// until the text after it appears. Otherwise, the scenario ends.
-const CONDITION_MAX: Duration = Duration::from_secs(45);
+const CONDITION_MAX: Duration = harness::TIMEOUT;
 const CONDITION_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The fact of a step whose condition has not become true.

@@ -25,6 +25,9 @@ const NAMESPACES_DIR: &str = "/run/netns";
 /// Prefix in the router advertisements on the hub network.
 const AUTOCONF_PREFIX: Ipv6Addr = Ipv6Addr::new(0xfd79, 0, 0, 0, 0, 0, 0, 0);
 
+/// The variable that is set on an emulated machine, which is too slow for a heartbeat every second.
+pub const EMULATED_VAR: &str = "SWARM_TEST_EMULATED";
+
 const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 const MANAGER_PORT: u16 = 2377;
 const LOG_LINES_AFTER_PANIC: usize = 40;
@@ -307,7 +310,11 @@ impl Lab {
             self.nodes[index].start_daemon()?;
         }
         let advertise = self.nodes[0].address().to_string();
-        self.nodes[0].ctl(&[&["init", "--advertise-addr", &advertise], options].concat())?;
+        let mut init = [&["init", "--advertise-addr", &advertise], options].concat();
+        if std::env::var_os(EMULATED_VAR).is_some() {
+            init.push("--dispatcher-heartbeat=10s");
+        }
+        self.nodes[0].ctl(&init)?;
         for index in 1..managers + workers {
             let role = if index < managers { "manager" } else { "worker" };
             self.join(index, role)?;

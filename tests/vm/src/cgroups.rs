@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use harness::clients::{self, Client};
+use harness::lab::EMULATED_VAR;
 use harness::machine::system::{Base, RELEASES};
 use harness::machine::{Machine, isolate};
 use harness::{Programs, run as run_command};
@@ -80,7 +81,9 @@ pub(crate) fn run(mut words: impl Iterator<Item = String>) -> Result<()> {
     machine.run("test -e /sys/fs/cgroup/init.scope/cgroup.type && modprobe -a loop bfq tun")?;
     let mut results = Results::default();
     for test in &tests {
-        results.record(&test.name, || run_test(&machine, test));
+        // An error is also printed at once, because the other tests can take an hour.
+        let run = || run_test(&machine, test).inspect_err(|error| eprintln!("{error:#}"));
+        results.record(&test.name, run);
     }
     if !last.is_empty() {
         results.record(BENCHMARK, || run_benchmark(&machine));
@@ -151,5 +154,7 @@ fn run_benchmark(machine: &Machine) -> Result<()> {
 
 /// The start of a shell command that runs a program as `cargo xtask` does.
 fn command(program: &str) -> String {
-    format!("SWARM_BIN_DIR={PROGRAMS_DIR} TMPDIR=/var/tmp {PROGRAMS_DIR}/{program}")
+    format!(
+        "SWARM_BIN_DIR={PROGRAMS_DIR} {EMULATED_VAR}=1 TMPDIR=/var/tmp {PROGRAMS_DIR}/{program}"
+    )
 }

@@ -9,7 +9,9 @@ use failure::chain;
 use futures::StreamExt as _;
 use log_broker::{LogBroker, Subscription};
 use proto::control::control_client::ControlClient;
-use proto::control::{ListFailingRoutesRequest, ServiceLogsRequest, VerifyNetworksRequest};
+use proto::control::{
+    ListFailingRoutesRequest, ListRoutesRequest, ServiceLogsRequest, VerifyNetworksRequest,
+};
 use proto::dispatcher::PermitContainerRequest;
 use proto::dispatcher::dispatcher_client::DispatcherClient;
 use raft::{Dialer, Raft};
@@ -18,7 +20,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 use types::logs::{LogBatch, LogOptions, LogSelector};
 use types::network_check::NodeCheck;
-use types::route::FailingRoute;
+use types::route::{FailingRoute, ProxyStatus, RouteList};
 use types::{ContainerRequest, NodeId};
 
 /// Access to a container on another node, as for `exec`, needs a permission of the leader. A
@@ -26,7 +28,7 @@ use types::{ContainerRequest, NodeId};
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 const PERMIT_RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// A leader that has just been lost must not hold up a view of the swarm.
-const FAILING_ROUTES_TIMEOUT: Duration = Duration::from_secs(2);
+const ROUTES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// This manager's own services, which answer while it leads, and the means to reach another leader.
 pub(crate) struct LeaderClient {
@@ -112,8 +114,23 @@ impl LeaderRequests for LeaderClient {
         let send = |channel: Channel| async move {
             ControlClient::new(channel).list_failing_routes(ListFailingRoutesRequest {}).await
         };
-        let response = tokio::time::timeout(FAILING_ROUTES_TIMEOUT, self.forward(send)).await;
+        let response = tokio::time::timeout(ROUTES_TIMEOUT, self.forward(send)).await;
         response.ok()?.ok()?.into_routes().ok()
+    }
+
+    async fn proxies(&self, stored: Vec<(NodeId, ProxyStatus)>) -> Option<Vec<ProxyStatus>> {
+        if self.raft.status().borrow().is_leader {
+            let with_session = |(node, mut proxy): (NodeId, ProxyStatus)| {
+                proxy.is_disconnected = !proxy.is_down && !self.dispatcher.has_session(node);
+                proxy
+            };
+            return Some(stored.into_iter().map(with_session).collect());
+        }
+        let send = |channel: Channel| async move {
+            ControlClient::new(channel).list_routes(ListRoutesRequest { checks_dns: false }).await
+        };
+        let response = tokio::time::timeout(ROUTES_TIMEOUT, self.forward(send)).await;
+        Some(RouteList::try_from(response.ok()?.ok()?).ok()?.proxies)
     }
 
     async fn permit_container(

@@ -201,21 +201,35 @@ fn slots_without_running_task(tasks: &[Task]) -> Vec<Vec<&Task>> {
 fn paused_update(service: &Service, tasks: &[Task], views: &[ServiceView]) -> Option<Finding> {
     let name = &service.spec.name;
     let status = service.update_status.as_ref()?;
-    let (summary, command) = match status.state {
-        UpdateState::Paused => (UPDATE_PAUSED, format!("rollback {name}")),
-        UpdateState::RollbackPaused => {
-            ("the rollback is paused: ", format!("rollback --to NUMBER {name}"))
-        }
+    let (summary, rollback) = match status.state {
+        UpdateState::Paused => (UPDATE_PAUSED, "rollback"),
+        UpdateState::RollbackPaused => ("the rollback is paused: ", "rollback --to NUMBER"),
         UpdateState::Updating
         | UpdateState::Completed
         | UpdateState::RollbackStarted
         | UpdateState::RollbackCompleted => return None,
     };
-    let retry = if service.trial.is_some() { "promote" } else { "update --force" };
-    let remedy = blocked_remedy(service).unwrap_or_else(|| format!(
-        "repair the cause and run `swarmctl service {retry} {name}`, or return to earlier settings \
-         with `swarmctl service {command}`"
-    ));
+    // Docker's clients leave no history of a stack, to which `swarmctl rollback` could return.
+    let stack = service
+        .spec
+        .labels
+        .get(STACK_LABEL)
+        .filter(|_| service.spec.task.rules().summarizes_progress());
+    let retry = match (stack, service.trial) {
+        (Some(stack), Some(_)) => format!("run `swarmctl stack promote {stack}`"),
+        (Some(_), None) => "deploy again".to_owned(),
+        (None, Some(_)) => format!("run `swarmctl service promote {name}`"),
+        (None, None) => format!("run `swarmctl service update --force {name}`"),
+    };
+    let back = match stack {
+        Some(stack) => format!("{rollback} {stack}"),
+        None => format!("service {rollback} {name}"),
+    };
+    let remedy = blocked_remedy(service).unwrap_or_else(|| {
+        format!(
+            "repair the cause and {retry}, or return to earlier settings with `swarmctl {back}`"
+        )
+    });
     let problem = format!("{summary}{}", deployments::cause(status, tasks, views));
     Some(Finding::error(Check::Update, problem, remedy))
 }
@@ -346,6 +360,16 @@ mod tests {
             std::sync::Arc::make_mut(&mut task.spec).container.mounts.push(mount);
             assert_eq!(awaited_nodes(&[task], &nodes), expected);
         }
+    }
+
+    #[test]
+    fn paused_update_of_an_application_leads_to_its_rollback() {
+        let mut web = service(1);
+        web.spec.labels.insert(STACK_LABEL.to_owned(), "shop".to_owned());
+        std::sync::Arc::make_mut(&mut web.spec.task).compose.get_or_insert_default();
+        web.update_status = Some(UpdateStatus::begin(UpdateState::Paused, Timestamp(1)));
+        let remedy = paused_update(&web, &[], &[]).unwrap().remedy;
+        assert!(remedy.contains("deploy again") && remedy.ends_with("`swarmctl rollback shop`"));
     }
 
     #[test]

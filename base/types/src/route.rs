@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 pub use options::{PAGE_BYTES_MAX, page_key, passwords_key};
-pub use protection::{keep_protections, serving};
+pub use protection::{differ_only_in_protections, keep_protections, serving};
 pub use settings::{DnsSettings, ProxySettings, RouteSettings};
 pub use status::{
     FailingRoute, LoggedRequest, ProxyStatus, RequestCounts, RequestFailure, RequestReport,

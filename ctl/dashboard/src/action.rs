@@ -36,7 +36,7 @@ const VERBS: [(Verb, &str, &str, &str); 17] = [
     (Verb::ChangeLimits, "limits", "Change limits", "service update"),
     (Verb::Promote, "promote", "Promote", "service promote"),
     (Verb::RollBack, "rollback", "Roll back", "service rollback"),
-    (Verb::RollBackStack, "stack-rollback", "Roll back", "stack rollback"),
+    (Verb::RollBackStack, "stack-rollback", "Roll back", "rollback"),
     (Verb::Drain, "drain", "Drain", "node update --availability drain"),
     (Verb::Activate, "activate", "Activate", "node update --availability active"),
     (Verb::RunJob, "run", "Run", "job run"),
@@ -162,7 +162,7 @@ impl Action {
 
     /// A fingerprint of the state on which the action is based: the number of each service's
     /// deployment, and for a promotion the canary steps that it has passed. The server refuses the
-    /// action if this has changed since the preview: a second rollback would undo the first one.
+    /// action if this has changed since the preview: a second rollback has another target.
     pub(crate) fn basis(&self, swarm: &Snapshot) -> String {
         let services = swarm.services.iter().filter(|service| match self.verb {
             Verb::RollBack | Verb::Promote => service.name() == self.name,
@@ -198,6 +198,7 @@ mod tests {
         for (query, expected) in [
             ("verb=scale&name=web&number=0", "service scale web=0"),
             ("verb=rollback&name=web&number=2", "service rollback --to 2 web"),
+            ("verb=stack-rollback&name=shop", "rollback shop"),
             ("verb=secret-create&name=a';b", r"secret create 'a'\'';b' FILE"),
             ("verb=scale&name=web", "invalid number \"\""),
             ("verb=scale&name=web&number=-1", "invalid number \"-1\""),

@@ -222,11 +222,9 @@ fn list(view: &View<'_>) -> Option<Markup> {
             "network create --driver overlay backend",
         ),
         Page::Images => (images::list(view), "The images of all nodes appear here.", "pull nginx"),
-        Page::Stacks => (
-            lists::stacks(view),
-            "A stack is an application from a compose file.",
-            "stack deploy -c compose.yaml shop",
-        ),
+        Page::Stacks => {
+            (lists::stacks(view), "A stack is an application from a compose file.", "deploy")
+        }
         Page::Services => (
             lists::services(view),
             "A service keeps its containers running.",

@@ -175,7 +175,8 @@ fn stacks(swarm: &Snapshot) -> String {
         let desired: u64 = views.iter().map(|view| view.desired).sum();
         let addresses = views.iter().flat_map(|view| {
             let routes = view.service.spec.routes();
-            routes.iter().map(|route| swarm.url(route)).chain(view.ports()).collect::<Vec<_>>()
+            let urls = routes.iter().map(|route| super::route::marked(swarm.url(route), route));
+            urls.chain(view.ports()).collect::<Vec<_>>()
         });
         let kind = if is_service {
             "service".to_owned()

@@ -157,6 +157,17 @@ pub(crate) async fn print_states(connection: &Connection, specs: &[ServiceSpec])
     }
 }
 
+/// Names the proxies that miss the new content of a secret, if it has the passwords of a route. The
+/// content is stored, so errors are ignored.
+pub(crate) async fn warn_of_old_passwords(connection: &Connection, secret: &str) {
+    let name = Some(secret.to_lowercase());
+    if let Ok(listed) = list(connection).await
+        && listed.routes.iter().any(|status| status.route.auth == name)
+    {
+        warn_of_proxies(&listed);
+    }
+}
+
 fn belongs_to(status: &RouteStatus, specs: &[ServiceSpec]) -> bool {
     specs.iter().any(|spec| spec.name == status.service)
 }
@@ -238,9 +249,24 @@ pub(crate) async fn wait_for_certificates(
     }
 }
 
+/// The `url` of a route for a list of addresses, with a mark if its visitors get 503.
+pub(crate) fn marked(url: String, route: &types::route::Route) -> String {
+    if route.is_in_maintenance { url + " (in maintenance)" } else { url }
+}
+
 pub(crate) fn warn_of_proxies(list: &RouteList) {
     for (node, finding) in of_proxies(list) {
         output::note(format!("warning: {node}: {}", finding.problem));
+    }
+    // This is no finding, because the node has its own, and its proxy still serves.
+    for proxy in
+        list.proxies.iter().filter(|proxy| proxy.is_disconnected && !list.routes.is_empty())
+    {
+        output::note(format!(
+            "warning: {}: the node is not connected, so its proxy keeps its earlier routes, \
+             passwords and lists of addresses: start its daemon, or remove its address from DNS",
+            proxy.hostname
+        ));
     }
 }
 

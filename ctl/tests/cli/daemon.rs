@@ -297,6 +297,13 @@ impl LeaderRequests for FakeLeader {
         Err(Error::Container("no nodes are connected here".to_owned()))
     }
 
+    async fn proxies(
+        &self,
+        _: Vec<(types::NodeId, types::route::ProxyStatus)>,
+    ) -> Option<Vec<types::route::ProxyStatus>> {
+        None
+    }
+
     async fn failing_routes(&self) -> Option<Vec<types::route::FailingRoute>> {
         None
     }

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use futures::Stream;
 use types::logs::{LogBatch, LogOptions, LogSelector};
 use types::network_check::NodeCheck;
-use types::route::FailingRoute;
+use types::route::{FailingRoute, ProxyStatus};
 use types::{ContainerRequest, NodeId};
 
 use crate::Error;
@@ -26,6 +26,10 @@ pub trait LeaderRequests: Send + Sync + 'static {
 
     /// The routes whose visitors get errors. `None` if there is no leader that can tell.
     async fn failing_routes(&self) -> Option<Vec<FailingRoute>>;
+
+    /// The `stored` proxies, with those marked whose nodes have no session now. The store only
+    /// shows that after a grace period. `None` if there is no leader that can tell.
+    async fn proxies(&self, stored: Vec<(NodeId, ProxyStatus)>) -> Option<Vec<ProxyStatus>>;
 
     /// Allows this manager to send a request, such as `exec`, to the containers of a node. Records
     /// the user, and returns the ID of the permission, which the manager presents to the node.

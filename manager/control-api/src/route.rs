@@ -16,7 +16,7 @@ use types::node::NodeState;
 use types::route::{
     FailingRoute, ProxySettings, ProxyStatus, Route, RouteList, RouteStatus, host_and_path,
 };
-use types::{Certificate, Node, Timestamp};
+use types::{Certificate, Node, NodeId, Timestamp};
 
 use crate::{ControlApi, Error, Invalid, ServiceView};
 
@@ -33,6 +33,11 @@ impl ControlApi {
     pub async fn list_routes(&self, checks_dns: bool) -> RouteList {
         let state = self.state();
         let mut list = route_list(&state);
+        if !list.routes.is_empty()
+            && let Some(present) = self.leader.proxies(proxies(&state)).await
+        {
+            list.proxies = present;
+        }
         let is_suspect = |host: &str| {
             let mut last_addresses =
                 state.certificate(host).into_iter().flat_map(|found| &found.addresses);
@@ -113,23 +118,30 @@ pub fn route_list(state: &State) -> RouteList {
         let view = views.entry(service.id).or_insert_with(|| ServiceView::new(state, service));
         route_status(state, route, view)
     });
-    let proxies = state.proxy_nodes().map(|node| ProxyStatus {
+    let settings = state.cluster().map_or_else(ProxySettings::default, |cluster| ProxySettings {
+        trusted_proxies: vec![],
+        ..cluster.proxy_settings()
+    });
+    let proxies = proxies(state).into_iter().map(|(_, proxy)| proxy).collect();
+    RouteList { routes: routes.collect(), proxies, settings }
+}
+
+/// The proxies with their nodes, ordered by hostname.
+fn proxies(state: &State) -> Vec<(NodeId, ProxyStatus)> {
+    let status = |node: &Node| ProxyStatus {
         hostname: node.hostname(),
         addr: node.address_for_clients(),
         is_down: node.status.state == NodeState::Down,
+        is_disconnected: matches!(node.status.state, NodeState::Disconnected | NodeState::Unknown),
         problem: node
             .description
             .as_ref()
             .map(|description| description.network.proxy_problem.clone())
             .unwrap_or_default(),
-    });
-    let settings = state.cluster().map_or_else(ProxySettings::default, |cluster| ProxySettings {
-        trusted_proxies: vec![],
-        ..cluster.proxy_settings()
-    });
-    let mut list = RouteList { routes: routes.collect(), proxies: proxies.collect(), settings };
-    list.proxies.sort_by_cached_key(|proxy| proxy.hostname.clone());
-    list
+    };
+    let mut proxies = Vec::from_iter(state.proxy_nodes().map(|node| (node.id, status(node))));
+    proxies.sort_by_cached_key(|(_, proxy)| proxy.hostname.clone());
+    proxies
 }
 
 fn route_status(state: &State, route: &Route, view: &ServiceView) -> RouteStatus {

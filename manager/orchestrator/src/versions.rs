@@ -1,7 +1,9 @@
 //! The version reaper: a control loop that removes unused numbered versions of secrets and configs.
 //!
 //! The newest version is always kept. Others are kept while a service references them, now or in
-//! the history of the service or its stack, or while a task that has not ended uses them.
+//! the history of the service or its stack, or while a task that has not ended uses them. Routes
+//! only use the newest version. If that was set by hand, the versions that the files of the stack
+//! may still have are kept too, so that a deployment notices when it would bring one back.
 
 use std::collections::BTreeSet;
 
@@ -82,7 +84,23 @@ fn needed_versions(state: &State) -> Needed {
     }
     // Users can also roll back to earlier deployments, whose specs the store keeps.
     needed.extend(state.earlier_contents());
+    needed.extend(state.secrets().flat_map(|secret| versions_in_files(state, secret)));
+    needed.extend(state.configs().flat_map(|config| versions_in_files(state, config)));
     needed
+}
+
+/// For the file of a route that was updated by hand, the last deployed version. The one before the
+/// newest is included, because a deployment of files that already have it leaves no record.
+fn versions_in_files<Id: Copy + Into<ContentId>>(state: &State, content: &Content<Id>) -> Needed {
+    let id = content.id.into();
+    let [older @ .., _newest] = &content.versions[..] else { return Needed::new() };
+    let last = state.deployment_before_update_by_hand(content);
+    let Some(last) = last.filter(|_| !older.is_empty() && state.routes_with(id).next().is_some())
+    else {
+        return Needed::new();
+    };
+    let deployed = older.iter().rfind(|version| version.created_at <= last.created_at);
+    deployed.into_iter().chain(older.last()).map(|version| (id, version.number)).collect()
 }
 
 /// The secret or config with the versions to keep, and without data, which the store preserves.

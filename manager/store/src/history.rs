@@ -6,7 +6,10 @@
 
 use types::deployment::{DEPLOYMENTS_MAX, Deployment, Outcome, Working};
 use types::image::{ImageName, Reference};
-use types::secret::ContentId;
+use types::route::Route;
+use types::secret::{Content, ContentId};
+use types::service::labels::ROUTE;
+use types::stack::STACK_LABEL;
 use types::{Service, ServiceSpec, Stack, Text, Timestamp};
 
 use crate::earlier::Earlier;
@@ -28,32 +31,74 @@ impl State {
         }
     }
 
-    /// The service after a user has requested a rollback to the spec `target`.
+    /// The last deployment of the files of its stack, if a user has given a secret or config its
+    /// newest version since.
+    pub fn deployment_before_update_by_hand<Id>(
+        &self,
+        content: &Content<Id>,
+    ) -> Option<&Deployment> {
+        let stack = self.stack_by_name(content.spec.labels.get(STACK_LABEL)?)?;
+        let earlier = self.history(ObjectId::Stack(stack.id)).iter().map(|entry| &entry.deployment);
+        let last = earlier.chain(&stack.deployment).rfind(|found| found.restores.is_none())?;
+        // The versions that a deployment creates have its time.
+        let is_by_hand = content.meta.version.index > last.created_index
+            && content.versions.last()?.created_at != last.created_at;
+        is_by_hand.then_some(last)
+    }
+
+    /// The spec that a rollback to `target` restores, before its routes are protected.
     ///
     /// If `target` is the working version that the deployment in progress replaces, the service
     /// returns to it, with the changes that the old and the new tasks have both received since.
-    /// Otherwise, a version that has never passed its trial (canary or blue-green) gets a new one.
-    pub fn rolled_back(&self, service: &Service, target: ServiceSpec, now: Timestamp) -> Service {
-        let history: Vec<_> = self
-            .history(ObjectId::Service(service.id))
-            .iter()
-            .filter_map(|entry| Some((entry, entry.spec()?)))
-            .collect();
-        let is_previous = service.previous_spec.as_ref() == Some(&target);
-        let previous_number = service.rollout().previous_number;
-        let same_deployment = history.iter().rfind(|(_, spec)| spec.is_same_deployment(&target));
-        let mut restored_number = same_deployment.map(|(entry, _)| entry.deployment.origin());
-        let mut changed = if let Some(working) = service.fallback()
-            && (is_previous || restored_number == Some(previous_number))
-        {
+    pub fn restored_spec<'s>(
+        &self,
+        service: &'s Service,
+        target: &'s ServiceSpec,
+    ) -> &'s ServiceSpec {
+        self.working_version(service, target).unwrap_or(target)
+    }
+
+    fn working_version<'s>(
+        &self,
+        service: &'s Service,
+        target: &ServiceSpec,
+    ) -> Option<&'s ServiceSpec> {
+        service.fallback().filter(|working| {
+            *working == target
+                || self.origin_of(service, target) == Some(service.rollout().previous_number)
+        })
+    }
+
+    /// The number of the deployment that first had this spec, if the history has it.
+    fn origin_of(&self, service: &Service, spec: &ServiceSpec) -> Option<u64> {
+        let has_spec =
+            |entry: &&Earlier| entry.spec().is_some_and(|old| old.is_same_deployment(spec));
+        let entry = self.history(ObjectId::Service(service.id)).iter().rfind(has_spec)?;
+        Some(entry.deployment.origin())
+    }
+
+    /// The service after a user has requested a rollback to the spec `target`, with the `routes`
+    /// from [`Self::routes_after_rollback`]. Unless it returns to its working version, a version
+    /// that has never passed its trial (canary or blue-green) gets a new one.
+    pub fn rolled_back(
+        &self,
+        service: &Service,
+        target: &ServiceSpec,
+        routes: &[Route],
+        now: Timestamp,
+    ) -> Service {
+        let restored_number;
+        let mut changed = if let Some(working) = self.working_version(service, target) {
             // 0 means that the number is unknown.
-            restored_number = Some(previous_number).filter(|number| *number > 0);
-            let mut spec = working.clone();
-            self.keep_protections(service, &mut spec);
+            restored_number = Some(service.rollout().previous_number).filter(|number| *number > 0);
+            let spec = with_routes(working, routes, service);
             // The adjusted spec must still count as the working version.
             Service { previous_spec: Some(spec.clone()), ..service.clone() }.rolled_back(spec, now)
         } else {
-            rolled_back_by_history(service, target, &history, now)
+            restored_number = self.origin_of(service, target);
+            let entries = self.history(ObjectId::Service(service.id)).iter();
+            let history = Vec::from_iter(entries.filter_map(|entry| Some((entry, entry.spec()?))));
+            rolled_back_by_history(service, target, routes, &history, now)
         };
         // Only a rollback that starts a new deployment records which one it restores.
         let present_number = service.present_deployment().number;
@@ -147,14 +192,28 @@ impl State {
     }
 }
 
+/// `spec` with these routes. A label that already has them keeps its spelling.
+fn with_routes(spec: &ServiceSpec, routes: &[Route], present: &Service) -> ServiceSpec {
+    let mut changed = spec.clone();
+    if spec.routes() != routes {
+        match present.spec.labels.get(ROUTE).filter(|_| present.spec.routes() == routes) {
+            Some(label) => _ = changed.labels.insert(ROUTE.to_owned(), label.clone()),
+            None => changed.set_routes(routes),
+        }
+    }
+    changed
+}
+
 /// Rolls back to `target`, with a new trial unless the history shows that this version has worked.
 fn rolled_back_by_history(
     service: &Service,
-    target: ServiceSpec,
+    target: &ServiceSpec,
+    routes: &[Route],
     history: &[(&Earlier, ServiceSpec)],
     now: Timestamp,
 ) -> Service {
-    let is_previous = service.previous_spec.as_ref() == Some(&target);
+    let is_previous = service.previous_spec.as_ref() == Some(target);
+    let target = with_routes(target, routes, service);
     // The previous spec also matches entries that differ only in older secrets.
     let is_same_version = |spec: &ServiceSpec| {
         spec.is_same_release(&target) || (is_previous && spec.task.is_only_behind(&target.task))

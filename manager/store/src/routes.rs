@@ -1,12 +1,12 @@
 //! The routes of all services, their certificates, and their conflicts with each other and ports.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use imbl::OrdMap;
 use types::feature_level::ROUTE_LEVEL;
 use types::network::{Protocol, PublishedPort};
-use types::route::{ProxySettings, Route, Tls, serving};
+use types::route::{ProxySettings, Route, Tls, keep_protections, serving};
 use types::secret::ContentId;
 use types::{Node, Service, ServiceId, ServiceSpec};
 
@@ -81,18 +81,35 @@ impl State {
         candidates.into_iter().find(|(route, _)| route.has_name_of(found))
     }
 
-    /// Changes the `earlier` spec of a service so that a return to it opens nothing that is protected.
-    pub fn keep_protections(&self, service: &Service, earlier: &mut ServiceSpec) {
-        let mut routes = earlier.routes();
+    /// The routes of each of the `earlier` specs after a rollback from the `present` services. They
+    /// are compared as a whole, because a route may have moved between the services of a stack.
+    pub fn routes_after_rollback(
+        &self,
+        present: &[&Service],
+        earlier: &[&ServiceSpec],
+    ) -> Vec<Vec<Route>> {
         // A route that came back would take its requests from the protected one of another service.
-        routes.retain(|route| {
-            let now = self.serving_route(&route.host, &route.path);
-            !now.is_some_and(|(other, owner)| owner.id != service.id && other.is_protected())
-        });
-        let kept = types::route::keep_protections(&routes, &service.spec.routes());
-        if kept != earlier.routes() {
-            earlier.set_routes(&kept);
+        let is_free = |route: &Route| {
+            self.serving_route(&route.host, &route.path).is_none_or(|(other, owner)| {
+                !other.refuses_visitors() || present.iter().any(|own| own.id == owner.id)
+            })
+        };
+        let mut owners = BTreeMap::new();
+        let mut returning = vec![];
+        for (index, spec) in earlier.iter().enumerate() {
+            for route in spec.routes().into_iter().filter(is_free) {
+                owners.insert(route.name(), index);
+                returning.push(route);
+            }
         }
+        let serving_now = Vec::from_iter(present.iter().flat_map(|service| service.spec.routes()));
+        let mut routes = vec![vec![]; earlier.len()];
+        for route in keep_protections(&returning, &serving_now) {
+            if let Some(cover) = serving(returning.iter(), &route.host, &route.path) {
+                routes[owners[&cover.name()]].push(route);
+            }
+        }
+        routes
     }
 
     /// The routes of `host` and of all later hosts. None below the feature level for routes.

@@ -39,6 +39,8 @@ const WRITE_OR_FORWARDED: &[Caller] = &[Caller::Local, Caller::Operator, Caller:
 const ANY_NODE: &[Caller] = WRITE_OR_FORWARDED;
 /// Like [`READ`] and [`WRITE`], and deployers. The control API limits them to their own stacks.
 const READ_STACK: &[Caller] = &[Caller::Local, Caller::Operator, Caller::Reader, Caller::Deployer];
+const READ_STACK_OR_FORWARDED: &[Caller] =
+    &[Caller::Local, Caller::Operator, Caller::Reader, Caller::Deployer, Caller::Manager];
 const WRITE_STACK: &[Caller] = &[Caller::Local, Caller::Operator, Caller::Deployer];
 const READ_IN_STACK: &[Caller] =
     &[Caller::Local, Caller::Operator, Caller::Reader, Caller::Deployer, Caller::Manager];
@@ -118,7 +120,7 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         in_raft_log(control::RUN_JOB, WRITE_STACK),
         in_raft_log(control::PROMOTE, WRITE_STACK),
         in_raft_log(control::REBALANCE, WRITE),
-        unrecorded(control::LIST_ROUTES, READ_STACK),
+        unrecorded(control::LIST_ROUTES, READ_STACK_OR_FORWARDED),
         unrecorded(control::LIST_FAILING_ROUTES, READ_OR_FORWARDED),
         in_raft_log(control::RETRY_CERTIFICATE, WRITE),
         unrecorded(control::PLAN_SERVICE, WRITE),

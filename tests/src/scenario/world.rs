@@ -376,7 +376,8 @@ impl World {
     pub fn roll_back_service(&mut self, id: ServiceId) -> bool {
         let state = self.state.clone();
         self.change_service(id, |service, now| {
-            Some(state.rolled_back(service, service.previous_spec.clone()?, now))
+            let previous = service.previous_spec.as_ref()?;
+            Some(state.rolled_back(service, previous, &previous.routes(), now))
         })
     }
 

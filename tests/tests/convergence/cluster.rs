@@ -95,6 +95,13 @@ impl LeaderRequests for Manager {
         Err(Error::NotReady)
     }
 
+    async fn proxies(
+        &self,
+        _: Vec<(types::NodeId, types::route::ProxyStatus)>,
+    ) -> Option<Vec<types::route::ProxyStatus>> {
+        None
+    }
+
     async fn failing_routes(&self) -> Option<Vec<types::route::FailingRoute>> {
         None
     }

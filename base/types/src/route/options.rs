@@ -12,7 +12,7 @@ use crate::duration;
 pub const PAGE_BYTES_MAX: usize = 64 << 10;
 
 const TIMEOUT_MAX: Duration = Duration::from_hours(24);
-const NETWORKS_MAX: usize = 100;
+pub(super) const NETWORKS_MAX: usize = 100;
 
 /// The name under which the content of a secret with passwords travels to the proxies, beside the
 /// certificates. These have the names of their hosts, which contain no colon.

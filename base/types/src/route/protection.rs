@@ -2,8 +2,17 @@
 //!
 //! A protection covers all requests that its route serves. So it also ends when `example.com/admin`
 //! is removed beside an open `example.com`, or when an open route is added below it.
+//!
+//! Protections and maintenance are no part of a release: a rollback admits no one that the present
+//! routes refuse, and starts no maintenance. For example, the earlier route has `allow=A+B` and
+//! `maintenance`, and the present one `allow=A` and `auth`. The rollback has `allow=A` and `auth`.
+
+use std::collections::BTreeSet;
+
+use ipnet::IpNet;
 
 use super::Route;
+use super::options::NETWORKS_MAX;
 
 impl Route {
     /// Whether `allow` protects it. During maintenance, the list only names those who may test it.
@@ -17,14 +26,24 @@ impl Route {
         self.auth.is_some() || self.restricts_addresses()
     }
 
-    /// Takes over the protections that `other` has.
+    /// Whether a protection or maintenance keeps visitors out.
+    #[must_use]
+    pub fn refuses_visitors(&self) -> bool {
+        self.is_protected() || self.is_in_maintenance
+    }
+
+    /// Lets it also refuse the visitors that `other` refuses.
     fn protect_like(&mut self, other: &Self) {
         if other.auth.is_some() {
             self.auth.clone_from(&other.auth);
         }
-        if other.restricts_addresses() {
-            self.allow.clone_from(&other.allow);
-        }
+        let admits_nobody = |route: &Self| route.is_in_maintenance && route.allow.is_empty();
+        self.allow = if admits_nobody(self) || admits_nobody(other) {
+            vec![]
+        } else {
+            narrowed(&self.allow, &other.allow)
+        };
+        self.is_in_maintenance |= other.is_in_maintenance;
     }
 
     /// Its protections and its maintenance in words, such as `password` and `only 2 networks`.
@@ -65,10 +84,52 @@ pub fn serving<'r>(
     of_host.filter(is_prefix).max_by_key(|route| route.path.len())
 }
 
-/// The `earlier` routes of a service, changed so that they open nothing that its `present` ones protect.
+/// The networks that both lists of `allow` admit. If they share none, as after the move of an
+/// office, the `present` list stays, so that the site stays open to its visitors.
+fn narrowed(earlier: &[IpNet], present: &[IpNet]) -> Vec<IpNet> {
+    if present.is_empty() {
+        return earlier.to_vec();
+    }
+    let is_in = |list: &[IpNet], network: &IpNet| list.iter().any(|outer| outer.contains(network));
+    let mut shared = earlier.to_vec();
+    shared.retain(|network| is_in(present, network));
+    for network in present {
+        if is_in(earlier, network) && !is_in(&shared, network) {
+            shared.push(*network);
+        }
+    }
+    if (1..=NETWORKS_MAX).contains(&shared.len()) { shared } else { present.to_vec() }
+}
+
+/// Whether the change from `earlier` to `later` only concerns protections and maintenance. That
+/// includes a route which only exists to protect a path of another one.
+#[must_use]
+pub fn differ_only_in_protections(earlier: &[Route], later: &[Route]) -> bool {
+    let opened = |routes: &[Route]| -> BTreeSet<String> {
+        let open = |route: &Route| Route {
+            auth: None,
+            allow: vec![],
+            is_in_maintenance: false,
+            ..route.clone()
+        };
+        routes.iter().map(|route| open(route).to_string()).collect()
+    };
+    opened(&keep_protections(earlier, later)) == opened(later)
+}
+
+/// The routes after a rollback from the `present` to the `earlier` ones. The result begins with the
+/// earlier routes in their order. Each further one takes requests from one of those.
 #[must_use]
 pub fn keep_protections(earlier: &[Route], present: &[Route]) -> Vec<Route> {
-    let mut routes = earlier.to_vec();
+    let mut reopened = earlier.to_vec();
+    for route in reopened.iter_mut().filter(|route| route.is_in_maintenance) {
+        route.is_in_maintenance = false;
+        // The list may only have named the testers. The present route tells who else may visit.
+        if present.iter().any(|now| now.has_name_of(route) && now.redirect.is_none()) {
+            route.allow.clear();
+        }
+    }
+    let mut routes = reopened.clone();
     for route in routes.iter_mut().filter(|route| route.redirect.is_none()) {
         let Some(now) = serving(present.iter(), &route.host, &route.path) else { continue };
         // The program may have moved to another host, and have got its protection there.
@@ -77,14 +138,17 @@ pub fn keep_protections(earlier: &[Route], present: &[Route]) -> Vec<Route> {
         route.protect_like(moved.unwrap_or(now));
     }
     // Without a route of its own, a protected path would fall to a shorter one or to a wildcard.
-    let inherited = routes.clone();
     for added in present.iter().filter(|route| route.redirect.is_none()) {
-        let Some(cover) = serving(inherited.iter(), &added.host, &added.path) else { continue };
+        let Some(cover) = serving(reopened.iter(), &added.host, &added.path) else { continue };
+        // A path that is open beside a route in maintenance needs a route of its own too.
+        let is_cover_closed =
+            routes.iter().any(|route| route.has_name_of(cover) && route.is_in_maintenance);
         // One route of a host hides the wildcard for all of its paths, so the others are kept too.
         let is_needed = if cover.host == added.host {
-            added.is_protected() && cover.path != added.path
+            (added.refuses_visitors() || is_cover_closed) && cover.path != added.path
         } else {
-            present.iter().any(|other| other.host == added.host && other.is_protected())
+            is_cover_closed
+                || present.iter().any(|other| other.host == added.host && other.refuses_visitors())
         };
         if !is_needed || cover.redirect.is_some() {
             continue;
@@ -119,7 +183,12 @@ mod tests {
             ("a.test,port=1", "a.test,port=2,auth=secret:s", "a.test,port=1,auth=secret:s"),
             ("a.test,auth=secret:s", "a.test", "a.test,auth=secret:s"),
             ("a.test,auth=secret:s", "a.test,allow=::1", "a.test,auth=secret:s,allow=::1"),
-            ("a.test", "a.test,allow=::1,maintenance,compress", "a.test"),
+            ("a.test,allow=::1+::2", "a.test,allow=::1", "a.test,allow=::1"),
+            ("a.test,allow=::1", "a.test,allow=::1+::2", "a.test,allow=::1"),
+            ("a.test,allow=::1+::2", "a.test,allow=::2+::3", "a.test,allow=::2"),
+            ("a.test,allow=::/64+1::1", "a.test,allow=1::/64+::1", "a.test,allow=1::1+::1"),
+            ("a.test,allow=::1", "a.test,allow=::2", "a.test,allow=::2"),
+            ("a.test,auth=secret:old", "a.test,auth=secret:new", "a.test,auth=secret:new"),
             (
                 "a.test,port=1",
                 "a.test,port=2 a.test/x,port=2,allow=::1",
@@ -139,6 +208,45 @@ mod tests {
         ] {
             let kept = keep_protections(&list(earlier).unwrap(), &list(present).unwrap());
             assert_eq!(kept, list(expected).unwrap(), "{earlier} after {present}");
+        }
+    }
+
+    #[test]
+    fn maintenance_neither_starts_nor_ends() {
+        for (earlier, present, expected) in [
+            ("a.test,maintenance", "a.test", "a.test"),
+            ("a.test,maintenance,allow=::1", "a.test", "a.test"),
+            ("a.test,maintenance,allow=::1", "a.test,allow=::/64", "a.test,allow=::/64"),
+            ("a.test,maintenance,allow=::1", "b.test", "a.test,allow=::1"),
+            ("a.test,maintenance,allow=::1", "a.test,maintenance", "a.test,maintenance"),
+            ("a.test,allow=::1", "a.test,maintenance", "a.test,maintenance"),
+            ("a.test", "a.test,allow=::1,maintenance,compress", "a.test,allow=::1,maintenance"),
+            ("a.test", "a.test a.test/x,maintenance", "a.test a.test/x,maintenance"),
+            ("a.test", "a.test,maintenance a.test/x", "a.test,maintenance a.test/x"),
+            (
+                "*.a.test,tls=off",
+                "*.a.test,tls=off,maintenance b.a.test",
+                "*.a.test,tls=off,maintenance b.a.test",
+            ),
+        ] {
+            let kept = keep_protections(&list(earlier).unwrap(), &list(present).unwrap());
+            assert_eq!(kept, list(expected).unwrap(), "{earlier} after {present}");
+            assert_eq!(keep_protections(&kept, &kept), kept);
+        }
+    }
+
+    #[test]
+    fn protections_and_maintenance_are_no_release() {
+        for (earlier, later, expected) in [
+            ("a.test b.test", "b.test,auth=secret:s a.test,maintenance", true),
+            ("a.test,allow=::1,maintenance", "a.test", true),
+            ("a.test", "a.test a.test/x,allow=::1", true),
+            ("a.test", "a.test a.test/x,allow=::1,port=81", false),
+            ("a.test", "a.test,maintenance,compress", false),
+            ("a.test", "a.test b.test,allow=::1", false),
+        ] {
+            let found = differ_only_in_protections(&list(earlier).unwrap(), &list(later).unwrap());
+            assert_eq!(found, expected, "{earlier} to {later}");
         }
     }
 

@@ -180,7 +180,7 @@ fn render_page(rows: &[Row]) -> String {
             section => format!("Keys of `{section}.NAME`"),
         };
         page += &format!("\n## {heading}\n\n");
-        page += "| key | `compose up` | Compose's rules | Docker's rules | reason |\n";
+        page += "| key | `compose up` | `deploy` | Docker's rules | reason |\n";
         page += "|---|---|---|---|---|\n";
         for row in rows {
             let (row_section, key) = row.path.split_once(".NAME.").unwrap_or(("", &row.path));

@@ -213,8 +213,8 @@ impl Update {
         }
         let data = self.file.as_deref().map(read).transpose()?;
         let connection = host.connect().await?;
-        let id = Id::get(&connection, &self.key).await?.id.into();
-        if restarts_services && !self.restart.confirm(&connection, id).await? {
+        let stored = Id::get(&connection, &self.key).await?;
+        if restarts_services && !self.restart.confirm(&connection, stored.id.into()).await? {
             return Ok(());
         }
         // If another client changes the object in between, it is read and written again.
@@ -225,6 +225,9 @@ impl Update {
         })
         .await?;
         output::line(&self.key)?;
+        if data.is_some() {
+            crate::commands::route::warn_of_old_passwords(&connection, &stored.spec.name).await;
+        }
         wait_for_services(&connection, self.wait, services).await
     }
 }

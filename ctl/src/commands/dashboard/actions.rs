@@ -148,7 +148,8 @@ fn stack_rollback(action: &Action) -> RollbackStackRequest {
     RollbackStackRequest {
         name: action.name.clone(),
         to: action.number,
-        ..RollbackStackRequest::default()
+        only_backward: true,
+        dry_run: false,
     }
 }
 

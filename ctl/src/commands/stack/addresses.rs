@@ -96,7 +96,8 @@ fn by_service<'s>(
     let mut addresses = BTreeMap::new();
     for service in services.iter().filter(|service| service.spec.mode.replicas() != Some(0)) {
         let routes = service.spec.routes();
-        let mut texts = Vec::from_iter(routes.iter().map(|route| route.url(route_ports)));
+        let mut texts =
+            Vec::from_iter(routes.iter().map(|own| route::marked(own.url(route_ports), own)));
         let in_mesh = service.endpoint.ports.iter().filter(|port| port.mode != PublishMode::Host);
         texts.extend(in_mesh.filter_map(|port| Some(address(port, entry?))));
         texts.extend(of_tasks.remove(&service.id).into_iter().flatten());
@@ -150,7 +151,9 @@ mod tests {
         ] {
             let port = PublishedPort { mode, ..syntax::port::ports(text).unwrap().remove(0) };
             let mut service = testing::service(1);
-            service.spec.set_routes(&types::route::list("shop.example.com,port=80").unwrap());
+            service
+                .spec
+                .set_routes(&types::route::list("shop.test,port=80 old.test,maintenance").unwrap());
             service.endpoint.ports.push(port.clone());
             let mut task =
                 Task { service_id: service.id, node_id: Some(nodes[2].id), ..testing::task(1) };
@@ -159,7 +162,10 @@ mod tests {
                 .then(|| ContainerStatus { ports: vec![port], ..ContainerStatus::default() });
             let services = [service];
             let found = by_service(&services, [80, 8443], &nodes, &[task]).into_values().flatten();
-            assert_eq!(Vec::from_iter(found), ["https://shop.example.com:8443", expected]);
+            assert_eq!(
+                Vec::from_iter(found),
+                ["https://shop.test:8443", "https://old.test:8443 (in maintenance)", expected]
+            );
         }
     }
 }

@@ -19,16 +19,6 @@ const NAMES_MAX: usize = 5;
 /// The wait may have failed because the manager does not respond.
 const STATE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The counterpart of the command that has deployed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum RollbackCommand {
-    /// `swarmctl stack rollback`
-    #[default]
-    OfStack,
-    /// `swarmctl rollback`
-    TopLevel,
-}
-
 /// The first service that has failed.
 pub(super) struct Failure {
     pub(super) service: String,
@@ -44,7 +34,6 @@ impl Failure {
         stack: &str,
         plan: &ChangePlan,
         operation: Operation,
-        command: RollbackCommand,
     ) -> Error {
         if let Some(error) = without_result(&self.error, stack, operation) {
             return error;
@@ -63,8 +52,9 @@ impl Failure {
                 .iter()
                 .filter(|object| is_service(object) && object.effect != ObjectEffect::Keep);
             let names = changed.map(|object| object.name.as_str()).collect();
-            let remedy = remedy(connection, stack, command).await;
-            lockouts = lockouts_of(&Vec::from_iter(views.iter().map(|view| &view.service)));
+            let remedy = remedy(connection, stack).await;
+            let services = Vec::from_iter(views.iter().map(|view| &view.service));
+            lockouts = [lockouts_of(&services), closed_routes(&services)].concat();
             after_rollback(&remedy, names, views.iter().map(|view| &view.service))
         } else if plan.objects.iter().all(|object| object.effect == ObjectEffect::Create) {
             format!(
@@ -72,7 +62,7 @@ impl Failure {
                  `swarmctl stack rm {stack}`"
             )
         } else {
-            format!("the deployment is incomplete: {}", remedy(connection, stack, command).await)
+            format!("the deployment is incomplete: {}", remedy(connection, stack).await)
         };
         let cause = format!("service {}: {}", self.service, self.error);
         let errors = [cause, text].map(Error::Failed).into_iter();
@@ -92,6 +82,18 @@ fn without_result(error: &Error, stack: &str, operation: Operation) -> Option<Er
              `swarmctl stack history {stack}` shows its result"
         ))
     })
+}
+
+/// The warnings for the routes that an automatic rollback has left in maintenance.
+fn closed_routes(services: &[&Service]) -> Vec<String> {
+    let returned = services.iter().filter(|service| service.present_deployment().is_automatic);
+    let routes = returned.flat_map(|service| service.spec.routes());
+    let warning = |name| {
+        format!(
+            "warning: route {name} stays in maintenance until you deploy it without that option"
+        )
+    };
+    routes.filter(|route| route.is_in_maintenance).map(|route| warning(route.name())).collect()
 }
 
 /// The warnings for the services that have returned to a secret which their migration has replaced.
@@ -158,10 +160,13 @@ pub(super) async fn with_present_state(
 }
 
 /// The ways out of a failed deployment. A rollback is not advised if the managers would refuse it.
-async fn remedy(connection: &Connection, stack: &str, command: RollbackCommand) -> String {
-    let only_backward = command == RollbackCommand::TopLevel;
-    let request =
-        RollbackStackRequest { name: stack.to_owned(), dry_run: true, to: None, only_backward };
+async fn remedy(connection: &Connection, stack: &str) -> String {
+    let request = RollbackStackRequest {
+        name: stack.to_owned(),
+        dry_run: true,
+        to: None,
+        only_backward: true,
+    };
     let control = connection.control();
     let answer = tokio::time::timeout(STATE_TIMEOUT, control.rollback_stack(request)).await;
     let retry = "repair the cause and deploy again";
@@ -173,8 +178,7 @@ async fn remedy(connection: &Connection, stack: &str, command: RollbackCommand) 
     {
         return retry.to_owned();
     }
-    let words = if only_backward { "rollback" } else { "stack rollback" };
-    format!("{retry}, or return to the last one that worked with `swarmctl {words} {stack}`")
+    format!("{retry}, or return to the last one that worked with `swarmctl rollback {stack}`")
 }
 
 /// Each service rolls back by itself, so others among the `changed` ones can keep the new version.
@@ -226,7 +230,7 @@ pub(super) fn list(names: &BTreeSet<&str>) -> String {
 mod tests {
     use std::sync::Arc;
 
-    use types::deployment::Rollout;
+    use types::deployment::{Deployment, Rollout};
     use types::secret::{FileTarget, ReferenceTarget, SecretReference};
     use types::service::ServiceMode;
     use types::update::UpdateStatus;
@@ -256,6 +260,16 @@ mod tests {
     }
 
     #[test]
+    fn maintenance_that_outlasts_an_automatic_rollback_is_named() {
+        let mut web = types::testing::service(1);
+        web.spec.set_routes(&types::route::list("a.test b.test,maintenance").unwrap());
+        assert!(closed_routes(&[&web]).is_empty());
+        web.deployment = Some(Deployment { is_automatic: true, ..Deployment::default() });
+        let warnings = closed_routes(&[&web]);
+        assert!(matches!(&warnings[..], [only] if only.contains("b.test")), "{warnings:?}");
+    }
+
+    #[test]
     fn lost_connection_is_no_failure_of_the_deployment() {
         let result = |error: Error| without_result(&error, "shop", Operation::Update);
         for error in [Error::Connect(String::new()), tonic::Status::unavailable("no leader").into()]
@@ -282,12 +296,12 @@ mod tests {
             ("web pruned", "still applies to pruned:", true),
         ] {
             let text = after_rollback(
-                "swarmctl stack rollback shop",
+                "swarmctl rollback shop",
                 changed.split(' ').collect(),
                 services.iter(),
             );
             assert!(text.contains(expected), "{text}");
-            assert_eq!(text.contains("swarmctl stack rollback shop"), is_advised, "{text}");
+            assert_eq!(text.contains("swarmctl rollback shop"), is_advised, "{text}");
         }
     }
 }

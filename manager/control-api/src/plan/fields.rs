@@ -8,6 +8,7 @@ use types::secret::ContentSpec;
 use types::{NetworkId, NetworkSpec, NodeSpec, ServiceSpec};
 
 pub(crate) const REPLICAS_FIELD: &str = "Mode.Replicated.Replicas";
+pub(crate) const ROUTE_FIELD: &str = "Labels.swarm.route";
 
 /// The fields that differ. Without `old`, the object is new and is compared with the defaults.
 pub(crate) fn field_changes(old: Option<&Object>, new: &Object, state: &State) -> Vec<FieldChange> {

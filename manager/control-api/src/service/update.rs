@@ -102,15 +102,13 @@ impl ControlApi {
         let spec = match &update.to {
             UpdateTo::Spec(spec) => spec,
             UpdateTo::Previous => {
-                let previous = stored.previous_spec.clone().ok_or_else(|| {
-                    let name = &stored.spec.name;
-                    Error::Precondition(format!("service {name} does not have a previous spec"))
-                })?;
-                return self.rolled_back_service(&state, stored, previous);
+                let (previous, note) = self.previous_release(&state, stored).await?;
+                let (changed, warnings) = self.rolled_back_service(&state, stored, &previous)?;
+                return Ok((changed, note.into_iter().chain(warnings).collect()));
             }
             UpdateTo::Deployment(number) => {
                 let earlier = self.earlier_spec(&state, stored, *number).await?;
-                let (changed, mut warnings) = self.rolled_back_service(&state, stored, earlier)?;
+                let (changed, mut warnings) = self.rolled_back_service(&state, stored, &earlier)?;
                 warnings.extend(scale_warning(&stored.spec, &changed.spec));
                 return Ok((changed, warnings));
             }
@@ -159,10 +157,13 @@ impl ControlApi {
         &self,
         state: &State,
         stored: &Service,
-        earlier: ServiceSpec,
+        earlier: &ServiceSpec,
     ) -> Result<(Service, Vec<String>), Error> {
+        let restored = state.restored_spec(stored, earlier);
+        let routes = state.routes_after_rollback(&[stored], &[restored]).concat();
         let (changed, mut warnings) =
-            history::rolled_back(state, stored, earlier, self.system.now())?;
+            history::rolled_back(state, stored, earlier, &routes, self.system.now())?;
+        warnings.extend(history::kept_protections(restored, &routes));
         if changed.is_migration() {
             warnings.push(migration::skipping_warning(state, &changed));
             warnings.extend(migration::withdrawal_warning(state, &changed));

@@ -4,24 +4,25 @@
 use std::sync::Arc;
 
 use seal::Plain;
-use types::ContainerSpec;
-use types::route::Route;
+use types::risk::{Risk, RiskKind};
 use types::secret::{Content, ContentId, ContentSpec};
+use types::{ContainerSpec, ServiceSpec};
 
 use super::draft::Draft;
+use super::inputs::ServiceInput;
 use crate::content::{ContentKind, NEWEST_VERSION, Vault};
 use crate::route::check::check_new_content;
 use crate::{Error, Invalid};
 
 impl Draft<'_> {
     /// Creates or updates a secret or config. `plain` is its data, unless a driver provides that.
-    /// `routes` are those that the services of the stack will have.
+    /// `services` are those that the stack will have.
     pub(super) fn deploy_content<Id: ContentKind>(
         &mut self,
         spec: &ContentSpec,
         plain: Option<&Plain>,
         vault: &Vault,
-        routes: &[Route],
+        services: &[ServiceInput],
     ) -> Result<(), Error> {
         let Some(stored) = Id::by_name(&self.state, &spec.name).cloned() else {
             let new = self.api.new_content::<Id>(&self.state, spec.clone(), plain, vault)?;
@@ -43,7 +44,16 @@ impl Draft<'_> {
             // Routes that use this secret or config must accept the new content.
             crate::route::files::check_new_content(&self.state, id, plain)?;
             check_new_content(&self.state, id, plain, Some(&self.stack), self.now)?;
-            reused = self.reusable_version::<Id>(&stored, plain, vault, routes)?;
+            reused = version_with(&stored, plain, vault)?;
+            // Routes always use the newest version, so earlier content becomes a new one for them.
+            if reused.is_some_and(|number| number != stored.newest())
+                && let Some(service) = self.service_with_route_for(id, services)
+            {
+                reused = None;
+                if self.before.deployment_before_update_by_hand(&stored).is_some() {
+                    self.changes.risks.push(undone(id, &spec.name, service));
+                }
+            }
             if reused.is_none() {
                 changed.push_version(self.now, vault.encode(id, stored.newest() + 1, plain)?);
             }
@@ -56,25 +66,14 @@ impl Draft<'_> {
         self.update(Id::object(Arc::new(changed)))
     }
 
-    /// The number of the latest version that already has this content.
-    fn reusable_version<Id: ContentKind>(
-        &self,
-        stored: &Content<Id>,
-        plain: &Plain,
-        vault: &Vault,
-        routes: &[Route],
-    ) -> Result<Option<u64>, Error> {
-        let id = stored.id.into();
-        // Routes always use the newest version, so only that qualifies for them.
-        let is_for_route = self.state.routes_with(id).next().is_some()
-            || routes.iter().any(|route| self.state.is_file_of(id, route));
-        let reusable_count = if is_for_route { 1 } else { stored.versions.len() };
-        for candidate in stored.versions.iter().rev().take(reusable_count) {
-            if vault.has_content(id, candidate, plain)? {
-                return Ok(Some(candidate.number));
-            }
-        }
-        Ok(None)
+    /// The name of a service with a present or a new route that uses this secret or config.
+    fn service_with_route_for(&self, id: ContentId, planned: &[ServiceInput]) -> Option<String> {
+        let present = self.state.routes_with(id).map(|(_, service)| &service.spec);
+        let uses = |spec: &&ServiceSpec| {
+            spec.routes().iter().any(|route| self.state.is_file_of(id, route))
+        };
+        let mut users = present.chain(planned.iter().map(|input| &input.spec).filter(uses));
+        users.next().map(|spec| spec.name.clone())
     }
 
     /// Gives each reference without a fixed version the version that has the content from the
@@ -94,5 +93,32 @@ impl Draft<'_> {
             let config = self.state.config_by_name(&reference.config_name);
             select(&mut reference.version, config.map(|config| config.id.into()));
         }
+    }
+}
+
+/// The number of the latest version that already has this content.
+fn version_with<Id: ContentKind>(
+    stored: &Content<Id>,
+    plain: &Plain,
+    vault: &Vault,
+) -> Result<Option<u64>, Error> {
+    for candidate in stored.versions.iter().rev() {
+        if vault.has_content(stored.id.into(), candidate, plain)? {
+            return Ok(Some(candidate.number));
+        }
+    }
+    Ok(None)
+}
+
+/// The risk that the files bring back what a user has replaced, such as a password that has leaked.
+/// No spec shows this, because routes do not name a version.
+fn undone(id: ContentId, name: &str, service: String) -> Risk {
+    let subject = format!("{} {name}", id.kind());
+    Risk {
+        kind: RiskKind::Undone,
+        problem: format!("the files undo a change by hand of service {service} ({subject})"),
+        remedy: "to keep it, put it into the files".to_owned(),
+        service,
+        subject,
     }
 }

@@ -1,9 +1,11 @@
 //! Plans a rollback to the objects of an earlier deployment.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use seal::StoreKey;
 use store::{Kind, Object, State};
+use types::route::Route;
 use types::secret::Content;
 use types::service::JobStatus;
 use types::stack::ServiceCredentials;
@@ -17,9 +19,9 @@ use crate::Error;
 use crate::backup::check_shared_volumes;
 use crate::content::ContentKind;
 use crate::deployer::{Stage, restart_warning};
-use crate::history::{check_references, rolled_back};
+use crate::history::{check_references, kept_protections, rolled_back};
 use crate::image::store_login;
-use crate::service::{check_change, scale_warning};
+use crate::service::{check_change, scale_warning, stack_services};
 
 /// Adds the changes to the draft that restore a deployment.
 pub(super) fn plan(draft: &mut Draft<'_>, goal: RollbackGoal) -> Result<(), Error> {
@@ -40,7 +42,11 @@ pub(super) fn plan(draft: &mut Draft<'_>, goal: RollbackGoal) -> Result<(), Erro
     let secrets = earlier.secrets.iter().map(|secret| (Kind::Secret, &secret.spec.name));
     let configs = earlier.configs.iter().map(|config| (Kind::Config, &config.spec.name));
     let services = earlier.services.iter().map(|service| (Kind::Service, &service.name));
-    let positions = positions_of(networks.chain(secrets).chain(configs).chain(services));
+    let routes = protected_routes(draft, &earlier.services);
+    // The secrets with the present passwords stay, even if the target lacks them.
+    let passwords = routes.values().flatten().flat_map(|route| &route.auth);
+    let listed = networks.chain(secrets).chain(configs).chain(services);
+    let positions = positions_of(passwords.map(|name| (Kind::Secret, name)).chain(listed));
     // Services go first to release their ports. Other objects are in use until the end.
     draft.remove_services_except(&positions);
     for network in &earlier.networks {
@@ -54,7 +60,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, goal: RollbackGoal) -> Result<(), Erro
     }
     let restore = |draft: &mut Draft<'_>, spec: &ServiceSpec| {
         let credentials = earlier.credentials.iter().find(|entry| entry.service_name == spec.name);
-        restore_service(draft, spec, credentials)
+        restore_service(draft, spec, &routes[&spec.name], credentials)
     };
     for (spec, error) in draft.plan_services(&earlier.services, |spec| spec, restore) {
         draft.add_problem(Kind::Service, &spec.name, &error);
@@ -73,6 +79,24 @@ pub(super) fn plan(draft: &mut Draft<'_>, goal: RollbackGoal) -> Result<(), Erro
     sequence::skip(draft);
     draft.sort_changes(&positions);
     Ok(())
+}
+
+/// The routes that each of the `earlier` services gets, by its name. Warns of what they keep.
+fn protected_routes(
+    draft: &mut Draft<'_>,
+    earlier: &[ServiceSpec],
+) -> BTreeMap<String, Vec<Route>> {
+    let state = &draft.before;
+    let present = Vec::from_iter(stack_services(state, &draft.stack).map(Arc::as_ref));
+    let restored = Vec::from_iter(earlier.iter().map(|spec| {
+        state.service_by_name(&spec.name).map_or(spec, |stored| state.restored_spec(stored, spec))
+    }));
+    let mut by_name = BTreeMap::new();
+    for (spec, routes) in restored.iter().zip(state.routes_after_rollback(&present, &restored)) {
+        draft.changes.warnings.extend(kept_protections(spec, &routes));
+        by_name.insert(spec.name.clone(), routes);
+    }
+    by_name
 }
 
 /// Restores a network with its earlier ID, because the specs of services refer to that ID.
@@ -120,14 +144,19 @@ fn restore_content<Id: ContentKind>(
 fn restore_service(
     draft: &mut Draft<'_>,
     spec: &ServiceSpec,
+    routes: &[Route],
     credentials: Option<&ServiceCredentials>,
 ) -> Result<(), Error> {
-    check_references(&draft.state, spec)?;
     let mut confined = spec.clone();
     draft.api.confine_earlier(&draft.before, &draft.stack, &mut confined);
+    let mut protected = confined.clone();
+    if protected.routes() != routes {
+        protected.set_routes(routes);
+    }
+    check_references(&draft.state, &protected)?;
     let Some(stored) = draft.state.service_by_name(&spec.name).cloned() else {
         let id = ServiceId::generate(&mut draft.api.system.random());
-        let mut service = Service::new(id, confined);
+        let mut service = Service::new(id, protected);
         service.job_status =
             spec.mode.is_job().then(|| JobStatus::new(spec.schedule.as_ref(), draft.now));
         restore_login(&draft.state, &mut service, spec, credentials)?;
@@ -136,8 +165,8 @@ fn restore_service(
     draft.check_ownership(&stored.spec.labels)?;
     check_change(&stored.spec, spec)?;
     // The history only knows the spec without a deployer's labels as one that has worked.
-    let target = if spec.task == stored.spec.task { confined } else { spec.clone() };
-    let (mut restored, warnings) = rolled_back(&draft.state, &stored, target, draft.now)?;
+    let target = if spec.task == stored.spec.task { &confined } else { spec };
+    let (mut restored, warnings) = rolled_back(&draft.state, &stored, target, routes, draft.now)?;
     draft.api.confine_earlier(&draft.before, &draft.stack, &mut restored.spec);
     draft.changes.warnings.extend(warnings);
     draft.changes.warnings.extend(scale_warning(&stored.spec, &restored.spec));

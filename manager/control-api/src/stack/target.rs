@@ -8,6 +8,7 @@
 //!
 //! Settings are identified by their `origin`, the number of the deployment that first had them. If
 //! deployment 3 has rolled back 2, its origin is 1. Going back from 4 leads to 3, and never to 2.
+//! [`ancestry`] has the search for the third case.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,17 +16,18 @@ use std::sync::Arc;
 use futures::{StreamExt as _, TryStreamExt as _};
 use store::{Earlier, Kind, ObjectId, State};
 use types::change_plan::ObjectEffect;
-use types::deployment::{Deployment, Outcome, Stage, Working};
+use types::deployment::{Deployment, Outcome, Working};
 use types::network::NetworkTarget;
 use types::secret::Content;
 use types::stack::{Stack, StackObjects};
 use types::update::UpdateState;
 use types::{Service, ServiceSpec};
 
+use super::ancestry;
 use super::history::present_entry;
 use crate::plan::fields::REPLICAS_FIELD;
 use crate::service::stack_services;
-use crate::{ControlApi, Error, history, migration};
+use crate::{ControlApi, Error, history};
 
 /// Maximum number of images that are looked up at once.
 const LOOKUPS_MAX: usize = 16;
@@ -93,31 +95,17 @@ pub(super) fn select(
     if let Some(target) = unfinished_rollback(state, stack, &present, goal) {
         return Ok(Some(target));
     }
-    let none_has_worked = |which: &str| {
-        Error::Precondition(format!(
-            "no {which} deployment of the stack has worked: select one of `swarmctl stack history \
-             {name}` with --to"
-        ))
-    };
     let earlier = match goal {
         RollbackGoal::Number(number) => history::find_earlier(entries, present.number, number)?,
         _ if entries.is_empty() => return Ok(target_without_history(stack)),
-        RollbackGoal::Earlier => {
-            let has_migration =
-                stack_services(state, name).any(|service| migration::is_awaited(state, service));
-            latest_ancestor(entries, &present, has_migration)
-                .ok_or_else(|| none_has_worked("earlier"))?
-        }
-        RollbackGoal::Other => {
-            // A later release that has not succeeded may lack its migration, which would not run.
-            let may_lack_migration = |entry: &Earlier| {
-                entry.outcome != Outcome::Succeeded
-                    && entry.deployment.origin() > present.origin()
-                    && stack_services(state, name).any(|service| service.stage() == Stage::Skipped)
-            };
-            latest_that_worked(entries, &present)
-                .filter(|entry| !may_lack_migration(entry))
-                .ok_or_else(|| none_has_worked("other"))?
+        RollbackGoal::Earlier | RollbackGoal::Other => {
+            ancestry::select(state, stack, &present, goal).ok_or_else(|| {
+                let which = if goal == RollbackGoal::Earlier { "earlier" } else { "other" };
+                Error::Precondition(format!(
+                    "no {which} deployment of the stack has worked: select one of `swarmctl stack \
+                     history {name}` with --to"
+                ))
+            })?
         }
     };
     let mut target = target_in_history(state, stack, earlier)?;
@@ -287,12 +275,12 @@ fn without_changes_by_hand(state: &State, name: &str, present: &Deployment) -> O
     })
 }
 
-/// Whether `new` differs in more than its scale and restarts. An operator tries these on a bad
-/// release, and then still expects a rollback to remove that release.
+/// Whether `new` differs in more than its scale, restarts, protections and maintenance. An operator
+/// tries these on a bad release, and then still expects a rollback to remove that release.
 fn has_other_settings(old: &ServiceSpec, new: &ServiceSpec) -> bool {
-    let mut restarted = old.clone();
+    let mut restarted = ServiceSpec { mode: new.mode, ..old.clone() };
     Arc::make_mut(&mut restarted.task).force_update = new.task.force_update;
-    !restarted.is_same_deployment(new)
+    !history::is_same_but_for_protections(&restarted, new)
 }
 
 /// The `present` deployment as a target, if it is a rollback that the request repeats.
@@ -339,54 +327,6 @@ fn unfinished_rollback(
         origin: Some(origin),
         warnings: vec![],
     })
-}
-
-/// The latest deployment that has succeeded before the present settings, or else the latest without
-/// a result. Deployments that a rollback has left behind do not count.
-///
-/// A release without a result may have waited for its migration until it was replaced, and a
-/// rollback runs none. With `has_migration`, only a rollback therefore counts without a result.
-fn latest_ancestor<'a>(
-    entries: &'a [Earlier],
-    present: &Deployment,
-    has_migration: bool,
-) -> Option<&'a Earlier> {
-    let mut limit = present.origin();
-    let mut unproven = None;
-    for entry in entries.iter().rev() {
-        // The history can have lost the deployment `limit`, and still have a rollback to it.
-        if entry.deployment.number > limit && entry.deployment.origin() != limit {
-            continue;
-        }
-        limit = entry.deployment.origin();
-        match entry.outcome {
-            _ if limit == present.origin() => {}
-            Outcome::Succeeded => return Some(entry),
-            Outcome::Unfinished if has_migration && entry.deployment.restores.is_none() => {}
-            Outcome::Unfinished => unproven = unproven.or(Some(entry)),
-            Outcome::Failed => {}
-        }
-    }
-    unproven
-}
-
-/// The latest deployment that has succeeded, among those whose settings differ from the present
-/// ones. If none has succeeded, the result is the latest of these substitutes:
-///
-/// - The predecessor, if the user has just rolled it back. A second rollback thus undoes the first.
-/// - One without a result, unless the present deployment has already returned to a time before it.
-///   The predecessor always counts.
-fn latest_that_worked<'a>(entries: &'a [Earlier], present: &Deployment) -> Option<&'a Earlier> {
-    let others =
-        || entries.iter().filter(|earlier| earlier.deployment.origin() != present.origin());
-    let is_substitute = |earlier: &&Earlier| {
-        let is_predecessor = earlier.deployment.number + 1 == present.number;
-        let was_just_rolled_back = is_predecessor && present.rejects && present.restores.is_some();
-        let precedes_present = is_predecessor || earlier.deployment.number < present.origin();
-        was_just_rolled_back || (earlier.outcome == Outcome::Unfinished && precedes_present)
-    };
-    let worked = others().rfind(|earlier| earlier.outcome == Outcome::Succeeded);
-    worked.or_else(|| others().rfind(is_substitute))
 }
 
 /// Fills in the data of removed secrets or configs from a later deployment. While they exist, the

@@ -56,8 +56,10 @@ pub(crate) fn automatic_rollback(
         return Ok(None);
     }
     let mut previous = usable_previous(context.state, service)?;
-    // No user has asked for this rollback, so it must not open a route.
-    context.state.keep_protections(service, &mut previous);
+    let routes = context.state.routes_after_rollback(&[service], &[&previous]).concat();
+    if routes != previous.routes() {
+        previous.set_routes(&routes);
+    }
     Ok(Some(after_rollback(context, previous, cause)))
 }
 

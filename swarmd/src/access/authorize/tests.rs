@@ -60,7 +60,10 @@ fn is_forwarded(path: &str) -> bool {
     let control_method = path.strip_prefix("/swarm.control.v1.Control/");
     packages.iter().any(|package| path.starts_with(package))
         || matches!(daemon_service, Some(("Images" | "Plugins" | "Volumes", _)))
-        || matches!(control_method, Some("ListFailingRoutes" | "ServiceLogs" | "VerifyNetworks"))
+        || matches!(
+            control_method,
+            Some("ListFailingRoutes" | "ListRoutes" | "ServiceLogs" | "VerifyNetworks")
+        )
 }
 
 #[test]

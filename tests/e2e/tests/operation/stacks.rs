@@ -80,7 +80,7 @@ fn check_rollback(lab: &Lab) {
     // The job fails, so `web` can never start. Repeating the deployment fails too.
     for _ in 0..2 {
         let text = fails("false");
-        for part in ["shop_migrate", "exit (1)", "`swarmctl stack rollback shop`"] {
+        for part in ["shop_migrate", "exit (1)", "`swarmctl rollback shop`"] {
             assert!(text.contains(part), "{part}: {text}");
         }
     }

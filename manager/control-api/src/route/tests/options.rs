@@ -1,5 +1,6 @@
 //! Tests for redirects, protections and error pages.
 
+use types::node::NodeState;
 use types::risk::RiskKind;
 
 use super::*;
@@ -89,6 +90,21 @@ async fn older_node_prevents_the_options() {
     fixture.commit(Action::Update(worker.into())).await;
     let protected = routed("web", "a.test,allow=::1");
     assert_refused(fixture.api.create_service(protected).await, "upgrade all nodes first");
+}
+
+#[tokio::test]
+async fn proxies_that_miss_changes_are_listed() {
+    let fixture = upgraded_cluster().await;
+    fixture.api.create_service(routed("web", "a.test")).await.unwrap();
+    for (state, expected) in
+        [(NodeState::Ready, false), (NodeState::Disconnected, true), (NodeState::Unknown, true)]
+    {
+        let mut node = Node::clone(fixture.store.state().proxy_nodes().next().unwrap());
+        node.status.state = state;
+        fixture.commit(Action::Update(node.into())).await;
+        let list = crate::route::route_list(&fixture.store.state());
+        assert_eq!(list.proxies[0].is_disconnected, expected, "{state:?}");
+    }
 }
 
 #[tokio::test]

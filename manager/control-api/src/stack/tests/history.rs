@@ -7,7 +7,7 @@ use super::*;
 
 /// Ends the updates of all services with this state. `Paused` is how a failed update ends. In all
 /// other states, the present spec becomes the working version.
-async fn end_updates(fixture: &Fixture, state: UpdateState) {
+pub(super) async fn end_updates(fixture: &Fixture, state: UpdateState) {
     let before = fixture.store.state();
     for stored in before.services() {
         let mut changed = Service::clone(stored)

@@ -244,7 +244,7 @@ fn rollback_keeps_the_schedule() {
     let service = world.state.service(ServiceId::from_number(1)).unwrap();
     let mut earlier = service.spec.clone();
     earlier.labels.remove(BACKUP);
-    let changed = world.state.rolled_back(service, earlier, Timestamp::from_secs(NOW_SECS));
+    let changed = world.state.rolled_back(service, &earlier, &[], Timestamp::from_secs(NOW_SECS));
     assert_eq!(changed.spec.backup(), service.spec.backup());
 }
 

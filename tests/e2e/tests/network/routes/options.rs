@@ -108,6 +108,8 @@ fn stack_redirects_compresses_and_protects_a_path() {
     assert_eq!(manager.run("service ps -q shop_web"), tasks);
 
     // Without a terminal, `deploy` takes no risk.
+    write(&lab, "staff", &format!("\u{feff}alice:wonder\r\n# From nginx\r\n{BOB_LINE}\r\n"));
+    manager.refuses(&format!("deploy --resolve-image never -f {file} shop"), "(secret shop_staff)");
     write(&lab, "shop.yaml", &STACK.replace(",auth=secret:staff", ""));
     let refused = manager.finish(&format!("deploy --resolve-image never -f {file} shop"), "");
     let names_risk =
@@ -176,6 +178,7 @@ fn pages_and_redirects_need_no_task_and_bad_input_changes_nothing() {
     manager.run(&format!("{update},maintenance"));
     assert_page();
     assert!(manager.run("route ls").contains("maintenance"));
+    assert!(manager.run("overview").contains("(in maintenance)"));
     manager.run(&format!("{update},maintenance,allow={}", lab.outside_addresses()[0]));
     site.wait(&lab, [MANAGER]).unwrap();
     manager.run(update);
@@ -207,6 +210,11 @@ fn new_password_holds_after_an_automatic_rollback_and_during_a_trial() {
     assert!(error.to_string().contains("rolled back"), "{error}");
     assert_protected();
 
+    manager.run(&format!("service update -q {protect},allow=192.0.2.1 web"));
+    let widened = format!("{protect},allow=192.0.2.1+{}", lab.outside_addresses()[0]);
+    manager.refuses(&format!("service update {widened} {failing} web"), "rolled back");
+    wait_status(&lab, &site, "GET /", &[ALICE], 403);
+
     let opened = manager.finish(&format!("service update -q {open} web"), "");
     assert!(opened.code == 0 && opened.text().contains("loses its password"), "{opened:#?}");
     site.wait(&lab, [MANAGER]).unwrap();
@@ -225,6 +233,22 @@ fn new_password_holds_after_an_automatic_rollback_and_during_a_trial() {
         Ok(wait_status(&lab, &site, "GET /", &[candidate, ALICE], 200).text().contains("version 1"))
     });
     assert_protected();
+}
+
+#[test]
+fn proxy_that_misses_a_new_password_is_named_at_once() {
+    let Some(lab) = swarm(1, 1) else { return };
+    let manager = lab.node(MANAGER);
+    create_secret(&lab);
+    // With this grace period, the stored state of the worker stays `Ready`.
+    manager.run("update --route-constraint node.role==worker --disconnect-grace 1h");
+    manager
+        .run(&format!("{CREATE} -d --name web --replicas 0 {PLAIN_ROUTE},auth=secret:staff web:1"));
+    let warns = |command: &str| manager.finish(command, "").text().contains("is not connected");
+    wait_until("a connected proxy", || Ok(!warns("route ls")));
+    lab.node(MANAGER + 1).stop_daemon(Signal::TERM).unwrap();
+    wait_until("the warning", || Ok(warns("route ls")));
+    assert!(warns(&format!("secret update -y staff {}", write(&lab, "staff", "alice:later"))));
 }
 
 #[test]

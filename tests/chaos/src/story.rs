@@ -107,8 +107,8 @@ pub fn run(seed: u64, limit: Limit) -> Result<Vec<Failure>> {
             break;
         }
     }
+    ensure!(!run.is_aborted.load(Ordering::Relaxed), "interrupted; see {}", run.dir.display());
     run.print_summary(seed);
-    ensure!(!run.is_aborted.load(Ordering::Relaxed), "the run was interrupted");
     Ok(run.failures)
 }
 
@@ -179,12 +179,15 @@ impl<'a> Run<'a> {
             }
             self.step_count += 1;
             self.chooser.record(step, settings);
-            if let Some(known) = self.table.known_failure(step, settings, &result.violations) {
+            let known = self.table.known_failure(step, settings, &result.violations);
+            if let Some(known) = known {
                 self.print(&format!("  known failure: {}", known.description));
                 self.known.insert(&known.name);
+                result.violations.retain(|violation| !violation.message.contains(&known.symptom));
+            }
+            if let Some(known) = known.filter(|_| !result.can_continue) {
                 self.chooser.avoid(step, known.setting);
-                result.violations.clear();
-                result.can_continue = team.repair(known);
+                result = team.repair(known);
             } else {
                 settings = step.after(settings);
             }

@@ -4,7 +4,7 @@ use harness::playground::{Playground, postgres_archive};
 use swarm_chaos::story::{self, Limit};
 
 const SEED: u64 = 1;
-const STEPS: usize = 6;
+const STEPS: usize = 8;
 
 #[test]
 fn swarm_keeps_its_promises_in_a_short_story() {

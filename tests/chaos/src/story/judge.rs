@@ -37,23 +37,25 @@ pub(super) fn missing<'a>(before: &'a Tasks, after: &Tasks) -> BTreeSet<&'a str>
 
 pub(super) fn restarts(before: &Tasks, after: &Tasks, price: &Price) -> Option<String> {
     let mut stopped = missing(before, after);
-    stopped.retain(|service| !price.restarts.iter().any(|name| name == short_name(service)));
+    stopped.retain(|service| !is_listed(&price.restarts, service));
     (!stopped.is_empty()).then(|| format!("tasks of {stopped:?} have stopped"))
 }
 
-fn short_name(service: &str) -> &str {
-    service.split_once('_').map_or(service, |(_stack, name)| name)
+/// The table names services without their stack.
+fn is_listed(names: &[String], service: &str) -> bool {
+    names.iter().any(|name| service.split_once('_').is_some_and(|(_stack, short)| short == name))
 }
 
 /// A plan has lines such as `forum_web.1  stop  machine-2`. Only services in `before` count.
-pub(super) fn plan(output: &str, before: &Tasks, after: &Tasks) -> Option<String> {
+pub(super) fn plan(output: &str, before: &Tasks, after: &Tasks, price: &Price) -> Option<String> {
     let stops = output.lines().filter_map(|line| match harness::words(line)[..] {
         [task, "stop", ..] => task.split('.').next(),
         _ => None,
     });
-    let planned: BTreeSet<&str> =
-        stops.filter(|service| before.values().any(|name| name == service)).collect();
     let stopped = missing(before, after);
+    let mut planned: BTreeSet<&str> =
+        stops.filter(|service| before.values().any(|name| name == service)).collect();
+    planned.retain(|service| stopped.contains(service) || !is_listed(&price.spares, service));
     (planned != stopped).then(|| format!("the plan stops {planned:?}, but the command {stopped:?}"))
 }
 
@@ -144,9 +146,14 @@ mod tests {
     fn plan_must_name_exactly_the_services_that_stop() {
         let before = tasks(&[("a", "forum_web"), ("b", "forum_db")]);
         let after = tasks(&[("c", "forum_web"), ("b", "forum_db")]);
-        assert_eq!(plan("forum_web.1  stop  n1\nforum_db.1  continue", &before, &after), None);
-        assert!(plan("forum_web.1  stop  n1\nforum_db.1  stop  n1", &before, &after).is_some());
-        assert!(plan("", &before, &after).is_some());
+        let is_true = |output, spared: &str| {
+            let price = Price { spares: vec![spared.to_owned()], ..Price::default() };
+            plan(output, &before, &after, &price).is_none()
+        };
+        assert!(is_true("forum_web.1  stop  n1\nforum_db.1  continue", "web"));
+        assert!(!is_true("forum_web.1  stop  n1\nforum_db.1  stop  n1", "web"));
+        assert!(is_true("forum_web.1  stop  n1\nforum_db.1  stop  n1", "db"));
+        assert!(!is_true("", "web"));
     }
 
     #[test]

@@ -37,6 +37,8 @@ pub(super) struct Setting {
 pub(super) struct Price {
     /// The services whose tasks may stop.
     pub(super) restarts: Vec<String>,
+    /// The services whose tasks may continue although the plan stops them.
+    pub(super) spares: Vec<String>,
     /// The longest time from the first to the last error of a visitor.
     pub(super) errors: Duration,
     /// The kinds of writes that may be lost, back to the last backup.
@@ -84,7 +86,7 @@ pub(super) struct KnownFailure {
     pub(super) setting: Settings,
     step: usize,
     /// Part of the message of a violation.
-    symptom: String,
+    pub(super) symptom: String,
     /// The commands after which the site works, and has the settings from before the step.
     pub(super) repair: Vec<String>,
 }
@@ -108,6 +110,7 @@ impl Price {
         let words = value.split(' ').map(str::to_owned);
         match key {
             "restarts" => self.restarts.extend(words),
+            "spares" => self.spares.extend(words),
             "errors" => self.errors = Duration::from_secs(value.trim_end_matches(" s").parse()?),
             "loses" => self.loses.extend(words),
             "warns" => self.warns.push(value.to_owned()),
@@ -257,6 +260,7 @@ impl Table {
         }
         for setting in self.selected(settings).filter(|_| step.deploys()) {
             price.restarts.extend_from_slice(&setting.price.restarts);
+            price.spares.extend_from_slice(&setting.price.spares);
             price.asks = price.asks.or_else(|| setting.price.asks.clone());
         }
         price.warns.extend_from_slice(&step.price.says);

@@ -93,6 +93,10 @@ impl<'a> Team<'a> {
         let result = self.take_and_check(step);
         let now = self.epoch.elapsed();
         self.earlier_findings.extend(self.price.finds.iter().map(|text| (now, text.clone())));
+        self.conclude(result)
+    }
+
+    fn conclude(&mut self, result: Result<()>) -> StepResult {
         self.report(WORKS, result.as_ref().err().map(|error| format!("{error:#}")));
         StepResult {
             violations: std::mem::take(&mut self.violations),
@@ -100,8 +104,8 @@ impl<'a> Team<'a> {
         }
     }
 
-    /// Undoes a known failure, and returns whether the site works again.
-    pub(super) fn repair(&mut self, known: &KnownFailure) -> bool {
+    /// Undoes a known failure, after which the site must work again.
+    pub(super) fn repair(&mut self, known: &KnownFailure) -> StepResult {
         self.laptop.note(&format!("\n# The repair of the known failure {}", known.name));
         let result = known.repair.iter().try_for_each(|command| {
             self.laptop.enter(command).and_then(|finished| ensure_success(command, &finished))
@@ -110,7 +114,8 @@ impl<'a> Team<'a> {
             // The outage may have caused any finding, and each text contains the empty one.
             self.earlier_findings.push((self.epoch.elapsed(), String::new()));
         }
-        result.and_then(|()| self.resume()).is_ok()
+        let resumed = result.and_then(|()| self.resume());
+        self.conclude(resumed.context("the repair of a known failure has failed"))
     }
 
     /// Waits until the site works, and excuses all that has happened before.
@@ -185,7 +190,7 @@ impl<'a> Team<'a> {
                 let finished = self.enter(command)?;
                 ensure!(finished.code != 0, "`{command}` has succeeded");
                 self.check_history(command, &finished)?;
-                self.follow(&finished.errors)
+                self.follow(error_of(&finished))
             }
             Verb::Follow => {
                 let output = self.succeed(command)?.output;
@@ -223,7 +228,7 @@ impl<'a> Team<'a> {
     fn succeed(&mut self, command: &str) -> Result<Finished> {
         let finished = self.enter(command)?;
         if finished.code != 0 {
-            self.follow(&finished.errors)?;
+            self.follow(error_of(&finished))?;
         }
         ensure_success(command, &finished)?;
         let mut allowed = self.price.warns.clone();
@@ -238,7 +243,8 @@ impl<'a> Team<'a> {
         let before = self.running_tasks()?;
         let finished = self.succeed(command)?;
         let after = self.running_tasks()?;
-        self.report(PLAN, plan.and_then(|plan| judge::plan(&plan.output, &before, &after)));
+        let untrue = plan.and_then(|plan| judge::plan(&plan.output, &before, &after, &self.price));
+        self.report(PLAN, untrue);
         self.check_history(command, &finished)?;
         if verb != Verb::Plan {
             let all = self.tasks("all_tasks")?;
@@ -374,6 +380,11 @@ impl<'a> Team<'a> {
         self.wait(SETTLE_TIME, Self::check_site).context("the site fails after the remedy")?;
         self.wait(SETTLE_TIME, is_quiet).context("the finding remains after its remedy")
     }
+}
+
+/// The message of a failed command, without the warnings and the progress before it.
+fn error_of(finished: &Finished) -> &str {
+    finished.errors.split_once("\nerror: ").map_or(&finished.errors, |(_, error)| error)
 }
 
 fn is_question(finished: &Finished) -> bool {

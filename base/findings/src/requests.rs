@@ -94,11 +94,11 @@ fn failing_replica<'a>(service: &Service, failing: &'a FailingRoute) -> Option<&
 /// The remedy for one failing replica.
 fn replace(service: &Service, task: &str) -> String {
     let policy = &service.spec.task.restart_policy;
-    let command = if policy.condition == RestartCondition::Any && policy.max_attempts == 0 {
-        format!("swarmctl stop {task}")
-    } else {
-        // The service might not replace a task that stops.
-        format!("swarmctl service update --force {}", service.spec.name)
+    let command = match (policy.condition, policy.max_attempts) {
+        (RestartCondition::Any, 0) => format!("swarmctl stop {task}"),
+        // After `stop`, the program could exit with 0, and would not be replaced.
+        (RestartCondition::OnFailure, 0) => format!("swarmctl kill {task}"),
+        _ => format!("swarmctl service update --force {}", service.spec.name),
     };
     format!(
         "replace it with `{command}`, and look for the cause in `swarmctl service logs --tail 20 {task}`"
@@ -238,7 +238,8 @@ mod tests {
     fn remedy_replaces_the_only_failing_replica() {
         for (task, condition, start) in [
             ("web.2", RestartCondition::Any, "replace it with `swarmctl stop web.2`"),
-            ("web.2", RestartCondition::OnFailure, "replace it with `swarmctl service update"),
+            ("web.2", RestartCondition::OnFailure, "replace it with `swarmctl kill web.2`"),
+            ("web.2", RestartCondition::None, "replace it with `swarmctl service update"),
             ("db.1", RestartCondition::Any, "see `swarmctl service logs --tail 20 web`"),
             ("web.2 db.1", RestartCondition::Any, "see `swarmctl service logs --tail 20 web`"),
         ] {

@@ -181,7 +181,7 @@ async fn result_follows_the_update_or_else_the_tasks() {
     use TaskState::{Failed, Pending, Running};
     use UpdateState::{Completed, Paused, Updating};
 
-    // The state of the update, its failure action, the state of the only task, and the result.
+    // The state of the update, its failure action, the state of the only task, and the stored result.
     for (update, action, task, expected) in [
         (None, Pause, Running, Outcome::Succeeded),
         (None, Pause, Pending, Outcome::Unfinished),
@@ -199,7 +199,10 @@ async fn result_follows_the_update_or_else_the_tasks() {
         fixture.add_task(1, &web(&fixture), "n1", task).await;
         store_results(&fixture).await;
         let views = fixture.api.service_history("web").unwrap();
-        assert_eq!(views[0].outcome, expected, "{update:?} {action:?} {task:?}");
+        // The task will be restarted, so a command would still wait after this first crash.
+        let shown = if task == Failed { Outcome::Unfinished } else { expected };
+        let found = (web(&fixture).rollout().outcome, views[0].outcome);
+        assert_eq!(found, (expected, shown), "{update:?} {action:?} {task:?}");
         if expected == Outcome::Succeeded {
             fixture.add_task(1, &web(&fixture), "n1", Failed).await;
             store_results(&fixture).await;

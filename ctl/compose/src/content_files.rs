@@ -1,7 +1,10 @@
-//! Finds the files of a project's secrets and configs.
+//! Finds the files of a project's secrets and configs, and those with the variables of an `include`.
+
+use std::path::{Path, PathBuf};
 
 use crate::context::Context;
-use crate::node::Node;
+use crate::dotenv::Values;
+use crate::node::{Node, Value};
 use crate::project::Project;
 use crate::used_files::{FileRole, UsedFile};
 
@@ -10,10 +13,10 @@ pub(crate) fn used_files(context: &Context, project: &Project) -> Vec<UsedFile> 
     // Even a `.env` that another file replaces has passwords, such as those for development.
     context.note_file(&project.directory.join(".env"), FileRole::Dotenv);
     // `project.secrets` lacks the unused ones, such as those of another profile.
-    for (key, secret) in project.tree.get("secrets").and_then(Node::map).into_iter().flatten() {
-        let Some(file) = secret.get("file") else { continue };
-        let Some(written) = file.text() else { continue };
-        let local = context.resolve(&file.position.file.directory, written);
+    for (key, local) in secret_files(context, &project.tree) {
+        // Only the merged files tell the role of a secret that `note_secrets` has seen.
+        let noted = UsedFile { local: local.clone(), role: FileRole::Secret(key.clone()) };
+        context.used_files.borrow_mut().retain(|file| *file != noted);
         let object = project.secrets.iter().find(|object| object.key == *key);
         let needs_mount = object.and_then(|object| object.spec.as_ref()?.mount_source.as_ref());
         let is_mounted = project.paths.iter().any(|mounted| mounted.local == local);
@@ -32,4 +35,43 @@ pub(crate) fn used_files(context: &Context, project: &Project) -> Vec<UsedFile> 
         }
     }
     context.used_files.take()
+}
+
+/// Notes the secrets of one document. A later one can override them, but their files stay private.
+pub(crate) fn note_secrets(context: &Context, document: &Node) {
+    for (key, local) in secret_files(context, document) {
+        context.note_file(&local, FileRole::Secret(key.clone()));
+    }
+}
+
+fn secret_files<'n>(context: &Context, document: &'n Node) -> Vec<(&'n String, PathBuf)> {
+    let secrets = document.get("secrets").and_then(Node::map).into_iter().flatten();
+    let files = secrets.filter_map(|(key, secret)| {
+        let file = secret.get("file")?;
+        Some((key, context.resolve(&file.position.file.directory, file.text()?)))
+    });
+    files.collect()
+}
+
+/// Notes the `env_file` of an `include`, which has resulted in `included`.
+pub(crate) fn note_included_values(
+    context: &Context,
+    path: &Path,
+    values: Values,
+    included: &Node,
+) {
+    let used = values
+        .into_values()
+        .flatten()
+        .filter(|value| !value.is_empty() && has_text(included, value));
+    context.note_file(path, FileRole::IncludedValues(used.collect()));
+}
+
+fn has_text(node: &Node, part: &str) -> bool {
+    match &node.value {
+        Value::Null => false,
+        Value::Text(text) => text.contains(part),
+        Value::List(items) => items.iter().any(|item| has_text(item, part)),
+        Value::Map(map) => map.values().any(|item| has_text(item, part)),
+    }
 }

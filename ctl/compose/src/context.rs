@@ -156,6 +156,7 @@ impl<'a> Context<'a> {
         &self,
         variables: &mut Variables,
         paths: &[PathBuf],
+        mut on_read: impl FnMut(&Path, &dotenv::Values),
     ) -> Vec<(String, io::Error)> {
         // The project may have no name yet, so these files can also use that of the environment.
         let from_environment = |name: &str| self.source.variable(name);
@@ -169,7 +170,10 @@ impl<'a> Context<'a> {
             let parsed =
                 self.read_variables(path, |text| dotenv::parse(text, &lookup, &added, &warn));
             match parsed {
-                Ok(values) => added.extend(values.into_iter().filter(|(_, value)| value.is_some())),
+                Ok(values) => {
+                    on_read(path, &values);
+                    added.extend(values.into_iter().filter(|(_, value)| value.is_some()));
+                }
                 Err(error) => errors.push((path.display().to_string(), error)),
             }
         }
@@ -197,7 +201,7 @@ impl<'a> Context<'a> {
     pub(crate) fn add_env_files(&mut self, paths: &[PathBuf]) {
         // This is a copy, because `add_variables` borrows all of `self`.
         let mut variables = self.variables.clone();
-        for (name, error) in self.add_variables(&mut variables, paths) {
+        for (name, error) in self.add_variables(&mut variables, paths, |_, _| {}) {
             self.file_error(&name, error);
         }
         self.variables = variables;

@@ -43,6 +43,10 @@ pub struct Project {
 }
 
 impl Project {
+    pub fn is_stack(&self) -> bool {
+        matches!(self.target, Target::Stack(_))
+    }
+
     pub(crate) fn is_compose_stack(&self) -> bool {
         self.target == Target::Stack(Rules::Compose)
     }

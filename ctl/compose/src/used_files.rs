@@ -14,7 +14,7 @@ pub struct UsedFile {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FileRole {
-    /// The secret with this key, even if no enabled service uses it.
+    /// The secret with this key, even if no enabled service uses it, or a later file overrides it.
     Secret(String),
     /// The secret with this key, which the managers cannot store, so that services mount its file.
     MountedSecret(String),
@@ -24,6 +24,8 @@ pub enum FileRole {
     Config(String),
     /// An `env_file`, with its variables as `NAME=value`.
     Variables(Vec<String>),
+    /// The `env_file` of an `include`, with those of its values that occur in the included files.
+    IncludedValues(Vec<String>),
     /// A `label_file`.
     Labels(Labels),
 }

@@ -33,7 +33,10 @@ impl PrivateFiles {
                 FileRole::Secret(key) => Private::Secret(key.clone()),
                 FileRole::MountedSecret(key) => Private::MountedSecret(key.clone()),
                 FileRole::Dotenv => Private::Dotenv,
-                FileRole::Config(_) | FileRole::Variables(_) | FileRole::Labels(_) => continue,
+                FileRole::Config(_)
+                | FileRole::Variables(_)
+                | FileRole::IncludedValues(_)
+                | FileRole::Labels(_) => continue,
             };
             files.add(&file.local, private);
         }
@@ -121,8 +124,8 @@ pub fn decide(
             Verdict::Omit(format!("Leaving out {name}, the file of secret {key}"))
         }
         (Carrier::MountedDirectory, Some(Private::Secret(key))) => Verdict::Warn(format!(
-            "{name} is the file of secret {key}, and its node has it unencrypted: move it out of \
-             the mounted directory, and change the secret"
+            "{name} is the file of secret {key}, and its node has it unencrypted and receives each \
+             new content too: move it out of the mounted directory, and then change the secret"
         )),
         (Carrier::Mount, Some(Private::Secret(key))) => Verdict::Warn(format!(
             "{name} is the file of secret {key}, and a mount stores it unencrypted on its node: \
@@ -141,6 +144,10 @@ pub fn decide(
             "the build reads {name}, so the node stores its variables unencrypted: add it to \
              .dockerignore"
         )),
+        (Carrier::Build, None) if is_outside => Verdict::Warn(format!(
+            "build context {name} is outside the project, and the node receives what the build \
+             reads there: move it into the project or its Git work tree"
+        )),
         (Carrier::MountedDirectory, Some(Private::Dotenv)) => Verdict::Warn(format!(
             "{name} is in a mounted directory, so its node stores its variables unencrypted: mount \
              only the paths that the services need"
@@ -153,6 +160,28 @@ pub fn decide(
             Verdict::Send
         }
     }
+}
+
+/// The name of a path of the project that links lead out of it, to `real`.
+#[must_use]
+pub fn with_target(name: &str, real: &Path) -> String {
+    format!("{name} (through a link: {})", real.display())
+}
+
+/// The verdict about the directory or archive from which a build reads. A Compose file often lies in
+/// a subdirectory of its sources, so a context may contain the project, or share its Git work tree.
+pub(crate) fn decide_about_context(context: &Path, project: &Path) -> Verdict {
+    let real = context.canonicalize().unwrap_or_else(|_| context.to_owned());
+    let directory = project.canonicalize().unwrap_or_else(|_| project.to_owned());
+    let work_tree = directory.ancestors().find(|root| root.join(".git").exists());
+    decide(Outgoing {
+        name: &real.to_string_lossy(),
+        carrier: Carrier::Build,
+        private: None,
+        is_outside: !real.starts_with(work_tree.unwrap_or(&directory))
+            && !directory.starts_with(&real),
+        is_deployed: false,
+    })
 }
 
 #[cfg(test)]
@@ -176,7 +205,8 @@ mod tests {
             (Carrier::Spec, Some(&Private::Dotenv), false, ["send", "send"]),
             (Carrier::Build, Some(&secret), false, ["warn", "warn"]),
             (Carrier::Build, Some(&Private::Dotenv), false, ["warn", "warn"]),
-            (Carrier::Build, None, true, ["send", "send"]),
+            (Carrier::Build, None, true, ["warn", "warn"]),
+            (Carrier::Build, None, false, ["send", "send"]),
         ] {
             let verdicts = [false, true].map(|is_deployed| {
                 match decide(Outgoing { name: "file", carrier, private, is_outside, is_deployed }) {
@@ -187,6 +217,27 @@ mod tests {
                 }
             });
             assert_eq!(verdicts, expected, "{carrier:?} {private:?} {is_outside}");
+        }
+    }
+
+    #[test]
+    fn only_contexts_that_are_unrelated_to_the_project_cause_a_warning() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name: &str| dir.path().join(name);
+        for name in ["repo/.git", "repo/deploy/web", "repo/api", "other"] {
+            std::fs::create_dir_all(at(name)).unwrap();
+        }
+        std::os::unix::fs::symlink(at("other"), at("repo/deploy/link")).unwrap();
+        for (context, warns) in [
+            ("repo/deploy/web", false),
+            ("repo/api", false),
+            ("repo", false),
+            (".", false),
+            ("other", true),
+            ("repo/deploy/link", true),
+        ] {
+            let verdict = decide_about_context(&at(context), &at("repo/deploy"));
+            assert_eq!(verdict != Verdict::Send, warns, "{context}");
         }
     }
 

@@ -136,3 +136,19 @@ fn mounts_without_a_safe_volume_are_refused() {
         assert!(errors.contains(expected), "{expected}: {errors}");
     }
 }
+
+#[test]
+fn files_of_overridden_secrets_and_of_includes_are_known() {
+    use crate::FileRole::{Dotenv, IncludedValues, Secret};
+    let main = "include: [{path: c.yaml, env_file: shared}]\nsecrets: {pw: {file: dev}}";
+    let source = FakeSource::new(main)
+        .with_file("compose.override.yaml", "secrets: {pw: {file: prod}}")
+        .with_file("c.yaml", "services: {a: {image: x, command: 'run --token=${TOKEN}'}}")
+        .with_file("shared", "TOKEN=4711\nUNUSED=true\nEMPTY=");
+    let mut files = source.load(COMPOSE_STACK).unwrap().used_files;
+    files.retain(|file| file.role != Dotenv);
+    let found = Vec::from_iter(files.iter().map(|file| (file.local.to_str().unwrap(), &file.role)));
+    let secret = Secret("pw".to_owned());
+    let values = IncludedValues(vec!["4711".to_owned()]);
+    assert_eq!(found, [("/app/dev", &secret), ("/app/shared", &values), ("/app/prod", &secret)]);
+}

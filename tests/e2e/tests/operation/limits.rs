@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::ensure;
 use harness::cgroup::{Controller, has_controllers};
 use harness::image::{ImageRecipe, write_archive};
-use harness::{HostOptions, Node, Signal, busybox, lab_with_busybox, wait_ok, wait_until};
+use harness::{HostOptions, Node, Signal, busybox, lab_with_busybox, wait_ok, wait_until, words};
 
 /// The disk of 256 MiB counts as full below this: ext4 keeps 2 % of it, about 5 MiB, for itself.
 const FULL_BYTES: u64 = 6 << 20;
@@ -127,7 +127,12 @@ mod slow {
         // With the first container, the daemon has set its own limits, which these replace.
         node.containers_cgroup().limit_memory(256 << 20).unwrap();
         node.containers_cgroup().limit_processes(1000).unwrap();
-        create_service(node, "forks", "bomb() { bomb | bomb & }; bomb; busybox sleep 1000");
+        // By default, one container gets at most half of the kernel's processes. That default must
+        // shrink with the limit above, or the bomb would leave nothing for the other containers.
+        let create = "service create -d --name forks --limit-pids 500 --restart-delay 200ms";
+        let bomb = "bomb() { bomb | bomb & }; bomb; busybox sleep 1000";
+        node.ctl(&[words(create), vec!["busybox:1", "/bin/busybox", "sh", "-c", bomb]].concat())
+            .unwrap();
         create_service(node, "memory", "while :; do busybox tail /dev/zero; done");
         create_service(node, "output", "while :; do busybox yes; done");
         for service in ["forks", "memory", "output"] {

@@ -166,6 +166,8 @@ mod slow {
         let old = released::LAST.programs(&new, Path::new(env!("CARGO_TARGET_TMPDIR"))).unwrap();
         lab.install(old.clone());
         let (mut lab, mut laptop) = start(lab);
+        // The release fails if a wildcard for a directory also matches a link to a file.
+        laptop.write("Dockerfile", "FROM busybox:1\nCOPY site /site");
         let contexts = "worker/builds/contexts";
         laptop.swarmctl.clone_from(&new.swarmctl);
         check_builds_on_the_old_node(&lab, &laptop);

@@ -16,7 +16,7 @@ enums! {
     Rules = objects::Rules { Docker, Compose }
 }
 
-// If absent, a `required` message is an error, and a `default` one decodes as the default.
+// If absent, a `required` message is an error, and the others decode as the default.
 messages! {
     default ComposeOptions = objects::ComposeOptions { privileged, host_pid }
     required StackSpec = objects::StackSpec { name, networks, secrets, configs, services }
@@ -25,7 +25,7 @@ messages! {
     }
     required BuildRecord = objects::BuildRecord { service, image, inputs, paths, bases }
     required BaseImage = objects::BaseImage { name, id, swarm_digest }
-    default FileNotes = objects::FileNotes { directory, repository, warnings }
+    omitted FileNotes = objects::FileNotes { directory, repository, warnings }
     default StackObjects = objects::StackObjects {
         networks, secrets, configs, services, credentials, removed,
     }

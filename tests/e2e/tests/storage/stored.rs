@@ -187,8 +187,7 @@ fn swarm_continues(stored: &Stored, manager: usize, worker: usize) {
         let expected = format!("image-file\n{volume}secret oneconfig one");
         stored.wait_for_response(octet, 8080 + u16::from(octet), &expected);
     }
-    let logs = stored.ctl(manager, "service logs on-worker").unwrap();
-    assert!(logs.contains("hello started"), "{logs}");
+    stored.lab.node(manager).wait_output("service logs on-worker", "hello started");
     // A new service uses the stored image.
     stored
         .ctl(manager, &format!("service create --update-monitor 0s -q --name again {IMAGE}"))

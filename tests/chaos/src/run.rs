@@ -9,7 +9,7 @@ mod books;
 pub(crate) mod clients;
 pub(crate) mod cluster;
 mod convergence;
-pub(crate) mod deployer;
+mod deployer;
 mod end;
 mod failover;
 mod faults;

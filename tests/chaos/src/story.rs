@@ -92,10 +92,6 @@ pub fn run(seed: u64, limit: Limit) -> Result<Vec<Failure>> {
         failures: Vec::new(),
         known: BTreeSet::new(),
     };
-    if !crate::run::deployer::is_possible() {
-        run.print("The stories have no deployer, whose containers need the memory controller");
-        run.chooser.avoid(table.step("ci-key")?, Settings::MAX);
-    }
     let mut failed_stories = 0;
     for number in 1.. {
         run.print(&format!("Story {number} of seed {seed}"));

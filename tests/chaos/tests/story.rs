@@ -1,5 +1,6 @@
 //! A short story, with a fixed seed.
 
+use harness::cgroup::{Controller, has_controllers};
 use harness::playground::{Playground, postgres_archive};
 use swarm_chaos::story::{self, Limit};
 
@@ -8,7 +9,10 @@ const STEPS: usize = 8;
 
 #[test]
 fn swarm_keeps_its_promises_in_a_short_story() {
-    if !Playground::is_testable() {
+    // The application and its deployer have limits. With this list in a variable, `vm cgroups` does
+    // not select the test, whose prices an emulated machine cannot keep.
+    let needed: &[Controller] = &[Controller::Memory];
+    if !has_controllers(needed) || !Playground::is_testable() {
         return;
     }
     if let Err(error) = postgres_archive() {

@@ -22,7 +22,7 @@ const JOB_PAUSE: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Whether the containers of a deployer can start, which always have a limit for their memory.
-pub(crate) fn is_possible() -> bool {
+pub(super) fn is_possible() -> bool {
     Controller::Memory.is_available()
 }
 

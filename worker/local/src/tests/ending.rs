@@ -3,6 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use test_machine::cgroup::{Controller, has_controllers};
 use test_machine::{until, with_timeout};
 use types::container_spec::Signal;
 use types::local::{LocalSpec, RestartCondition, RestartPolicy};
@@ -115,6 +116,9 @@ async fn missing_container_is_an_invalid_setting() {
 
 #[tokio::test]
 async fn oom_kill_of_a_child_is_noticed_while_the_container_runs() {
+    if !has_controllers(&[Controller::Memory]) {
+        return;
+    }
     let Some(node) = Node::new() else { return };
     // The subshell doubles a string until the OOM killer ends it, and its parent continues.
     let script = "(a=x; while :; do a=$a$a; done); exec sleep 1000";

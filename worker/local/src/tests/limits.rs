@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use test_machine::cgroup::{Controller, has_controllers};
 use types::local::LocalSpec;
 use types::resources::{BlockIoKind, BlockIoLimit, ResourceRequirements};
 
@@ -21,6 +22,9 @@ fn throttle_dev_null(resources: &mut ResourceRequirements, _cpu_period_us: &mut 
 
 #[tokio::test]
 async fn limits_are_applied_or_refused() {
+    if !has_controllers(&[Controller::Memory, Controller::Pids]) {
+        return;
+    }
     let Some(node) = Node::new() else { return };
     let local = node.local();
     let limited = with_task(spec("exec sleep 1000"), |task| {

@@ -63,7 +63,7 @@ pub(crate) fn run(mut words: impl Iterator<Item = String>) -> Result<()> {
         .map(|[program, dir, name]| Test { program: program.into(), dir, name })
         .collect();
     let [.., debian_13] = RELEASES;
-    let base = Base::with_packages(&dir, "cgroups", debian_13, "skopeo,xz-utils")?;
+    let base = Base::with_packages(&dir, "cgroups", debian_13, "git,skopeo,xz-utils")?;
     let archive = dir.join("cgroups.tar");
     // `isolate` starts this program again, as PID 1.
     if std::process::id() != 1 {

@@ -20,7 +20,7 @@ use crate::link::{Link, SILENCE_MAX};
 use crate::login::Login;
 use crate::refusal::Refusal;
 use crate::state::State;
-use crate::task::{IDLE_TIMEOUT, Load, Task};
+use crate::task::{Load, Task};
 use crate::upload::{Progress, Stage, Upload, UploadState};
 
 /// The time for which an upload may pause before the response begins, if the route's timeout is
@@ -30,10 +30,6 @@ const UPLOAD_PAUSE: Duration = Duration::from_secs(60);
 /// Time in which the last task that can serve a request must accept a connection. A lost packet or
 /// a full listen queue costs a second or more, until the kernel tries again.
 const CONNECT_MAX: Duration = Duration::from_secs(30);
-
-/// Longest idle time of a connection for a request that cannot be repeated. Servers close idle
-/// connections after as little as two seconds, and the request would be lost in that race.
-const UNREPEATABLE_IDLE_MAX: Duration = Duration::from_secs(1);
 
 /// The time after sending in which a request fails if TCP stays unacknowledged for [`SILENCE_MAX`].
 /// Most responses come earlier, without a system call. By its end, the request has arrived.
@@ -78,12 +74,11 @@ impl Outgoing {
     ) -> Result<Response<Download>, Failure> {
         let load = Load::new(task); // Counts as an open request of the task while it lives.
         let progress = self.body.as_ref().and_then(Upload::progress);
-        let age_max = if self.is_repeatable { IDLE_TIMEOUT } else { UNREPEATABLE_IDLE_MAX };
         let logged_in = self.login.as_mut().and_then(|login| login.kept.take());
         // The futures of rare cases are boxed, which keeps that of every request small.
         let mut idle = match logged_in.filter(|kept| Arc::ptr_eq(&kept.task, task)) {
             Some(kept) => Box::pin(kept.link.wait_until_ready_for(route)).await,
-            None => task.take_idle(route, age_max, Instant::now()),
+            None => task.take_idle(route, task.safe_idle_times(self.is_repeatable), Instant::now()),
         };
         loop {
             let is_reused = idle.is_some();
@@ -97,6 +92,9 @@ impl Outgoing {
             };
             let failure = match self.attempt(&mut link, route, progress.as_ref()).await {
                 Ok(response) => {
+                    if is_reused {
+                        task.set_keeps_links();
+                    }
                     let login = self.login.take();
                     return Ok(response.map(|body| {
                         Download::from_task(Source { body, link, load, upload: progress, login })

@@ -1,6 +1,7 @@
 //! A task of a service: its load, its health and the idle connections (links) to it.
 
 use std::net::Ipv4Addr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -15,7 +16,15 @@ use crate::link::Link;
 /// Maximum number of idle connections to a task.
 const IDLE_MAX: usize = 1024;
 
-pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Longest idle time of a connection for a request that cannot be repeated. Servers close idle
+/// connections after as little as two seconds, and the request would be lost in that race.
+const UNREPEATABLE_IDLE_MAX: Duration = Duration::from_secs(1);
+
+/// Shortest idle time for such a request, until the task has answered twice on one connection.
+/// Some servers, such as busybox with CGI, close each connection without announcing it.
+const UNPROVEN_IDLE_MIN: Duration = Duration::from_millis(500);
 
 /// Number of calls of [`Task::sweep`] for which a silent task is avoided.
 const SILENT_SWEEPS: u8 = 3;
@@ -30,6 +39,8 @@ pub(crate) struct Task {
     /// Wakes the waiting requests when gossip reports the task's node as unreachable (lost).
     pub(crate) became_lost: Notify,
     is_lost: AtomicBool,
+    /// Whether it has answered a request on a connection that was used before.
+    keeps_links: AtomicBool,
     silent_sweeps_left: AtomicU8,
     open_requests: AtomicUsize,
     /// The most recently used one is last. `None` once the task has left the routing table.
@@ -54,6 +65,7 @@ impl Task {
             hash: hash(backend.task.as_bytes()),
             became_lost: Notify::new(),
             is_lost: AtomicBool::new(false),
+            keeps_links: AtomicBool::new(false),
             silent_sweeps_left: AtomicU8::new(0),
             open_requests: AtomicUsize::new(0),
             idle: Mutex::new(Some(Vec::new())),
@@ -96,12 +108,38 @@ impl Task {
         *self.idle.lock() = None;
     }
 
-    /// The most recently used connection that fits the route, unless it has idled for `age_max`.
-    pub(crate) fn take_idle(&self, route: &Route, age_max: Duration, now: Instant) -> Option<Link> {
+    pub(crate) fn set_keeps_links(&self) {
+        // All threads read the flag, so a write for each request would be expensive.
+        if !self.keeps_links.load(Relaxed) {
+            self.keeps_links.store(true, Relaxed);
+        }
+    }
+
+    /// For how long a connection may have idled, so that the task does not close it in this moment.
+    /// That is harmless if the request can be repeated.
+    pub(crate) fn safe_idle_times(&self, is_repeatable: bool) -> Range<Duration> {
+        if is_repeatable {
+            Duration::ZERO..IDLE_TIMEOUT
+        } else if self.keeps_links.load(Relaxed) {
+            Duration::ZERO..UNREPEATABLE_IDLE_MAX
+        } else {
+            UNPROVEN_IDLE_MIN..UNREPEATABLE_IDLE_MAX
+        }
+    }
+
+    /// The most recently used connection that fits the route, and has idled for one of the `times`.
+    pub(crate) fn take_idle(
+        &self,
+        route: &Route,
+        times: Range<Duration>,
+        now: Instant,
+    ) -> Option<Link> {
         let mut guard = self.idle.lock();
         let idle = guard.as_mut()?;
-        let index = idle.iter().rposition(|entry| entry.link.is_ready_for(route))?;
-        (now - idle[index].last_use < age_max).then(|| idle.remove(index).link)
+        let index = idle.iter().rposition(|entry| {
+            now - entry.last_use >= times.start && entry.link.is_ready_for(route)
+        })?;
+        (now - idle[index].last_use < times.end).then(|| idle.remove(index).link)
     }
 
     /// Called each second: counts down the silence, and closes old idle connections.

@@ -147,3 +147,27 @@ async fn broken_tasks_cause_gateway_errors() {
     assert_has(&get("/", "").await, "1.1 504"); // The listener no longer answers.
     assert_eq!(node.stable_counts().await.responses[SERVER_ERRORS], 5, "four 502, one 504");
 }
+
+#[tokio::test]
+async fn task_that_closes_connections_without_notice_loses_no_request() {
+    let mut node = node!();
+    let listener = TcpListener::bind("127.0.1.1:9").await.unwrap(); // The address of task 1.
+    node.change(|service| service.routes[0].port = 9).await;
+    for _ in 0..10 {
+        let answer = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            read_until(&mut stream, "hi").await;
+            write(&mut stream, "HTTP/1.1 200 OK\ncontent-length: 0\n\n").await;
+            // The task is slow to close the connection, and reads nothing further.
+            node.tasks.connections.spawn(async move {
+                tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+                drop(stream);
+            });
+        };
+        let post = async {
+            let request = "POST / HTTP/1.0\nhost: a.test\ncontent-length: 2\n\nhi";
+            assert_has(&exchange(request).await, " 200 OK");
+        };
+        tokio::join!(post, answer);
+    }
+}

@@ -47,6 +47,7 @@ const ALLOWED_INTERNAL: &[(&str, &[&str])] = &[
     ("swarm-allocator", &["swarm-types", "swarm-store"]),
     ("swarm-volumes", &["swarm-types", "swarm-store", "swarm-template"]),
     ("swarm-scheduler", &["swarm-types", "swarm-store", "swarm-volumes"]),
+    ("swarm-risks", &["swarm-types", "swarm-store", "swarm-scheduler", "swarm-volumes"]),
     // An automatic rollback asks the scheduler whether its tasks would find a node.
     ("swarm-orchestrator", &["swarm-types", "swarm-store", "swarm-scheduler", "swarm-volumes"]),
     ("swarm-executor", &["swarm-types", "swarm-seal", "swarm-failure"]),
@@ -308,6 +309,7 @@ const ALLOWED_EXTERNAL: &[(&str, &[&str])] = &[
     ("swarm-allocator", &["ipnet"]),
     ("swarm-scheduler", &[]),
     ("swarm-volumes", &[]),
+    ("swarm-risks", &[]),
     // jiff reads no files here, because the time zones are compiled into the program.
     ("swarm-orchestrator", &["croner", "jiff"]),
     (
@@ -352,6 +354,7 @@ const BANS: &[Ban] = &[
         within: &[
             "manager/allocator/src",
             "manager/orchestrator/src",
+            "manager/risks/src",
             "manager/scheduler/src",
             "manager/store/src",
             "manager/volumes/src",

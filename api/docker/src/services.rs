@@ -103,13 +103,12 @@ pub(crate) async fn update(mut request: Request) -> Answer {
 
 pub(crate) async fn remove(request: Request) -> Answer {
     let api = request.cluster().await?;
-    let released = api.volumes_released_by_service(request.key())?;
     let risks = api.risks_of_service_removal(request.key())?;
     let service = api.remove_service(request.key()).await?;
     // Docker's clients show nothing of a successful response to this call.
-    if !released.is_empty() || !risks.is_empty() {
+    if !risks.is_empty() {
         let deleted = Vec::from_iter(risks.iter().map(|risk| &risk.subject));
-        tracing::info!(%service, ?released, ?deleted, "removed a service with data");
+        tracing::info!(%service, ?deleted, "removed a service with data");
     }
     Ok(empty(StatusCode::OK))
 }

@@ -156,11 +156,10 @@ pub(crate) async fn remove(
     api: &ControlApi,
     request: wire::RemoveServiceRequest,
 ) -> Result<wire::RemoveServiceResponse, Error> {
-    let released_volumes = api.volumes_released_by_service(&request.key)?;
     let mut warnings = crate::warnings(&api.risks_of_service_removal(&request.key)?);
     warnings.extend(api.service_removal_interruptions(&request.key)?);
     let id = api.remove_service(&request.key).await?.to_string();
-    Ok(wire::RemoveServiceResponse { id, released_volumes, warnings })
+    Ok(wire::RemoveServiceResponse { id, released_volumes: vec![], warnings })
 }
 
 pub(crate) async fn list_tasks(

@@ -93,9 +93,8 @@ pub(crate) async fn remove(
     api: &ControlApi,
     request: wire::RemoveStackRequest,
 ) -> Result<wire::RemoveStackResponse, Error> {
-    let released_volumes = api.volumes_released_by_stack(&request.name);
     let plan = api.remove_stack(&request.name, request.wait).await?;
-    Ok(wire::RemoveStackResponse { plan: Some((&plan).into()), released_volumes })
+    Ok(wire::RemoveStackResponse { plan: Some((&plan).into()), released_volumes: vec![] })
 }
 
 pub(crate) async fn list_deployments(

@@ -11,6 +11,9 @@ pub struct Risk {
     /// The data at risk: the source of a mount, which can have placeholders, or the path in the
     /// container for a volume without a name. For other risks, the setting or the task.
     pub subject: String,
+    /// The hostnames of the nodes whose copies of the subject are at risk, if it concerns certain copies.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nodes: Vec<String>,
     /// A sentence that names the service and the subject.
     pub problem: String,
     pub remedy: String,

@@ -21,20 +21,6 @@ use proto::daemon::{ListVolumesRequest, Volume};
 use selection::volume::Candidate;
 use types::volume_owner::Ownership;
 
-/// Names the volumes that have lost their last owner with a service or a stack, and its bind mounts.
-pub fn note_released(names: &[String]) {
-    for name in names {
-        output::note(if name.starts_with('/') {
-            format!(
-                "The data of bind mount {name} stays on its node. A later service needs the same node, \
-                 target and data directory to find it."
-            )
-        } else {
-            format!("Volume {name} stays, but is no longer protected from prunes.")
-        });
-    }
-}
-
 /// The subcommands of `swarmctl volume`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -111,13 +97,6 @@ pub async fn prunable_names(
         }
     }
     volumes.retain(|volume| filter_properties(volume).is_pruned(includes_named, filters));
-    for volume in volumes.iter().filter(|volume| types::volume::is_old_copy_name(&volume.name)) {
-        output::note(format_args!(
-            "warning: this deletes the old copy {}; after a restore, a failover or an import, it \
-             can have writes that no other copy has",
-            volume.name
-        ));
-    }
     Ok(volumes.into_iter().map(|volume| volume.name).collect())
 }
 

@@ -166,22 +166,6 @@ fn is_within(path: &str, directory: &str) -> bool {
     Path::new(path).starts_with(directory)
 }
 
-/// The settings that send the data of a program to a path without any mount, by their names.
-#[must_use]
-pub fn stray_settings(
-    container: &ContainerSpec,
-    image: Option<&DataPaths>,
-) -> BTreeMap<String, String> {
-    let mut targets =
-        Vec::from_iter(container.mounts.iter().map(|mount| clean_path(&mount.target)));
-    targets.extend(image.into_iter().flat_map(|image| image.mounts.iter().cloned()));
-    let mut settings = data_directories(container, image);
-    settings.retain(|_, path| {
-        !targets.iter().any(|target| is_within(path, target) || is_within(target, path))
-    });
-    settings
-}
-
 /// The directories in which a program is known to store its data, by the names of their settings.
 #[must_use]
 pub fn data_directories(
@@ -212,17 +196,17 @@ fn is_postgres(word: &str) -> bool {
     matches!(word.rsplit('/').next(), Some("postgres" | "pg_ctl"))
 }
 
-/// The variables of a spec, and the directories of data in its command, which can be a script.
+/// The variables of a spec, and the directories of data in the options of its command. A script is one
+/// word, so its options do not count.
 fn values_of(container: &ContainerSpec) -> BTreeMap<&str, &str> {
     let mut values: BTreeMap<_, _> =
         container.env.iter().filter_map(|entry| entry.split_once('=')).collect();
-    let texts = container.command.iter().chain(&container.args);
-    let parts = texts.flat_map(|text| text.split([' ', '\t', '\n', '=', '"', '\'', ';']));
-    let words: Vec<_> = parts.filter(|word| !word.is_empty()).collect();
+    let arguments = container.command.iter().chain(&container.args);
+    let words: Vec<_> = arguments.flat_map(|argument| argument.splitn(2, '=')).collect();
     let runs_postgres = words.iter().copied().any(is_postgres);
     for (&word, &value) in words.iter().zip(words.iter().skip(1)) {
         let name = if word == "-D" && runs_postgres { PGDATA } else { word };
-        if selects_data(name) && !name.contains('$') && value.starts_with('/') {
+        if selects_data(name) && !name.contains(char::is_whitespace) && value.starts_with('/') {
             values.insert(name, value);
         }
     }

@@ -42,7 +42,6 @@ pub use copies::{VolumeCopy, hostname, is_evicted};
 pub use groups::{Bond, Group, is_single, runs_on_one_node};
 pub use layouts::{
     PGDATA, Shift, data_directories, image_key, image_paths, keys_of_image, layout, shift,
-    stray_settings,
 };
 pub use losses::{abandon_lost, abandon_missing, note_switch};
 pub use mounts::{

@@ -26,26 +26,6 @@ impl<'s> Volumes<'s> {
         services
     }
 
-    /// The local volumes that only these services own, so that a prune can remove them afterward.
-    #[must_use]
-    pub fn owned_only_by(&self, services: &BTreeSet<ServiceId>) -> BTreeSet<String> {
-        let stored = services.iter().filter_map(|id| self.state.service(*id));
-        let mounts = stored.flat_map(|service| owned_mounts(service));
-        let (templates, mut names): (BTreeSet<&str>, BTreeSet<&str>) =
-            mounts.map(|mount| mount.source.as_str()).partition(|source| source.contains("{{"));
-        if !templates.is_empty() {
-            let all = self.names().into_iter();
-            names.extend(all.filter(|name| templates.iter().any(|source| can_name(source, name))));
-        }
-        names.retain(|name| {
-            self.copies(name).iter().filter(|copy| copy.has_local_data()).any(|copy| {
-                let owners = self.services_of(name, copy.node);
-                !owners.is_empty() && owners.iter().all(|owner| services.contains(&owner.id))
-            })
-        });
-        names.into_iter().map(str::to_owned).collect()
-    }
-
     /// The owners of each volume of a node that has any, also if a move is just bringing it.
     #[must_use]
     pub fn owners_on(&self, node: &Node) -> BTreeMap<String, Vec<Owner>> {

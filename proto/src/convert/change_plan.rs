@@ -36,7 +36,7 @@ impl Field<i32> for RiskKind {
 messages! {
     default ChangePlan = control::ChangePlan { objects, tasks, kept_tasks, warnings, risks, target }
         + volume_nodes: BTreeMap {}
-    required Risk = control::Risk { kind, service, subject, problem, remedy }
+    required Risk = control::Risk { kind, service, subject, nodes, problem, remedy }
     default ObjectPlan = control::ObjectPlan { kind, name, effect, fields }
     default FieldChange = control::FieldChange { field, old, new }
     default TaskPlan = control::TaskPlan { name, effect, node, reason }

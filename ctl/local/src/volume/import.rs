@@ -98,8 +98,7 @@ fn other_copy_warning(name: &str, others: &[Node]) -> Option<String> {
     if yields(holder) {
         return Some(format!(
             "warning: a task that waits for volume {name} of node {hostname} now starts on this \
-             import, without any later writes. That node then keeps its copy as {name}.moved-ID, \
-             which a prune can remove."
+             import, without any later writes. That node then keeps its copy as {name}.moved-ID."
         ));
     }
     Some(format!(

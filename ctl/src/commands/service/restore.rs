@@ -193,9 +193,6 @@ impl Restore {
                 output::note(format!(
                     "if node {source} still has volume {volume}, it keeps that as {old}"
                 ));
-                output::note(
-                    "warning: only that copy has the writes since the snapshot, and `volume prune --all` deletes it",
-                );
             }
             output::line(volume)?;
         }

@@ -4,7 +4,6 @@ use clap::Args;
 use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
 use ctl_client::output;
-use ctl_local::volume::note_released;
 use proto::control::RemoveServiceRequest;
 
 /// Remove one or more services
@@ -23,10 +22,7 @@ impl Rm {
         let control = host.connect().await?.control();
         output::each(self.services, async |key| {
             let removal = control.remove_service(RemoveServiceRequest { key }).await;
-            removal.inspect(|response| {
-                output::warnings(&response.warnings);
-                note_released(&response.released_volumes);
-            })
+            removal.inspect(|response| output::warnings(&response.warnings))
         })
         .await
     }

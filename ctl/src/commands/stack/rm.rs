@@ -5,7 +5,6 @@ use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::flags::wait_timeout::WaitTimeout;
 use ctl_client::output;
-use ctl_local::volume::note_released;
 use futures::StreamExt as _;
 use proto::control::RemoveStackRequest;
 use proto::daemon::RemoveStackVolumesRequest;
@@ -77,7 +76,7 @@ impl Rm {
                     return Err(Error::Interrupted(text));
                 }
             };
-            let mut response = match result {
+            let response = match result {
                 Ok(response) => response,
                 Err(error) => {
                     if self.volumes {
@@ -87,7 +86,6 @@ impl Rm {
                     continue;
                 }
             };
-            let released = std::mem::take(&mut response.released_volumes);
             let plan = response.into_plan()?;
             if plan.objects.is_empty() {
                 output::note(format!("Nothing found in stack: {name}"));
@@ -96,8 +94,6 @@ impl Rm {
             }
             if self.volumes {
                 errors.extend(remove_volumes(&connection, &name).await.err());
-            } else {
-                note_released(&released);
             }
         }
         Error::join(errors)

@@ -132,6 +132,7 @@ pub(super) fn memory_risk(stored: &Service, task: &TaskSpec) -> Option<Risk> {
     let limits = [&*stored.spec.task, task].map(|spec| spec.resources.limits.memory_bytes);
     (limits == [0, 0]).then(|| Risk {
         kind: RiskKind::AddedLimit,
+ nodes: vec![],
         service: name.clone(),
         subject: "memory".to_owned(),
         problem: format!(

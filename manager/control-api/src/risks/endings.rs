@@ -5,25 +5,13 @@
 
 use std::collections::BTreeSet;
 
+use risks::{Ending, Table, admits};
 use store::{Action, State};
-use types::container_spec::Mount;
 use types::node::Availability;
 use types::risk::Risk;
 use types::{Node, Service, ServiceId};
 
-use super::survey::{Survey, admits, holds_data, is_written_bind, mounts};
-use super::{hazards, losses, sorted};
 use crate::{ControlApi, Error, key};
-
-#[derive(Clone, Copy)]
-pub(crate) enum Ending<'n> {
-    /// The tasks have no successors, or those find the same mounts.
-    Plain,
-    /// This node is drained, or no longer satisfies the constraints. It has its new spec.
-    Eviction(&'n Node),
-    /// This node is removed, or the tasks follow their volumes to another one.
-    Departure(&'n Node),
-}
 
 impl ControlApi {
     pub(crate) fn risks_of_ending(
@@ -32,16 +20,9 @@ impl ControlApi {
         services: &BTreeSet<ServiceId>,
         ending: Ending<'_>,
     ) -> Vec<Risk> {
-        let declared = self.declared_volumes.lock().clone();
-        let survey = Survey::new(state, &declared, self.deployer.as_deref());
-        let mut risks = vec![];
-        for service in services.iter().filter_map(|id| survey.service(*id)) {
-            risks.extend(losses::deleted_files(&survey, service));
-            risks.extend(
-                mounts(service).iter().filter_map(|mount| left(&survey, service, mount, ending)),
-            );
-        }
-        sorted(risks)
+        self.with_inputs(&BTreeSet::new(), |inputs| {
+            risks::of_ending(&Table::new(state, inputs), services, ending)
+        })
     }
 
     /// The files that the removal of a service would delete.
@@ -91,9 +72,7 @@ impl ControlApi {
         let ending = evicted.map(|service| service.id).collect();
         let mut risks = self.risks_of_ending(state, &ending, Ending::Eviction(&new));
         let admitted = state.services().filter(|service| {
-            mounts(service).iter().any(holds_data)
-                && !admits(service, old)
-                && admits(service, changed)
+            risks::has_data(service) && !admits(service, old) && admits(service, changed)
         });
         let arriving = BTreeSet::from_iter(admitted.map(|service| service.id));
         if !arriving.is_empty() {
@@ -114,21 +93,4 @@ fn users_of<'s>(state: &'s State, node: &'s Node) -> impl Iterator<Item = &'s Se
     let noted =
         node.used_paths().iter().filter_map(|path| state.service_by_name(&path.layout.service));
     running.chain(noted).map(|service| &**service)
-}
-
-/// The data of a mount, if it stays on a node for which no task waits.
-fn left(survey: &Survey<'_>, service: &Service, mount: &Mount, ending: Ending<'_>) -> Option<Risk> {
-    let is_bind = is_written_bind(mount);
-    let (node, is_left) = match ending {
-        Ending::Plain => return None,
-        Ending::Departure(node) => (node, is_bind),
-        Ending::Eviction(node) if admits(service, node) => {
-            (node, is_bind && hazards::untied_bind_mount(survey, service, mount).is_some())
-        }
-        Ending::Eviction(node) => {
-            let is_local = holds_data(mount) && survey.is_local_volume(service, mount);
-            (node, is_bind || (is_local && service.spec.mode.is_global()))
-        }
-    };
-    is_left.then(|| losses::left_on_node(service, mount, node))
 }

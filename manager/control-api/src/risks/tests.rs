@@ -8,10 +8,11 @@ use std::sync::Arc;
 
 use types::container_spec::{Mount, MountKind};
 use types::node::{NodeImage, NodeVolume};
+use types::service::ServiceMode::{Global, Replicated, ReplicatedJob};
 use types::stack::STACK_LABEL;
 use types::update::UpdateOrder::StartFirst;
 use types::volume::WRITERS_LABEL;
-use types::{Node, ServiceSpec, StackSpec, TaskState};
+use types::{Node, Service, ServiceSpec, StackSpec, TaskState};
 
 use super::*;
 use crate::testing::{Fixture, node_id, service_named};
@@ -34,7 +35,7 @@ fn spec(name: &str, words: &str) -> ServiceSpec {
             "pg17" | "pg18" | "parent" | "opt" => task.container.image = format!("{word}:1").into(),
             "-D" => task.container.args = vec!["postgres".into(), "-D".into(), "/d/new".into()],
             "tuned" => task.container.args = vec!["postgres".into(), "-N9".into()],
-            "script" => task.container.args = shell("sleep 1; exec entrypoint.sh postgres"),
+            "script" => task.container.args = shell("exec postgres -D /d/new"),
             "dump" => task.container.args = shell("pg_dump -U postgres"),
             "worker" => task.container.args = vec!["worker".into()],
             "global" => spec.mode = Global {},
@@ -118,7 +119,7 @@ async fn swarm() -> Fixture {
 /// Runs the first replica on n1, and the second on n2.
 async fn start(fixture: &Fixture, name: &str) {
     let service = fixture.api.get_service(name).unwrap().service;
-    for slot in 1..=task_count(&service) {
+    for slot in 1..=service.spec.mode.replicas().unwrap_or(1) {
         let id = fixture.add_task(slot, &service, &format!("n{slot}"), TaskState::Running).await;
         let mut task = types::Task::clone(fixture.store.state().task(id).unwrap());
         task.status.container_status.get_or_insert_default();
@@ -348,6 +349,7 @@ async fn other_layout_names_the_volume_after_an_update_a_rename_or_a_removal() {
         ("old:/d KEY_DATA=/hunter2 URL=/d/a?key=hunter2", "old:/d URL=/d/a new:/e", false),
         ("old:/d pg17", "old:/d pg18 PGDATA=/d/17", false),
         ("old:/d pg17", "old:/d", false), // The default image is unknown.
+        ("old:/d pg17", "old:/d pg17 script", false),
         ("old:/d", "old:/e", true),
         ("old:/d", "old:/d subpath", true),
         ("old:/d subpath", "old:/d", true),
@@ -397,7 +399,7 @@ async fn service_can_become_the_copy_of_a_database_without_a_new_mount() {
     for (old, new, expected) in [
         ("old:/d 0", "old:/d", "SecondWriter old"),
         ("old:/d worker", "old:/d", "SecondWriter old"),
-        ("", "old:/d script", "SecondWriter old"),
+        ("", "old:/d script", ""),
         ("", "old:/d dump", ""),
         ("old:/d worker 0", "old:/d worker", ""),
         ("old:/d", "old:/d tuned", ""),
@@ -444,13 +446,24 @@ async fn recovered_managers_warn_of_a_new_volume_while_a_node_is_silent() {
 }
 
 #[tokio::test]
-async fn removal_names_the_local_data_that_loses_its_last_owner() {
-    let api = swarm().await.api;
-    let services =
-        [("s_db", "old:/a busy:/b nfs:/c new:/d"), ("s_dump", "old:/a /srv:/b /etc/a:/c ro")];
-    api.deploy_stack(stack(&services)).await.unwrap();
-    assert_eq!(api.volumes_released_by_service("s_db").unwrap(), ["busy"]);
-    assert_eq!(api.volumes_released_by_stack("s"), ["/srv", "busy", "old"]);
+async fn shared_variable_is_no_risk_if_another_service_of_the_stack_mounts_its_path() {
+    for (db, web, expected) in [
+        ("d:/pg PGDATA=/pg/data", "PGDATA=/pg/data", ""),
+        ("d:/other", "PGDATA=/pg/data", "UnkeptData /pg/data"),
+        ("d:/pg ro", "PGDATA=/pg/data", "UnkeptData /pg/data"),
+        // The image shows that this service stores files of its own.
+        ("d:/pg/data postgres", "postgres PGDATA=/pg/data", "UnkeptData /pg/data"),
+    ] {
+        let fixture = swarm().await;
+        let api = &fixture.api;
+        let first = api.deploy_stack(stack(&[("s_db", db), ("s_web", web)])).await.unwrap();
+        start(&fixture, "s_web").await;
+        let changed = format!("{web} V=2");
+        let second = api.deploy_stack(stack(&[("s_db", db), ("s_web", &changed)])).await.unwrap();
+        for risks in [first.risks, second.risks, api.list_volumes().risks] {
+            assert_eq!(summary(&risks), expected, "{db}, {web}");
+        }
+    }
 }
 
 #[tokio::test]
@@ -483,6 +496,7 @@ async fn deployment_has_the_risks_of_its_plan_and_none_if_repeated() {
         (&[("s_renamed", "d:/d PGDATA=/d/pg")], true, "LeftData d"),
         (&[("s_renamed", "e:/d"), ("s_dump", "d:/src")], true, "LeftData d"),
         (&[("s_renamed", "e:/d")], true, "LeftData d"),
+        (&[("s_web", "")], true, ""),
         (&[("s_renamed", "e:/d"), ("s_dump", "d:/d ro")], true, "LeftData d"),
         (&[("s_db", "d:/d n1"), ("s_cron", "d:/e n2")], false, "SplitVolume d"),
     ] {

@@ -116,6 +116,7 @@ fn undone(id: ContentId, name: &str, service: String) -> Risk {
     let subject = format!("{} {name}", id.kind());
     Risk {
         kind: RiskKind::Undone,
+        nodes: vec![],
         problem: format!("the files undo a change by hand of service {service} ({subject})"),
         remedy: "to keep it, put it into the files".to_owned(),
         service,

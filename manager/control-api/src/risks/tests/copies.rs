@@ -29,7 +29,8 @@ async fn service_that_returns_to_a_volume_names_the_spare_copy() {
         let update =
             UpdateService { to, ..UpdateService::rollback(service.id, service.meta.version) };
         let risks = fixture.api.update_service(update).await.unwrap().risks;
-        let names_spare = risks.iter().any(|risk| risk.problem.contains("volume old on node n2"));
+        let names_spare =
+            risks.iter().any(|risk| risk.subject == "old" && risk.nodes.contains(&"n2".to_owned()));
         assert_eq!(names_spare, is_named, "{name}: {old} to {new}: {risks:?}");
     }
 }

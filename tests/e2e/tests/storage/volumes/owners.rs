@@ -130,8 +130,7 @@ fn volume_of_a_service_is_only_taken_by_name() {
     worker.run("volume create renamed");
     let dangling = || worker.try_run("volume ls -q --filter dangling=true");
     wait_until("the owners", || Ok(dangling()?.is_empty()));
-    let released = manager.finish("service rm s_db", "").text();
-    assert!(released.contains("Volume renamed stays, but is no longer protected"), "{released}");
+    manager.run("service rm s_db");
     wait_until("the end of the ownership", || Ok(dangling()?.lines().count() == 2));
 
     manager.run("service create -d --name late --replicas 0 -v renamed:/d busybox:1");

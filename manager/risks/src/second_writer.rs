@@ -1,0 +1,221 @@
+//! Can two writers have one source at once?
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::rc::Rc;
+
+use types::Service;
+use types::risk::Risk;
+use types::risk::RiskKind::SecondWriter;
+use types::schedule::Overlap;
+use types::update::UpdateOrder::StartFirst;
+use types::volume::WRITERS_LABEL;
+use volumes::runs_on_one_node;
+
+use crate::row::Row;
+use crate::{Hazard, Table, Tables, Trigger, admits, task_count};
+
+pub(crate) fn hazards<'s>(table: &Table<'s>, row: &Row<'s>) -> Vec<Hazard> {
+    // Shared storage is meant for several writers, but the files of PostgreSQL are not.
+    let is_on_node = || row.is_bind() || row.is_local_volume();
+    if !row.has_one_writer()
+        || task_count(row.service) == 0
+        || !(is_on_node() || table.has_database(row))
+    {
+        return vec![];
+    }
+    let mut found = vec![overlap(row), replicas(row)];
+    if is_on_node() {
+        found.extend([other_service(table, row), local_container(row)]);
+    }
+    found.into_iter().flatten().collect()
+}
+
+fn hazard(trigger: Trigger, row: &Row<'_>, writers: &str, remedy: &str) -> Hazard {
+    let problem = format!("{writers} can write to {row} at the same time");
+    if row.is_bind() {
+        // A bind mount has no labels with which a user could accept the risk, so it is named once.
+        let trigger =
+            if trigger == Trigger::Replacement { Trigger::None("order") } else { trigger };
+        return Hazard { trigger, risk: row.risk(SecondWriter, problem, remedy), lasts: false };
+    }
+    let place = if row.service.spec.task.is_project_path(row.mount) {
+        "a named volume that replaces the path"
+    } else {
+        "the mount"
+    };
+    let remedy = format!(
+        "{remedy}; if several writers are safe, add the volume label {WRITERS_LABEL}=many to {place}"
+    );
+    Hazard { trigger, risk: row.risk(SecondWriter, problem, &remedy), lasts: true }
+}
+
+/// A task starts while its predecessor runs.
+fn overlap(row: &Row<'_>) -> Option<Hazard> {
+    let spec = &row.service.spec;
+    let name = &spec.name;
+    if spec.mode.is_job() {
+        let writers = format!("several runs of job {name}");
+        let remedy = "set the overlap of its schedule to forbid";
+        return (spec.schedule.as_ref()?.overlap == Overlap::Allow)
+            .then(|| hazard(Trigger::None("runs"), row, &writers, remedy));
+    }
+    let orders = match (spec.update_config.order, spec.rollback_config.order) {
+        (StartFirst, StartFirst) => "update and rollback order",
+        (StartFirst, _) => "update order",
+        (_, StartFirst) => "rollback order",
+        _ => return None,
+    };
+    // Update steps on a volume are refused with stop-first.
+    let steps = if spec.update_steps().is_empty() { "" } else { ", and remove the update steps" };
+    let writers = format!("with start-first, an old and a new task of service {name}");
+    let remedy = format!("set the {orders} to stop-first{steps}");
+    Some(hazard(Trigger::Replacement, row, &writers, &remedy))
+}
+
+/// Several tasks of a service mount one name.
+pub(crate) fn replicas(row: &Row<'_>) -> Option<Hazard> {
+    let spec = &row.service.spec;
+    if task_count(row.service) < 2 || !row.has_one_writer() || volumes::has_slot_in_name(row.mount)
+    {
+        return None;
+    }
+    let name = &spec.name;
+    let has_own_nodes = spec.task.placement.max_replicas == 1;
+    if row.is_local_volume() && !runs_on_one_node(spec) {
+        let writers = format!("replicas of service {name} on one node");
+        let remedy = "run one replica, or use a volume for each, with {{.Task.Slot}} in its name";
+        let mut found = hazard(Trigger::MoreReplicas, row, &writers, remedy);
+        if row.can_spread() {
+            found.risk.problem += ", and each other node starts with an empty volume of its own";
+        }
+        return (!has_own_nodes).then_some(found);
+    }
+    // On a bind mount, and under Compose's rules, replicas share their files, which suits workers but
+    // no database. So this is only named when replicas are added.
+    let problem = format!("replicas of service {name} can write to {row} at the same time");
+    let remedy = "unless its program is made for that, run one replica, or mount it read-only";
+    let risk = row.risk(SecondWriter, problem, remedy);
+    let found = Hazard { trigger: Trigger::MoreReplicas, risk, lasts: false };
+    (!row.is_bind() || !has_own_nodes).then_some(found)
+}
+
+/// A service outside of the stack can write to the same files on the same node.
+fn other_service(table: &Table<'_>, row: &Row<'_>) -> Option<Hazard> {
+    let is_path = store::path_on_node(row.mount).is_some();
+    let others = table.others(row);
+    let other = others.iter().find(|other| {
+        let [ours, theirs] = [row.mount, other.mount].map(|mount| Path::new(&mount.volume.subpath));
+        (row.stack.is_none() || other.stack != row.stack)
+            && other.has_one_writer()
+            && task_count(other.service) > 0
+            && (ours.starts_with(theirs) || theirs.starts_with(ours))
+            && !row.nodes().is_disjoint(other.nodes())
+            // Different applications often share a directory of their machine, as for media.
+            && (!is_path
+                || (!row.is_bind() && other.mount.source == row.mount.source)
+                || table.is_leftover(other.service)
+                || runs_same_program(row.service, other.service))
+    })?;
+    let writers = if table.may_name(other.service) {
+        format!("services {} and {}", row.name(), other.name())
+    } else {
+        format!("service {} and a service outside of its stack", row.name())
+    };
+    let remedy = if table.is_leftover(other.service) {
+        "deploy with --prune, which removes the service that the files no longer have"
+    } else {
+        "remove one of them, or give it another volume or a read-only mount"
+    };
+    Some(hazard(Trigger::None("service"), row, &writers, remedy))
+}
+
+fn local_container(row: &Row<'_>) -> Option<Hazard> {
+    let past = row.past().iter().find(|past| {
+        past.volume.is_some_and(|volume| volume.has_local_writer) && admits(row.service, past.node)
+    })?;
+    let hostname = past.node.hostname();
+    let writers = format!("service {} and a local container on node {hostname}", row.name());
+    let remedy = format!("remove the container, which `swarmctl ps --all --node {hostname}` lists");
+    Some(hazard(Trigger::None("container"), row, &writers, &remedy))
+}
+
+/// The services of a stack may share a volume. But one that joins an earlier writer, with the same
+/// program on the same directory, is probably a copied block of a Compose file.
+pub(crate) fn new_twins<'s>(
+    tables: &Tables<'_, 's>,
+    old: Option<&'s Service>,
+    new: &'s Service,
+) -> Vec<Risk> {
+    let Tables { before, after } = *tables;
+    let earlier = old.map(|old| before.rows(old)).unwrap_or_default();
+    let rows = after.rows(new);
+    let risks = rows.iter().filter_map(|row| {
+        let twin = twin_of(before, after, row)?;
+        let mut same = earlier.iter().filter(|old| old.mount.source == row.mount.source);
+        let writers =
+            format!("services {} and {}, which run the same program,", row.name(), twin.name());
+        same.all(|old| twin_of(before, before, old).is_none())
+            .then(|| hazard(Trigger::None("twin"), row, &writers, "give each its own volume").risk)
+    });
+    risks.collect()
+}
+
+fn twin_of<'s>(before: &Table<'s>, after: &Table<'s>, row: &Row<'s>) -> Option<Rc<Row<'s>>> {
+    let writes = |row: &Row<'_>| row.has_one_writer() && task_count(row.service) > 0;
+    if !writes(row) || !(row.is_bind() || row.is_local_volume()) {
+        return None;
+    }
+    let has_used = |name| row.past().iter().any(|past| past.users().contains(&name));
+    let was_first = |other: &Row<'s>| match before.service(other.service.id) {
+        Some(old) => before.rows(old).iter().any(|used| used.mount.source == other.mount.source),
+        // The record of a removed stack does not show which services have written to its path.
+        None if row.is_bind() => before.recorded_node(row).is_some() && other.name() < row.name(),
+        // A removed stack returns, and the two services have not shared the volume in it.
+        None => has_used(other.name()) && !has_used(row.name()),
+    };
+    after.siblings(row).into_iter().find(|other| {
+        writes(other)
+            && was_first(other)
+            && use_same_directory(after, [row, other])
+            && runs_same_program(row.service, other.service)
+    })
+}
+
+/// Whether two mounts of one source are alike, or settings such as `PGDATA` lead to one directory in it.
+fn use_same_directory(table: &Table<'_>, rows: [&Row<'_>; 2]) -> bool {
+    let layouts = rows.map(|row| table.layout(row));
+    let [ours, theirs] = layouts.each_ref().map(|layout| {
+        let paths =
+            layout.image.iter().chain([&layout.spec]).flat_map(|paths| paths.settings.values());
+        let inner = paths.filter_map(|path| Path::new(path).strip_prefix(&layout.target).ok());
+        BTreeSet::from_iter(inner.map(|path| Path::new(&layout.subpath).join(path)))
+    });
+    let [one, other] = &layouts;
+    (one.target == other.target && one.subpath == other.subpath)
+        || !ours.is_disjoint(&theirs)
+        || ours.contains(Path::new(&other.subpath))
+        || theirs.contains(Path::new(&one.subpath))
+}
+
+/// Whether two services differ only in the tag of their image and the options of their program.
+fn runs_same_program(left: &Service, right: &Service) -> bool {
+    let both = [left, right].map(|service| &service.spec.task.container);
+    let [one, other] = both;
+    let repositories = both.map(|spec| spec.image.reference().map(|name| name.familiar_name()));
+    let has_same_image = one.image == other.image
+        || (repositories[0].is_some() && repositories[0] == repositories[1]);
+    let [ours, theirs] = both.map(|spec| without_options(&spec.args));
+    // The command of an image is unknown here. To add options to it, users repeat its one word.
+    let adds_options = ours.len() + theirs.len() == 1 && one.args.len() + other.args.len() > 1;
+    has_same_image && one.command == other.command && (ours == theirs || adds_options)
+}
+
+/// The words before the first option. A shell keeps all, because its option has the real command.
+fn without_options(args: &[String]) -> &[String] {
+    let program = args.first().and_then(|path| path.rsplit('/').next());
+    if matches!(program, Some("sh" | "ash" | "bash" | "busybox")) {
+        return args;
+    }
+    args.split(|word| word.starts_with('-')).next().unwrap_or(args)
+}

@@ -18,7 +18,8 @@ pub(crate) fn locate(selector: &LogSelector, state: &State) -> (BTreeSet<NodeId>
     for task in of_services.chain(by_id).chain(on_nodes) {
         match task.node_id {
             Some(node) if task.status.state >= TaskState::Assigned => {
-                nodes.insert(node);
+                // A removed node has taken its logs with it, and nothing could bring them back.
+                nodes.extend(state.node(node).map(|node| node.id));
             }
             // A task that ended without a node has no output, and waits for none.
             Some(_) | None if task.status.state.is_terminal() => {}

@@ -24,6 +24,7 @@ use crate::*;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Fixture {
+    store: Store,
     proposer: LocalProposer,
     broker: LogBroker,
     shutdown: CancellationToken,
@@ -34,9 +35,15 @@ impl Fixture {
     async fn new(tasks: &[Task]) -> Self {
         let store = Store::new();
         let proposer = LocalProposer::new(store.clone());
-        let broker = LogBroker::new(Options { store, system: types::System::host() });
-        let mut fixture =
-            Self { proposer, broker, shutdown: CancellationToken::new(), spawned: JoinSet::new() };
+        let broker =
+            LogBroker::new(Options { store: store.clone(), system: types::System::host() });
+        let mut fixture = Self {
+            store,
+            proposer,
+            broker,
+            shutdown: CancellationToken::new(),
+            spawned: JoinSet::new(),
+        };
         for task in tasks {
             fixture.create(task.clone()).await;
         }
@@ -47,7 +54,11 @@ impl Fixture {
         fixture
     }
 
+    /// Also creates the node of the task, if that is missing.
     async fn create(&self, task: Task) {
+        if let Some(id) = task.node_id.filter(|id| self.store.state().node(*id).is_none()) {
+            self.proposer.propose(vec![Action::Create(types::Node::new(id).into())]).await.unwrap();
+        }
         self.proposer.propose(vec![Action::Create(task.into())]).await.unwrap();
     }
 
@@ -190,7 +201,7 @@ fn task(number: u128, node: Option<u128>) -> Task {
 
 #[tokio::test]
 async fn removed_tasks_are_requested_from_all_nodes_that_can_answer() {
-    let mut fixture = Fixture::new(&[task(1, Some(1))]).await;
+    let mut fixture = Fixture::new(&[]).await;
     // Only the first node has a task. The third is lost, and the fourth has an earlier release.
     let [ready, down] = [NodeState::Ready, NodeState::Down];
     for (number, state, level) in [(1, ready, 13), (2, ready, 13), (3, down, 13), (4, ready, 12)] {
@@ -201,6 +212,7 @@ async fn removed_tasks_are_requested_from_all_nodes_that_can_answer() {
         description.hostname = format!("n{number}");
         fixture.proposer.propose(vec![Action::Create(node.into())]).await.unwrap();
     }
+    fixture.create(task(1, Some(1))).await;
     let mut nodes = [fixture.connect_node(1).await, fixture.connect_node(2).await];
     let subscription =
         fixture.subscribe(LogOptions { with_removed_tasks: true, ..LogOptions::default() });
@@ -331,6 +343,14 @@ async fn missing_logs_are_reported_at_the_end() {
     expected.sort();
     assert_eq!(output.incomplete, expected);
     assert!(began.elapsed() >= Duration::from_millis(900), "node 2 has about a second to connect");
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_has_left_the_swarm_is_not_missed() {
+    let fixture = Fixture::new(&[]).await;
+    fixture.proposer.propose(vec![Action::Create(task(1, Some(1)).into())]).await.unwrap();
+    let output = read_all(fixture.subscribe(LogOptions::default())).await;
+    assert_eq!(output, Output { lines: vec![], incomplete: vec![] });
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,6 +2,7 @@
 
 use store::State;
 use types::Task;
+use types::backup::BackupRecord;
 use types::cluster::abandon_command;
 use types::node::{Availability, NodeState};
 use types::stack::STACK_LABEL;
@@ -22,9 +23,15 @@ pub(crate) fn explain(
     if matches!(placement.obstacle, Some(Obstacle::Restoring { .. })) {
         return reason;
     }
+    if let Some(advice) = activation_advice(state, placement) {
+        return reason + &advice;
+    }
     let record = state.backup_record(task.backup_subject());
-    if record.is_none_or(|record| record.result.volumes.is_empty()) {
+    let Some(record) = record.filter(|record| !record.result.volumes.is_empty()) else {
         return reason + &removal_advice(state, model, task, placement).unwrap_or_default();
+    };
+    if !may_be_lost(state, model, record, placement) {
+        return reason;
     }
     let replicas = state.service(task.service_id).and_then(|service| service.spec.mode.replicas());
     let slot = if replicas == Some(1) { String::new() } else { format!(" --slot {}", task.slot) };
@@ -43,6 +50,47 @@ pub(crate) fn obstacle(
         Some(obstacle) => obstacle.to_string(),
         None => describe_nodes(model, placement, requirements, candidates),
     }
+}
+
+/// The way on if the data is on a node that works, but is drained or paused.
+fn activation_advice(state: &State, placement: &Placement) -> Option<String> {
+    let volume = placement.volumes.first().filter(|_| placement.obstacle.is_none())?;
+    let mut holders = placement.nodes.iter().filter_map(|id| state.node(*id));
+    let node = holders.find(|node| {
+        node.status.state == NodeState::Ready && node.spec.availability != Availability::Active
+    })?;
+    Some(format!(
+        "; to start it, run `swarmctl node update --availability active {}` or `swarmctl volume \
+         move {volume} --to NODE`",
+        node.hostname()
+    ))
+}
+
+/// Whether a saved volume is missing, or its node is gone. Otherwise a restore would discard the
+/// writes since the snapshot for nothing.
+fn may_be_lost(
+    state: &State,
+    model: &Volumes<'_>,
+    record: &BackupRecord,
+    placement: &Placement,
+) -> bool {
+    let is_missing = matches!(
+        placement.obstacle,
+        Some(
+            Obstacle::Missing { .. }
+                | Obstacle::OnlyBackup { .. }
+                | Obstacle::Unreported { .. }
+                | Obstacle::LeftSinceBackup { .. }
+        )
+    );
+    let is_gone = |id| {
+        let node = state.node(id);
+        node.is_none_or(|node| matches!(node.status.state, NodeState::Down | NodeState::Unknown))
+    };
+    let saved = record.result.volumes.iter();
+    is_missing
+        || !placement.lost.is_empty()
+        || saved.filter_map(|name| model.holder(record.subject, name)).any(is_gone)
 }
 
 /// After the loss of an application's node, this is the way on for its volumes without a backup.

@@ -76,7 +76,8 @@ async fn plan_of_a_drain_names_services_that_stay_down() {
         [
             "service agent will stay down: it runs on no other node, and uses volume agent",
             "service db will stay down: waiting for volume db on node n2, whose availability is \
-             drain",
+             drain; to start it, run `swarmctl node update --availability active n2` or `swarmctl \
+             volume move db --to NODE`",
         ]
     );
     // The name of a global task contains the ID of its node, so those of `agent` are left out.

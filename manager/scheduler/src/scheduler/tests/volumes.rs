@@ -122,7 +122,8 @@ fn task_waits_for_the_node_with_its_volume() {
         node.spec.availability = Availability::Drain;
     });
     assert_eq!(world.plan_node_of(1), None);
-    let waiting = "waiting for volume db on node n2, whose availability is drain";
+    let waiting = "waiting for volume db on node n2, whose availability is drain; to start it, run \
+        `swarmctl node update --availability active n2` or `swarmctl volume move db --to NODE`";
     assert_eq!(world.reason_of(1), waiting);
     world.edit_node(2, |node| node.spec.availability = Availability::Active);
     assert_eq!(world.plan_node_of(1), Some(2));

@@ -86,6 +86,12 @@ pub fn is_old_copy_name(name: &str) -> bool {
     has_copy_suffix(name, OLD_COPY_INFIX)
 }
 
+/// Whether a name has the form of [`restored_name`].
+#[must_use]
+pub fn is_restored_name(name: &str) -> bool {
+    has_copy_suffix(name, RESTORED_INFIX)
+}
+
 fn has_copy_suffix(name: &str, infix: &str) -> bool {
     name.rsplit_once(infix).is_some_and(|(_, id)| {
         id.len() == MOVE_ID_DIGITS && id.bytes().all(|byte| byte.is_ascii_hexdigit())

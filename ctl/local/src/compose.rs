@@ -34,7 +34,7 @@ mod top;
 mod undo;
 mod up;
 mod version;
-mod volumes;
+pub(crate) mod volumes;
 mod watch;
 
 use clap::{Args, Subcommand};

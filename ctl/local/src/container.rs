@@ -2,6 +2,7 @@
 
 mod create;
 mod each;
+mod elsewhere;
 mod flags;
 pub(crate) mod foreground;
 mod inspect;

@@ -18,6 +18,7 @@ use serde_json::Value;
 use tonic::Code;
 use types::Timestamp;
 
+use super::elsewhere::check_volumes;
 use super::flags::SpecFlags;
 use super::unsent::warn_of_unsent_mounts;
 use crate::image;
@@ -66,6 +67,7 @@ impl CreationFlags {
         let image = Image::new(connection, self.spec.image(), self.pull, self.quiet)?;
         let mut spec = self.spec.into_spec(|name| std::env::var(name).ok())?;
         warn_of_unsent_mounts(host, &spec.task.container.mounts)?;
+        Box::pin(check_volumes(connection, &spec.task.container.mounts)).await?;
         if !spec.networks.is_empty() {
             // A key can match a local and a swarm network, and the daemon would take the local one.
             let scopes = Scopes::new(connection).await?;

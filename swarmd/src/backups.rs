@@ -96,21 +96,22 @@ impl Backups for BackupService {
         &self,
         request: Request<ListSnapshotsRequest>,
     ) -> Result<Response<ListSnapshotsResponse>, Status> {
-        let name = request.into_inner().service;
+        let origin = transport::authorize::origin(&request)?;
+        let name = &request.get_ref().service;
         // The name becomes part of a path. Every name of a service is also valid for a volume.
         if name.len() > NAME_BYTES_MAX
-            || !(name.is_empty() || types::volume::is_valid_volume_name(&name))
+            || !(name.is_empty() || types::volume::is_valid_volume_name(name))
         {
             return Err(invalid(format!("{name:.100?} is not the name of a service")));
         }
         let environment = self.environment()?;
-        let state = environment
-            .control
-            .started_api()
-            .await?
+        let api = environment.control.started_api().await?;
+        let state = api
             .confirmed_state()
             .await
             .ok_or_else(|| Status::unavailable("the managers have no quorum"))?;
+        let caller = api.on_behalf_of(origin, "ListSnapshots");
+        let is_visible = caller.snapshot_filter(name).map_err(status::of)?;
         let destination = state.backup_destination().ok_or_else(|| {
             Status::failed_precondition(
                 "the swarm has no repository for backups: run `swarmctl backup setup`",
@@ -119,14 +120,26 @@ impl Backups for BackupService {
         let name = if name.is_empty() {
             types::backup::SWARM_REPOSITORY.to_owned()
         } else {
-            Repository::name_of_service(&name)
+            Repository::name_of_service(name)
         };
         let restic = swarm::restic_of(&environment).map_err(Status::failed_precondition)?;
         match restic.snapshots(&repository(&destination, &name), Timestamp::now()).await {
             Ok(listing) => Ok(Response::new(ListSnapshotsResponse {
-                snapshots: listing.snapshots.iter().map(Into::into).collect(),
+                snapshots: listing
+                    .snapshots
+                    .iter()
+                    .filter(|snapshot| is_visible(snapshot))
+                    .map(Into::into)
+                    .collect(),
                 is_ranked: true,
             })),
+            // The errors of restic name the address of the repository.
+            Err(restic::Error::Missing(_)) if caller.confinement().is_some() => {
+                Err(Status::not_found("found no backups under this name"))
+            }
+            Err(_) if caller.confinement().is_some() => Err(Status::failed_precondition(
+                "failed to list the snapshots: an operator can read the cause with the same command",
+            )),
             Err(error @ restic::Error::Missing(_)) => {
                 Err(Status::not_found(format!("found no backups under this name: {error}")))
             }

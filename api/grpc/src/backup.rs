@@ -47,6 +47,7 @@ pub(crate) async fn restore(
         origin: origin.as_ref(),
         to: unless_empty(&request.to),
         kind,
+        repeats_migrations: request.repeats_migrations,
     };
     Ok(match api.restore_service(restore).await? {
         Restoring::Started(id) => wire::RestoreServiceResponse {

@@ -6,6 +6,7 @@
 //! keeps the schedule by itself, and returns a [`BackupResult`].
 
 mod health;
+mod migrations;
 mod repository;
 mod retention;
 mod settings;
@@ -15,15 +16,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub use health::{Health, RestoreTest, TEST_PERIOD, TestFailure, TestOrder, TestResult};
+pub use migrations::{UndoneMigration, undone_migrations};
 pub use repository::{IMAGE_DEFAULT, Repository, SWARM_REPOSITORY};
 pub use retention::Retention;
 pub use settings::BackupSettings;
-pub use snapshot::{Line, Snapshot, later_branch, newest, rank, rival};
+pub use snapshot::{Line, Release, Snapshot, later_branch, newest, rank, rival};
 
 use crate::{Labels, NodeId, ServiceId, TaskId, Timestamp};
 
 /// The name of the swarm's own record in lists.
 pub const SWARM_RECORD: &str = "(swarm)";
+
+/// The address of the repositories, as a deployer sees it.
+pub const HIDDEN_ADDRESS: &str = "(hidden)";
 
 pub const DAY: Duration = Duration::from_hours(24);
 
@@ -269,6 +274,8 @@ pub struct BackupOrder {
     pub may_create: bool,
     /// See [`Backups::unreadable_at`].
     pub unreadable_at: Timestamp,
+    /// The present deployment.
+    pub release: Release,
 }
 
 /// The part of a volume move whose data comes from a snapshot instead of from the source node.
@@ -284,6 +291,10 @@ pub struct Restore {
     pub kind: RestoreKind,
     /// `None` if the service and its volumes were saved under their present names.
     pub origin: Option<Origin>,
+    /// Whether the [`undone_migrations`] that the present program needs run again.
+    pub repeats_migrations: bool,
+    /// Their names, from the switch on.
+    pub migrations: Vec<String>,
 }
 
 impl Restore {
@@ -326,7 +337,7 @@ pub enum RestoreKind {
 /// The scheduled backups of a swarm.
 #[derive(Clone, Debug, Default)]
 pub struct BackupList {
-    /// Empty before `backup setup`.
+    /// Empty before `backup setup`, and [`HIDDEN_ADDRESS`] for a deployer.
     pub address: String,
     pub backups: Vec<BackupView>,
     /// The names of the services that have local volumes, but no backup.

@@ -87,7 +87,10 @@ async fn off_thread<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.map_err(|error| Error::Failed(error.to_string()))
 }
 
-async fn all_services(connection: &Connection, stack: &str) -> Result<Vec<ServiceView>, Error> {
+pub(crate) async fn all_services(
+    connection: &Connection,
+    stack: &str,
+) -> Result<Vec<ServiceView>, Error> {
     matching_services(connection, stack, vec![]).await
 }
 

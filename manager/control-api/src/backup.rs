@@ -1,5 +1,6 @@
 //! Scheduled backups: their destination, the requests of users, and the start of restores.
 
+mod deployers;
 mod reports;
 
 use std::collections::BTreeSet;
@@ -51,6 +52,8 @@ pub struct RestoreService<'a> {
     pub origin: Option<&'a Origin>,
     pub to: Option<&'a str>,
     pub kind: RestoreKind,
+    /// See [`types::backup::Restore::repeats_migrations`].
+    pub repeats_migrations: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -159,15 +162,20 @@ impl ControlApi {
                 && saved_mounts(&spec.task).next().is_some()
                 && spec.backup().is_none()
         });
-        BackupList {
+        let mut list = BackupList {
             address: state.backups().map(|backups| backups.address.clone()).unwrap_or_default(),
             backups: scheduler::backups::views(&state),
             is_drill: state.backups().is_some_and(|backups| backups.is_drill),
             unsaved_services: unsaved.map(|service| service.spec.name.clone()).collect(),
+        };
+        if self.deployer.is_some() {
+            deployers::confine(&mut list);
         }
+        list
     }
 
-    /// Requests the backups of a service, or else of all services and the swarm.
+    /// Requests the backups of a service, or else of all services and the swarm. A deployer only
+    /// requests those of its own services.
     pub async fn run_backup(&self, key: Option<&str>) -> Result<Vec<BackupRecord>, Error> {
         let state = self.state();
         let service = key.map(|key| key::service(&state, key)).transpose()?;
@@ -181,12 +189,19 @@ impl ControlApi {
             let mut requested = vec![];
             for record in &mut backups.records {
                 let is_selected = service.is_none_or(|service| record.subject.service == Some(service.id));
-                if is_selected && can_be_saved(&state, record) {
+                let owner = record.subject.service.and_then(|id| state.service(id));
+                if is_selected && can_be_saved(&state, record) && self.may_start_backup(owner.map(Arc::as_ref))? {
                     record.requests += 1;
                     requested.push(record.clone());
                 }
             }
+            if self.deployer.is_some() {
+                requested.iter_mut().for_each(deployers::hide_errors);
+            }
             match service.filter(|_| requested.is_empty()).map(|service| &service.spec) {
+                None if requested.is_empty() && self.deployer.is_some() => {
+                    Err(Error::Precondition("no service of this deployer has a backup".to_owned()))
+                }
                 None => Ok(requested),
                 Some(spec) if spec.backup().is_some() => {
                     Err(Error::Precondition(format!("service {} has no task, and no node can save its volumes", spec.name)))
@@ -206,6 +221,9 @@ impl ControlApi {
 
     /// Starts the restore tests of a service, or else of all services and the swarm.
     pub async fn test_backup(&self, key: Option<&str>) -> Result<Vec<BackupRecord>, Error> {
+        if self.deployer.is_some() {
+            return Err(Error::Precondition("only an operator can test a restore".to_owned()));
+        }
         self.check_feature_level(RESTORE_TEST_LEVEL)?;
         let state = self.state();
         let service = key.map(|key| key::service(&state, key)).transpose()?;
@@ -265,7 +283,7 @@ impl ControlApi {
 
     /// Starts to restore the volumes of a slot, or joins a restore that does the same.
     pub async fn restore_service(&self, request: RestoreService<'_>) -> Result<Restoring, Error> {
-        let RestoreService { snapshot, origin, kind, .. } = request;
+        let RestoreService { snapshot, origin, kind, repeats_migrations, .. } = request;
         origin.map(check_origin).transpose()?;
         if snapshot.len() > SNAPSHOT_ID_LEN
             || !snapshot.bytes().all(|byte| byte.is_ascii_hexdigit())
@@ -282,8 +300,8 @@ impl ControlApi {
             service: Some(service.id),
             slot: select_slot(&state, service, request.slot)?,
         };
-        let restore =
-            RestoreRequest { subject, snapshot, origin, to: self.optional_node(request.to)?, kind };
+        let to = self.optional_node(request.to)?;
+        let restore = RestoreRequest { subject, snapshot, origin, to, kind, repeats_migrations };
         let id = self.new_move_id();
         let plan = || {
             scheduler::plan_restore(&self.state(), &restore, id, self.system.now()).map_err(

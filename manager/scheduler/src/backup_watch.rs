@@ -90,6 +90,7 @@ impl Planner for BackupWatch {
                     origin: None,
                     to: None,
                     kind,
+                    repeats_migrations: true,
                 };
                 let id = u128::from_be_bytes(context.ids.bytes()) as u64;
                 // Without a suitable node, the task waits until that changes.

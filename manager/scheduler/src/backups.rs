@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use store::State;
 use types::backup::{
-    BackupOrder, BackupRecord, BackupView, Backups, Lease, Repository, RestoreKind, Subject,
+    BackupOrder, BackupRecord, BackupView, Backups, Lease, Release, Repository, RestoreKind,
+    Subject,
 };
 use types::feature_level::{RESTORE_TEST_LEVEL, supports};
 use types::node::NodeState;
 use types::service::labels::BACKUP_COMMAND;
+use types::stack::STACK_LABEL;
 use types::volume_view::VolumeState;
-use types::{Node, NodeId, Task, TaskId, TaskState, Timestamp};
+use types::{Node, NodeId, Service, Task, TaskId, TaskState, Timestamp};
 use volumes::{Volumes, fixed_name, hostname, is_evicted, saved_mounts};
 
 fn saved_volumes(task: &Task) -> BTreeSet<String> {
@@ -186,6 +188,18 @@ fn order(state: &State, backups: &Backups, subject: Subject, node: NodeId) -> Op
         may_prune: is_first,
         may_create: is_first && !has_repository,
         unreadable_at: backups.unreadable_at(subject),
+        release: present_release(state, service),
+    })
+}
+
+fn present_release(state: &State, service: &Service) -> Release {
+    let deployment = match service.spec.labels.get(STACK_LABEL) {
+        Some(name) => state.stack_by_name(name).and_then(|stack| stack.deployment.as_ref()),
+        None => service.deployment.as_ref(),
+    };
+    deployment.map_or_else(Release::default, |present| Release {
+        number: present.number,
+        created_at: present.created_at,
     })
 }
 

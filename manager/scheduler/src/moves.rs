@@ -12,7 +12,7 @@
 //! ```
 //!
 //! A restore from a backup is a move too: `restores` has its differences, and `applications` those
-//! under Compose's rules.
+//! under Compose's rules. `migrations` brings the restored data up to the present program.
 //!
 //! A switched or canceled move stays stored until both nodes have finished it and clients have had
 //! time to read the result. A switched move also stays as long as the store has a task that the
@@ -20,6 +20,7 @@
 
 mod applications;
 mod imports;
+mod migrations;
 mod phases;
 mod restores;
 mod start;

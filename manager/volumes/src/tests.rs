@@ -192,6 +192,8 @@ fn task_waits_for_the_restore_of_a_copy_that_its_node_does_not_list() {
         volumes: vec![],
         kind: RestoreKind::Replace,
         origin: None,
+        repeats_migrations: false,
+        migrations: vec![],
     };
     let moving =
         VolumeMove { restore: Some(of_other_service), ..move_to_second_node(MovePhase::Stopping) };

@@ -2,8 +2,8 @@
 
 use types::backup::{
     Absence, BackupOrder, BackupRecord, BackupResult, BackupSettings, BackupView, Backups,
-    Failover, Health, Lease, Origin, Repository, Restore, RestoreKind, RestoreTest, RestoredVolume,
-    SlotResult, Snapshot, Subject, TestFailure, TestOrder, TestResult,
+    Failover, Health, Lease, Origin, Release, Repository, Restore, RestoreKind, RestoreTest,
+    RestoredVolume, SlotResult, Snapshot, Subject, TestFailure, TestOrder, TestResult,
 };
 
 use super::message::{enums, messages};
@@ -45,12 +45,15 @@ messages! {
         address, name, image, password, variables, ssh_key, known_hosts, ca_certificates, ping_url,
         lines, is_read_only, options,
     }
-    required Restore = objects::Restore { subject, service_name, snapshot, volumes, kind, origin }
+    required Restore = objects::Restore {
+        subject, service_name, snapshot, volumes, kind, origin, repeats_migrations, migrations,
+    }
+    omitted Release = objects::BackupRelease { number, created_at }
     required Origin = objects::RestoreOrigin { service, volumes }
     default RestoredVolume = objects::RestoredVolume { name, labels }
     required BackupOrder = dispatcher::BackupOrder {
         task, record, settings, command, volumes, generation, repository, set_up_at, may_prune,
-        may_create, unreadable_at,
+        may_create, unreadable_at, release,
     }
     required BackupSettings = dispatcher::BackupSettings { every, keep, pause, failover, is_in_place }
     default BackupView = control::BackupView {
@@ -58,6 +61,6 @@ messages! {
     }
     default Snapshot = backups::Snapshot {
         id, time, slot, line, generation, counter, swarm, volumes, size_bytes, disk_bytes,
-        is_incomplete, is_foreign,
+        is_incomplete, is_foreign, release,
     }
 }

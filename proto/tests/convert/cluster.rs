@@ -201,6 +201,8 @@ fn restore() -> Restore {
         volumes: vec![RestoredVolume { name: "db".into(), labels: labels() }],
         kind: RestoreKind::Failover,
         origin: Some(types::backup::Origin { service: "old".into(), volumes: labels() }),
+        repeats_migrations: true,
+        migrations: vec!["shop_migrate".into()],
     }
 }
 

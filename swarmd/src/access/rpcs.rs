@@ -102,12 +102,12 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         unrecorded(control::GET_VOLUME_MOVE, READ),
         unrecorded(control::LIST_NEEDED_VOLUMES, READ),
         unrecorded(control::LIST_SWARM_VOLUMES, READ),
-        unrecorded(control::LIST_BACKUPS, READ),
-        in_raft_log(control::RUN_BACKUP, WRITE),
+        unrecorded(control::LIST_BACKUPS, READ_STACK),
+        in_raft_log(control::RUN_BACKUP, WRITE_STACK),
         in_raft_log(control::RESTORE_SERVICE, WRITE),
         // The destination receives all keys of the swarm, as `daemon::BACKUP` does.
         recorded(backups::SETUP, LOCAL, Daemon),
-        unrecorded(backups::LIST_SNAPSHOTS, READ),
+        unrecorded(backups::LIST_SNAPSHOTS, READ_STACK),
         recorded(backups::FETCH_SWARM, LOCAL, Daemon),
         // A node can only report on its own tasks.
         unrecorded(backups::REPORT, NODES),

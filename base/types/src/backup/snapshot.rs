@@ -41,6 +41,24 @@ pub struct Snapshot {
     pub is_incomplete: bool,
     /// Whether this swarm does not descend from its line. [`rank`] sets this.
     pub is_foreign: bool,
+    /// The deployment that was the present one when the volumes were copied.
+    pub release: Release,
+}
+
+/// A deployment of the stack of a service, or of the service itself if it is in no stack. The
+/// default stands for an unknown one, as in the snapshots of earlier versions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Release {
+    pub number: u64,
+    /// It identifies the deployment, because the numbers begin again after a removal.
+    pub created_at: Timestamp,
+}
+
+impl Release {
+    #[must_use]
+    pub fn is_known(self) -> bool {
+        self.number > 0
+    }
 }
 
 impl Snapshot {

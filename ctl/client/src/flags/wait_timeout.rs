@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::error::Error;
 use crate::output::human::go_duration;
 
-#[derive(Args, Clone, Copy, Debug)]
+#[derive(Args, Clone, Copy, Debug, Default)]
 pub struct WaitTimeout {
     /// Wait at most this long, then exit with 1; the operation continues [default: 0, no limit]
     #[arg(long, value_name = "DURATION", value_parser = parse)]

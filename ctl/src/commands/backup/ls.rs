@@ -7,7 +7,7 @@ use ctl_client::flags::list::{ListFlags, help};
 use ctl_client::output::format::{Column, Row, hidden, row, shown};
 use ctl_client::output::{self, human, natural};
 use proto::backups::ListSnapshotsRequest;
-use proto::control::ListBackupsRequest;
+use proto::control::{ListBackupsRequest, ListBackupsResponse};
 use tonic::Code;
 use types::Timestamp;
 use types::backup::{BackupList, BackupView, SWARM_RECORD, Snapshot, rank};
@@ -26,13 +26,14 @@ const COLUMNS: [Column; 11] = [
     hidden("CheckedAt", "CHECKED AT"),
 ];
 
-const SNAPSHOT_COLUMNS: [Column; 7] = [
+const SNAPSHOT_COLUMNS: [Column; 8] = [
     shown("ID", "ID"),
     shown("Slot", "SLOT"),
     shown("Time", "TIME"),
     shown("Age", "AGE"),
     shown("Size", "SIZE"),
     shown("Volumes", "VOLUMES"),
+    shown("Deployment", "DEPLOYMENT"),
     shown("Note", "NOTE"),
 ];
 
@@ -52,14 +53,17 @@ pub(super) struct Ls {
     list: ListFlags,
 }
 
-/// The list is empty if the managers are too old for backups.
+/// The list is empty if the managers are too old for backups, or to show them to a deployer.
 pub(crate) async fn list(connection: &Connection) -> Result<BackupList, Error> {
-    let response = match connection.control().list_backups(ListBackupsRequest {}).await {
+    match connection.control().list_backups(ListBackupsRequest {}).await {
         Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
-            return Ok(BackupList::default());
+            Ok(BackupList::default())
         }
-        response => response?,
-    };
+        response => decode(response?),
+    }
+}
+
+fn decode(response: ListBackupsResponse) -> Result<BackupList, Error> {
     let mut backups =
         response.backups.into_iter().map(BackupView::try_from).collect::<Result<Vec<_>, _>>()?;
     backups.sort_by(|left, right| {
@@ -109,7 +113,11 @@ impl Ls {
         let connection = host.connect().await?;
         let now = Timestamp::now();
         let Some(service) = &self.service else {
-            let list = list(&connection).await?;
+            // A refusal must not look like a swarm without backups.
+            let list = match connection.control().list_backups(ListBackupsRequest {}).await {
+                Err(status) if status.code() == Code::Unimplemented => BackupList::default(),
+                response => decode(response?)?,
+            };
             if list.address.is_empty() {
                 output::note(
                     "the swarm has no repository for backups: run `swarmctl backup setup`",
@@ -169,6 +177,7 @@ fn backup_row(view: &BackupView, now: Timestamp) -> Row {
 
 fn snapshot_row(snapshot: &Snapshot, now: Timestamp) -> Row {
     let whole_seconds = Timestamp::from_secs(snapshot.time.since(Timestamp::default()).as_secs());
+    let release = snapshot.release;
     let note = match (snapshot.is_incomplete, snapshot.is_foreign) {
         (true, _) => "incomplete",
         (false, true) => "other line",
@@ -181,6 +190,7 @@ fn snapshot_row(snapshot: &Snapshot, now: Timestamp) -> Row {
         human::ago(now, snapshot.time),
         human::size(snapshot.size_bytes),
         Vec::from_iter(snapshot.volumes.clone()).join(", "),
+        if release.is_known() { release.number.to_string() } else { "-".to_owned() },
         note.to_owned(),
     ];
     row(&SNAPSHOT_COLUMNS, cells.map(Into::into))

@@ -1,6 +1,8 @@
 //! `swarmctl service restore`: brings back the volumes of a service from its backup.
 
 mod choice;
+pub(super) mod release;
+mod since;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -36,7 +38,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 A running task only stops when the restored volumes are complete and verified. The replaced ones
 stay as NAME.moved-ID until you remove or prune them. To cancel a restore, use
-`swarmctl volume move --cancel VOLUME`.")]
+`swarmctl volume move --cancel VOLUME`.
+
+The program stays, so the migrations that it has needed since the snapshot run again. To undo a
+release with its migration, use `swarmctl rollback --data`.")]
 pub(crate) struct Restore {
     /// Service name or ID
     #[arg(required_unless_present = "lost")]
@@ -62,6 +67,9 @@ pub(crate) struct Restore {
     /// Restore every task with a backup whose data is on no ready node
     #[arg(long, conflicts_with_all = ["service", "snapshot", "slot", "copy", "from_service", "rename_volume"])]
     lost: bool,
+    /// Do not run the migrations of the stack again that have run since the snapshot
+    #[arg(long, conflicts_with = "copy")]
+    no_migrations: bool,
     /// Do not ask: replace the data of a running task, and take absent nodes for switched off
     #[arg(short, long)]
     yes: bool,
@@ -82,6 +90,7 @@ impl Restore {
         }
         let mut switched_off = BTreeSet::new();
         let mut restored = vec![];
+        let mut undone = BTreeSet::new();
         let mut errors = vec![];
         for (key, slot) in slots {
             // The restore of another service may have brought back the same volumes.
@@ -96,10 +105,14 @@ impl Restore {
                 copy: self.copy,
                 is_switched_off: false,
                 origin: None,
+                repeats_migrations: !self.copy && !self.no_migrations,
             };
-            Box::pin(self.choose_snapshot(&connection, &mut request)).await?;
+            let changes = Box::pin(self.choose_snapshot(&connection, &mut request)).await?;
             match self.restore(&connection, request, &mut switched_off).await {
-                Ok(volume_move) => restored.push(volume_move),
+                Ok(volume_move) => {
+                    restored.push(volume_move);
+                    undone.extend(changes.migrations.into_iter().map(|migration| migration.name));
+                }
                 Err(error @ (Error::Interrupted(_) | Error::Usage(_))) => return Err(error),
                 Err(error) => errors.push(error),
             }
@@ -107,7 +120,7 @@ impl Restore {
         // The tasks can depend on each other, so all volumes are restored first.
         if !self.copy {
             tokio::select! {
-                () = wait_for_tasks(&connection, &restored) => {}
+                result = Box::pin(finish(&connection, &restored, &undone)) => errors.extend(result.err()),
                 _ = tokio::signal::ctrl_c() => errors.push(Error::Interrupted(
                     "\nThe restored tasks continue to start.".to_owned()
                 )),
@@ -205,8 +218,35 @@ impl Restore {
     }
 }
 
-/// Waits until the restored slots run. Their data is back in any case, so a failure only warns.
-async fn wait_for_tasks(connection: &Connection, restored: &[VolumeMove]) {
+/// Waits for the restored slots, and then for the migrations that the managers repeat. `undone` has
+/// all migrations that the snapshots lack.
+async fn finish(
+    connection: &Connection,
+    restored: &[VolumeMove],
+    undone: &BTreeSet<String>,
+) -> Result<(), Error> {
+    let restores = restored.iter().filter_map(|volume_move| volume_move.restore.as_ref());
+    let repeated = BTreeSet::from_iter(restores.flat_map(|restore| restore.migrations.clone()));
+    for name in undone.difference(&repeated) {
+        output::note(format!(
+            "the restore does not repeat migration {name}: if the program needs it, run `swarmctl \
+             job run {name}`"
+        ));
+    }
+    let have_started = wait_for_tasks(connection, restored).await;
+    for name in &repeated {
+        if have_started {
+            since::wait_for_migration(connection, name).await?;
+        } else {
+            output::note(format!("migration {name} runs again as soon as its dependencies run"));
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether the restored slots run. Their data is back in any case, so a failure only warns.
+async fn wait_for_tasks(connection: &Connection, restored: &[VolumeMove]) -> bool {
+    let mut have_started = true;
     let deadline = Instant::now() + START_WAIT_MAX;
     for volume_move in restored {
         let Some(restore) = &volume_move.restore else { continue };
@@ -220,12 +260,14 @@ async fn wait_for_tasks(connection: &Connection, restored: &[VolumeMove]) {
                 output::note(format!(
                     "warning: {service}.{slot} does not run yet: see `swarmctl service ps {service}`"
                 ));
+                have_started = false;
                 break;
             }
             progress.show(format!("waiting for {service}.{slot} to start"));
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
+    have_started
 }
 
 /// Whether a slot should have a running task on the restored volumes, and has none.

@@ -67,6 +67,11 @@ impl Operation {
 }
 
 impl WaitFlags {
+    /// Waits without progress output, and without a limit.
+    pub(crate) fn silent() -> Self {
+        Self { detach: false, quiet: true, timeout: WaitTimeout::default() }
+    }
+
     /// Waits until all tasks run the current spec and stay stable for the monitor period. If no
     /// registry has the image, also waits until a second node has it. `--detach` skips the wait.
     pub(crate) async fn wait(

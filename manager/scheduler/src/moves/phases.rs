@@ -16,8 +16,8 @@ use volumes::{
 };
 
 use super::imports::import_move;
-use super::restores;
 use super::start::{Bundle, MoveRequest};
+use super::{migrations, restores};
 
 /// Time for which clients can read the result of a move.
 const RESULT_KEPT: Duration = Duration::from_secs(600);
@@ -70,6 +70,7 @@ impl Planner for VolumeMover {
         let mut kept = vec![];
         let mut has_changed = false;
         let mut switched = vec![];
+        let mut due = BTreeSet::new();
         // Volumes of the moves that are kept for a stored task. Later moves of these volumes are
         // kept too, because the successor of that task finds its volume through the whole chain.
         let mut followed = BTreeSet::<&String>::new();
@@ -96,6 +97,7 @@ impl Planner for VolumeMover {
             let has_switched =
                 |next: &VolumeMove| next.phase == MovePhase::Switched && !moving.phase.is_decided();
             switched.extend(next.clone().filter(has_switched));
+            due.extend(next.iter().flat_map(|next| migrations::due(moving, next)));
             kept.push(next.map_or(Cow::Borrowed(moving), Cow::Owned));
         }
         let imported = self.next_import_move(context);
@@ -109,8 +111,17 @@ impl Planner for VolumeMover {
             for moving in &switched {
                 note_switch(&mut cluster, moving);
             }
-            plan.transactions.push(vec![Action::Update(cluster.into())]);
+            let runs = due.into_iter().filter_map(|name| migrations::queue(state, name, now));
+            plan.transactions.push(runs.chain([Action::Update(cluster.into())]).collect());
         }
+        self.note_slots(state, &mut plan);
+        plan
+    }
+}
+
+impl VolumeMover {
+    /// Records in the nodes which slots use their volumes.
+    fn note_slots(&mut self, state: &State, plan: &mut Plan) {
         let model = Volumes::new(state);
         for task in
             std::mem::take(&mut self.started_tasks).into_iter().filter_map(|id| state.task(id))
@@ -127,11 +138,8 @@ impl Planner for VolumeMover {
             plan.transactions.push(vec![Action::Update(noted.into())]);
             true
         });
-        plan
     }
-}
 
-impl VolumeMover {
     fn queue_check(&mut self, task: &Task) {
         if task.node_id.is_some() && has_volumes(&task.spec) {
             self.unchecked_tasks.insert(task.id);

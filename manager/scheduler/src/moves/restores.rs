@@ -22,6 +22,7 @@ use types::{Node, NodeId, Service, TaskId, Timestamp};
 use volumes::{Bond, Volumes, fixed_name, hostname, saved_mounts};
 
 use super::applications::Application;
+use super::migrations;
 use super::phases::{connected_node, step_of, tasks_with_volumes, working_target};
 use super::start::{Bundle, best_target, check_room};
 use crate::backups::latest_task;
@@ -36,6 +37,8 @@ pub struct RestoreRequest<'a> {
     /// `None` for the node with the volumes, or else the suitable one with the fewest tasks.
     pub to: Option<NodeId>,
     pub kind: RestoreKind,
+    /// See [`Restore::repeats_migrations`].
+    pub repeats_migrations: bool,
 }
 
 /// Returns a new move with this ID, or the stored one that already does what is requested.
@@ -48,7 +51,7 @@ pub fn plan_restore(
     id: u64,
     now: Timestamp,
 ) -> Result<VolumeMove, String> {
-    let RestoreRequest { subject, snapshot, origin, to, kind } = *request;
+    let RestoreRequest { subject, snapshot, origin, to, kind, repeats_migrations } = *request;
     let service =
         subject.service.and_then(|id| state.service(id)).ok_or("the service was removed")?;
     let application = Application::new(state, service, kind);
@@ -111,6 +114,8 @@ pub fn plan_restore(
             volumes,
             kind,
             origin,
+            repeats_migrations,
+            migrations: vec![],
         }),
     })
 }
@@ -295,6 +300,11 @@ pub(super) fn advance(
     } else if is_source_gone || (is_source_ready && have_ended) {
         moving.phase = MovePhase::Switched;
         moving.pending.extend(source.map(|node| node.id));
+        let mut reports = target.description.iter().flat_map(|own| &own.volume_moves);
+        let report = reports.find(|report| report.id == moving.id);
+        let saved_at = report.map_or_else(Timestamp::default, |report| report.snapshot_time);
+        let migrations = migrations::choose(state, restore, saved_at);
+        moving.restore = Some(Restore { migrations, ..restore.clone() });
     }
     Ok(())
 }

@@ -90,7 +90,8 @@ fn deployers_call_only_rpcs_that_confine_them() {
         GetStackRules GetTask ListDeployments ListNodes ListProcesses ListRoutes \
         ListServices ListTasks LoadAs Promote RemoveOfStack RemoveService RemoveStack \
         RollbackStack RunCommand RunJob ServiceLogs StageFiles UpdateService Wait \
-        WatchService WatchStack";
+        WatchService WatchStack \
+        ListBackups ListSnapshots RunBackup";
     assert_eq!(methods, expected.split(' ').collect());
 }
 

@@ -273,8 +273,15 @@ impl Operator {
     fn restore(&mut self, to: Option<NodeId>, kind: RestoreKind) -> Result<(), Error> {
         let key = &self.database()?.spec.name;
         let target = to.as_ref().map(NodeId::as_str);
-        let request =
-            RestoreService { key, slot: None, snapshot: "", origin: None, to: target, kind };
+        let request = RestoreService {
+            key,
+            slot: None,
+            snapshot: "",
+            origin: None,
+            to: target,
+            kind,
+            repeats_migrations: true,
+        };
         match self.call(self.api.restore_service(request))? {
             Restoring::Started(id) => self.site.repositories.requested.push(id),
             Restoring::NeedsConfirmation(hostname) => {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use failure::chain;
 use tokio::time::{Instant, timeout};
 use types::Timestamp;
-use types::backup::{BackupOrder, BackupResult, BackupSettings, SlotResult, Snapshot};
+use types::backup::{BackupOrder, BackupResult, BackupSettings, Release, SlotResult, Snapshot};
 
 use super::{Backups, Key, RETRY_PAUSE, changed};
 use crate::care::{Job, Next, Occasion};
@@ -204,6 +204,7 @@ impl<'a> Slot<'a> {
         let tags = Snapshot {
             generation: order.generation,
             swarm: node.parts.swarm.to_string(),
+            release: self.present_release(),
             ..Snapshot::default()
         };
         let new = self.job().next_snapshot(
@@ -226,6 +227,12 @@ impl<'a> Slot<'a> {
             error: String::new(),
             ..self.result.clone()
         })
+    }
+
+    /// A deployment can begin during a copy, and its migration may then be part of the snapshot.
+    fn present_release(&self) -> Release {
+        let order = self.node.order(&mut self.node.parts.notices.clone(), Key::of(&self.order));
+        order.map_or(self.order.release, |order| order.release)
     }
 
     async fn run_command(&self) -> Result<(), CommandError> {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use types::Timestamp;
-use types::backup::{Line, Snapshot, later_branch, newest, rank};
+use types::backup::{Line, Release, Snapshot, later_branch, newest, rank};
 
 use super::drafts::DRAFT_TAG;
 use super::{Error, VOLUMES_DIR};
@@ -98,11 +98,14 @@ pub fn select<'a>(listing: &'a Listing, slot: u64, prefix: &str) -> Result<&'a S
 
 /// The value for restic's option `--tag`.
 pub(super) fn tags_of(snapshot: &Snapshot) -> String {
-    let Snapshot { slot, generation, swarm, line, counter, disk_bytes, .. } = snapshot;
+    let Snapshot { slot, generation, swarm, line, counter, disk_bytes, release, .. } = snapshot;
     let mut tags = vec![format!("slot={slot},generation={generation},swarm={swarm}")];
     tags.extend(line.map(|line| format!("line={}", line.0)));
     tags.extend(counter.map(|counter| format!("counter={counter}")));
     tags.extend((*disk_bytes > 0).then(|| format!("disk={disk_bytes}")));
+    if release.is_known() {
+        tags.push(format!("deployment={},deployed={}", release.number, release.created_at.0));
+    }
     tags.join(",")
 }
 
@@ -149,6 +152,10 @@ impl Entry {
             disk_bytes: self.number("disk").unwrap_or(0),
             is_incomplete: self.is_repaired(),
             is_foreign: false,
+            release: Release {
+                number: self.number("deployment").unwrap_or(0),
+                created_at: Timestamp(self.number("deployed").unwrap_or(0)),
+            },
         })
     }
 }
@@ -158,6 +165,18 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn tags_keep_the_deployment() {
+        for release in [Release::default(), Release { number: 6, created_at: Timestamp(70) }] {
+            let tags = tags_of(&Snapshot { release, ..Snapshot::default() });
+            let tags = Vec::from_iter(tags.split(','));
+            let entries =
+                json!([{"id": "a", "time": "2030-01-01T00:00:00Z", "paths": [], "tags": tags}]);
+            let listing = Listing::parse(&entries.to_string(), &[], Timestamp::default()).unwrap();
+            assert_eq!(listing.snapshots[0].release, release);
+        }
+    }
 
     #[test]
     fn marked_and_repaired_snapshots_are_not_selected() {

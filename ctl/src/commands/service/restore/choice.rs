@@ -11,8 +11,9 @@ use ctl_client::output::{self, human};
 use proto::control::{GetServiceRequest, ListTasksRequest, RestoreServiceRequest};
 use types::backup::{Origin, Snapshot, newest};
 use types::volume::is_valid_volume_name;
-use types::{Task, TaskState, Timestamp};
+use types::{Service, Task, TaskState, Timestamp};
 
+use super::since::Changes;
 use super::{Restore, lost_slots};
 use crate::commands::backup::ls;
 
@@ -35,24 +36,53 @@ pub(super) fn parse_renaming(text: &str) -> Result<Renaming, String> {
 }
 
 impl Restore {
-    /// Completes `snapshot` and `origin` of a request. Fails if the user declines.
+    /// Completes `snapshot` and `origin` of a request, and tells what has changed since. Fails if the
+    /// user declines.
     pub(super) async fn choose_snapshot(
         &self,
         connection: &Connection,
         request: &mut RestoreServiceRequest,
-    ) -> Result<(), Error> {
-        let has_other_names = self.from_service.is_some() || !self.rename_volume.is_empty();
-        let needs_contents = has_other_names || self.snapshot.is_some();
-        let may_ask = !self.yes && !self.copy && !self.lost && std::io::stdin().is_terminal();
-        if !needs_contents && !may_ask {
-            return Ok(());
-        }
+    ) -> Result<Changes, Error> {
         let Slot { service, number, is_running } = self.find_slot(connection, &request.key).await?;
-        let asks = may_ask && is_running;
-        if !needs_contents && !asks {
-            return Ok(());
+        let name = &service.spec.name;
+        let needs_contents = self.from_service.is_some()
+            || !self.rename_volume.is_empty()
+            || self.snapshot.is_some();
+        let asks =
+            !self.yes && !self.copy && !self.lost && is_running && std::io::stdin().is_terminal();
+        let chosen = if needs_contents || asks {
+            self.look_up(connection, request, name, number).await?
+        } else {
+            last_confirmed(connection, name, number).await?
+        };
+        let mut changes = Changes::default();
+        if let Some(snapshot) = chosen.as_ref().filter(|_| !self.copy) {
+            // The data may be needed urgently, so a failure here does not prevent the restore.
+            match Box::pin(Changes::since(connection, &service, snapshot)).await {
+                Ok(found) => changes = found,
+                Err(error) => output::note(format!(
+                    "warning: failed to find the changes since the snapshot: {error}"
+                )),
+            }
         }
-        let source = self.from_service.as_ref().unwrap_or(&service);
+        changes.lines(request.repeats_migrations).into_iter().for_each(output::note);
+        let warning = question(&format!("{name}.{number}"), chosen.as_ref(), Timestamp::now());
+        if asks && !output::confirm_or_recommend(&warning, "--yes").await? {
+            return Err(Error::Failed(format!("{name} was not restored")));
+        }
+        Ok(changes)
+    }
+
+    /// Selects the snapshot in the repository, and completes the request with it.
+    async fn look_up(
+        &self,
+        connection: &Connection,
+        request: &mut RestoreServiceRequest,
+        service: &str,
+        number: u64,
+    ) -> Result<Option<Snapshot>, Error> {
+        let has_other_names = self.from_service.is_some() || !self.rename_volume.is_empty();
+        let source = self.from_service.as_deref().unwrap_or(service);
         let snapshots = match ls::snapshots(connection, source).await {
             // The node of the task may reach a repository that this manager does not.
             Err(error) if !has_other_names => {
@@ -72,7 +102,7 @@ impl Restore {
                 );
             }
             let volumes = present_names(snapshot, &self.rename_volume).map_err(Error::Usage)?;
-            request.origin = Some((&Origin { service: source.clone(), volumes }).into());
+            request.origin = Some((&Origin { service: source.to_owned(), volumes }).into());
             // A backup may end while the user thinks, and contain the mistake that is to be undone.
             request.snapshot.clone_from(&snapshot.id);
         } else if has_other_names {
@@ -80,19 +110,16 @@ impl Restore {
                 "no single snapshot matches: select one of `swarmctl backup ls {source}` with --snapshot"
             )));
         }
-        let warning = question(&format!("{service}.{number}"), chosen, Timestamp::now());
-        if asks && !output::confirm_or_recommend(&warning, "--yes").await? {
-            return Err(Error::Failed(format!("{service} was not restored")));
-        }
-        Ok(())
+        Ok(chosen.cloned())
     }
 
     async fn find_slot(&self, connection: &Connection, key: &str) -> Result<Slot, Error> {
         let control = connection.control();
         let found = control.get_service(GetServiceRequest { key: key.to_owned() }).await?;
-        let service = found.into_view()?.service.spec.name;
+        let service = found.into_view()?.service;
+        let name = &service.spec.name;
         let request =
-            ListTasksRequest { services: vec![service.clone()], ..ListTasksRequest::default() };
+            ListTasksRequest { services: vec![name.clone()], ..ListTasksRequest::default() };
         let mut tasks = control.list_tasks(request).await?.into_tasks()?;
         tasks.retain(Task::is_runnable);
         // The managers refuse a service with several slots unless one is selected.
@@ -102,15 +129,28 @@ impl Restore {
             && tasks
                 .iter()
                 .any(|task| task.slot == number && task.status.state == TaskState::Running)
-            && !lost_slots(connection).await?.contains(&(service.clone(), number));
+            && !lost_slots(connection).await?.contains(&(name.clone(), number));
         Ok(Slot { service, number, is_running })
     }
 }
 
 struct Slot {
-    service: String,
+    service: Service,
     number: u64,
     is_running: bool,
+}
+
+/// The time of the snapshot that the node will select, as far as the managers know it.
+async fn last_confirmed(
+    connection: &Connection,
+    service: &str,
+    slot: u64,
+) -> Result<Option<Snapshot>, Error> {
+    let backups = ls::list(connection).await?.backups;
+    let own = backups.iter().find(|view| {
+        view.service == service && view.record.subject.slot == slot && view.record.has_snapshot()
+    });
+    Ok(own.map(|view| Snapshot { time: view.record.result.saved_at, ..Snapshot::default() }))
 }
 
 /// The only snapshot whose ID starts with `prefix`, or without one the newest of the slot.

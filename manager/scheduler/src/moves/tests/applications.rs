@@ -82,6 +82,7 @@ fn restores_bring_a_group_to_one_node_and_each_volume_once() {
     world.edit_node(1, |node| node.status.state = NodeState::Down);
     let restore = |world: &World, number, to: Option<u128>| {
         let request = RestoreRequest {
+            repeats_migrations: true,
             subject: world.task(number).backup_subject(),
             snapshot: "",
             origin: None,

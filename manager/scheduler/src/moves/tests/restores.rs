@@ -50,6 +50,7 @@ impl World {
             origin: None,
             to: None,
             kind,
+            repeats_migrations: true,
         };
         let planned =
             plan_restore(&self.state, &request, 7, Timestamp::from_secs(NOW_SECS)).unwrap();
@@ -94,6 +95,65 @@ fn task_only_stops_for_a_verified_copy_and_waits_for_its_name() {
 }
 
 #[test]
+fn restore_is_only_offered_if_the_data_may_be_lost() {
+    use types::node::Availability::{Active, Drain, Pause};
+    for (state, availability, expected) in [
+        (NodeState::Ready, Drain, Some("node update --availability active n1")),
+        (NodeState::Ready, Pause, Some("node update --availability active n1")),
+        (NodeState::Disconnected, Active, None),
+        (NodeState::Down, Drain, Some("service restore web")),
+    ] {
+        let mut world = World::with_backup();
+        world.edit_node(1, |node| {
+            node.status.state = state;
+            node.spec.availability = availability;
+        });
+        world.replace_task();
+        let reason = &world.task(2).status.err;
+        let command = reason.split('`').nth(1).and_then(|text| text.strip_prefix("swarmctl "));
+        assert_eq!(command, expected, "{reason}");
+    }
+}
+
+#[test]
+fn failover_queues_the_migration_that_its_snapshot_lacks() {
+    use types::deployment::{Rollout, Stage};
+    let mut world = World::with_backup();
+    let mut migration = types::testing::service_on(2, &[], &[]);
+    let needed = types::dependency::Dependency { service: "web".into(), ..Default::default() };
+    migration.spec.depends_on = vec![needed];
+    migration.spec.labels.insert(types::stack::STACK_LABEL.to_owned(), "shop".to_owned());
+    migration.spec.mode =
+        types::service::ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+    migration.job_status = Some(types::service::JobStatus::new(None, Timestamp(1)));
+    migration.rollout = Some(Rollout { is_migration: true, ..Rollout::default() });
+    world.edit_service(|service| service.spec.labels.extend(migration.spec.labels.clone()));
+    let mut run = Task::new(TaskId::from_number(9), &migration, 1);
+    run.job_iteration = migration.job_iteration();
+    run.status.state = TaskState::Complete;
+    run.status.timestamp = Timestamp::from_secs(NOW_SECS);
+    let id = migration.id;
+    world.apply(vec![Action::Create(migration.into()), Action::Create(run.into())]);
+
+    world.set_state(1, NodeState::Down);
+    world.start_restore(RestoreKind::Failover);
+    let target = if world.latest_move().to == NodeId::from_number(2) { 2 } else { 3 };
+    world.edit_node(target, |node| {
+        let step = MoveStep::Verified;
+        let report =
+            MoveReport { id: 7, step, snapshot_time: Timestamp(2), ..MoveReport::default() };
+        node.description.as_mut().unwrap().volume_moves = vec![report];
+    });
+    world.plan_at(NOW_SECS);
+    world.replace_task();
+    assert_eq!(world.latest_move().restore.as_ref().unwrap().migrations, ["s2"]);
+    assert_eq!(world.state.service(id).unwrap().stage(), Stage::Free);
+    world.report(target, MoveStep::Finished);
+    let queued = world.state.service(id).unwrap();
+    assert!(queued.stage() == Stage::Waiting && !world.state.has_completed(queued));
+}
+
+#[test]
 fn restore_takes_the_volumes_that_the_snapshot_has() {
     let world = World::with_backup();
     let subject = world.task(1).backup_subject();
@@ -102,7 +162,14 @@ fn restore_takes_the_volumes_that_the_snapshot_has() {
         let origin =
             Origin { service: service.clone(), volumes: [(name.into(), saved.into())].into() };
         let to = to.map(NodeId::from_number);
-        let request = RestoreRequest { subject, snapshot: "1a", origin: Some(&origin), to, kind };
+        let request = RestoreRequest {
+            subject,
+            snapshot: "1a",
+            origin: Some(&origin),
+            to,
+            kind,
+            repeats_migrations: true,
+        };
         plan_restore(&world.state, &request, 7, Timestamp::default())
     };
     let partial = plan(RestoreKind::Replace, None, "db", "db").unwrap();
@@ -307,6 +374,7 @@ fn requests_have_the_effects_of_the_table() {
         assert_eq!(effect(moved), Event::Move.effect(state), "{state:?}");
         let subject = world.task(1).backup_subject();
         let restore = RestoreRequest {
+            repeats_migrations: true,
             subject,
             snapshot: "",
             origin: None,

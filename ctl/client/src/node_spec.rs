@@ -20,22 +20,20 @@ pub async fn change(
     edit: impl Fn(&mut NodeSpec) -> Result<(), Error>,
 ) -> Result<UpdateOutcome, Error> {
     retry_if_stale(async || {
-        // The managers check a write themselves, but a spec may only seem unchanged in an old state.
-        for reader in [connection, &connection.confirmed()] {
-            let node = read(reader, key).await?;
-            let mut spec = node.spec.clone();
-            edit(&mut spec)?;
-            if spec != node.spec {
-                let request = UpdateNodeRequest {
-                    id: node.id.to_string(),
-                    version: node.meta.version.index,
-                    spec: Some((&spec).into()),
-                };
-                connection.control().update_node(request).await?;
-                return Ok(UpdateOutcome::Updated);
-            }
+        let node = read(connection, key).await?;
+        let mut spec = node.spec.clone();
+        edit(&mut spec)?;
+        if spec == node.spec {
+            crate::connection::stale::check_confirmed()?;
+            return Ok(UpdateOutcome::Unchanged);
         }
-        Ok(UpdateOutcome::Unchanged)
+        let request = UpdateNodeRequest {
+            id: node.id.to_string(),
+            version: node.meta.version.index,
+            spec: Some((&spec).into()),
+        };
+        connection.control().update_node(request).await?;
+        Ok(UpdateOutcome::Updated)
     })
     .await
 }

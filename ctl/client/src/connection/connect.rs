@@ -39,7 +39,7 @@ use crate::connection::context::managers::KnownFile;
 use crate::connection::context::{self, ContextStore, Document};
 use crate::connection::daemon_address::{DaemonAddress, HOST_DEFAULT, SshHost};
 use crate::connection::ssh::{Audience, Login, SharedSsh, SshStream};
-use crate::connection::stale::{ControlChannel, Freshness};
+use crate::connection::stale::ControlChannel;
 use crate::error::Error;
 use crate::output;
 
@@ -55,7 +55,7 @@ const UNREAD_BYTES_MAX: u32 = 1 << 30;
 #[derive(Clone, Debug)]
 pub struct Host {
     transport: Transport,
-    freshness: Freshness,
+    permits_stale: bool,
     /// The node that the user has selected for commands about containers, images and volumes.
     node: Option<String>,
     audience: Audience,
@@ -88,7 +88,7 @@ impl Host {
     }
 
     fn new(transport: Transport) -> Self {
-        Self { transport, freshness: Freshness::Preferred, node: None, audience: Audience::User }
+        Self { transport, permits_stale: false, node: None, audience: Audience::User }
     }
 
     /// The same host, whose connections print nothing. `ssh` can still ask for a password.
@@ -97,10 +97,7 @@ impl Host {
     }
 
     pub fn with_stale(self, permits_stale: bool) -> Self {
-        Self {
-            freshness: if permits_stale { Freshness::Any } else { Freshness::Preferred },
-            ..self
-        }
+        Self { permits_stale, ..self }
     }
 
     /// Selects the node whose containers, images and volumes the command manages.
@@ -196,7 +193,7 @@ impl Host {
                 }
             },
         };
-        let connection = Connection { freshness: self.freshness, ..established };
+        let connection = Connection { permits_stale: self.permits_stale, ..established };
         let Some(node) = &self.node else { return Ok(connection) };
         connection.check_reaches_nodes().await?;
         Ok(connection.on_node(node))
@@ -252,20 +249,14 @@ pub struct Connection {
     remote_context: Option<String>,
     /// Set if that manager answers in place of the machine of an SSH context.
     stand_in: Option<Arc<StandIn>>,
-    freshness: Freshness,
+    permits_stale: bool,
     /// The selected node. Otherwise, requests concern the machine of the daemon.
     node: Option<String>,
 }
 
 impl Connection {
     fn new(channel: Channel) -> Self {
-        Self {
-            channel,
-            remote_context: None,
-            stand_in: None,
-            freshness: Freshness::Preferred,
-            node: None,
-        }
+        Self { channel, remote_context: None, stand_in: None, permits_stale: false, node: None }
     }
 
     async fn to_ssh(ssh: &SharedSsh, login: Login) -> Result<Self, Error> {
@@ -290,20 +281,15 @@ impl Connection {
     }
 
     pub fn control(&self) -> ControlClient {
-        let channel = ControlChannel { channel: self.channel.clone(), freshness: self.freshness };
+        let channel =
+            ControlChannel { channel: self.channel.clone(), permits_stale: self.permits_stale };
         ControlClient::new(rpc::Channel::new(InterceptedService::new(channel, Traced)))
             .max_decoding_message_size(RESPONSE_BYTES_MAX)
     }
 
     /// The same connection, on which a manager may answer from its own, possibly stale, state.
     pub fn with_stale(self) -> Self {
-        Self { freshness: Freshness::Any, ..self }
-    }
-
-    /// The same connection, on which reads fail unless a quorum confirms them. A command needs such a
-    /// read before it reports success without a write, because there seems to be nothing to do.
-    pub fn confirmed(&self) -> Self {
-        Self { freshness: Freshness::Required, ..self.clone() }
+        Self { permits_stale: true, ..self }
     }
 
     /// The same connection, on which a manager that stands in may also build images.

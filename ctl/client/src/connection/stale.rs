@@ -1,6 +1,6 @@
 //! Stale reads, which a manager answers from its own copy of the state. Users request them with
-//! `--stale`. A manager without a leader answers in this way anyway, which causes a warning,
-//! or an error if the command has to rely on the answer.
+//! `--stale`. A manager without a leader answers in this way anyway, which causes a warning.
+//! A command that has to rely on the answers calls [`check_confirmed`].
 
 use std::sync::Once;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,22 +26,11 @@ static WARNED: Once = Once::new();
 /// Whether a quorum has confirmed an answer to this command.
 static HAS_CONFIRMATION: AtomicBool = AtomicBool::new(false);
 
-/// How current the answers of a manager have to be.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Freshness {
-    /// The manager may answer from its own state, without consulting the other managers.
-    Any,
-    /// An answer that no quorum has confirmed causes a warning.
-    Preferred,
-    /// Such an answer is an error.
-    Required,
-}
-
 /// A channel for the control API that requests stale reads if permitted, and warns of stale data.
 #[derive(Clone, Debug)]
 pub(crate) struct ControlChannel {
     pub(crate) channel: Channel,
-    pub(crate) freshness: Freshness,
+    pub(crate) permits_stale: bool,
 }
 
 impl Service<Request<Body>> for ControlChannel {
@@ -54,8 +43,8 @@ impl Service<Request<Body>> for ControlChannel {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let freshness = self.freshness;
-        if freshness == Freshness::Any {
+        let permits_stale = self.permits_stale;
+        if permits_stale {
             let value = HeaderValue::from_static("true");
             request.headers_mut().insert(proto::STALE_KEY, value);
         }
@@ -63,13 +52,8 @@ impl Service<Request<Body>> for ControlChannel {
         async move {
             let response = call.await?;
             if let Some(time) = leaderless_time(&response) {
-                if freshness == Freshness::Required {
-                    return Ok(Status::unavailable(NO_QUORUM).into_http());
-                }
                 WARNED.call_once(|| output::note(format!("warning: {}", warning(time))));
-            } else if freshness != Freshness::Any
-                && Status::from_header_map(response.headers()).is_none()
-            {
+            } else if !permits_stale && Status::from_header_map(response.headers()).is_none() {
                 HAS_CONFIRMATION.store(true, Ordering::Relaxed);
             }
             Ok(response)
@@ -78,7 +62,8 @@ impl Service<Request<Body>> for ControlChannel {
     }
 }
 
-/// Fails if the managers have only answered this command from an old state.
+/// Fails if the managers have only answered this command from an old state. In such a state, a write
+/// can seem needless, so a command calls this before it says that there is nothing to do.
 pub fn check_confirmed() -> Result<(), crate::error::Error> {
     if WARNED.is_completed() && !HAS_CONFIRMATION.load(Ordering::Relaxed) {
         return Err(Status::unavailable(NO_QUORUM).into());

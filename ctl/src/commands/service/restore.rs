@@ -289,8 +289,8 @@ async fn is_starting(
 
 /// The services and slots with a backup whose data is on no ready node.
 async fn lost_slots(connection: &Connection) -> Result<Vec<(String, u64)>, Error> {
-    let lost =
-        ls::list(&connection.confirmed()).await?.backups.into_iter().filter(|view| view.is_lost);
+    let lost = ls::list(connection).await?.backups.into_iter().filter(|view| view.is_lost);
+    ctl_client::connection::stale::check_confirmed()?;
     Ok(lost.map(|view| (view.service, view.record.subject.slot)).collect())
 }
 

@@ -59,16 +59,13 @@ impl Scale {
 }
 
 async fn scale(connection: &Connection, key: &str, replicas: u64) -> Result<Service, Error> {
+    let service = update_spec::read(connection, key).await?;
     // Writing an unchanged spec would resume a paused update, so the write is skipped. An
     // autoscaled service is still refused, as `set_replicas` would do.
-    let skips_write =
-        |service: &Service| service.is_paused() && service.spec.mode.replicas() == Some(replicas);
-    if skips_write(&update_spec::read(connection, key).await?) {
-        let service = update_spec::read(&connection.confirmed(), key).await?;
-        if skips_write(&service) {
-            super::settings::check_scalable(&service.spec)?;
-            return Ok(service);
-        }
+    if service.is_paused() && service.spec.mode.replicas() == Some(replicas) {
+        ctl_client::connection::stale::check_confirmed()?;
+        super::settings::check_scalable(&service.spec)?;
+        return Ok(service);
     }
     // `write` reads the service again for each attempt. The image stays, so it needs no flags.
     let change = |spec: &mut ServiceSpec| set_replicas(spec, replicas);

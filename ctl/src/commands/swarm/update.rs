@@ -112,12 +112,11 @@ impl Update {
             spec.external_cas = with_root(self.external_ca.clone(), &cluster.root_cert_pem);
         }
         self.trusted_keys.apply(&mut spec.trusted_keys)?;
-        let version = cluster.meta.unwrap_or_default().version;
         if spec == stored && !self.rotate_data_keys {
-            confirm_version(connection, version).await?;
+            ctl_client::connection::stale::check_confirmed()?;
         } else {
             let request = UpdateClusterRequest {
-                version,
+                version: cluster.meta.unwrap_or_default().version,
                 spec: Some((&spec).into()),
                 rotate_data_keys: self.rotate_data_keys,
                 // Otherwise, managers ignore the keys in the spec, which older clients would drop.
@@ -212,15 +211,6 @@ impl Update {
         set(&mut spec.autolock_managers, self.autolock);
         spec
     }
-}
-
-/// Settings may only seem unchanged in an old state. Fails like a write that is based on one.
-async fn confirm_version(connection: &Connection, version: u64) -> Result<(), Error> {
-    let response = connection.confirmed().control().get_cluster(GetClusterRequest {}).await?;
-    if response.cluster.and_then(|cluster| cluster.meta).unwrap_or_default().version != version {
-        return Err(tonic::Status::aborted("the settings of the swarm have just changed").into());
-    }
-    Ok(())
 }
 
 fn parse_log_retention(text: &str) -> Result<Duration, String> {

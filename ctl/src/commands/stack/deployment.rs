@@ -203,7 +203,7 @@ impl<'f> Deployment<'f> {
     ) -> Result<Option<ChangePlan>, Error> {
         if (asks_about_plan && !self.can_refuse_risks)
             || !self.project.mounted_paths().is_empty()
-            || !self.verdicts_about_specs(&ChangePlan::default()).is_empty()
+            || !self.verdicts_about_specs(None).is_empty()
             || !self.new_paths().is_empty()
             || !self.predecessors.is_empty()
         {
@@ -221,8 +221,7 @@ impl<'f> Deployment<'f> {
         }
     }
 
-    /// A plan only decides which verdict a file gets, and not whether it gets one.
-    fn verdicts_about_specs(&self, plan: &ChangePlan) -> Vec<FileVerdict> {
+    fn verdicts_about_specs(&self, plan: Option<&ChangePlan>) -> Vec<FileVerdict> {
         specs::verdicts(&self.project, &self.deployed, &self.spec.services, plan, &self.notes)
     }
 
@@ -325,7 +324,7 @@ impl<'f> Deployment<'f> {
         if has_changed_spec {
             plan = self.dry_run().await?;
         }
-        transfer.in_specs = self.verdicts_about_specs(&plan);
+        transfer.in_specs = self.verdicts_about_specs(Some(&plan));
         plan.warnings.extend_from_slice(&self.predecessors);
         plan.warnings.extend(transfer.warnings(&mut self.notes));
         plan.warnings.extend(transfer.risks());

@@ -14,12 +14,12 @@ use super::{FileVerdict, Notes};
 const VERSION_FIELD: &str = "Version";
 
 /// The verdicts about these files, without those that are simply sent. `deployed` and `new` are the
-/// services of the stack before and after the deployment.
+/// services of the stack before and after the deployment. Without a `plan`, each config counts as new.
 pub(in super::super) fn verdicts(
     project: &Project,
     deployed: &[ServiceSpec],
     new: &[ServiceSpec],
-    plan: &ChangePlan,
+    plan: Option<&ChangePlan>,
     notes: &Notes,
 ) -> Vec<FileVerdict> {
     let private = PrivateFiles::of(project);
@@ -27,7 +27,8 @@ pub(in super::super) fn verdicts(
     let mut verdicts: Vec<FileVerdict> = vec![];
     for UsedFile { local, role } in &project.used_files {
         let is_deployed = match role {
-            FileRole::Config(name) => !plan.objects.iter().any(|object| adds_content(object, name)),
+            FileRole::Config(name) => plan
+                .is_some_and(|plan| !plan.objects.iter().any(|object| adds_content(object, name))),
             FileRole::Variables(_) | FileRole::IncludedValues(_) | FileRole::Labels(_) => {
                 let sent = entries_in(role, new);
                 if sent.is_empty() {

@@ -149,6 +149,24 @@ fn check_files_from_outside(lab: &Lab, laptop: &Laptop) {
     }
 }
 
+/// Without mounts, the deployment of an operator needs no preview for any other reason.
+#[test]
+fn config_from_outside_needs_the_consent_of_an_operator() {
+    let Some(lab) = harness::swarm(1, 0) else { return };
+    let laptop = Laptop::of_operator(&lab, "shop");
+    let deploy = "deploy --detach --resolve-image never";
+    laptop.write("compose.yaml", "services: {web: {image: 'web:1', deploy: {replicas: 0}}}");
+    laptop.run(deploy);
+    let with_config = "services: {web: {configs: [motd]}}\nconfigs: {motd: {file: ../motd}}";
+    laptop.write("compose.override.yaml", with_config);
+    for text in ["first", "second"] {
+        laptop.write("../motd", text);
+        laptop.refuses(deploy, "motd is outside the project");
+        laptop.run(&format!("{deploy} --yes"));
+        laptop.run(deploy);
+    }
+}
+
 mod slow {
     use std::path::Path;
 

@@ -1,10 +1,11 @@
 //! Finds the files of a project's secrets and configs, and those with the variables of an `include`.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use crate::context::Context;
+use crate::context::{Context, Variables};
 use crate::dotenv::Values;
-use crate::node::{Node, Value};
+use crate::node::Node;
 use crate::project::Project;
 use crate::used_files::{FileRole, UsedFile};
 
@@ -53,25 +54,18 @@ fn secret_files<'n>(context: &Context, document: &'n Node) -> Vec<(&'n String, P
     files.collect()
 }
 
-/// Notes the `env_file` of an `include`, which has resulted in `included`.
+/// Notes the `env_file` of an `include`, whose files have `used` some of their `variables`.
 pub(crate) fn note_included_values(
     context: &Context,
     path: &Path,
-    values: Values,
-    included: &Node,
+    mut values: Values,
+    used: &BTreeSet<String>,
+    variables: &Variables,
 ) {
-    let used = values
-        .into_values()
-        .flatten()
-        .filter(|value| !value.is_empty() && has_text(included, value));
-    context.note_file(path, FileRole::IncludedValues(used.collect()));
-}
-
-fn has_text(node: &Node, part: &str) -> bool {
-    match &node.value {
-        Value::Null => false,
-        Value::Text(text) => text.contains(part),
-        Value::List(items) => items.iter().any(|item| has_text(item, part)),
-        Value::Map(map) => map.values().any(|item| has_text(item, part)),
-    }
+    // The environment, the including project and later files override a value.
+    values.retain(|name, value| {
+        used.contains(name) && *value == context.lookup_variable(name, variables)
+    });
+    let applied = values.into_values().flatten().filter(|value| !value.is_empty());
+    context.note_file(path, FileRole::IncludedValues(applied.collect()));
 }

@@ -38,6 +38,8 @@ pub(crate) struct Context<'a> {
     pub(crate) directory: PathBuf,
     pub(crate) source: &'a dyn Source,
     pub(crate) used_files: std::cell::RefCell<Vec<UsedFile>>,
+    /// The variables that Compose files have used, in the order of their use.
+    pub(crate) used_variables: std::cell::RefCell<Vec<String>>,
     text_files_read: std::cell::Cell<usize>,
 }
 
@@ -55,6 +57,7 @@ impl<'a> Context<'a> {
             variables: Variables::new(),
             empty_map: Map::new(),
             used_files: std::cell::RefCell::default(),
+            used_variables: std::cell::RefCell::default(),
             text_files_read: std::cell::Cell::new(0),
         }
     }

@@ -1,6 +1,7 @@
 //! Reads the files of a project and merges them into one document. A function that returns `None`
 //! has reported the error to the [`Context`].
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -247,7 +248,10 @@ fn replace_variables(context: &Context, variables: &Variables, document: &mut No
     if context.input.keeps_variables {
         return;
     }
-    let lookup = |name: &str| context.lookup_variable(name, variables);
+    let lookup = |name: &str| {
+        context.used_variables.borrow_mut().push(name.to_owned());
+        context.lookup_variable(name, variables)
+    };
     let Value::Map(map) = &mut document.value else { return };
     for (key, node) in map.iter_mut().filter(|(key, _)| !key.starts_with("x-")) {
         replace_in_node(context, &lookup, node, &mut vec![key.clone()]);
@@ -408,10 +412,12 @@ fn read_included(item: &Item, variables: &Variables, trail: &mut Vec<PathBuf>) -
     }
     let outer_len = trail.len();
     trail.extend(paths);
+    let earlier_uses = context.used_variables.borrow().len();
     let merged = documents.merge(context, &variables, trail);
     trail.truncate(outer_len);
+    let used = BTreeSet::from_iter(context.used_variables.borrow()[earlier_uses..].iter().cloned());
     for (path, values) in read.into_iter().filter(|_| names_env_files) {
-        content_files::note_included_values(context, &path, values, merged.as_ref()?);
+        content_files::note_included_values(context, &path, values, &used, &variables);
     }
     merged
 }

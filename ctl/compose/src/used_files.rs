@@ -24,7 +24,7 @@ pub enum FileRole {
     Config(String),
     /// An `env_file`, with its variables as `NAME=value`.
     Variables(Vec<String>),
-    /// The `env_file` of an `include`, with those of its values that occur in the included files.
+    /// The `env_file` of an `include`, with the values of those variables that the included files use.
     IncludedValues(Vec<String>),
     /// A `label_file`.
     Labels(Labels),

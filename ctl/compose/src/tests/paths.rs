@@ -144,7 +144,7 @@ fn files_of_overridden_secrets_and_of_includes_are_known() {
     let source = FakeSource::new(main)
         .with_file("compose.override.yaml", "secrets: {pw: {file: prod}}")
         .with_file("c.yaml", "services: {a: {image: x, command: 'run --token=${TOKEN}'}}")
-        .with_file("shared", "TOKEN=4711\nUNUSED=true\nEMPTY=");
+        .with_file("shared", "TOKEN=4711\nUNUSED=run\nEMPTY=");
     let mut files = source.load(COMPOSE_STACK).unwrap().used_files;
     files.retain(|file| file.role != Dotenv);
     let found = Vec::from_iter(files.iter().map(|file| (file.local.to_str().unwrap(), &file.role)));

@@ -44,6 +44,11 @@ fn with_name_completion(command: clap::Command) -> clap::Command {
     if command.get_name() == "compose" {
         return command;
     }
+    // The help of `stack` omits the commands for people who come from Docker Swarm.
+    let command = match command.get_name() {
+        "stack" => command.mut_subcommands(|member| member.hide(false)),
+        _ => command,
+    };
     command
         .mut_args(|argument| {
             // Without a value name, clap shows the ID.
@@ -74,6 +79,13 @@ fn with_name_completion(command: clap::Command) -> clap::Command {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn all_commands_of_stacks_are_completed() {
+        let root = with_name_completion(Cli::command());
+        let mut members = root.find_subcommand("stack").unwrap().get_subcommands();
+        assert!(!members.any(clap::Command::is_hide_set));
+    }
 
     #[test]
     fn names_are_completed_in_commands_that_use_objects() {

@@ -17,6 +17,9 @@ use super::Release;
 /// Maximum indentation of a term, which is an option or a command. Descriptions are indented more.
 const TERM_INDENT_MAX: usize = 6;
 
+/// The commands that the help of their group omits, but that have man pages.
+const UNLISTED: [(&str, &str); 3] = [("stack", "deploy"), ("stack", "plan"), ("stack", "rollback")];
+
 const EXAMPLES: &str = "Examples";
 /// Heading of the text after the examples.
 const NOTES: &str = "Notes";
@@ -61,6 +64,26 @@ impl Help {
             all.extend(Self::with_subcommands(program, &child)?);
         }
         Ok(all)
+    }
+
+    /// Adds the commands of [`UNLISTED`] to `all`, and to the help of their groups.
+    fn add_unlisted(
+        all: &mut Vec<(Vec<String>, Self)>,
+        help_of: impl Fn(&[String]) -> Result<Self>,
+    ) -> Result<()> {
+        for (group, name) in UNLISTED {
+            let Some((_, of_group)) = all.iter_mut().find(|(words, _)| *words == [group]) else {
+                continue;
+            };
+            let words = vec![group.to_owned(), name.to_owned()];
+            let help = help_of(&words)?;
+            let list = of_group.sections.iter_mut().find(|section| section.has_commands());
+            let entries = &mut list.context("a group lists its commands")?.entries;
+            entries.push((name.to_owned(), help.about.clone()));
+            entries.sort();
+            all.push((words, help));
+        }
+        Ok(())
     }
 
     fn parse(text: &str) -> Result<Self> {
@@ -174,7 +197,9 @@ pub(super) fn man_pages(
 ) -> Result<Vec<(String, String)>> {
     let program_name = program.file_name().context("a program has a name")?;
     let mut pages = Vec::new();
-    for (mut words, help) in Help::with_subcommands(&|| release.help_command(program), &[])? {
+    let mut all = Help::with_subcommands(&|| release.help_command(program), &[])?;
+    Help::add_unlisted(&mut all, |words| Help::of(release.help_command(program)?, words))?;
+    for (mut words, help) in all {
         words.insert(0, program_name.display().to_string());
         let name = words.join("-");
         pages.push((format!("{name}.{man_section}"), help.man_page(&name, man_section, date)));
@@ -252,6 +277,15 @@ Use a file instead.
                     Options:\n  -h  Print help\n";
         let help = Help::parse(text).unwrap();
         assert_eq!(help.commands().collect::<Vec<_>>(), ["run", "rm"]);
+    }
+
+    #[test]
+    fn unlisted_commands_get_pages_and_references() {
+        let group = Help::parse("Usage: x stack <COMMAND>\n\nCommands:\n  ls  List\n").unwrap();
+        let mut all = vec![(vec!["stack".to_owned()], group)];
+        Help::add_unlisted(&mut all, |_| Help::parse(HELP)).unwrap();
+        assert_eq!(all[0].1.commands().collect::<Vec<_>>(), ["deploy", "ls", "plan", "rollback"]);
+        assert_eq!(all[1].0, ["stack", "deploy"]);
     }
 
     #[test]

@@ -9,10 +9,8 @@ const STEPS: usize = 8;
 
 #[test]
 fn swarm_keeps_its_promises_in_a_short_story() {
-    // The application and its deployer have limits. With this list in a variable, `vm cgroups` does
-    // not select the test, whose prices an emulated machine cannot keep.
-    let needed: &[Controller] = &[Controller::Memory];
-    if !has_controllers(needed) || !Playground::is_testable() {
+    // The application and its deployer have limits.
+    if !has_controllers(&[Controller::Memory]) || !Playground::is_testable() {
         return;
     }
     if let Err(error) = postgres_archive() {

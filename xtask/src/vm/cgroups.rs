@@ -11,6 +11,9 @@ use crate::selection::Selection;
 /// The call with which a test asks for controllers. It is split so that this file lacks it.
 const MARKER: &str = concat!("has_controllers", "(&");
 
+/// The tests that ask for controllers, but whose limits of time an emulated machine cannot keep.
+const TOO_SLOW: [&str; 1] = ["swarm_keeps_its_promises_in_a_short_story"];
+
 const BENCHMARK: &str = "bench_tasks";
 
 /// Runs those whose names contain one of `filters`, or all if there are none.
@@ -61,10 +64,11 @@ fn add_tests(command: &mut Command, functions: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// The names of the functions that contain [`MARKER`].
+/// The names of the functions that contain [`MARKER`], without those in [`TOO_SLOW`].
 fn callers(source: &str) -> impl Iterator<Item = &str> {
     let functions = source.split("fn ").filter(|function| function.contains(MARKER));
-    functions.filter_map(|function| Some(function.split_once('(')?.0))
+    let names = functions.filter_map(|function| Some(function.split_once('(')?.0));
+    names.filter(|name| !TOO_SLOW.contains(name))
 }
 
 #[cfg(test)]
@@ -75,5 +79,6 @@ mod tests {
     fn functions_that_ask_for_controllers_are_found() {
         let source = format!("fn a() {{}} async fn b() {{ {MARKER}[]) }} fn c() {{}}");
         assert_eq!(callers(&source).collect::<Vec<_>>(), ["b"]);
+        assert_eq!(callers(&format!("fn {}() {{ {MARKER}[]) }}", TOO_SLOW[0])).count(), 0);
     }
 }

@@ -34,4 +34,4 @@ pub use instruction::{
 pub use pattern::{PathPattern, is_pattern};
 pub use reading::{EntryKind, ReadPath, Usage, usages};
 pub use rule::{CheckOptions, Rule};
-pub use scanner::decode;
+pub use scanner::{decode, without_comments};

@@ -92,6 +92,22 @@ pub(crate) fn check_encoding(bytes: &[u8], instructions: &[RawInstruction]) -> R
     Ok(())
 }
 
+/// The parts of a file that can affect its image: all except comments, empty lines, indentation and
+/// the kind of line endings. `None` if the file is invalid.
+#[must_use]
+pub fn without_comments(bytes: &[u8]) -> Option<Vec<String>> {
+    let text = decode(bytes).ok()?;
+    let escape = directives(&text).ok()?.escape;
+    let all = instructions(&text, escape).ok()?;
+    check_encoding(bytes, &all).ok()?;
+    let mut parts = vec![escape.to_string()];
+    for RawInstruction { name, arguments, heredocs, .. } in all {
+        parts.push(format!("{} {arguments}", name.to_uppercase()));
+        parts.extend(heredocs.into_iter().map(|heredoc| heredoc.text));
+    }
+    Some(parts)
+}
+
 fn not_utf8(line: usize) -> Error {
     Error::instruction(Lines::at(line), "it is not a UTF-8 text: save the file as UTF-8")
 }
@@ -259,6 +275,18 @@ mod tests {
         let expected = [("RUN", "a   b  c # yes", 2, 6), ("ENV", r"x\\", 7, 8), ("CMD", "y", 9, 9)]
             .map(|(name, text, first, last)| (name.to_owned(), text.to_owned(), first, last));
         assert_eq!(scan(&lines.join("\n")), expected);
+    }
+
+    #[test]
+    fn comments_only_count_in_documents_and_directives() {
+        let plain = without_comments(b"FROM a\nRUN <<E\nb\nE\n").unwrap();
+        for (text, is_same) in [
+            ("# base\r\n\r\nFROM a\r\n  # why\r\n  RUN <<E\r\nb\r\nE\r\n", true),
+            ("FROM a\nRUN <<E\n# why\nb\nE\n", false),
+            ("# escape=`\nFROM a\nRUN <<E\nb\nE\n", false),
+        ] {
+            assert_eq!(without_comments(text.as_bytes()).unwrap() == plain, is_same, "{text}");
+        }
     }
 
     #[test]

@@ -51,8 +51,8 @@ pub(super) struct Inputs {
 }
 
 impl Inputs {
-    /// `None` unless all contexts are directories or images. `outer` has the further inputs that
-    /// only the project knows.
+    /// `None` unless the Dockerfile is valid, and all contexts are directories or images. `outer` has
+    /// the further inputs that only the project knows.
     pub(super) fn of(build: &Build, files: &BuildFiles, outer: &impl Serialize) -> Option<Self> {
         let mut named = Start::default();
         build.build_context.iter().for_each(|context| context.add_to(&mut named));
@@ -60,7 +60,7 @@ impl Inputs {
             return None;
         }
         let options = json!([
-            Digest::of(&files.dockerfile),
+            dockerfile::without_comments(&files.dockerfile)?,
             build.target,
             build.build_args(),
             BTreeSet::from_iter(&build.label),
@@ -225,6 +225,7 @@ mod tests {
         let is_same = built(&checkout(0o022), flags, "src");
         let other = checkout(0o002);
         fs::write(other.path().join("README"), "no step reads this").unwrap();
+        fs::write(other.path().join("Dockerfile"), "# A comment.\nFROM scratch\n").unwrap();
         assert!(is_same(&other, &format!("{flags} --shm-size 1g --cache-from web")));
         for added in ["--build-arg A=1", "--platform linux/arm64", "--target a", "--label a=1"] {
             assert!(!is_same(&other, &format!("{flags} {added}")), "{added}");

@@ -39,6 +39,12 @@ impl Timestamp {
         Self(self.0.saturating_add(saturating_nanos(by)))
     }
 
+    /// This time minus a duration, saturating at zero.
+    #[must_use]
+    pub fn minus(self, by: Duration) -> Self {
+        Self(self.0.saturating_sub(saturating_nanos(by)))
+    }
+
     /// Whether this time of a past event lies in the future, beyond [`CLOCK_TOLERANCE`]. Either the
     /// clock that has recorded it was ahead, or the present one is behind.
     #[must_use]

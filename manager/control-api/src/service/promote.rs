@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use store::{Action, State};
 use types::Service;
-use types::deployment::Outcome;
 use types::stack::STACK_LABEL;
 use types::trial::TrialState;
 
@@ -46,8 +45,7 @@ impl ControlApi {
                 None => Error::NoStack(name.to_owned()),
             });
         }
-        let last_outcome = self.stack_history(name)?.last().map(|deployment| deployment.outcome);
-        if last_outcome == Some(Outcome::Failed) {
+        if self.has_failed_deployment(&state, name) {
             return Err(Error::Precondition(format!(
                 "the deployment of stack {name} has failed: see `swarmctl stack ps {name}`, then \
                  roll it back, or promote single services with `swarmctl service promote`"

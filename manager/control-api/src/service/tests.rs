@@ -253,6 +253,26 @@ async fn watch_and_history_have_the_same_verdict() {
 }
 
 #[tokio::test]
+async fn history_shows_a_failure_while_a_service_that_has_worked_keeps_crashing() {
+    use types::deployment::Outcome;
+    for (quick_failures, expected) in [(4, Outcome::Succeeded), (5, Outcome::Failed)] {
+        let fixture = Fixture::manager_with_workers(1).await;
+        let spec =
+            ServiceSpec { mode: ServiceMode::Replicated { replicas: 1 }, ..service_named("web") };
+        let web = fixture.api.create_service(spec).await.unwrap().service;
+        let rollout = web.rollout().succeeded();
+        let version = web.meta.version;
+        fixture.commit(Action::Rollout { service: web.id, version, rollout }).await;
+        let task = types::Task { quick_failures, ..types::Task::new(types::TaskId::MIN, &web, 1) };
+        fixture.commit(Action::Create(task.into())).await;
+        let shown = fixture.api.service_history("web").unwrap().pop().unwrap().outcome;
+        assert_eq!(shown, expected, "{quick_failures}");
+        let stored = fixture.store.state().service(web.id).unwrap().rollout().outcome;
+        assert_eq!(stored, Outcome::Succeeded, "it remains a target of rollbacks");
+    }
+}
+
+#[tokio::test]
 async fn watch_reports_last_failed_task_and_its_replacement() {
     let fixture = Fixture::manager_with_workers(1).await;
     let web = fixture.add_service("web").await;

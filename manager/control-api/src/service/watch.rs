@@ -21,6 +21,10 @@ use crate::{ControlApi, Error, key};
 /// while it starts, and users can only read a few reports per second.
 const REPORT_INTERVAL_MIN: Duration = Duration::from_millis(50);
 
+/// The time for which a history counts the crashes of a service that has worked. A task that runs
+/// keeps the count of its predecessors, which must not turn a later restart into a failure.
+const CRASH_AGE_MAX: Duration = Duration::from_mins(5);
+
 /// Progress of a service.
 #[derive(Clone, Debug, Default)]
 pub struct ServiceProgress {
@@ -187,7 +191,7 @@ impl StackWatch {
 pub(crate) struct PresentOutcomes<'s> {
     state: &'s State,
     now: Timestamp,
-    /// The services of the stack, which are only read if a deployment has not succeeded.
+    /// The services of the stack, which are read once for all of them.
     stack: std::cell::OnceCell<Vec<Progress>>,
 }
 
@@ -196,11 +200,11 @@ impl<'s> PresentOutcomes<'s> {
         Self { state, now, stack: std::cell::OnceCell::new() }
     }
 
-    /// Success is final. Until then, the result is the one that a command would get. All services
-    /// must belong to the same stack.
+    /// The result that a command would get now. A stored success only gives way to a failure, and not
+    /// to each restart or move of a task. All services must belong to the same stack.
     pub(crate) fn of(&self, service: &Service) -> Outcome {
         let stored = service.rollout().outcome;
-        if stored == Outcome::Succeeded || service.spec.schedule.is_some() {
+        if service.spec.schedule.is_some() {
             return stored;
         }
         let stack = self.stack.get_or_init(|| {
@@ -211,9 +215,17 @@ impl<'s> PresentOutcomes<'s> {
             ids.into_iter().filter_map(|id| summary(&progress(self.state, id))).collect()
         });
         let stack = Vec::from_iter(stack);
-        stack.iter().find(|member| member.service.id == service.id).map_or(stored, |own| {
-            judge(own, &stack, Goal::OtherChange, Timestamp::default(), self.now).verdict.outcome()
-        })
+        let Some(own) = stack.iter().find(|member| member.service.id == service.id) else {
+            return stored;
+        };
+        let since = match stored {
+            Outcome::Succeeded => self.now.minus(CRASH_AGE_MAX),
+            Outcome::Unfinished | Outcome::Failed => Timestamp::default(),
+        };
+        match judge(own, &stack, Goal::OtherChange, since, self.now).verdict.outcome() {
+            Outcome::Unfinished if stored == Outcome::Succeeded => stored,
+            judged => judged,
+        }
     }
 }
 

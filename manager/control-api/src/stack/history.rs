@@ -42,6 +42,15 @@ impl ControlApi {
         }
         Ok(views)
     }
+
+    /// Whether the present deployment of a stack has failed before it could succeed. Unlike the
+    /// history, this ignores a service that has worked and only fails now.
+    pub(crate) fn has_failed_deployment(&self, state: &State, name: &str) -> bool {
+        let outcomes = PresentOutcomes::new(state, self.system.now());
+        [None, Some(&outcomes)]
+            .into_iter()
+            .all(|judged| entry_with(state, state, name, judged).outcome == Outcome::Failed)
+    }
 }
 
 impl Draft<'_> {

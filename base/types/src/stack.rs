@@ -81,6 +81,11 @@ properties! {
     /// The progress of a deployment describes the application as a whole: it omits the steps of each
     /// service from a log, counts those that have completed, and says what runs after a failure.
     summarizes_progress: bool = false, true;
+    /// A rollback does not publish a port again that the present version has removed.
+    keeps_ports_closed: bool = false, true;
+    /// Remedies name `deploy` and `rollback`. Other stacks may come from Docker's clients, which
+    /// leave no history to which `rollback` could return.
+    is_managed_by_deploy: bool = false, true;
     /// The error about a port for the web that is taken suggests a route.
     suggests_routes: bool = false, true;
 }

@@ -4,12 +4,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use store::{Action, Earlier, Object, ObjectId, State};
+use store::{Action, Earlier, Exposure, Object, ObjectId, State};
 use transport::authorize::Caller;
 use types::change_plan::ChangePlan;
 use types::deployment::{Deployment, DeploymentView, Moment, Outcome};
 use types::image::{ImageName, Reference};
 use types::image_copies::Holders;
+use types::network::PublishedPort;
 use types::route::{Route, differ_only_in_protections};
 use types::secret::ContentId;
 use types::{Node, Service, ServiceSpec, Timestamp};
@@ -160,17 +161,17 @@ fn check_holders(state: &State, name: &Reference) -> Result<(), Vec<String>> {
     Err(holders.nodes().map(Node::hostname).collect())
 }
 
-/// The service after a rollback to an earlier spec with these `routes`, and warnings. Fails if the
+/// The service after a rollback to an earlier spec with this `exposure`, and warnings. Fails if the
 /// rollback would replace the present tasks with tasks that cannot run.
 pub(crate) fn rolled_back(
     state: &State,
     stored: &Service,
     earlier: &ServiceSpec,
-    routes: &[Route],
+    exposure: &Exposure,
     now: Timestamp,
 ) -> Result<(Service, Vec<String>), Error> {
     let had_backup = earlier.backup().is_some();
-    let changed = state.rolled_back(stored, earlier, routes, now);
+    let changed = state.rolled_back(stored, earlier, exposure, now);
     let name = &stored.spec.name;
     // A rollback to a spec that has not passed its trial repeats that trial.
     if changed.open_trial().is_some() {
@@ -207,8 +208,9 @@ pub(crate) fn rolled_back(
     Ok((changed, warnings))
 }
 
-/// Tells where a rollback admits fewer visitors with its `kept` routes than the `earlier` spec did.
-pub(crate) fn kept_protections(earlier: &ServiceSpec, kept: &[Route]) -> Vec<String> {
+/// Tells where a rollback admits fewer visitors with this `exposure` than the `earlier` spec did.
+pub(crate) fn kept_protections(earlier: &ServiceSpec, exposure: &Exposure) -> Vec<String> {
+    let kept = &exposure.routes;
     let own = earlier.routes();
     let is_stricter = |route: &&Route| {
         route.refuses_visitors() && {
@@ -228,7 +230,9 @@ pub(crate) fn kept_protections(earlier: &ServiceSpec, kept: &[Route]) -> Vec<Str
             route.protection().join(", ")
         )
     });
-    let dropped = own.iter().filter(|old| !kept.iter().any(|route| route.has_name_of(old)));
+    let dropped = own.iter().filter(|old| {
+        !kept.iter().chain(&exposure.removed_routes).any(|route| route.has_name_of(old))
+    });
     let omitted = dropped.map(|route| {
         format!(
             "route {} does not return, because another service protects it now: remove the route \
@@ -236,7 +240,30 @@ pub(crate) fn kept_protections(earlier: &ServiceSpec, kept: &[Route]) -> Vec<Str
             route.name()
         )
     });
-    stricter.chain(omitted).collect()
+    stricter.chain(omitted).chain(kept_removals(earlier, exposure)).collect()
+}
+
+/// Names the routes and ports of the `earlier` spec that stay removed or bound to an address.
+fn kept_removals(earlier: &ServiceSpec, exposure: &Exposure) -> Vec<String> {
+    const REASON: &str = "because a rollback opens nothing: to open it, deploy it again";
+    let service = &earlier.name;
+    let port_name = |port: &PublishedPort| {
+        let number = if port.published_port == 0 { port.target_port } else { port.published_port };
+        format!("port {number}/{} of service {service}", port.protocol)
+    };
+    let routes = exposure.removed_routes.iter().map(|route| {
+        format!(
+            "route {} stays removed, {REASON}, or run `swarmctl service update --route-add \
+             '{route}' {service}`",
+            route.name()
+        )
+    });
+    let ports = exposure.removed_ports.iter();
+    let bound = exposure.ports.iter().filter(|port| !earlier.endpoint.ports.contains(port));
+    routes
+        .chain(ports.map(|port| format!("{} stays closed, {REASON}", port_name(port))))
+        .chain(bound.map(|port| format!("{} keeps its address, {REASON}", port_name(port))))
+        .collect()
 }
 
 /// Whether two specs only differ in the protections and the maintenance of their routes, which are

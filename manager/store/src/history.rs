@@ -6,14 +6,13 @@
 
 use types::deployment::{DEPLOYMENTS_MAX, Deployment, Outcome, Working};
 use types::image::{ImageName, Reference};
-use types::route::Route;
 use types::secret::{Content, ContentId};
 use types::service::labels::ROUTE;
 use types::stack::STACK_LABEL;
 use types::{Service, ServiceSpec, Stack, Text, Timestamp};
 
 use crate::earlier::Earlier;
-use crate::{Object, ObjectId, State};
+use crate::{Exposure, Object, ObjectId, State};
 
 /// Maximum encoded size of the history of a service.
 const SERVICE_BYTES_MAX: usize = 128 << 10;
@@ -46,7 +45,7 @@ impl State {
         is_by_hand.then_some(last)
     }
 
-    /// The spec that a rollback to `target` restores, before its routes are protected.
+    /// The spec that a rollback to `target` restores, before it gets its [`Exposure`].
     ///
     /// If `target` is the working version that the deployment in progress replaces, the service
     /// returns to it, with the changes that the old and the new tasks have both received since.
@@ -77,28 +76,28 @@ impl State {
         Some(entry.deployment.origin())
     }
 
-    /// The service after a user has requested a rollback to the spec `target`, with the `routes`
-    /// from [`Self::routes_after_rollback`]. Unless it returns to its working version, a version
+    /// The service after a user has requested a rollback to the spec `target`, with the result
+    /// of [`Self::exposure_after_rollback`]. Unless it returns to its working version, a version
     /// that has never passed its trial (canary or blue-green) gets a new one.
     pub fn rolled_back(
         &self,
         service: &Service,
         target: &ServiceSpec,
-        routes: &[Route],
+        exposure: &Exposure,
         now: Timestamp,
     ) -> Service {
         let restored_number;
         let mut changed = if let Some(working) = self.working_version(service, target) {
             // 0 means that the number is unknown.
             restored_number = Some(service.rollout().previous_number).filter(|number| *number > 0);
-            let spec = with_routes(working, routes, service);
+            let spec = with_exposure(working, exposure, service);
             // The adjusted spec must still count as the working version.
             Service { previous_spec: Some(spec.clone()), ..service.clone() }.rolled_back(spec, now)
         } else {
             restored_number = self.origin_of(service, target);
             let entries = self.history(ObjectId::Service(service.id)).iter();
             let history = Vec::from_iter(entries.filter_map(|entry| Some((entry, entry.spec()?))));
-            rolled_back_by_history(service, target, routes, &history, now)
+            rolled_back_by_history(service, target, exposure, &history, now)
         };
         // Only a rollback that starts a new deployment records which one it restores.
         let present_number = service.present_deployment().number;
@@ -192,15 +191,16 @@ impl State {
     }
 }
 
-/// `spec` with these routes. A label that already has them keeps its spelling.
-fn with_routes(spec: &ServiceSpec, routes: &[Route], present: &Service) -> ServiceSpec {
+/// `spec` with this exposure. If its routes become the present ones, they keep their spelling.
+fn with_exposure(spec: &ServiceSpec, exposure: &Exposure, present: &Service) -> ServiceSpec {
     let mut changed = spec.clone();
-    if spec.routes() != routes {
-        match present.spec.labels.get(ROUTE).filter(|_| present.spec.routes() == routes) {
-            Some(label) => _ = changed.labels.insert(ROUTE.to_owned(), label.clone()),
-            None => changed.set_routes(routes),
-        }
+    if spec.routes() != exposure.routes
+        && present.spec.routes() == exposure.routes
+        && let Some(label) = present.spec.labels.get(ROUTE)
+    {
+        changed.labels.insert(ROUTE.to_owned(), label.clone());
     }
+    exposure.apply_to(&mut changed);
     changed
 }
 
@@ -208,12 +208,12 @@ fn with_routes(spec: &ServiceSpec, routes: &[Route], present: &Service) -> Servi
 fn rolled_back_by_history(
     service: &Service,
     target: &ServiceSpec,
-    routes: &[Route],
+    exposure: &Exposure,
     history: &[(&Earlier, ServiceSpec)],
     now: Timestamp,
 ) -> Service {
     let is_previous = service.previous_spec.as_ref() == Some(target);
-    let target = with_routes(target, routes, service);
+    let target = with_exposure(target, exposure, service);
     // The previous spec also matches entries that differ only in older secrets.
     let is_same_version = |spec: &ServiceSpec| {
         spec.is_same_release(&target) || (is_previous && spec.task.is_only_behind(&target.task))

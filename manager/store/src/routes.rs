@@ -1,12 +1,12 @@
 //! The routes of all services, their certificates, and their conflicts with each other and ports.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use imbl::OrdMap;
 use types::feature_level::ROUTE_LEVEL;
 use types::network::{Protocol, PublishedPort};
-use types::route::{ProxySettings, Route, Tls, keep_protections, serving};
+use types::route::{ProxySettings, Route, Tls, serving};
 use types::secret::ContentId;
 use types::{Node, Service, ServiceId, ServiceSpec};
 
@@ -79,37 +79,6 @@ impl State {
             Vec::from_iter(self.routes_of_host(host).chain(self.routes_of_host(&wildcard)));
         let found = serving(candidates.iter().map(|(route, _)| *route), host, path)?;
         candidates.into_iter().find(|(route, _)| route.has_name_of(found))
-    }
-
-    /// The routes of each of the `earlier` specs after a rollback from the `present` services. They
-    /// are compared as a whole, because a route may have moved between the services of a stack.
-    pub fn routes_after_rollback(
-        &self,
-        present: &[&Service],
-        earlier: &[&ServiceSpec],
-    ) -> Vec<Vec<Route>> {
-        // A route that came back would take its requests from the protected one of another service.
-        let is_free = |route: &Route| {
-            self.serving_route(&route.host, &route.path).is_none_or(|(other, owner)| {
-                !other.refuses_visitors() || present.iter().any(|own| own.id == owner.id)
-            })
-        };
-        let mut owners = BTreeMap::new();
-        let mut returning = vec![];
-        for (index, spec) in earlier.iter().enumerate() {
-            for route in spec.routes().into_iter().filter(is_free) {
-                owners.insert(route.name(), index);
-                returning.push(route);
-            }
-        }
-        let serving_now = Vec::from_iter(present.iter().flat_map(|service| service.spec.routes()));
-        let mut routes = vec![vec![]; earlier.len()];
-        for route in keep_protections(&returning, &serving_now) {
-            if let Some(cover) = serving(returning.iter(), &route.host, &route.path) {
-                routes[owners[&cover.name()]].push(route);
-            }
-        }
-        routes
     }
 
     /// The routes of `host` and of all later hosts. None below the feature level for routes.

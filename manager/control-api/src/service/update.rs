@@ -160,10 +160,10 @@ impl ControlApi {
         earlier: &ServiceSpec,
     ) -> Result<(Service, Vec<String>), Error> {
         let restored = state.restored_spec(stored, earlier);
-        let routes = state.routes_after_rollback(&[stored], &[restored]).concat();
+        let exposure = state.exposure_after_rollback(&[stored], &[restored]).remove(0);
         let (changed, mut warnings) =
-            history::rolled_back(state, stored, earlier, &routes, self.system.now())?;
-        warnings.extend(history::kept_protections(restored, &routes));
+            history::rolled_back(state, stored, earlier, &exposure, self.system.now())?;
+        warnings.extend(history::kept_protections(restored, &exposure));
         if changed.is_migration() {
             warnings.push(migration::skipping_warning(state, &changed));
             warnings.extend(migration::withdrawal_warning(state, &changed));

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use seal::StoreKey;
-use store::{Kind, Object, State};
-use types::route::Route;
+use store::{Exposure, Kind, Object, State};
 use types::secret::Content;
 use types::service::JobStatus;
 use types::stack::ServiceCredentials;
@@ -29,8 +28,9 @@ pub(super) fn plan(draft: &mut Draft<'_>, goal: RollbackGoal) -> Result<(), Erro
         if draft.is_empty() {
             return Err(Error::NoStack(draft.stack.clone()));
         }
-        let problem = "the stack has no earlier deployment: revert single services with `swarmctl \
-                       service rollback`, or remove it with `swarmctl stack rm`";
+        let problem = "the stack has no earlier deployment: deploy a correction, or remove it \
+                       with `swarmctl stack rm`. A stack of `docker stack deploy` has no history, \
+                       but its services have `swarmctl service rollback`";
         return Err(Error::Precondition(problem.to_owned()));
     };
     draft.stage = Stage::Restored;
@@ -42,9 +42,10 @@ pub(super) fn plan(draft: &mut Draft<'_>, goal: RollbackGoal) -> Result<(), Erro
     let secrets = earlier.secrets.iter().map(|secret| (Kind::Secret, &secret.spec.name));
     let configs = earlier.configs.iter().map(|config| (Kind::Config, &config.spec.name));
     let services = earlier.services.iter().map(|service| (Kind::Service, &service.name));
-    let routes = protected_routes(draft, &earlier.services);
+    let exposures = exposures(draft, &earlier.services);
     // The secrets with the present passwords stay, even if the target lacks them.
-    let passwords = routes.values().flatten().flat_map(|route| &route.auth);
+    let routes = exposures.values().flat_map(|exposure| &exposure.routes);
+    let passwords = routes.flat_map(|route| &route.auth);
     let listed = networks.chain(secrets).chain(configs).chain(services);
     let positions = positions_of(passwords.map(|name| (Kind::Secret, name)).chain(listed));
     // Services go first to release their ports. Other objects are in use until the end.
@@ -60,7 +61,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, goal: RollbackGoal) -> Result<(), Erro
     }
     let restore = |draft: &mut Draft<'_>, spec: &ServiceSpec| {
         let credentials = earlier.credentials.iter().find(|entry| entry.service_name == spec.name);
-        restore_service(draft, spec, &routes[&spec.name], credentials)
+        restore_service(draft, spec, &exposures[&spec.name], credentials)
     };
     for (spec, error) in draft.plan_services(&earlier.services, |spec| spec, restore) {
         draft.add_problem(Kind::Service, &spec.name, &error);
@@ -81,20 +82,18 @@ pub(super) fn plan(draft: &mut Draft<'_>, goal: RollbackGoal) -> Result<(), Erro
     Ok(())
 }
 
-/// The routes that each of the `earlier` services gets, by its name. Warns of what they keep.
-fn protected_routes(
-    draft: &mut Draft<'_>,
-    earlier: &[ServiceSpec],
-) -> BTreeMap<String, Vec<Route>> {
+/// The routes and ports of each of the `earlier` services, by its name. Warns of what stays closed.
+fn exposures(draft: &mut Draft<'_>, earlier: &[ServiceSpec]) -> BTreeMap<String, Exposure> {
     let state = &draft.before;
     let present = Vec::from_iter(stack_services(state, &draft.stack).map(Arc::as_ref));
     let restored = Vec::from_iter(earlier.iter().map(|spec| {
         state.service_by_name(&spec.name).map_or(spec, |stored| state.restored_spec(stored, spec))
     }));
     let mut by_name = BTreeMap::new();
-    for (spec, routes) in restored.iter().zip(state.routes_after_rollback(&present, &restored)) {
-        draft.changes.warnings.extend(kept_protections(spec, &routes));
-        by_name.insert(spec.name.clone(), routes);
+    for (spec, exposure) in restored.iter().zip(state.exposure_after_rollback(&present, &restored))
+    {
+        draft.changes.warnings.extend(kept_protections(spec, &exposure));
+        by_name.insert(spec.name.clone(), exposure);
     }
     by_name
 }
@@ -144,15 +143,13 @@ fn restore_content<Id: ContentKind>(
 fn restore_service(
     draft: &mut Draft<'_>,
     spec: &ServiceSpec,
-    routes: &[Route],
+    exposure: &Exposure,
     credentials: Option<&ServiceCredentials>,
 ) -> Result<(), Error> {
     let mut confined = spec.clone();
     draft.api.confine_earlier(&draft.before, &draft.stack, &mut confined);
     let mut protected = confined.clone();
-    if protected.routes() != routes {
-        protected.set_routes(routes);
-    }
+    exposure.apply_to(&mut protected);
     check_references(&draft.state, &protected)?;
     let Some(stored) = draft.state.service_by_name(&spec.name).cloned() else {
         let id = ServiceId::generate(&mut draft.api.system.random());
@@ -166,7 +163,7 @@ fn restore_service(
     check_change(&stored.spec, spec)?;
     // The history only knows the spec without a deployer's labels as one that has worked.
     let target = if spec.task == stored.spec.task { &confined } else { spec };
-    let (mut restored, warnings) = rolled_back(&draft.state, &stored, target, routes, draft.now)?;
+    let (mut restored, warnings) = rolled_back(&draft.state, &stored, target, exposure, draft.now)?;
     draft.api.confine_earlier(&draft.before, &draft.stack, &mut restored.spec);
     draft.changes.warnings.extend(warnings);
     draft.changes.warnings.extend(scale_warning(&stored.spec, &restored.spec));

@@ -56,10 +56,8 @@ pub(crate) fn automatic_rollback(
         return Ok(None);
     }
     let mut previous = usable_previous(context.state, service)?;
-    let routes = context.state.routes_after_rollback(&[service], &[&previous]).concat();
-    if routes != previous.routes() {
-        previous.set_routes(&routes);
-    }
+    let exposure = context.state.exposure_after_rollback(&[service], &[&previous]).remove(0);
+    exposure.apply_to(&mut previous);
     Ok(Some(after_rollback(context, previous, cause)))
 }
 

@@ -137,6 +137,23 @@ async fn protections_outlast_further_rollbacks_and_other_services() {
 }
 
 #[tokio::test]
+async fn removed_route_stays_removed_and_the_rollback_says_so() {
+    for rollback in ["back", "other", "previous", "to/1"] {
+        let fixture = with_routes().await;
+        run(&fixture, "v1").await;
+        let mut closed = routed("web", "v2");
+        closed.set_routes(&[]);
+        try_deploy(&fixture, site(&fixture, closed, "old"), Unlisted::Keep).await.unwrap();
+        end_updates(&fixture, UpdateState::Completed).await;
+        let warnings = run(&fixture, rollback).await.concat();
+        let spec = stored_service(&fixture, "web").spec;
+        assert_eq!((spec.task.container.hostname.as_str(), spec.routes()), ("v1", vec![]));
+        assert!(warnings.contains("--route-add 'a.test,tls=off' web"), "{rollback}: {warnings}");
+        assert!(!warnings.contains("another service"), "{rollback}: {warnings}");
+    }
+}
+
+#[tokio::test]
 async fn files_open_what_a_rollback_has_kept_without_a_question() {
     let fixture = with_routes().await;
     run(&fixture, "v1 v2 v2,maintenance back").await;

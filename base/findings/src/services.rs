@@ -209,12 +209,7 @@ fn paused_update(service: &Service, tasks: &[Task], views: &[ServiceView]) -> Op
         | UpdateState::RollbackStarted
         | UpdateState::RollbackCompleted => return None,
     };
-    // Docker's clients leave no history of a stack, to which `swarmctl rollback` could return.
-    let stack = service
-        .spec
-        .labels
-        .get(STACK_LABEL)
-        .filter(|_| service.spec.task.rules().summarizes_progress());
+    let stack = service.spec.application();
     let retry = match (stack, service.trial) {
         (Some(stack), Some(_)) => format!("run `swarmctl stack promote {stack}`"),
         (Some(_), None) => "deploy again".to_owned(),
@@ -273,7 +268,7 @@ fn ignored_share(service: &Service, nodes: &[Node]) -> Option<Finding> {
         .iter()
         .find(|node| node.status.state == NodeState::Ready && !supports(node, TRIALS_LEVEL))?;
     let problem = format!("node {} ignores the share of the new tasks", node.hostname());
-    let remedy = format!("upgrade it, or run `swarmctl service rollback {}`", service.spec.name);
+    let remedy = format!("upgrade it, or run `{}`", service.spec.rollback_command());
     Some(Finding::error(Check::Update, problem, remedy))
 }
 

@@ -208,6 +208,22 @@ impl ServiceSpec {
         !self.routes().is_empty()
     }
 
+    /// The stack of the service, if `swarmctl deploy` and `swarmctl rollback` manage it.
+    #[must_use]
+    pub fn application(&self) -> Option<&str> {
+        let stack = self.labels.get(crate::stack::STACK_LABEL)?;
+        self.task.rules().is_managed_by_deploy().then_some(stack)
+    }
+
+    /// The command with which a remedy undoes the last change of the service.
+    #[must_use]
+    pub fn rollback_command(&self) -> String {
+        match self.application() {
+            Some(stack) => format!("swarmctl rollback {stack}"),
+            None => format!("swarmctl service rollback {}", self.name),
+        }
+    }
+
     /// Whether the service's tasks need the ingress network, for published ports or for routes.
     #[must_use]
     pub fn needs_ingress(&self) -> bool {

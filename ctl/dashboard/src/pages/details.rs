@@ -67,7 +67,7 @@ pub(super) fn service(view: &View<'_>, service_view: &ServiceView, tab: Tab) -> 
                 (button(view.swarm, Verb::Restart, name))
             }
             // During an update, its card has this button.
-            @if service.previous_spec.is_some() && !is_updating { (button(view.swarm, Verb::RollBack, name)) }
+            @if service.previous_spec.is_some() && !is_updating { (releases::rollback_button(view, spec)) }
         }
         (details)
         (tabs(view, "services", name, Verb::RollBack, tab, &Markup::default()))

@@ -5,6 +5,7 @@ use maud::{Markup, html};
 use report::ServiceView;
 use report::trials::COMPARED_TIME;
 use syntax::human;
+use types::ServiceSpec;
 use types::trial::{Trial, TrialState};
 
 use super::states;
@@ -39,7 +40,7 @@ fn card(view: &View<'_>, service_view: &ServiceView) -> Option<Markup> {
                 span.buttons {
                     @if service.is_paused() { (action_button(view.swarm, &retry, "Try again")) }
                     @else if trial.is_some() { (button(view.swarm, Verb::Promote, name)) }
-                    @if service.previous_spec.is_some() { (button(view.swarm, Verb::RollBack, name)) }
+                    @if service.previous_spec.is_some() { (rollback_button(view, &service.spec)) }
                 }
             }
             @if let Some(trial) = trial {
@@ -53,6 +54,14 @@ fn card(view: &View<'_>, service_view: &ServiceView) -> Option<Markup> {
             }
         }
     })
+}
+
+/// The service of an application rolls back with its stack.
+pub(super) fn rollback_button(view: &View<'_>, spec: &ServiceSpec) -> Markup {
+    match spec.application() {
+        Some(stack) => button(view.swarm, Verb::RollBackStack, stack),
+        None => button(view.swarm, Verb::RollBack, &spec.name),
+    }
 }
 
 fn share(percent: u8) -> String {

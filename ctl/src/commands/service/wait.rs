@@ -124,6 +124,7 @@ async fn watch(
     let name = &service.spec.name;
     let mut watch = Watch::start(connection, &[(service.clone(), operation.goal(service))]).await?;
     let mut was_monitored = false;
+    let mut has_noted_crashes = false;
     loop {
         let reports = watch.next().await.map_err(|error| match error {
             Error::Connect(reason) => connection_lost(name, &reason),
@@ -150,6 +151,13 @@ async fn watch(
             display.announce_monitoring(present.spec.update_config.monitor);
         }
         match report.verdict {
+            Verdict::Failed(Cause::Crashing) if !has_noted_crashes => {
+                has_noted_crashes = true;
+                display.print(&format!(
+                    "warning: service {name} has failed, because its tasks crash again and again; \
+                     the swarm keeps trying, and Ctrl-C only ends this wait"
+                ));
+            }
             Verdict::Progressing | Verdict::Monitored | Verdict::Failed(Cause::Crashing) => {}
             // A trial that waits for `service promote` has gone as far as this command can take it.
             Verdict::AwaitsPromotion => return Ok(()),
@@ -254,8 +262,9 @@ pub(crate) async fn failure(
             progress.main_reason().unwrap_or_default()
         ),
         Cause::Paused if progress.service.trial.is_some() => format!(
-            "{message}; the stable tasks receive all connections: run `swarmctl service rollback \
-             {name}`, or resume with `swarmctl service promote {name}`"
+            "{message}; the stable tasks receive all connections: run `{}`, or resume with \
+             `swarmctl service promote {name}`",
+            progress.service.spec.rollback_command()
         ),
         Cause::Paused if operation == Operation::Rollback => {
             format!("service rollback paused: {message}")
@@ -267,17 +276,12 @@ pub(crate) async fn failure(
 fn remedy_for_pause(service: &Service) -> String {
     let name = &service.spec.name;
     if let Some(remedy) = findings::services::blocked_remedy(service) {
-        let repair = service.fallback().map(|_| {
-            format!(
-                " To change the version that runs, first run `swarmctl service rollback {name}`."
-            )
-        });
-        format!("To continue, {remedy}.{}", repair.unwrap_or_default())
+        format!("To continue, {remedy}.")
     } else if service.update_state() == Some(UpdateState::RollbackPaused) {
         // Another plain rollback would bring back the version that this one removes.
         format!("Repair the cause and run `swarmctl service update --force {name}`.")
     } else {
-        format!("Repair the cause and update again, or run `swarmctl service rollback {name}`.")
+        format!("Repair the cause and update again, or run `{}`.", service.spec.rollback_command())
     }
 }
 
@@ -455,4 +459,18 @@ fn slot_lines(progress: &Progress) -> Vec<String> {
         line.trim_end().to_owned()
     };
     (0..count).map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn remedy_for_a_service_of_an_application_is_the_rollback_of_its_stack() {
+        let mut web = types::testing::service(1);
+        web.spec.labels.insert(types::stack::STACK_LABEL.to_owned(), "shop".to_owned());
+        assert!(remedy_for_pause(&web).ends_with("`swarmctl service rollback web`."));
+        std::sync::Arc::make_mut(&mut web.spec.task).compose.get_or_insert_default();
+        assert!(remedy_for_pause(&web).ends_with("`swarmctl rollback shop`."));
+    }
 }

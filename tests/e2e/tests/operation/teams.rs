@@ -1,6 +1,7 @@
 //! Deployers with real builds, volumes and routes, and the access log.
 
 mod archives;
+mod backups;
 mod firewall;
 mod slow;
 

@@ -195,6 +195,7 @@ control_service! {
         run_job(RunJobRequest) -> RunJobResponse = service::run_job;
         run_command(RunCommandRequest) -> RunCommandResponse = service::run_command;
         promote(PromoteRequest) -> PromoteResponse = service::promote;
+        stop_anyway(StopAnywayRequest) -> StopAnywayResponse = service::stop_anyway;
         rebalance(RebalanceRequest) -> RebalanceResponse = service::rebalance, reads if dry_run;
         list_routes(ListRoutesRequest) -> ListRoutesResponse = service::list_routes;
         list_failing_routes(ListFailingRoutesRequest) -> ListFailingRoutesResponse = service::list_failing_routes;

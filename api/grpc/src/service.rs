@@ -95,6 +95,14 @@ pub(crate) async fn promote(
     Ok(wire::PromoteResponse { services })
 }
 
+pub(crate) async fn stop_anyway(
+    api: &ControlApi,
+    request: wire::StopAnywayRequest,
+) -> Result<wire::StopAnywayResponse, Error> {
+    api.stop_anyway(&request.keys).await?;
+    Ok(wire::StopAnywayResponse {})
+}
+
 pub(crate) async fn list_routes(
     api: &ControlApi,
     request: wire::ListRoutesRequest,

@@ -9,15 +9,19 @@ pub(crate) async fn start_or_cancel(
     request: wire::MoveVolumeRequest,
 ) -> Result<wire::MoveVolumeResponse, Error> {
     let wire::MoveVolumeRequest { volume, from, to, .. } = &request;
+    if request.dry_run {
+        let found = api.plan_volume_move(volume, unless_empty(from), unless_empty(to))?;
+        let objections = found.iter().map(Into::into).collect();
+        return Ok(wire::MoveVolumeResponse { objections, ..wire::MoveVolumeResponse::default() });
+    }
     let id = if request.cancel {
         api.cancel_volume_move(volume, from).await?
     } else {
         api.move_volume(volume, unless_empty(from), unless_empty(to)).await?
     };
     let mut warnings = crate::warnings(&api.risks_of_move(id));
-    warnings.extend(api.volume_move_interruptions(id));
     warnings.extend(api.volume_move_warning(id));
-    Ok(wire::MoveVolumeResponse { id, warnings })
+    Ok(wire::MoveVolumeResponse { id, warnings, objections: vec![] })
 }
 
 pub(crate) async fn get(
@@ -31,6 +35,7 @@ pub(crate) async fn get(
         to: view.to,
         report: Some((&view.report).into()),
         has_ended: view.has_ended,
+        objections: view.objections.iter().map(Into::into).collect(),
     })
 }
 

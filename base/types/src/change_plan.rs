@@ -38,6 +38,9 @@ pub struct ChangePlan {
     pub warnings: Vec<String>,
     #[serde(default)]
     pub risks: Vec<Risk>,
+    /// The reasons why tasks that the change stops should keep running.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub objections: Vec<Objection>,
     /// In the rollback of a stack, a sentence that names its target.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
@@ -46,7 +49,35 @@ pub struct ChangePlan {
     pub volume_nodes: BTreeMap<String, NodeId>,
 }
 
+/// A reason why a task should not stop on purpose.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Objection {
+    pub kind: ObjectionKind,
+    /// The name of the task's service.
+    pub service: String,
+    /// A sentence that names the task or its service.
+    pub reason: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ObjectionKind {
+    /// Another member of its set is down, or has only just started.
+    MemberDown,
+    /// It is a running migration, or such a migration depends on it.
+    Migration,
+    /// Its service would have nowhere to run.
+    NoNode,
+}
+
 impl ChangePlan {
+    /// The names of the services that exist after the change.
+    pub fn services(&self) -> impl Iterator<Item = &str> {
+        let services = self.objects.iter().filter(|object| object.kind == "service");
+        services.filter(|object| object.effect != ObjectEffect::Remove).map(|object| &*object.name)
+    }
+
     /// Adds risks. They also become warnings, because older clients only show those.
     #[must_use]
     pub fn with_risks(mut self, risks: Vec<Risk>) -> Self {

@@ -138,6 +138,8 @@ pub struct Rollout {
     pub has_passed_monitor: bool,
     /// When a deployment has last succeeded although its tasks had crashed before; zero if none has.
     pub recovered_at: Timestamp,
+    /// The last spec version whose update does not wait for the members of a set or for migrations.
+    pub stops_anyway_until: u64,
 }
 
 /// The position of a service in the sequence of its stack's deployment. Earlier releases lose it,

@@ -10,6 +10,7 @@ pub mod flags;
 pub mod home;
 pub mod node_checks;
 pub mod node_spec;
+pub mod objections;
 pub mod output;
 pub mod service_logs;
 pub mod upload;

@@ -5,6 +5,7 @@ use types::{ChangePlan, Node, NodeRole, NodeSpec};
 
 use crate::connection::connect::Connection;
 use crate::error::{Error, retry_if_stale};
+use crate::objections::Consent;
 use crate::output;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +61,7 @@ pub async fn set_role(
     connection: &Connection,
     keys: &[String],
     role: NodeRole,
+    consent: Consent,
 ) -> Result<(), Error> {
     let mut errors = vec![];
     for key in keys {
@@ -71,6 +73,10 @@ pub async fn set_role(
         // reports all other errors.
         if let Ok(planned) = plan(connection, key, assign_role).await {
             output::warnings(&planned.risks);
+            if let Err(declined) = consent.obtain(&Vec::from_iter(&planned.objections)).await {
+                errors.push(declined.about(key));
+                continue;
+            }
         }
         match change(connection, key, assign_role).await {
             Ok(UpdateOutcome::Updated) => output::line(match role {

@@ -15,11 +15,14 @@ use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::connection::daemon_address::DaemonAddress;
 use ctl_client::error::Error;
 use ctl_client::node_spec;
+use ctl_client::objections::StopAnyway;
 use ctl_client::output;
 use futures::future::join_all;
 use proto::control::{ListServicesRequest, ListTasksRequest, RebalanceRequest};
 use proto::convert::{NodeView, ServiceView};
 use proto::maintenance::{GetStatusResponse, Installation, RebootRequest};
+use tonic::Code;
+use types::change_plan::{Objection, ObjectionKind};
 use types::node::{Availability, NodeState};
 use types::reboot::{BootId, InvalidRebootLabel, PendingReboot};
 use types::{Node, NodeId, NodeSpec, ServiceId, Task, TaskState};
@@ -48,6 +51,8 @@ pub struct Reboot {
     /// Time limit for each step: for tasks to move, for the reboot, and for services to recover
     #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = types::duration::parse)]
     step_timeout: Duration,
+    #[command(flatten)]
+    objections: StopAnyway,
 }
 
 impl Reboot {
@@ -83,7 +88,13 @@ impl Reboot {
         }
         let connection = swarm.connection().await?;
         for NodeView { node, .. } in &selected {
-            for warning in node_spec::plan(&connection, node.id.as_str(), drain).await?.warnings {
+            let plan = node_spec::plan(&connection, node.id.as_str(), drain).await?;
+            let is_awaited = |warning: &String| {
+                let mut awaited =
+                    plan.objections.iter().filter(|found| found.kind != ObjectionKind::NoNode);
+                !self.objections.stop_anyway && awaited.any(|found| found.reason == *warning)
+            };
+            for warning in plan.warnings.iter().filter(|warning| !is_awaited(warning)) {
                 output::note(format_args!("warning: while {} reboots: {warning}", node.hostname()));
             }
         }
@@ -94,6 +105,7 @@ impl Reboot {
                 node: node.id,
                 line: progress.line(position),
                 timeout: self.step_timeout,
+                stops_anyway: self.objections.stop_anyway,
                 is_own: own_node == Some(node.id),
                 interrupted: interrupted.get(&node.id),
             };
@@ -180,6 +192,7 @@ struct NodeReboot<'a> {
     node: NodeId,
     line: Line<'a>,
     timeout: Duration,
+    stops_anyway: bool,
     /// Whether this command runs on the node.
     is_own: bool,
     /// The label that an earlier command had left when this one started.
@@ -188,7 +201,7 @@ struct NodeReboot<'a> {
 
 impl NodeReboot<'_> {
     async fn run(&self) -> Result<(), Error> {
-        let Self { swarm, node, line, timeout, is_own, interrupted } = *self;
+        let Self { swarm, node, line, timeout, is_own, interrupted, .. } = *self;
         let replicas = swarm.persist(running_replicas).await?;
         let boot_id =
             BootId::new(&retry(timeout, async || swarm.status(node).await).await?.boot_id)
@@ -200,7 +213,8 @@ impl NodeReboot<'_> {
         let has_rebooted =
             pending.as_ref().or(interrupted).is_some_and(|before| before.boot_id != boot_id);
         if !has_rebooted {
-            self.move_tasks_away(&boot_id).await?;
+            let overruled = self.wait_for_objections().await?;
+            self.move_tasks_away(&boot_id, &overruled).await?;
             wait_for_managers(swarm, None).await?;
             if is_own {
                 self.change(restore).await?;
@@ -242,19 +256,53 @@ impl NodeReboot<'_> {
             .map(drop)
     }
 
-    async fn move_tasks_away(&self, boot_id: &BootId) -> Result<(), Error> {
+    /// Waits until no member of a set is down, and no migration runs, that the drain would affect.
+    /// With `--stop-anyway`, returns these objections instead.
+    async fn wait_for_objections(&self) -> Result<Vec<Objection>, Error> {
+        let Self { swarm, node, line, timeout, stops_anyway, .. } = *self;
+        retry(timeout, async || {
+            let key = node.as_str();
+            let plan = swarm
+                .call(async |connection| node_spec::plan(connection, key, drain).await)
+                .await?;
+            let mut objections = plan.objections;
+            objections.retain(|found| found.kind != ObjectionKind::NoNode);
+            let Some(first) = objections.first().filter(|_| !stops_anyway) else {
+                return Ok(objections);
+            };
+            line.show(format!("waiting, because {}", first.reason));
+            Err(Error::Failed(format!(
+                "it was not rebooted, because {}: repeat the command later, or with --stop-anyway",
+                first.reason
+            )))
+        })
+        .await
+    }
+
+    async fn move_tasks_away(
+        &self,
+        boot_id: &BootId,
+        overruled: &[Objection],
+    ) -> Result<(), Error> {
         let Self { swarm, node, line, timeout, .. } = *self;
         line.show("moving its tasks");
         // After earlier reboots, a node can have all replicas of a service. A drain would stop them
         // together, so some of them move first.
         let keys =
             swarm.persist(async |connection| services_only_on(connection, node).await).await?;
-        if !keys.is_empty() {
-            let request = RebalanceRequest { keys, dry_run: false };
-            let moves = swarm
-                .call(async |connection| Ok(connection.control().rebalance(request).await?))
-                .await?
-                .moves;
+        let mut moves = vec![];
+        for key in keys {
+            let request = RebalanceRequest { keys: vec![key], dry_run: false };
+            let rebalance = async |connection: &Connection| {
+                match connection.control().rebalance(request).await {
+                    // A service that cannot move, such as one whose data is here, waits for the node.
+                    Err(status) if status.code() == Code::FailedPrecondition => Ok(vec![]),
+                    result => Ok(result?.moves),
+                }
+            };
+            moves.extend(swarm.call(rebalance).await?);
+        }
+        if !moves.is_empty() {
             retry(timeout, async || {
                 let remaining =
                     swarm.call(async |connection| services_only_on(connection, node).await).await?;
@@ -275,7 +323,15 @@ impl NodeReboot<'_> {
         .await?;
         retry(timeout, async || {
             let tasks = swarm.call(async |connection| tasks_on(connection, node).await).await?;
-            match tasks.iter().find(|task| task.holds_resources() && !task.is_local()) {
+            // The drain keeps the tasks of an overruled migration, and the reboot ends them.
+            let is_kept = |task: &Task| {
+                let mut kept =
+                    overruled.iter().filter(|found| found.kind == ObjectionKind::Migration);
+                task.is_runnable() && kept.any(|found| found.service == task.service_name)
+            };
+            let is_awaited =
+                |task: &&Task| task.holds_resources() && !task.is_local() && !is_kept(task);
+            match tasks.iter().find(is_awaited) {
                 Some(task) => Err(Error::Failed(format!(
                     "task {} does not stop, and the node stays drained",
                     task.name()

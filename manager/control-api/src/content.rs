@@ -288,11 +288,6 @@ impl ControlApi {
             }
         }
         let state = self.state();
-        let changed = updated.iter().filter_map(|id| state.service(*id));
-        warnings.extend(migration::interruptions(
-            &state,
-            changed.filter(|service| !service.is_migration()),
-        ));
         let services = updated.into_iter().filter_map(|id| state.service(id).map(redacted));
         Ok(ContentChanged {
             services: services.collect(),

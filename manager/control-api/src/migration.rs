@@ -142,13 +142,13 @@ pub(crate) fn lockouts(state: &State, migration: &Service) -> Vec<String> {
     last.spec.container.secrets.iter().filter_map(warning).collect()
 }
 
-/// Whether the change of a service replaces or removes tasks.
-pub(crate) fn stops_tasks(old: &Service, new: &Service) -> bool {
-    old.spec.needs_other_tasks(&new.spec) || new.spec.mode.replicas() < old.spec.mode.replicas()
+/// Whether the change of a service removes tasks. Unlike a replacement, that waits for nothing.
+pub(crate) fn removes_tasks(old: &Service, new: &Service) -> bool {
+    new.spec.mode.replicas() < old.spec.mode.replicas()
 }
 
 /// The warnings for the running migrations that lose their own tasks, or those of a dependency.
-/// `stopped` are the services of which the change stops tasks.
+/// `stopped` are the services of which the change removes tasks.
 pub(crate) fn interruptions<'s>(
     state: &'s State,
     stopped: impl IntoIterator<Item = &'s Arc<Service>>,

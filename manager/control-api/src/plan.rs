@@ -10,6 +10,7 @@ mod simulation;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use scheduler::Stops;
 use store::{Action, Kind, Object, ObjectId, ProposeError, State};
 use types::change_plan::{ChangePlan, FieldChange, ObjectEffect, ObjectPlan, TaskEffect, TaskPlan};
 use types::trial::{self, Step};
@@ -63,7 +64,17 @@ impl ControlApi {
                 .map_err(|refusal| Error::from_propose(ProposeError::Refused(refusal)))?;
             let objects = object_plans(&state, &changed, &actions);
             let after = simulation.run();
-            Ok(plan_with_tasks(&state, &after, &changed_services(&actions), objects))
+            let services = changed_services(&actions);
+            let mut plan = plan_with_tasks(&state, &after, &services, objects);
+            let stops = Stops::new(&state, system.now());
+            // A slot that the change removes waits for nothing.
+            let has_successor = |task: &&Task| {
+                after.tasks_in_slot(task.service_id, task.slot).any(|next| next.is_runnable())
+            };
+            let stopped = services.iter().flat_map(|id| stopped_tasks(&state, &after, *id));
+            let replaced = stopped.filter(has_successor);
+            plan.objections = replaced.flat_map(|task| stops.objections(task, None)).collect();
+            Ok(plan)
         })
         .await
     }
@@ -201,6 +212,13 @@ fn plan_with_tasks(
         (name.to_owned(), number, slot.to_owned(), task.effect)
     });
     plan
+}
+
+/// The active tasks of a service that are no longer active `after` a change.
+fn stopped_tasks<'s>(before: &'s State, after: &State, service: ServiceId) -> Vec<&'s Task> {
+    let remaining = active_tasks(after, service);
+    let stopped = active_tasks(before, service).into_values();
+    stopped.filter(|task| !remaining.contains_key(&task.id)).map(|task| &**task).collect()
 }
 
 /// The tasks of a service that are meant to run and have not ended.

@@ -6,6 +6,7 @@ mod one_off;
 mod promote;
 mod rebalance;
 pub(crate) mod settings;
+mod stops;
 mod update;
 mod watch;
 

@@ -247,7 +247,8 @@ impl ControlApi {
                 object.fields.clone_from(&same.fields);
             }
         }
-        Ok(ChangePlan { tasks: simulated.tasks, kept_tasks: simulated.kept_tasks, ..plan })
+        let ChangePlan { tasks, kept_tasks, objections, .. } = simulated;
+        Ok(ChangePlan { tasks, kept_tasks, objections, ..plan })
     }
 }
 

@@ -4,12 +4,13 @@
 
 use std::collections::BTreeSet;
 
-use scheduler::MoveRequest;
+use scheduler::{MoveRequest, Stops};
 use store::State;
 use types::NodeId;
+use types::change_plan::Objection;
 use types::feature_level::VOLUME_MOVE_LEVEL;
 use types::node::NodeState;
-use types::volume::{can_name, is_valid_volume_name};
+use types::volume::is_valid_volume_name;
 use types::volume_move::{MoveReport, VolumeMove};
 
 use crate::{ControlApi, Error, Invalid, key};
@@ -26,6 +27,8 @@ pub struct VolumeMoveView {
     pub report: MoveReport,
     /// Whether the move has switched or is canceled, and all connected nodes have confirmed that.
     pub has_ended: bool,
+    /// The objections to the stop of its tasks, while it still copies.
+    pub objections: Vec<Objection>,
 }
 
 impl ControlApi {
@@ -42,22 +45,9 @@ impl ControlApi {
         from: Option<&str>,
         to: Option<&str>,
     ) -> Result<u64, Error> {
-        if !is_valid_volume_name(volume) {
-            let problem = format!(
-                "{volume:?} is not a valid volume name: only [a-zA-Z0-9][a-zA-Z0-9_.-]* is allowed"
-            );
-            return Err(Invalid::new("Volume", problem).into());
-        }
-        let request =
-            MoveRequest { volume, from: self.optional_node(from)?, to: self.optional_node(to)? };
+        let request = self.move_request(volume, from, to)?;
         let id = self.new_move_id();
-        let plan = || {
-            let state = self.state();
-            scheduler::plan_move(&state, request, id, self.system.now()).map_err(|problem| {
-                let hint = waiting_move_hint(&state, request).unwrap_or_default();
-                Error::Precondition(format!("{problem}{hint}"))
-            })
-        };
+        let plan = || self.planned_move(&self.state(), request, id);
         // A refused request must not raise the feature level.
         let planned_id = plan()?.id;
         if planned_id != id {
@@ -84,21 +74,53 @@ impl ControlApi {
         former_node_warning(&state, id).or_else(|| scheduler::move_warning(&state, id))
     }
 
-    /// The warnings for the running migrations that a move interrupts.
-    #[must_use]
-    pub fn volume_move_interruptions(&self, id: u64) -> Vec<String> {
+    /// The objections to the stops of a move that has not begun.
+    ///
+    /// # Errors
+    /// Fails like [`Self::move_volume`].
+    pub fn plan_volume_move(
+        &self,
+        volume: &str,
+        from: Option<&str>,
+        to: Option<&str>,
+    ) -> Result<Vec<Objection>, Error> {
+        let request = self.move_request(volume, from, to)?;
         let state = self.state();
-        let Some(moving) = state.volume_moves().iter().find(|moving| moving.id == id) else {
-            return vec![];
-        };
-        let stopped = state.services().filter(|service| {
-            let on_source = state
-                .tasks_of_service(service.id)
-                .filter(|task| task.is_runnable() && task.node_id == Some(moving.from));
-            let mut mounts = on_source.flat_map(|task| volumes::named_volumes(&task.spec));
-            mounts.any(|mount| moving.volumes.iter().any(|name| can_name(&mount.source, name)))
-        });
-        crate::migration::interruptions(&state, stopped)
+        let planned = self.planned_move(&state, request, self.new_move_id())?;
+        Ok(self.objections_to_move(&state, &planned))
+    }
+
+    fn objections_to_move(&self, state: &State, moving: &VolumeMove) -> Vec<Objection> {
+        let stops = Stops::new(state, self.system.now());
+        let tasks = scheduler::tasks_to_stop(state, moving).into_iter();
+        tasks.flat_map(|task| stops.objections(task, None)).collect()
+    }
+
+    fn move_request<'v>(
+        &self,
+        volume: &'v str,
+        from: Option<&str>,
+        to: Option<&str>,
+    ) -> Result<MoveRequest<'v>, Error> {
+        if !is_valid_volume_name(volume) {
+            let problem = format!(
+                "{volume:?} is not a valid volume name: only [a-zA-Z0-9][a-zA-Z0-9_.-]* is allowed"
+            );
+            return Err(Invalid::new("Volume", problem).into());
+        }
+        Ok(MoveRequest { volume, from: self.optional_node(from)?, to: self.optional_node(to)? })
+    }
+
+    fn planned_move(
+        &self,
+        state: &State,
+        request: MoveRequest<'_>,
+        id: u64,
+    ) -> Result<VolumeMove, Error> {
+        scheduler::plan_move(state, request, id, self.system.now()).map_err(|problem| {
+            let hint = waiting_move_hint(state, request).unwrap_or_default();
+            Error::Precondition(format!("{problem}{hint}"))
+        })
     }
 
     /// Cancels the move of a volume unless it has switched to the target, and returns its ID.
@@ -137,6 +159,7 @@ impl ControlApi {
         });
         Ok(VolumeMoveView {
             volume_move: moving.clone(),
+            objections: self.objections_to_move(&state, moving),
             from: hostname(moving.from),
             to: hostname(moving.to),
             report: reports.find(|report| report.id == id).cloned().unwrap_or_default(),

@@ -75,7 +75,10 @@ pub(crate) fn eligibility(context: &ServiceContext<'_>, node: &Node) -> Eligibil
 
 /// Stops the tasks of a slot whose node must not run one.
 pub(crate) fn stop(context: &ServiceContext<'_>, slot: &Slot<'_>, plan: &mut ServicePlan<'_>) {
-    plan.add(slot.live().map(|task| context.cancel(slot, task)).collect());
+    let (staying, leaving): (Vec<_>, Vec<_>) =
+        slot.live().partition(|task| context.outlasts_drain(task));
+    plan.awaits_task |= !staying.is_empty();
+    plan.add(leaving.into_iter().map(|task| context.cancel(slot, task)).collect());
 }
 
 #[cfg(test)]

@@ -22,6 +22,7 @@ use crate::service_context::ServiceContext;
 use crate::service_plan::{ServicePlan, SlotKey};
 use crate::slot::{Slot, Slots, has_ended_badly, is_unschedulable};
 use crate::supervise::{Replacement, supervise};
+use crate::turns;
 use crate::update::{self, RunningSince};
 
 /// Whether new tasks of a service without a trial get the working spec. A version that a user has
@@ -194,6 +195,10 @@ impl<'v, 's> Contexts<'v, 's> {
         // Slots without a running task come first.
         due.sort_unstable();
         let free_parallelism = self.held.parallelism().saturating_sub(busy_slots);
-        due.into_iter().take(free_parallelism).map(|(_, key)| key).collect()
+        let has_turn = |key: &SlotKey| {
+            let running = slots[key].live().find(|task| self.held.runs(task));
+            running.is_none_or(|old| turns::take(self.deployed, old, None, plan).is_ok())
+        };
+        due.into_iter().map(|(_, key)| key).filter(has_turn).take(free_parallelism).collect()
     }
 }

@@ -69,6 +69,7 @@ mod stacks;
 mod supervise;
 mod timetable;
 mod trial;
+mod turns;
 mod unreachable;
 mod update;
 mod versions;

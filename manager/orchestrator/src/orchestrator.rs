@@ -36,6 +36,8 @@ pub struct Orchestrator {
     global_services: BTreeSet<ServiceId>,
     /// Services whose update waits until a node could run its next task.
     awaiting_node: BTreeSet<ServiceId>,
+    /// Services with a stop that waits for a task of another service.
+    awaiting_task: BTreeSet<ServiceId>,
     /// Services whose tasks the rebalancer moves. Every change of such a task needs a plan.
     rebalancing: BTreeSet<ServiceId>,
     /// The services that depend on a service, by the lower-case name of that dependency.
@@ -56,6 +58,7 @@ pub struct Orchestrator {
 
 impl Planner for Orchestrator {
     fn observe(&mut self, change: &Change) {
+        self.unchecked.append(&mut self.awaiting_task);
         if can_make_room(change) {
             self.unchecked.extend(std::mem::take(&mut self.awaiting_node));
         }
@@ -150,8 +153,10 @@ impl Orchestrator {
         let now = context.now;
         let mut plan = Plan::default();
         let mut action_groups = Vec::new();
+        let mut stopped = BTreeSet::new();
         for (id, mut scope) in due {
             let mut service_plan = ServicePlan::new(context.ids);
+            service_plan.stopped = stopped;
             let service = state.service(id);
             let is_done = match (service, &scope) {
                 (Some(service), Scope::Slots(keys)) => {
@@ -170,6 +175,10 @@ impl Orchestrator {
             if service_plan.awaits_node {
                 self.awaiting_node.insert(id);
             }
+            if service_plan.awaits_task {
+                self.awaiting_task.insert(id);
+            }
+            stopped = service_plan.stopped;
             action_groups.append(&mut service_plan.groups);
             if let Some(service) = service_plan.service {
                 // This is a separate transaction, because it requires the current version of the

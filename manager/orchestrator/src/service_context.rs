@@ -106,7 +106,12 @@ impl<'s> ServiceContext<'s> {
         let Some(node) = self.node_of(task) else { return task.node_id.is_some() };
         let cannot_start =
             task.status.state < TaskState::Starting && node.status.state == NodeState::Disconnected;
-        cannot_start || !can_keep_tasks(node)
+        cannot_start || !(can_keep_tasks(node) || self.outlasts_drain(task))
+    }
+
+    /// True if the task stays on its drained node until a migration has ended.
+    pub(crate) fn outlasts_drain(&self, task: &Task) -> bool {
+        self.node_of(task).is_some_and(is_drained) && scheduler::awaits_migration(self.state, task)
     }
 
     /// True if nothing forces the task to be replaced, apart from an update.
@@ -120,12 +125,10 @@ impl<'s> ServiceContext<'s> {
     /// True if the task still serves on a drained node until its replacement runs. That needs the
     /// order start-first, which permits two tasks at a time, and volumes that stay on the node.
     pub(crate) fn is_draining(&self, task: &Task) -> bool {
-        let is_drained = |node: &Node| {
-            node.status.state != NodeState::Down && node.spec.availability == Availability::Drain
-        };
         self.service.spec.update_config.order == UpdateOrder::StartFirst
             && task.status.state == TaskState::Running
             && self.node_of(task).is_some_and(is_drained)
+            && !self.outlasts_drain(task)
             && !volumes::is_evicted(self.state, task)
     }
 
@@ -232,6 +235,10 @@ impl<'s> ServiceContext<'s> {
             || (spec.update_config.order == UpdateOrder::StartFirst
                 && old.spec.is_only_behind(&spec.task))
     }
+}
+
+fn is_drained(node: &Node) -> bool {
+    node.status.state != NodeState::Down && node.spec.availability == Availability::Drain
 }
 
 /// True if the node can keep its tasks: it is neither down nor drained.

@@ -1,5 +1,6 @@
 //! A service's plan while it is being built, the template for its new tasks, and keys of slots.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +28,10 @@ pub(crate) struct ServicePlan<'a> {
     pub(crate) service: Option<Service>,
     /// Whether an update waits until a node could run its next task.
     pub(crate) awaits_node: bool,
+    /// Whether a stop waits for a task of another service: a member of its set, or a migration.
+    pub(crate) awaits_task: bool,
+    /// The running tasks that updates replace in this plan, and in those that are stored with it.
+    pub(crate) stopped: BTreeSet<TaskId>,
     /// Timers for processing the service again, even if nothing changes.
     pub(crate) timers: Vec<Timer>,
 }
@@ -156,7 +161,15 @@ impl SlotKey {
 
 impl<'a> ServicePlan<'a> {
     pub(crate) fn new(random: &'a mut dyn RandomSource) -> Self {
-        Self { random, groups: vec![], service: None, awaits_node: false, timers: vec![] }
+        Self {
+            random,
+            groups: vec![],
+            service: None,
+            awaits_node: false,
+            awaits_task: false,
+            stopped: BTreeSet::new(),
+            timers: vec![],
+        }
     }
 
     /// Adds a group of actions that belong together.

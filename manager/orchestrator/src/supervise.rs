@@ -50,6 +50,7 @@ pub(crate) fn supervise(
     if moving::continue_move(context, key, slot, plan) {
         return;
     }
+    plan.awaits_task |= slot.live().any(|task| context.outlasts_drain(task));
     let (draining, staying): (Vec<_>, Vec<_>) =
         slot.live().partition(|task| context.is_draining(task));
     let (on_unreachable_node, reachable): (Vec<_>, Vec<_>) =

@@ -20,6 +20,7 @@ mod progress;
 use std::collections::BTreeSet;
 
 use store::Action;
+use types::change_plan::{Objection, ObjectionKind};
 use types::deployment::{Effect, Event, Outcome, Rollout, Working};
 use types::update::{FailureAction, UpdateCause, UpdateState, UpdateStatus};
 use types::{Service, ServiceSpec, Task, TaskState};
@@ -31,6 +32,7 @@ use crate::service_context::ServiceContext;
 use crate::service_plan::{ServicePlan, SlotKey, set_desired};
 use crate::slot::{Slot, Slots, has_ended_badly};
 use crate::supervise::{Replacement, supervise};
+use crate::turns;
 
 /// Plans the filled slots of a service that is not paused, and the status of its update.
 pub(crate) fn plan(
@@ -105,6 +107,10 @@ fn advance(
         fail_because(context, status, UpdateCause::TaskFailed(failed.id), plan);
         return None;
     }
+    if let Some(member) = turns::failed_member(context).filter(|_| !progress.outdated.is_empty()) {
+        fail_because(context, status, UpdateCause::DependencyFailed(member), plan);
+        return None;
+    }
     if let Some(end) = progress.end(context) {
         if end.completed_at <= context.now {
             store_completion(context, status, &progress, plan);
@@ -157,8 +163,7 @@ fn monitor(
     plan.wake(next.min(end.completed_at));
 }
 
-/// Up to `count` slots to update now, and the reason if the next one has to wait for a node. A task
-/// does not stop for a successor that no node could run in its place.
+/// Up to `count` slots to update now, and the reason if the next one has to wait for its turn.
 fn next_slots(
     context: &ServiceContext<'_>,
     filled: &Slots<'_>,
@@ -173,15 +178,20 @@ fn next_slots(
         if progress.is_retrying && *turn == Turn::Running {
             continue;
         }
-        if let Some(old) = filled[key].live().find(|task| context.runs(task))
-            && !context.awaits_successor(old)
-            && let Some(obstacle) = successors.obstacle(old)
-        {
-            plan.awaits_node = true;
-            return (
-                next,
-                Some(format!("waiting for the successor of {}: {obstacle}", old.name())),
-            );
+        if let Some(old) = filled[key].live().find(|task| context.runs(task)) {
+            let no_node = (!context.awaits_successor(old)).then(|| successors.obstacle(old));
+            if let Err(objection) = turns::take(context, old, no_node.flatten(), plan) {
+                let Objection { kind, reason, .. } = objection;
+                let remark = match kind {
+                    ObjectionKind::NoNode => {
+                        format!("waiting for the successor of {}: {reason}", old.name())
+                    }
+                    ObjectionKind::MemberDown | ObjectionKind::Migration => {
+                        format!("waiting, because {reason}")
+                    }
+                };
+                return (next, Some(remark));
+            }
         }
         next.insert(*key);
     }

@@ -27,6 +27,7 @@ mod rollback;
 mod scheduler;
 mod sources;
 mod spread;
+mod stops;
 mod successors;
 mod waiting;
 
@@ -38,10 +39,11 @@ pub use filter::is_eligible;
 pub use groups::{Unfit, UnfitGroup, unfit_groups};
 pub use moves::{
     MoveRequest, RestoreRequest, VolumeMover, cancel_move, movable_volumes, move_warning,
-    plan_move, plan_restore, unrestored_volumes,
+    plan_move, plan_restore, tasks_to_stop, unrestored_volumes,
 };
 pub use rebalance::{Rebalancer, expected_moves, rebalancing_obstacle};
 pub use rollback::rollback_obstacle;
 pub use scheduler::Scheduler;
 pub use sources::{NoNode, nodes_of_sources};
+pub use stops::{Stops, awaits_migration};
 pub use successors::Successors;

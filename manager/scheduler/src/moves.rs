@@ -25,7 +25,7 @@ mod phases;
 mod restores;
 mod start;
 
-pub use phases::{VolumeMover, cancel_move};
+pub use phases::{VolumeMover, cancel_move, tasks_to_stop};
 pub use restores::{RestoreRequest, plan_restore, unrestored_volumes};
 pub use start::{MoveRequest, movable_volumes, move_warning, plan_move};
 

@@ -30,6 +30,7 @@ mod route_certificates;
 mod routes;
 mod sequence;
 mod service_index;
+mod sets;
 mod state;
 mod store;
 pub mod subnets;

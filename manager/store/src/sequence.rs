@@ -109,6 +109,15 @@ impl State {
         }
     }
 
+    /// Whether an update has replaced all tasks of the service, and their monitor period lasts.
+    pub fn is_monitored(&self, service: &Service) -> bool {
+        matches!(service.update_state(), Some(UpdateState::Updating | UpdateState::RollbackStarted))
+            && !service.stage().is_held()
+            && service.trial.is_none()
+            && !service.rollout().has_passed_monitor
+            && !self.is_being_updated(service)
+    }
+
     /// Whether an update of the service is due, runs or is monitored. A trial does not count: it can
     /// last for days, and the stable tasks serve meanwhile. Neither does a longer watch.
     fn is_being_deployed(&self, service: &Service) -> bool {

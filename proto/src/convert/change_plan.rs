@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use types::change_plan::{ChangePlan, FieldChange, ObjectEffect, ObjectPlan, TaskEffect, TaskPlan};
+use types::change_plan::{
+    ChangePlan, FieldChange, ObjectEffect, ObjectPlan, Objection, ObjectionKind, TaskEffect,
+    TaskPlan,
+};
 use types::risk::{Risk, RiskKind};
 
 use super::Field;
@@ -12,6 +15,7 @@ use crate::{ConvertError, control};
 enums! {
     ObjectEffect = control::ObjectEffect { Keep, Create, Update, Remove }
     TaskEffect = control::TaskEffect { Stop, Start, Wait }
+    ObjectionKind = control::ObjectionKind { MemberDown, Migration, NoNode }
 }
 
 crate::same_variants! {
@@ -34,8 +38,10 @@ impl Field<i32> for RiskKind {
 
 // Absent messages decode as their `default` value. `volume_nodes` is sent beside the plan.
 messages! {
-    default ChangePlan = control::ChangePlan { objects, tasks, kept_tasks, warnings, risks, target }
-        + volume_nodes: BTreeMap {}
+    default ChangePlan = control::ChangePlan {
+        objects, tasks, kept_tasks, warnings, risks, objections, target
+    } + volume_nodes: BTreeMap {}
+    required Objection = control::Objection { kind, service, reason }
     required Risk = control::Risk { kind, service, subject, nodes, problem, remedy }
     default ObjectPlan = control::ObjectPlan { kind, name, effect, fields }
     default FieldChange = control::FieldChange { field, old, new }

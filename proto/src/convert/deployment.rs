@@ -23,7 +23,7 @@ messages! {
     required Commit = objects::Commit { hash, has_changes }
     required Rollout = objects::Rollout {
         outcome, working, previous_number, has_taken_over, has_touched_data, stage, queued_at,
-        is_migration, queued_index, has_passed_monitor, recovered_at,
+        is_migration, queued_index, has_passed_monitor, recovered_at, stops_anyway_until,
     }
     required DeploymentView = control::DeploymentView {
         number, created_at, user, restores, is_automatic, outcome, changes, trial, is_rejected,

@@ -1,6 +1,7 @@
 //! The responses of the control API as domain types, for its clients. A view is an object together
 //! with data that the manager derives for it.
 
+use types::change_plan::Objection;
 use types::volume_move::{MoveReport, VolumeMove};
 use types::{ChangePlan, Config, Network, Node, Secret, Service, Task};
 
@@ -66,6 +67,8 @@ pub struct MoveView {
     pub to: String,
     pub report: MoveReport,
     pub has_ended: bool,
+    /// The objections to the stop of its tasks, while it still copies.
+    pub objections: Vec<Objection>,
 }
 
 impl TryFrom<control::GetVolumeMoveResponse> for MoveView {
@@ -78,6 +81,11 @@ impl TryFrom<control::GetVolumeMoveResponse> for MoveView {
             to: response.to,
             report: decode_single(response.report)?,
             has_ended: response.has_ended,
+            objections: response
+                .objections
+                .into_iter()
+                .map(Objection::try_from)
+                .collect::<Result<_, _>>()?,
         })
     }
 }

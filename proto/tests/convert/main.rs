@@ -246,6 +246,7 @@ fn service_roundtrips() {
             rollout: Some(Rollout {
                 has_passed_monitor: true,
                 recovered_at: Timestamp(12),
+                stops_anyway_until: 13,
                 outcome: Outcome::Failed,
                 working: Working::Previous,
                 previous_number: 3,

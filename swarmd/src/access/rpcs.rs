@@ -119,6 +119,7 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         in_raft_log(control::REMOVE_SERVICE, WRITE_STACK),
         in_raft_log(control::RUN_JOB, WRITE_STACK),
         in_raft_log(control::PROMOTE, WRITE_STACK),
+        in_raft_log(control::STOP_ANYWAY, WRITE_STACK),
         in_raft_log(control::REBALANCE, WRITE),
         unrecorded(control::LIST_ROUTES, READ_STACK_OR_FORWARDED),
         unrecorded(control::LIST_FAILING_ROUTES, READ_OR_FORWARDED),

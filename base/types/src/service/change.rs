@@ -284,6 +284,7 @@ impl Service {
             is_migration: old_rollout.is_migration,
             has_passed_monitor: false,
             recovered_at: old_rollout.recovered_at,
+            stops_anyway_until: 0,
         });
         changed.deployment = Some(Deployment {
             number: old_deployment.number + 1,

@@ -16,6 +16,13 @@ impl Service {
         self.rollout.is_some_and(|rollout| rollout.is_migration) && self.spec.schedule.is_none()
     }
 
+    /// Whether a user has let the present update continue against the objections to its stops.
+    #[must_use]
+    pub fn stops_anyway(&self) -> bool {
+        let until = self.rollout().stops_anyway_until;
+        until > 0 && self.spec_version.index <= until
+    }
+
     /// The service at another stage. If it is no longer blocked, its pause ends too.
     #[must_use]
     pub fn with_stage(mut self, stage: Stage) -> Self {

@@ -103,6 +103,12 @@ impl UpdateStatus {
         Self { message, ..self }
     }
 
+    /// The part of the message that says for what the update waits.
+    #[must_use]
+    pub fn remark(&self) -> Option<&str> {
+        self.message.strip_prefix(&self.headline())?.strip_prefix("; ")
+    }
+
     /// The start of the message, except during the steps of a trial. Managers of earlier releases
     /// only store this text and not the cause, so it must not change.
     #[must_use]

@@ -53,6 +53,10 @@ pub fn objects_text(plan: &ChangePlan) -> String {
     for warning in &plan.warnings {
         push_line(&mut page, format!("warning: {warning}"));
     }
+    // The warnings in the plan of a node repeat its objections.
+    for objection in plan.objections.iter().filter(|found| !plan.warnings.contains(&found.reason)) {
+        push_line(&mut page, format!("{} waits while {}", objection.service, objection.reason));
+    }
     for object in &plan.objects {
         push_object(&mut page, object);
     }

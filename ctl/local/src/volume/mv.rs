@@ -6,11 +6,13 @@ use std::time::Duration;
 use clap::Args;
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
+use ctl_client::objections::Consent;
 use ctl_client::output::progress::Progress;
 use ctl_client::output::{self, human};
 use proto::control::{GetVolumeMoveRequest, ListNeededVolumesRequest, MoveVolumeRequest};
 use proto::convert::MoveView;
 use tokio::time::Instant;
+use types::change_plan::{Objection, ObjectionKind};
 use types::volume::old_copy_name;
 use types::volume_move::{MovePhase, MoveStep};
 
@@ -40,6 +42,8 @@ pub struct Move {
     /// Cancel its move, so that it stays on its node
     #[arg(long, conflicts_with = "to")]
     cancel: bool,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 impl Move {
@@ -56,11 +60,18 @@ impl Move {
             from: from.unwrap_or_default().to_owned(),
             to: self.to.unwrap_or_default(),
             cancel: self.cancel,
+            dry_run: false,
         };
         if self.cancel {
             connection.control().move_volume(request).await?;
             return Ok(output::line(&self.name)?);
         }
+        let dry_run = MoveVolumeRequest { dry_run: true, ..request.clone() };
+        let found = connection.control().move_volume(dry_run).await?.objections.into_iter();
+        let objections = found.map(Objection::try_from).collect::<Result<Vec<_>, _>>()?;
+        // The move itself waits for migrations.
+        let members = objections.iter().filter(|found| found.kind == ObjectionKind::MemberDown);
+        self.consent.obtain(&Vec::from_iter(members)).await?;
         let moved = move_volume(&connection, request, &mut BTreeSet::new()).await?;
         Ok(moved.iter().try_for_each(output::line)?)
     }
@@ -88,7 +99,7 @@ pub async fn empty_node(connection: &Connection, node: &str) -> Result<BTreeSet<
         tried.insert(volume.clone());
         // With an empty `to`, the managers select the target node.
         let request =
-            MoveVolumeRequest { volume, from: node.to_owned(), to: String::new(), cancel: false };
+            MoveVolumeRequest { volume, from: node.to_owned(), ..MoveVolumeRequest::default() };
         match move_volume(connection, request, &mut tried).await {
             Ok(_) => {}
             Err(interrupted @ Error::Interrupted(_)) => return Err(interrupted),
@@ -173,7 +184,8 @@ pub async fn wait(connection: &Connection, id: u64) -> Result<MoveView, Error> {
 }
 
 fn describe(view: MoveView) -> String {
-    let MoveView { volume_move, to, report, .. } = view;
+    let MoveView { volume_move, to, report, objections, .. } = view;
+    let migration = objections.iter().find(|found| found.kind == ObjectionKind::Migration);
     let activity = match volume_move.phase {
         MovePhase::Copying
             if volume_move.restore.is_some()
@@ -183,9 +195,10 @@ fn describe(view: MoveView) -> String {
             "verifying".to_owned()
         }
         MovePhase::Stopping if volume_move.restore.is_some() => "stopping tasks".to_owned(),
-        MovePhase::Copying if report.step == MoveStep::CaughtUp => {
-            "waiting for the images of its tasks".to_owned()
-        }
+        MovePhase::Copying if report.step == MoveStep::CaughtUp => migration
+            .map_or("waiting for the images of its tasks".to_owned(), |objection| {
+                format!("waiting, because {}", objection.reason)
+            }),
         MovePhase::Copying if report.total_bytes == 0 => "preparing".to_owned(),
         // The total is the size at the start, so anything beyond it has changed since then.
         MovePhase::Copying if report.copied_bytes > report.total_bytes => {

@@ -9,6 +9,7 @@ use ctl_client::error::{Error, retry_if_stale};
 use ctl_client::flags::filter::checked;
 use ctl_client::flags::list::{ListFlags, help};
 use ctl_client::flags::parse::key_value;
+use ctl_client::objections::StopAnyway;
 use ctl_client::output;
 use ctl_client::output::format::Format;
 use proto::control::{Filter as WireFilter, ServiceSelection};
@@ -199,6 +200,8 @@ pub(crate) struct Update {
     #[command(flatten)]
     restart: RestartFlags,
     #[command(flatten)]
+    objections: StopAnyway,
+    #[command(flatten)]
     wait: WaitFlags,
 }
 
@@ -224,6 +227,7 @@ impl Update {
             Id::update(&connection, &content, data.clone(), self.restart.selection()).await
         })
         .await?;
+        self.objections.apply(&connection, services.iter().map(|user| user.id.as_str())).await?;
         output::line(&self.key)?;
         if data.is_some() {
             crate::commands::route::warn_of_old_passwords(&connection, &stored.spec.name).await;

@@ -54,7 +54,8 @@ async fn watch(connection: &Connection, key: &str) -> Result<(), Error> {
 }
 
 fn progress(key: &str, active: &[&Task]) -> String {
-    // A task that is still meant to run stays on the node until its replacement runs.
+    // A task that is still meant to run stays on the node until its replacement runs, or a
+    // migration ends.
     let (waiting, stopping): (Vec<_>, Vec<_>) = active.iter().partition(|task| task.is_runnable());
     if active.is_empty() {
         return format!("node {key} is drained");
@@ -68,7 +69,11 @@ fn progress(key: &str, active: &[&Task]) -> String {
     };
     let mut parts = vec![];
     if !waiting.is_empty() {
-        parts.push(format!("{} until replacements run ({})", waiting.len(), names(&waiting)));
+        parts.push(format!(
+            "{} until replacements run or migrations end ({})",
+            waiting.len(),
+            names(&waiting)
+        ));
     }
     if !stopping.is_empty() {
         parts.push(format!("{} stopping ({})", stopping.len(), names(&stopping)));
@@ -98,7 +103,7 @@ mod tests {
         assert_eq!(
             progress("n1", &tasks.iter().collect::<Vec<_>>()),
             format!(
-                "node n1 has 3 tasks: 1 until replacements run ({first}), 2 stopping ({second}, {third})"
+                "node n1 has 3 tasks: 1 until replacements run or migrations end ({first}), 2 stopping ({second}, {third})"
             )
         );
         assert_eq!(progress("n1", &[]), "node n1 is drained");

@@ -9,12 +9,14 @@ use ctl_client::flags::membership::{AvailabilityFlag, RoleFlag};
 use ctl_client::flags::parse::key_value;
 use ctl_client::flags::wait_timeout::WaitTimeout;
 use ctl_client::node_spec;
+use ctl_client::objections::Consent;
 use ctl_client::output;
 use ctl_client::output::change_plan::PlanFlags;
 use ctl_local::volume::mv::{empty_node as move_volumes_away, needed_volumes};
-use types::NodeSpec;
+use types::change_plan::{Objection, ObjectionKind};
 use types::node::NodeVolume;
 use types::volume::is_old_copy_name;
+use types::{ChangePlan, NodeSpec};
 
 use super::drain;
 
@@ -54,6 +56,8 @@ pub(crate) struct Update {
     label_rm: Vec<String>,
     #[command(flatten)]
     plan: PlanFlags,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 impl Update {
@@ -83,35 +87,52 @@ impl Update {
         let mut moved_volumes = BTreeSet::new();
         if self.move_volumes {
             // Planning validates the change, so that an invalid one moves no volume.
-            node_spec::plan(&connection, &self.node, apply).await?;
+            let plan = node_spec::plan(&connection, &self.node, apply).await?;
+            self.ask(&plan, &[ObjectionKind::MemberDown]).await?;
             // The volumes move before the drain: services keep running during the copy, and can
             // start on this node again if a move fails.
             moved_volumes = move_volumes_away(&connection, &self.node).await?;
         }
-        // The plan only provides warnings. Older managers cannot plan, so a failure must not
-        // prevent the change.
-        let mut warnings = match node_spec::plan(&connection, &self.node, apply).await {
-            Ok(plan) => plan.warnings,
-            Err(error) if is_drain => {
-                vec![format!("failed to check which services stay down: {error}")]
+        // Older managers cannot plan, so a failure must not prevent the change.
+        let plan = node_spec::plan(&connection, &self.node, apply).await.unwrap_or_else(|error| {
+            let warning =
+                is_drain.then(|| format!("failed to check which services stay down: {error}"));
+            ChangePlan { warnings: Vec::from_iter(warning), ..ChangePlan::default() }
+        });
+        let kinds: &[_] = match (is_drain, self.move_volumes) {
+            (true, true) => &[ObjectionKind::NoNode],
+            (true, false) => &[ObjectionKind::MemberDown, ObjectionKind::NoNode],
+            (false, _) => {
+                &[ObjectionKind::MemberDown, ObjectionKind::Migration, ObjectionKind::NoNode]
             }
-            Err(_) => vec![],
         };
+        // An error gives no hint: older managers refuse this query, and cannot move volumes.
+        let could_move = is_drain
+            && !self.move_volumes
+            && !plan.warnings.is_empty()
+            && needed_volumes(&connection, &self.node).await.is_ok_and(|names| !names.is_empty());
+        let hint = "to move the volumes of services, repeat the command with --move-volumes";
+        let advice = could_move.then(|| {
+            Error::Advice("With --move-volumes, services take their volumes along.".to_owned())
+        });
+        if let Err(declined) = self.ask(&plan, kinds).await {
+            return Error::join([declined].into_iter().chain(advice).collect());
+        }
         node_spec::change(&connection, &self.node, apply).await?;
+        for Objection { kind, reason, .. } in &plan.objections {
+            if is_drain && *kind == ObjectionKind::Migration {
+                output::note(format!("The drain waits while {reason}."));
+            }
+        }
+        let mut warnings = plan.warnings;
+        warnings.retain(|warning| plan.objections.iter().all(|found| found.reason != *warning));
+        warnings.extend(could_move.then(|| hint.to_owned()));
         if self.move_volumes {
             // A task can have created another volume on the node during the first moves.
             moved_volumes.extend(move_volumes_away(&connection, &self.node).await?);
             let description = node_spec::read(&connection, &self.node).await?.description;
             let volumes = description.unwrap_or_default().volumes;
             warnings.extend(volumes_warning(&self.node, &volumes, &moved_volumes));
-        } else if is_drain && !warnings.is_empty() {
-            // An error gives no hint: older managers refuse this query, and cannot move volumes.
-            let needed = needed_volumes(&connection, &self.node).await;
-            if needed.is_ok_and(|volumes| !volumes.is_empty()) {
-                let hint =
-                    "to move the volumes of services, repeat the command with --move-volumes";
-                warnings.push(hint.to_owned());
-            }
         }
         output::line(&self.node)?;
         for warning in warnings {
@@ -123,6 +144,11 @@ impl Update {
             self.timeout.limit(wait, &progress_command).await?;
         }
         Ok(())
+    }
+
+    async fn ask(&self, plan: &ChangePlan, kinds: &[ObjectionKind]) -> Result<(), Error> {
+        let objections = plan.objections.iter().filter(|found| kinds.contains(&found.kind));
+        self.consent.obtain(&Vec::from_iter(objections)).await
     }
 
     fn apply(&self, spec: &mut NodeSpec) -> Result<(), Error> {

@@ -167,6 +167,12 @@ impl Report {
             .then_some(", watched until their first regular health check")
     }
 
+    /// For what a rolling update waits.
+    pub(crate) fn update_remark(&self) -> Option<&str> {
+        let service = &self.progress.service;
+        service.update_status.as_ref().filter(|_| !service.is_paused())?.remark()
+    }
+
     pub(crate) fn update_message(&self) -> &str {
         self.progress.service.update_status.as_ref().map_or("", |status| &status.message)
     }

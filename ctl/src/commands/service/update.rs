@@ -13,6 +13,7 @@ use ctl_client::flags::parse::port::ports;
 use ctl_client::flags::parse::ulimit::ulimit;
 use ctl_client::flags::parse::volume::volume;
 use ctl_client::flags::parse::{env, key_value, placement_preference};
+use ctl_client::objections::StopAnyway;
 use ctl_client::output;
 use ctl_client::output::change_plan::PlanFlags;
 use proto::control::GetNetworkRequest;
@@ -161,12 +162,14 @@ pub(crate) struct Update {
     plan: PlanFlags,
     #[command(flatten, next_help_heading = None::<&str>)]
     wait: WaitFlags,
+    #[command(flatten, next_help_heading = None::<&str>)]
+    objections: StopAnyway,
 }
 
 /// Rejects changes together with `--rollback`, because they would have no effect.
 fn conflict_with_rollback(flag: clap::Arg) -> clap::Arg {
     match flag.get_id().as_str() {
-        "service" | "rollback" | "plan" | "format" | "detach" | "quiet" => flag,
+        "service" | "rollback" | "plan" | "format" | "detach" | "quiet" | "stop_anyway" => flag,
         _ => flag.conflicts_with("rollback"),
     }
 }
@@ -195,6 +198,7 @@ impl Update {
         }
         let service =
             update_spec::write(&connection, &self.service, &update, self.image_flags).await?;
+        self.objections.apply(&connection, [service.id.as_str()]).await?;
         output::line(&self.service)?;
         self.wait.wait(&connection, &service, operation).await
     }

@@ -429,6 +429,9 @@ fn summary(report: &Report) -> Vec<String> {
         0 => headline,
         count => format!("{headline}, {count} stopping"),
     }];
+    if progress.reasons().is_empty() && progress.service.open_trial().is_none() {
+        lines.extend(report.update_remark().map(|remark| format!("  {remark}")));
+    }
     let reasons = progress.reasons().into_iter().take(REASONS_SHOWN_MAX);
     lines.extend(reasons.map(|(stage, reason)| format!("  {}", labeled(stage, reason))));
     lines

@@ -3,14 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use scheduler::Stops;
 use store::{Action, ProposeError, State};
+use types::change_plan::ObjectionKind;
 use types::container_spec::MountKind;
-use types::node::NodeState;
+use types::node::{Availability, NodeState};
 use types::{ChangePlan, Node, NodeId, Service, ServiceId};
 
 use super::simulation::Simulation;
-use super::{active_tasks, object_plans, plan_with_tasks};
-use crate::{ControlApi, Error, migration};
+use super::{active_tasks, object_plans, plan_with_tasks, stopped_tasks};
+use crate::{ControlApi, Error};
 
 impl ControlApi {
     /// Returns what the leader would do after this change of a node in `state`.
@@ -30,7 +32,11 @@ impl ControlApi {
                 simulation.include(service);
             }
             let proxy_warning = last_proxy_warning(&state, &node);
-            let actions = [Action::Update(node.into())];
+            if node.spec.availability == Availability::Drain {
+                simulation.end_migrations();
+            }
+            // Constraints see the role, which follows the spec a moment later.
+            let actions = [Action::Update(Node { role: node.spec.role, ..node }.into())];
             let changed = simulation
                 .begin(&actions)
                 .map_err(|refusal| Error::from_propose(ProposeError::Refused(refusal)))?;
@@ -44,14 +50,20 @@ impl ControlApi {
                 node_services.map(|service| (service.id, service)).collect();
             let mut plan =
                 plan_with_tasks(&state, &after, &services.keys().copied().collect(), objects);
+            let stops = Stops::new(&state, system.now());
+            let mut objections = BTreeSet::new();
             for service in services.values() {
-                plan.warnings.extend(outages(&state, &after, service, id));
+                let outages = outages(&state, &after, service, id);
+                let stopped = stopped_tasks(&state, &after, service.id);
+                for task in stopped.into_iter().filter(|task| task.node_id == Some(id)) {
+                    objections.extend(stops.objections(task, outages.first().cloned()));
+                }
+                plan.warnings.extend(outages);
             }
-            let stopped = services.values().copied().filter(|service| {
-                let remaining = active_tasks(&after, service.id);
-                active_tasks(&state, service.id).keys().any(|task| !remaining.contains_key(task))
-            });
-            plan.warnings.extend(migration::interruptions(&state, stopped));
+            plan.objections = objections.into_iter().collect();
+            // Older clients only show the warnings.
+            let others = plan.objections.iter().filter(|found| found.kind != ObjectionKind::NoNode);
+            plan.warnings.extend(others.map(|objection| objection.reason.clone()));
             plan.warnings.extend(proxy_warning);
             plan.warnings.sort_unstable();
             Ok(plan.with_risks(risks))

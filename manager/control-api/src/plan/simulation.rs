@@ -8,9 +8,9 @@ use allocator::Allocator;
 use orchestrator::{Enforcer, Orchestrator, Results};
 use scheduler::Scheduler;
 use store::{Action, Change, Object, PlanContext, Planner, Refusal, State, Transaction};
+use types::deployment::Rollout;
 use types::id::RandomSource;
 use types::node::NodeState;
-use types::service::ServiceMode;
 use types::trial::TrialState;
 use types::{Service, ServiceId, Task, TaskState, TaskStatus, Timestamp, Version};
 
@@ -88,6 +88,15 @@ impl<'a> Simulation<'a> {
     pub(super) fn include(&mut self, service: &Arc<Service>) {
         let unchanged = || Some(Object::Service(service.clone()));
         self.observe(&Change { old: unchanged(), new: unchanged() });
+    }
+
+    /// Lets the migrations end that are running now.
+    pub(super) fn end_migrations(&mut self) {
+        let state = self.state.clone();
+        for service in state.services().filter(|other| !state.migrating_tasks(other).is_empty()) {
+            self.awaited.insert(service.id);
+            self.include(service);
+        }
     }
 
     /// Runs until nothing changes, and returns the last state.
@@ -203,12 +212,13 @@ fn next_version(state: &State) -> Version {
     Version { index }
 }
 
-/// The same action, with a parallelism that limits the steps of updates.
+/// The same action, with a parallelism that limits the steps of updates. These do not wait for
+/// objections, which the plan lists instead.
 fn with_few_steps(action: Action) -> Action {
     let Action::Update(Object::Service(service)) = &action else { return action };
-    let ServiceMode::Replicated { replicas } = service.spec.mode else { return action };
-    let at_once = replicas.div_ceil(UPDATE_STEPS_MAX);
+    let at_once = service.spec.mode.replicas().unwrap_or(0).div_ceil(UPDATE_STEPS_MAX);
     let mut service = Service::clone(service);
+    service.rollout = Some(Rollout { stops_anyway_until: u64::MAX, ..service.rollout() });
     for config in [&mut service.spec.update_config, &mut service.spec.rollback_config] {
         // A parallelism of 0 already updates all tasks at once.
         if config.parallelism > 0 {

@@ -138,7 +138,7 @@ impl ControlApi {
         warnings.extend(trial_warning(stored, &changed));
         warnings.extend(crate::backup::omission_warning(Some(&stored.spec), &changed.spec));
         warnings.extend(files_warning(&state, &stored.spec, &changed.spec));
-        if stored.job_status != changed.job_status || migration::stops_tasks(stored, &changed) {
+        if stored.job_status != changed.job_status || migration::removes_tasks(stored, &changed) {
             warnings.extend(migration::interruptions(&state, [stored]));
         }
         // The user has changed the number of replicas, but that of the autoscaler was kept.
@@ -167,7 +167,7 @@ impl ControlApi {
         if changed.is_migration() {
             warnings.push(migration::skipping_warning(state, &changed));
             warnings.extend(migration::withdrawal_warning(state, &changed));
-        } else if migration::stops_tasks(stored, &changed) {
+        } else if migration::removes_tasks(stored, &changed) {
             warnings.extend(migration::interruptions(state, state.service(stored.id)));
         }
         warnings.extend(validate::warnings(&changed.spec));

@@ -64,11 +64,11 @@ pub(super) fn skip(draft: &mut Draft<'_>) {
     }
 }
 
-/// Warns of the running migrations that the draft removes, or whose dependencies it restarts.
+/// Warns of the running migrations that the draft removes, or whose dependencies it removes.
 pub(super) fn warn_of_interruptions(draft: &mut Draft<'_>) {
     let loses_tasks = |old: &Service| {
         let new = draft.state.service(old.id);
-        new.is_none_or(|new| !old.is_migration() && migration::stops_tasks(old, new))
+        new.is_none_or(|new| !old.is_migration() && migration::removes_tasks(old, new))
     };
     let visible = draft.api.state();
     let stopped = visible.services_of_stack(&draft.stack).filter(|old| loses_tasks(old));

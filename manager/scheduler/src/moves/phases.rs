@@ -18,6 +18,7 @@ use volumes::{
 use super::imports::import_move;
 use super::start::{Bundle, MoveRequest};
 use super::{migrations, restores};
+use crate::stops::awaits_migration;
 
 /// Time for which clients can read the result of a move.
 const RESULT_KEPT: Duration = Duration::from_secs(600);
@@ -246,15 +247,35 @@ fn begin_stop(state: &State, moving: &mut VolumeMove, now: Timestamp) -> Result<
         let name = target.hostname();
         return Err(format!("node {name} has not received image {image}: its log has the reason"));
     }
-    moving.phase = MovePhase::Stopping;
-    moving.tasks = tasks_with_volumes(state, source, &moving.volumes);
+    let tasks = tasks_of_bundle(state, source, &bundle);
+    // The copy follows the changes for as long as a migration makes them.
+    if !tasks.iter().filter_map(|id| state.task(*id)).any(|task| awaits_migration(state, task)) {
+        moving.phase = MovePhase::Stopping;
+        moving.tasks = tasks;
+    }
+    Ok(())
+}
+
+/// The tasks that a move will stop once it has copied the volumes. It is empty after that moment.
+#[must_use]
+pub fn tasks_to_stop<'s>(state: &'s State, moving: &VolumeMove) -> Vec<&'s Task> {
+    let is_copying = moving.phase == MovePhase::Copying && moving.restore.is_none();
+    let Some(source) = state.node(moving.from).filter(|_| is_copying) else { return vec![] };
+    // The same error cancels the move, which then stops nothing.
+    let Ok(bundle) = unchanged_bundle(state, source, moving) else { return vec![] };
+    let tasks = tasks_of_bundle(state, source, &bundle).into_iter();
+    tasks.filter_map(|id| Some(&**state.task(id)?)).collect()
+}
+
+fn tasks_of_bundle(state: &State, source: &Node, bundle: &Bundle<'_>) -> BTreeSet<TaskId> {
+    let mut tasks = tasks_with_volumes(state, source, &bundle.volumes);
     let followers = state.tasks_on_node(source.id).filter(|task| {
         bundle.companions.contains(&task.service_id)
             && task.holds_resources()
             && task.job_iteration.is_none()
     });
-    moving.tasks.extend(followers.map(|task| task.id));
-    Ok(())
+    tasks.extend(followers.map(|task| task.id));
+    tasks
 }
 
 /// Makes the copy on the target the valid one when it is verified and all tasks have ended. An

@@ -68,6 +68,8 @@ fn obstacle(report: &Report) -> Option<String> {
         Some(format!("{}, {prefix}{reason}", task_counts(report)))
     } else if is_held {
         Some("waiting for its turn".to_owned())
+    } else if let Some(remark) = report.update_remark() {
+        Some(remark.to_owned())
     } else {
         report.longer_watch_remark().map(|remark| task_counts(report) + remark)
     }

@@ -1,0 +1,61 @@
+//! The reactions of commands to the objections that the managers have to the stop of a task.
+
+use std::io::{self, IsTerminal as _};
+
+use clap::Args;
+use proto::control::StopAnywayRequest;
+use tonic::Code;
+use types::change_plan::Objection;
+
+use crate::connection::connect::Connection;
+use crate::error::Error;
+use crate::output;
+
+/// The option of the commands that wait for objections to end.
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub struct StopAnyway {
+    /// Stop tasks although another member of their set is down, or a migration runs
+    #[arg(long)]
+    pub stop_anyway: bool,
+}
+
+impl StopAnyway {
+    /// With the option, ends the wait of these services' present updates.
+    pub async fn apply(
+        self,
+        connection: &Connection,
+        services: impl IntoIterator<Item = &str>,
+    ) -> Result<(), Error> {
+        if !self.stop_anyway {
+            return Ok(());
+        }
+        let keys = services.into_iter().map(str::to_owned).collect();
+        match connection.control().stop_anyway(StopAnywayRequest { keys }).await {
+            // The updates of older managers do not wait.
+            Err(status) if status.code() != Code::Unimplemented => Err(status.into()),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+}
+
+/// The option of the commands that ask about objections.
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub struct Consent {
+    /// Do not ask if a service would stay down, or a set would lose a further member
+    #[arg(short, long)]
+    pub yes: bool,
+}
+
+impl Consent {
+    /// Prints the objections. On a terminal, it then asks, and fails unless the user agrees.
+    pub async fn obtain(self, objections: &[&Objection]) -> Result<(), Error> {
+        for objection in objections {
+            output::note(format!("warning: {}", objection.reason));
+        }
+        let asks = !objections.is_empty() && !self.yes && io::stdin().is_terminal();
+        if asks && !output::confirm_or_recommend("This stops these tasks.", "--yes").await? {
+            return Err(Error::Failed("nothing was changed".to_owned()));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,142 @@
+//! The one decision whether a task may stop on purpose. Updates, new secrets, drains, reboots, moves
+//! and changes of roles and labels all ask [`Stops::objections`], and differ in their reaction:
+//!
+//! ```text
+//!                       a member is down   a migration runs   no node
+//! update, new secret    waits              waits              waits
+//! reboot                waits              waits              warns
+//! drain, move           asks               waits              asks
+//! role, label           asks               asks               asks
+//! ```
+//!
+//! A task that is down itself may always stop. See [`State::set_of`] for sets and their members.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use store::State;
+use types::change_plan::{Objection, ObjectionKind};
+use types::dependency::DependencyCondition;
+use types::node::NodeState;
+use types::{Service, Task, TaskId, TaskState, Timestamp};
+
+/// A program that keeps crashing also runs for a moment, so after a crash, it is only up again
+/// after this time.
+const RECOVERY_TIME: Duration = Duration::from_secs(15);
+
+/// The decisions about stops in one state.
+#[derive(Debug)]
+pub struct Stops<'s> {
+    state: &'s State,
+    now: Timestamp,
+    /// The tasks whose stop is decided, but not stored yet.
+    decided: &'s BTreeSet<TaskId>,
+}
+
+impl<'s> Stops<'s> {
+    #[must_use]
+    pub fn new(state: &'s State, now: Timestamp) -> Self {
+        static NONE: BTreeSet<TaskId> = BTreeSet::new();
+        Self { state, now, decided: &NONE }
+    }
+
+    /// The decisions that follow the stop of these tasks.
+    #[must_use]
+    pub fn after(self, decided: &'s BTreeSet<TaskId>) -> Self {
+        Self { decided, ..self }
+    }
+
+    /// The reasons why a task should keep running. Whether its service would have a node depends on
+    /// the change, so the caller finds that out, and passes the sentence that says why it would not.
+    #[must_use]
+    pub fn objections(&self, task: &Task, no_node: Option<String>) -> Vec<Objection> {
+        let Some(service) = self.state.service(task.service_id) else { return vec![] };
+        let found = [
+            (ObjectionKind::MemberDown, self.missing_member(service, task)),
+            (ObjectionKind::Migration, running_migration(self.state, service, task)),
+            (ObjectionKind::NoNode, no_node),
+        ];
+        let objection = |(kind, reason): (_, Option<String>)| {
+            Some(Objection { kind, service: service.spec.name.clone(), reason: reason? })
+        };
+        found.into_iter().filter_map(objection).collect()
+    }
+
+    /// The next time at which a member of a service's set is up although no task changes.
+    #[must_use]
+    pub fn review_at(&self, service: &Service) -> Option<Timestamp> {
+        let set = self.state.set_of(service);
+        let tasks = set.iter().flat_map(|member| self.state.tasks_of_service(member.id));
+        tasks.filter_map(|task| self.up_since(task)).filter(|since| *since > self.now).min()
+    }
+
+    fn missing_member(&self, service: &Service, task: &Task) -> Option<String> {
+        if !self.is_up(task) {
+            return None;
+        }
+        let name = task.name();
+        self.state.set_of(service).into_iter().find_map(|member| {
+            if let Some(down) = self.first_down(member) {
+                return Some(format!("{down} is down, and is in one set with {name}"));
+            }
+            // Slots of one service follow each other as its `update_config` says.
+            let is_unproven = member.id != service.id && self.state.is_monitored(member);
+            let other = &member.spec.name;
+            is_unproven.then(|| format!("{other} has just started, and is in one set with {name}"))
+        })
+    }
+
+    /// The name of the first slot of a service that has no task which is up.
+    fn first_down(&self, service: &Service) -> Option<String> {
+        let tasks = || self.state.tasks_of_service(service.id);
+        let up = BTreeSet::from_iter(tasks().filter(|task| self.is_up(task)).map(|task| task.slot));
+        if up.len() as u64 >= service.spec.mode.replicas()? {
+            return None;
+        }
+        let down = tasks().find(|task| task.is_runnable() && !up.contains(&task.slot));
+        Some(down.map_or_else(|| service.spec.name.clone(), |task| task.name()))
+    }
+
+    fn is_up(&self, task: &Task) -> bool {
+        self.up_since(task).is_some_and(|since| since <= self.now)
+    }
+
+    fn up_since(&self, task: &Task) -> Option<Timestamp> {
+        let status = &self.state.node(task.node_id?)?.status;
+        // After an election, nodes are unknown until they connect, and their tasks keep running.
+        let is_present =
+            matches!(status.state, NodeState::Ready | NodeState::Unknown) && !status.is_unreachable;
+        let runs = task.status.state == TaskState::Running
+            && task.is_runnable()
+            && !self.decided.contains(&task.id)
+            && !volumes::is_evicted(self.state, task);
+        let wait = if task.quick_failures > 0 { RECOVERY_TIME } else { Duration::ZERO };
+        (is_present && runs).then(|| task.status.applied_at.unless_ahead(self.now).plus(wait))
+    }
+}
+
+/// Says that a task is a migration at work, or serves one, as its database does.
+fn running_migration(state: &State, service: &Service, task: &Task) -> Option<String> {
+    if state.migrating_tasks(service).iter().any(|running| running.id == task.id) {
+        return Some(format!("the migration {} is running", task.name()));
+    }
+    let name = &service.spec.name;
+    let needs_task = |dependent: &Service| {
+        dependent.spec.depends_on.iter().any(|dependency| {
+            dependency.service.eq_ignore_ascii_case(name)
+                && dependency.condition != DependencyCondition::Completed
+        })
+    };
+    let dependents = state.dependents(name).filter(|dependent| needs_task(dependent));
+    let migration = dependents.flat_map(|dependent| state.migrating_tasks(dependent)).next()?;
+    (task.status.state == TaskState::Running).then(|| {
+        format!("the migration {} is running, and needs {}", migration.name(), task.name())
+    })
+}
+
+/// Whether a task keeps running on a drained node, or on the source of a move, until a migration ends.
+#[must_use]
+pub fn awaits_migration(state: &State, task: &Task) -> bool {
+    let service = state.service(task.service_id);
+    service.is_some_and(|service| running_migration(state, service, task).is_some())
+}

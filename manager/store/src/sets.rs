@@ -58,7 +58,7 @@ fn slots(service: &Service) -> u64 {
 /// that build the same files get different names for the same image.
 fn is_same_program(left: &ServiceSpec, right: &ServiceSpec) -> bool {
     let [left, right] = [left, right].map(|spec| &spec.task.container);
-    let references = [left, right].map(|container| container.image.value().ok()?.reference());
+    let references = [left, right].map(|container| container.image.reference());
     let is_same_image = match references {
         [Some(one), Some(other)] => {
             one.is_same_repository(other)

@@ -61,6 +61,7 @@
     ("/swarm.control.v1.Control/RunJob", is_valid::<packages::swarm::control::v1::RunJobRequest>),
     ("/swarm.control.v1.Control/RunCommand", is_valid::<packages::swarm::control::v1::RunCommandRequest>),
     ("/swarm.control.v1.Control/Promote", is_valid::<packages::swarm::control::v1::PromoteRequest>),
+    ("/swarm.control.v1.Control/StopAnyway", is_valid::<packages::swarm::control::v1::StopAnywayRequest>),
     ("/swarm.control.v1.Control/Rebalance", is_valid::<packages::swarm::control::v1::RebalanceRequest>),
     ("/swarm.control.v1.Control/ListRoutes", is_valid::<packages::swarm::control::v1::ListRoutesRequest>),
     ("/swarm.control.v1.Control/ListFailingRoutes", is_valid::<packages::swarm::control::v1::ListFailingRoutesRequest>),

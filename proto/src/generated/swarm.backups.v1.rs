@@ -55,6 +55,8 @@ pub struct Snapshot {
     pub is_incomplete: bool,
     #[prost(bool, tag = "12")]
     pub is_foreign: bool,
+    #[prost(message, optional, tag = "13")]
+    pub release: ::core::option::Option<super::super::objects::v1::BackupRelease>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FetchSwarmRequest {
@@ -119,46 +121,27 @@ pub mod backups_client {
     client_type!(BackupsClient);
     impl BackupsClient {
         pub fn setup(&self, request: SetupRequest) -> Call<SetupResponse> {
-            self.0
-                .call(
-                    "/swarm.backups.v1.Backups/Setup",
-                    Requests::single(Box::new(request)),
-                )
+            self.0.call("/swarm.backups.v1.Backups/Setup", Requests::single(Box::new(request)))
         }
-        pub fn list_snapshots(
-            &self,
-            request: ListSnapshotsRequest,
-        ) -> Call<ListSnapshotsResponse> {
-            self.0
-                .call(
-                    "/swarm.backups.v1.Backups/ListSnapshots",
-                    Requests::single(Box::new(request)),
-                )
+        pub fn list_snapshots(&self, request: ListSnapshotsRequest) -> Call<ListSnapshotsResponse> {
+            self.0.call(
+                "/swarm.backups.v1.Backups/ListSnapshots",
+                Requests::single(Box::new(request)),
+            )
         }
-        pub fn fetch_swarm(
-            &self,
-            request: FetchSwarmRequest,
-        ) -> Opening<FetchSwarmResponse> {
-            self.0
-                .open(
-                    "/swarm.backups.v1.Backups/FetchSwarm",
-                    Requests::single(Box::new(request)),
-                )
+        pub fn fetch_swarm(&self, request: FetchSwarmRequest) -> Opening<FetchSwarmResponse> {
+            self.0.open("/swarm.backups.v1.Backups/FetchSwarm", Requests::single(Box::new(request)))
         }
         pub fn report(&self, request: ReportRequest) -> Call<ReportResponse> {
-            self.0
-                .call(
-                    "/swarm.backups.v1.Backups/Report",
-                    Requests::single(Box::new(request)),
-                )
+            self.0.call("/swarm.backups.v1.Backups/Report", Requests::single(Box::new(request)))
         }
     }
 }
 pub mod backups_server {
-    use std::sync::Arc;
-    use tonic::{Request, Response, Status};
     use super::*;
     use crate::rpc::*;
+    use std::sync::Arc;
+    use tonic::{Request, Response, Status};
     pub const SERVICE_NAME: &str = "swarm.backups.v1.Backups";
     #[boxed::future]
     pub trait Backups: Send + Sync + 'static {
@@ -199,9 +182,7 @@ pub mod backups_server {
                 "/swarm.backups.v1.Backups/FetchSwarm" => {
                     call.single(self, Self::fetch_swarm, many)
                 }
-                "/swarm.backups.v1.Backups/Report" => {
-                    call.single(self, Self::report, one)
-                }
+                "/swarm.backups.v1.Backups/Report" => call.single(self, Self::report, one),
                 _ => Incoming::unimplemented(),
             }
         }

@@ -87,6 +87,9 @@ pub struct Rollout {
     /// When a deployment has last succeeded although its tasks had crashed before; 0 if none has.
     #[prost(uint64, tag = "21")]
     pub recovered_at: u64,
+    /// The last spec version whose update does not wait for the members of a set or for migrations.
+    #[prost(uint64, tag = "30")]
+    pub stops_anyway_until: u64,
 }
 /// Tasks with the new spec run beside the stable ones. The steps are in the label `swarm.update-steps`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -445,17 +448,7 @@ pub struct TaskCause {
 }
 /// Nested message and enum types in `TaskCause`.
 pub mod task_cause {
-    #[derive(
-        Clone,
-        Copy,
-        Debug,
-        PartialEq,
-        Eq,
-        Hash,
-        PartialOrd,
-        Ord,
-        ::prost::Enumeration
-    )]
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
     #[repr(i32)]
     pub enum Kind {
         Other = 0,
@@ -607,10 +600,7 @@ pub struct Resources {
     #[prost(uint64, tag = "2")]
     pub memory_bytes: u64,
     #[prost(btree_map = "string, uint64", tag = "150")]
-    pub generic: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        u64,
-    >,
+    pub generic: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestartPolicy {
@@ -1121,10 +1111,7 @@ pub struct Cluster {
     pub root_ca: ::core::option::Option<RootCaState>,
     /// Node ID to the time after which the entry can be deleted.
     #[prost(btree_map = "string, uint64", tag = "5")]
-    pub revoked: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        u64,
-    >,
+    pub revoked: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
     #[prost(bytes = "vec", repeated, tag = "80")]
     pub gossip_keys: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
     #[prost(uint64, tag = "81")]
@@ -1247,27 +1234,17 @@ pub struct ClusterLock {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Access {
     #[prost(btree_map = "string, message", tag = "1")]
-    pub join_tokens: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        NamedToken,
-    >,
+    pub join_tokens:
+        ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, NamedToken>,
     #[prost(btree_map = "string, message", tag = "2")]
-    pub clients: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        Client,
-    >,
+    pub clients: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, Client>,
     /// Node ID to the time before which issued manager certificates are no longer valid.
     #[prost(btree_map = "string, uint64", tag = "3")]
-    pub demoted: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        u64,
-    >,
+    pub demoted: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
     /// Credentials that all nodes use, by registry.
     #[prost(btree_map = "string, message", tag = "90")]
-    pub registries: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        RegistryLogin,
-    >,
+    pub registries:
+        ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, RegistryLogin>,
     /// Time at which the managers were last replaced by a single one, after a loss of quorum or from a
     /// backup. Managers of an earlier time are obsolete.
     #[prost(uint64, tag = "160")]
@@ -1334,10 +1311,7 @@ pub struct Notifications {
     pub failure: ::prost::alloc::string::String,
     /// The announced keys that were errors, with the time of the last message about each.
     #[prost(btree_map = "string, uint64", tag = "4")]
-    pub errors: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        u64,
-    >,
+    pub errors: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClusterSpec {
@@ -1837,10 +1811,7 @@ pub struct NetworkCheck {
     #[prost(uint64, tag = "5")]
     pub pass_last: u64,
     #[prost(btree_map = "string, uint64", tag = "6")]
-    pub repairs: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        u64,
-    >,
+    pub repairs: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
     #[prost(uint64, tag = "7")]
     pub failed_changes: u64,
 }
@@ -1913,17 +1884,7 @@ pub struct RequestFailure {
 }
 /// Nested message and enum types in `RequestFailure`.
 pub mod request_failure {
-    #[derive(
-        Clone,
-        Copy,
-        Debug,
-        PartialEq,
-        Eq,
-        Hash,
-        PartialOrd,
-        Ord,
-        ::prost::Enumeration
-    )]
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
     #[repr(i32)]
     pub enum Kind {
         Unknown = 0,
@@ -2323,6 +2284,18 @@ pub struct Restore {
     pub kind: i32,
     #[prost(message, optional, tag = "6")]
     pub origin: ::core::option::Option<RestoreOrigin>,
+    #[prost(bool, tag = "7")]
+    pub repeats_migrations: bool,
+    #[prost(string, repeated, tag = "8")]
+    pub migrations: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// It mirrors the type in `base/types/src/backup/snapshot.rs`, which describes its fields.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupRelease {
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    #[prost(uint64, tag = "2")]
+    pub created_at: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RestoreOrigin {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use ctl_client::connection::connect::Host;
+use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::flags::membership::{AvailabilityFlag, RoleFlag};
 use ctl_client::flags::parse::key_value;
@@ -93,40 +93,7 @@ impl Update {
             // start on this node again if a move fails.
             moved_volumes = move_volumes_away(&connection, &self.node).await?;
         }
-        // Older managers cannot plan, so a failure must not prevent the change.
-        let plan = node_spec::plan(&connection, &self.node, apply).await.unwrap_or_else(|error| {
-            let warning =
-                is_drain.then(|| format!("failed to check which services stay down: {error}"));
-            ChangePlan { warnings: Vec::from_iter(warning), ..ChangePlan::default() }
-        });
-        let kinds: &[_] = match (is_drain, self.move_volumes) {
-            (true, true) => &[ObjectionKind::NoNode],
-            (true, false) => &[ObjectionKind::MemberDown, ObjectionKind::NoNode],
-            (false, _) => {
-                &[ObjectionKind::MemberDown, ObjectionKind::Migration, ObjectionKind::NoNode]
-            }
-        };
-        // An error gives no hint: older managers refuse this query, and cannot move volumes.
-        let could_move = is_drain
-            && !self.move_volumes
-            && !plan.warnings.is_empty()
-            && needed_volumes(&connection, &self.node).await.is_ok_and(|names| !names.is_empty());
-        let hint = "to move the volumes of services, repeat the command with --move-volumes";
-        let advice = could_move.then(|| {
-            Error::Advice("With --move-volumes, services take their volumes along.".to_owned())
-        });
-        if let Err(declined) = self.ask(&plan, kinds).await {
-            return Error::join([declined].into_iter().chain(advice).collect());
-        }
-        node_spec::change(&connection, &self.node, apply).await?;
-        for Objection { kind, reason, .. } in &plan.objections {
-            if is_drain && *kind == ObjectionKind::Migration {
-                output::note(format!("The drain waits while {reason}."));
-            }
-        }
-        let mut warnings = plan.warnings;
-        warnings.retain(|warning| plan.objections.iter().all(|found| found.reason != *warning));
-        warnings.extend(could_move.then(|| hint.to_owned()));
+        let mut warnings = self.change(&connection, is_drain).await?;
         if self.move_volumes {
             // A task can have created another volume on the node during the first moves.
             moved_volumes.extend(move_volumes_away(&connection, &self.node).await?);
@@ -144,6 +111,46 @@ impl Update {
             self.timeout.limit(wait, &progress_command).await?;
         }
         Ok(())
+    }
+
+    /// Asks about the objections, stores the change, and returns the other warnings.
+    async fn change(&self, connection: &Connection, is_drain: bool) -> Result<Vec<String>, Error> {
+        let apply = |spec: &mut NodeSpec| self.apply(spec);
+        // Older managers cannot plan, so a failure must not prevent the change.
+        let plan = node_spec::plan(connection, &self.node, apply).await.unwrap_or_else(|error| {
+            let warning =
+                is_drain.then(|| format!("failed to check which services stay down: {error}"));
+            ChangePlan { warnings: Vec::from_iter(warning), ..ChangePlan::default() }
+        });
+        let kinds: &[_] = match (is_drain, self.move_volumes) {
+            (true, true) => &[ObjectionKind::NoNode],
+            (true, false) => &[ObjectionKind::MemberDown, ObjectionKind::NoNode],
+            (false, _) => {
+                &[ObjectionKind::MemberDown, ObjectionKind::Migration, ObjectionKind::NoNode]
+            }
+        };
+        // An error gives no hint: older managers refuse this query, and cannot move volumes.
+        let could_move = is_drain
+            && !self.move_volumes
+            && !plan.warnings.is_empty()
+            && needed_volumes(connection, &self.node).await.is_ok_and(|names| !names.is_empty());
+        let hint = "to move the volumes of services, repeat the command with --move-volumes";
+        let advice = could_move.then(|| {
+            Error::Advice("With --move-volumes, services take their volumes along.".to_owned())
+        });
+        if let Err(declined) = self.ask(&plan, kinds).await {
+            return Error::join([declined].into_iter().chain(advice).collect());
+        }
+        node_spec::change(connection, &self.node, apply).await?;
+        for Objection { kind, reason, .. } in &plan.objections {
+            if is_drain && *kind == ObjectionKind::Migration {
+                output::note(format!("The drain waits while {reason}."));
+            }
+        }
+        let mut warnings = plan.warnings;
+        warnings.retain(|warning| plan.objections.iter().all(|found| found.reason != *warning));
+        warnings.extend(could_move.then(|| hint.to_owned()));
+        Ok(warnings)
     }
 
     async fn ask(&self, plan: &ChangePlan, kinds: &[ObjectionKind]) -> Result<(), Error> {

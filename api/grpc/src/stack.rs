@@ -70,6 +70,7 @@ pub(crate) async fn rules(
     let builds = api.reusable_builds(&request.name).await?;
     let stack = api.stack_rules(&request.name)?;
     Ok(wire::GetStackRulesResponse {
+        knows_fixed_addresses: true,
         rules: stack.rules.map(|rules| proto::objects::Rules::from(rules).into()),
         directory_volumes: Vec::from_iter(stack.directory_volumes),
         reusable_builds: builds.iter().map(Into::into).collect(),

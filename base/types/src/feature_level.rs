@@ -13,7 +13,8 @@
 //!   `addresses`, `imported_at` of its volumes, and `tags`, `created` and `visibility` of its images.
 //! * Status of a node: `is_awaited` and `copies`.
 //! * Service: `spelling`, `deployment`, its history, `rollout`, `first_stable_version` of its
-//!   trial, and its `logins` for other registries than that of its image.
+//!   trial, its `logins` for other registries than that of its image, and the `kept_addresses` of
+//!   its endpoint.
 //! * Stack: `deployment`, its history, `is_firewalled`, `notes`, and `credentials` and `removed`
 //!   of its previous objects.
 //! * Task: `routes`, `listen_timeout`, `ignores_exposed_ports`, `quick_failures`, `is_stand_in`, and
@@ -55,8 +56,12 @@ use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 /// | 12 | deployers, notifications |
 /// | 13 | the firewall for the containers of deployers, stacks with Compose's rules, one-off jobs, the heartbeat, the port of WireGuard, the retention of logs; on nodes also the logs of removed tasks, the history of usage, the origins of tags, spare copies, and loads and saves for clients |
 /// | 14 | redirects, protections, compression and error pages of routes; certificates by DNS |
-/// | 15 | certificates by DNS with version 5 of lego |
+/// | 15 | certificates by DNS with version 5 of lego, fixed addresses |
 pub const FEATURE_LEVEL: u32 = 15;
+
+/// The feature level that managers and nodes need for fixed addresses. Slots only begin to keep their
+/// addresses when all managers support it, which does not raise the level of the cluster.
+pub const KEPT_ADDRESS_LEVEL: u32 = 15;
 
 /// The feature level that managers need to order certificates with version 5 of lego.
 pub const LEGO_5_LEVEL: u32 = 15;
@@ -297,6 +302,7 @@ pub fn task_level(spec: &TaskSpec) -> u32 {
         (8, !privileges.apparmor.profile.is_empty()),
         (8, Bandwidth::of(labels).is_ok_and(Bandwidth::is_limited)),
         (COMPOSE_LEVEL, spec.compose.is_some()),
+        (KEPT_ADDRESS_LEVEL, spec.has_fixed_address()),
         (ONE_OFF_LEVEL, spec.is_one_off()),
         (FIREWALL_LEVEL, labels.contains_key(BLOCKED_LABEL)),
         (

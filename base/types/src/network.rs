@@ -6,6 +6,7 @@ pub mod blocked;
 pub mod check;
 mod endpoint;
 pub mod endpoint_table;
+mod kept;
 pub mod predefined;
 mod target;
 
@@ -19,6 +20,7 @@ use crate::{Labels, Meta, NetworkId};
 pub use endpoint::{
     Affinity, Endpoint, EndpointMode, EndpointSpec, Protocol, PublishMode, PublishedPort, VirtualIp,
 };
+pub use kept::{KeptAddresses, SlotOwner};
 pub use target::NetworkTarget;
 
 /// Default TCP port of managers, the same as in Docker.
@@ -217,6 +219,9 @@ pub struct NetworkAttachmentSpec {
     pub aliases: Vec<String>,
     /// Driver options for each task.
     pub driver_options: Labels,
+    /// Fixed addresses of the only task; at most one per address family.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<IpAddr>,
 }
 
 /// Attachment of a task: its addresses on a network.
@@ -225,7 +230,8 @@ pub struct NetworkAttachmentSpec {
 pub struct NetworkAttachment {
     #[serde(rename = "NetworkID")]
     pub network: NetworkId,
-    /// Addresses with the prefix length of their subnet; at most one per address family.
+    /// Addresses with the prefix length of their subnet; at most one per address family. Empty if
+    /// the node allocates them, or while another task has those that the slot keeps.
     pub addresses: Vec<IpNet>,
     pub aliases: Vec<String>,
 }

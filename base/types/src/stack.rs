@@ -58,6 +58,9 @@ properties! {
     is_reachable_while_starting: bool = false, true;
     /// The only replica has the names of its service in its `/etc/hosts`.
     has_own_names_in_hosts: bool = false, true;
+    /// A slot that writes data keeps its addresses, and a service can have fixed ones. The names of
+    /// a service with one such slot resolve to them.
+    slots_keep_addresses: bool = false, true;
     /// A service that is no job can complete its work, as a migration does. Until it ends, it looks
     /// like a server, so a deployment keeps watching the services that run.
     completes_without_job: bool = false, true;

@@ -232,7 +232,8 @@ impl Project {
                 aliases.retain(|alias| names::is_alias(alias));
             }
             let driver_options = attachment.driver_options.clone();
-            NetworkAttachmentSpec { target, aliases, driver_options }
+            let addresses = if self.is_compose_stack() { attachment.ips.clone() } else { vec![] };
+            NetworkAttachmentSpec { target, aliases, driver_options, addresses }
         };
         let mut attachments: Vec<_> = service.networks.iter().map(to_spec).collect();
         attachments.sort_by_key(|attachment| attachment.target.to_string());

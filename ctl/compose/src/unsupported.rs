@@ -134,13 +134,10 @@ pub(crate) fn report(fields: &mut Fields) {
     for (_, network) in networks.iter().flat_map(Item::entries) {
         // `fields` reports a network that is not a map, so it is also called outside of stacks.
         let Some(mut network_fields) = network.fields().filter(|_| is_stack) else { continue };
-        for key in ["ipv4_address", "ipv6_address", "mac_address"] {
-            let advice = "tasks get their addresses from the network: use the name of the service";
-            if follows_compose && key != "mac_address" {
-                network_fields.reject_if_set(key, &format!("{advice}, or {ON_ONE_NODE}"));
-            } else {
-                network_fields.warn_if_set(key, advice);
-            }
+        let advice = "tasks get their addresses from the network: use the name of the service";
+        network_fields.warn_if_set("mac_address", advice);
+        for key in ["ipv4_address", "ipv6_address"].into_iter().filter(|_| !follows_compose) {
+            network_fields.warn_if_set(key, &format!("{advice}, or {DEPLOY}"));
         }
         for key in ["priority", "gw_priority"] {
             let advice = "the default route of a task leads to its node: remove it";

@@ -11,7 +11,7 @@ use store::{
 use types::network::{NetworkTarget, PublishMode, PublishedPort, Subnet};
 use types::{Network, NetworkId, Service, ServiceId, Task, TaskId, TaskState, Timestamp};
 
-use crate::{service, task};
+use crate::{handover, kept, service, task};
 
 /// Allocates subnets, virtual IPs, ports and task addresses, and moves NEW tasks to PENDING.
 #[derive(Debug, Default)]
@@ -20,7 +20,7 @@ pub struct Allocator {
     dirty_networks: BTreeSet<NetworkId>,
     /// Services whose endpoint may be outdated.
     dirty_services: BTreeSet<ServiceId>,
-    /// NEW tasks.
+    /// NEW tasks, and those that may wait for the addresses of their slot.
     dirty_tasks: BTreeSet<TaskId>,
     /// Whether the ingress subnet must be compared with the subnets that nodes report as their own.
     is_ingress_dirty: bool,
@@ -28,8 +28,13 @@ pub struct Allocator {
 
 impl Planner for Allocator {
     fn observe(&mut self, change: &Change) {
+        if let Some(task) = change.object().as_task().filter(|task| task.spec.may_keep_addresses())
+            && slot_facts(change.old.as_ref()) != slot_facts(change.new.as_ref())
+        {
+            self.dirty_services.insert(task.service_id);
+        }
         match &change.new {
-            Some(Object::Task(task)) if is_new(task) => {
+            Some(Object::Task(task)) if may_need_addresses(task) => {
                 self.dirty_tasks.insert(task.id);
             }
             Some(Object::Service(service)) => {
@@ -58,7 +63,7 @@ impl Planner for Allocator {
     }
 
     fn resync(&mut self, state: &State) {
-        let tasks = state.tasks().filter(|task| is_new(task));
+        let tasks = state.tasks().filter(|task| may_need_addresses(task));
         self.dirty_tasks = tasks.map(|task| task.id).collect();
         self.dirty_services = state.services().map(|service| service.id).collect();
         self.dirty_networks = state.networks().map(|network| network.id).collect();
@@ -71,10 +76,17 @@ impl Planner for Allocator {
         let mut pass = AllocationPass::new(context.state, context.now);
         let mut plan = Plan::default();
         pass.allocate_networks(&mut self.dirty_networks, &mut plan);
+        let state = context.state;
+        self.dirty_tasks.retain(|id| state.task(*id).is_some_and(|task| waits(state, task)));
+        // A slot gets its addresses before its task, also if an earlier pass has found none.
+        let waiting = self.dirty_tasks.iter().filter_map(|id| state.task(*id));
+        self.dirty_services.extend(waiting.map(|task| task.service_id));
         plan.add_independent(pass.allocate_services(&mut self.dirty_services));
         // Many tasks take long to allocate, which must not block a thread that Raft needs.
-        let tasks = &mut self.dirty_tasks;
+        let tasks = &self.dirty_tasks;
         plan.add_independent(without_delaying_raft(tasks.len(), || pass.allocate_tasks(tasks)));
+        plan.transactions.extend(pass.hand_over(tasks));
+        plan.add_independent(pass.release_idle_slots());
         if self.is_ingress_dirty {
             self.is_ingress_dirty = pass.move_ingress(&mut plan) == IngressMove::InProgress;
         }
@@ -84,6 +96,24 @@ impl Planner for Allocator {
 
 fn is_new(task: &Task) -> bool {
     task.status.state == TaskState::New
+}
+
+fn may_need_addresses(task: &Task) -> bool {
+    is_new(task) || (is_live(task) && task.attachments.iter().any(|own| own.addresses.is_empty()))
+}
+
+fn waits(state: &State, task: &Task) -> bool {
+    is_new(task) || (is_live(task) && state.lacks_addresses(task))
+}
+
+fn is_live(task: &Task) -> bool {
+    task.is_runnable() && !task.status.state.is_terminal()
+}
+
+/// The facts about a task on which the addresses of its slot depend.
+fn slot_facts(object: Option<&Object>) -> Option<impl PartialEq> {
+    let task = object?.as_task()?;
+    Some((task.is_runnable(), &task.attachments))
 }
 
 /// Whether the ingress network is moving to another subnet.
@@ -103,6 +133,8 @@ pub(crate) struct AllocationPass<'a> {
     /// Why a network has no subnet or no free address.
     failed_networks: BTreeMap<NetworkId, String>,
     failed_services: BTreeMap<ServiceId, AllocationError>,
+    /// Services whose endpoint this pass changes, and whether that includes their kept addresses.
+    changed_services: BTreeMap<ServiceId, bool>,
 }
 
 /// The reason why an allocation failed.
@@ -123,6 +155,7 @@ impl<'a> AllocationPass<'a> {
             ingress: state.ingress().map(|network| &**network),
             failed_networks: BTreeMap::new(),
             failed_services: BTreeMap::new(),
+            changed_services: BTreeMap::new(),
         }
     }
 
@@ -161,7 +194,11 @@ impl<'a> AllocationPass<'a> {
             }
             match service::allocate_endpoint(self, service) {
                 Ok(endpoint) if endpoint == service.endpoint => return false,
-                Ok(endpoint) => actions.push(Action::ServiceEndpoint { service: *id, endpoint }),
+                Ok(endpoint) => {
+                    let changes_slots = endpoint.kept_addresses != service.endpoint.kept_addresses;
+                    self.changed_services.insert(*id, changes_slots);
+                    actions.push(Action::ServiceEndpoint { service: *id, endpoint });
+                }
                 Err(error) => {
                     self.failed_services.insert(*id, error);
                 }
@@ -172,11 +209,39 @@ impl<'a> AllocationPass<'a> {
     }
 
     /// Allocates addresses for NEW tasks, or reports why they must wait.
-    fn allocate_tasks(&mut self, dirty: &mut BTreeSet<TaskId>) -> Vec<Action> {
+    fn allocate_tasks(&mut self, dirty: &BTreeSet<TaskId>) -> Vec<Action> {
         let state = self.state;
-        dirty.retain(|id| state.task(*id).is_some_and(|task| is_new(task)));
-        let tasks = dirty.iter().filter_map(|id| state.task(*id));
+        let tasks = dirty.iter().filter_map(|id| state.task(*id)).filter(|task| is_new(task));
         tasks.filter_map(|task| self.allocate_task(task)).collect()
+    }
+
+    /// One transaction for each task that can now get the addresses of its slot.
+    fn hand_over(&mut self, dirty: &BTreeSet<TaskId>) -> Vec<Vec<Action>> {
+        let state = self.state;
+        let tasks = dirty.iter().filter_map(|id| state.task(*id)).filter(|task| !is_new(task));
+        let transactions = tasks.filter_map(|task| {
+            let service = state.service(task.service_id)?;
+            if self.changes_slots(service) { None } else { handover::plan(self, task, service) }
+        });
+        transactions.collect()
+    }
+
+    /// Whether the tasks of a service must wait until this pass has stored its kept addresses.
+    fn changes_slots(&self, service: &Service) -> bool {
+        self.changed_services.get(&service.id) == Some(&true)
+    }
+
+    /// Frees the addresses of slots without tasks on the networks that have run out of addresses.
+    fn release_idle_slots(&self) -> Vec<Action> {
+        let mut actions = BTreeMap::new();
+        for network in self.failed_networks.keys() {
+            let services = self.state.services_on_network(*network);
+            for service in services.filter(|other| !self.changed_services.contains_key(&other.id)) {
+                let action = kept::release_idle(self.state, service, *network);
+                actions.extend(action.map(|action| (service.id, action)));
+            }
+        }
+        actions.into_values().collect()
     }
 
     /// The next action for a task; `None` if it awaits a commit, or already shows why it waits.
@@ -188,6 +253,7 @@ impl<'a> AllocationPass<'a> {
         };
         let allocated = match self.failed_services.get(&service.id).cloned() {
             Some(error) => Err(error),
+            None if self.changes_slots(service) => Err(AllocationError::NotYet),
             None => task::allocate_attachments(self, task, service),
         };
         let now = self.now;

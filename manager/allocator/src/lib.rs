@@ -7,7 +7,9 @@
 
 mod allocator;
 mod gossip_keys;
+mod handover;
 mod ingress_move;
+mod kept;
 mod service;
 mod task;
 

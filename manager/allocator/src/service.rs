@@ -9,13 +9,14 @@ use types::network::{
 use types::{Network, NetworkId, Service};
 
 use crate::allocator::{AllocationError, AllocationPass};
+use crate::kept;
 
 /// Whether the endpoint of a service certainly matches its spec. This quick check is always false
 /// for a service on a node-local network, which gets no virtual IP but looks like any other in the
 /// spec. Only the result of [`allocate_endpoint`] shows whether such an endpoint must change.
 pub(crate) fn is_endpoint_known_current(service: &Service, ingress: Option<&Network>) -> bool {
     let endpoint = &service.endpoint;
-    if endpoint.spec != service.spec.endpoint {
+    if endpoint.spec != service.spec.endpoint || may_keep_addresses(service) {
         return false;
     }
     let held: BTreeSet<NetworkId> = endpoint.virtual_ips.iter().map(|vip| vip.network).collect();
@@ -28,6 +29,13 @@ pub(crate) fn is_endpoint_known_current(service: &Service, ingress: Option<&Netw
         wanted.extend(ingress.map(|network| network.id));
     }
     held == wanted
+}
+
+/// The previous spec counts too, because its tasks can still be restarted.
+fn may_keep_addresses(service: &Service) -> bool {
+    let mut specs = std::iter::once(&service.spec).chain(&service.previous_spec);
+    !service.endpoint.kept_addresses.is_empty()
+        || specs.any(|spec| service.spec.keeps_addresses(&spec.task))
 }
 
 /// Allocates the endpoint of a service. It keeps existing allocations, and releases the addresses
@@ -49,7 +57,12 @@ pub(crate) fn allocate_endpoint(
     for network in networks {
         let held: Vec<_> =
             service.endpoint.virtual_ips.iter().filter(|vip| vip.network == network.id).collect();
-        if held.is_empty() {
+        // A user can choose the virtual IP as the fixed address, to which it then gives way.
+        let is_fixed = |vip: &&VirtualIp| {
+            let mut fixed = service.spec.task.fixed_addresses();
+            fixed.any(|fixed| fixed == (vip.network, vip.address.addr()))
+        };
+        if held.is_empty() || held.iter().any(is_fixed) {
             let addresses = pass.allocate_addresses(network, AddressOwner::Service(service.id))?;
             virtual_ips.extend(
                 addresses.into_iter().map(|address| VirtualIp { network: network.id, address }),
@@ -64,7 +77,9 @@ pub(crate) fn allocate_endpoint(
         }
     }
     let ports = allocate_ports(pass, service)?;
-    Ok(Endpoint { spec: service.spec.endpoint.clone(), ports, virtual_ips })
+    let kept_addresses =
+        if may_keep_addresses(service) { kept::allocate(pass, service) } else { vec![] };
+    Ok(Endpoint { spec: service.spec.endpoint.clone(), ports, virtual_ips, kept_addresses })
 }
 
 /// The ports of the spec, with allocated port numbers where the spec has none.

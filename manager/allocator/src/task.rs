@@ -1,10 +1,12 @@
 //! Allocates the network attachments of a task.
 
+use ipnet::IpNet;
 use store::{Action, AddressOwner};
-use types::network::{NetworkAttachment, PublishedPort};
-use types::{Service, Task, TaskState, TaskStatus, Timestamp};
+use types::network::{NetworkAttachment, NetworkAttachmentSpec, PublishedPort};
+use types::{Network, Service, Task, TaskState, TaskStatus, Timestamp};
 
 use crate::allocator::{AllocationError, AllocationPass};
+use crate::{handover, kept};
 
 /// Allocates the attachments of a task: to the networks of its spec, and to ingress if its service
 /// publishes ports or has routes.
@@ -38,7 +40,8 @@ fn add_attachments(
         let Some(network) = pass.resolve_network(&requested.target)? else { continue };
         // On a node-local network, the list stays empty, because the node allocates the address.
         let is_global = network.spec.driver.is_global();
-        let addresses = if is_global { pass.allocate_addresses(network, owner)? } else { vec![] };
+        let addresses =
+            if is_global { addresses_on(pass, task, service, network, requested)? } else { vec![] };
         attachments.push(NetworkAttachment {
             network: network.id,
             addresses,
@@ -53,6 +56,29 @@ fn add_attachments(
         });
     }
     Ok(())
+}
+
+/// The addresses of a task on an overlay network. Empty if it must wait for those of its slot.
+fn addresses_on(
+    pass: &mut AllocationPass<'_>,
+    task: &Task,
+    service: &Service,
+    network: &Network,
+    requested: &NetworkAttachmentSpec,
+) -> Result<Vec<IpNet>, AllocationError> {
+    if let Some(kept) = kept::addresses_for(service, task, requested) {
+        let is_taken = handover::take_if_free(pass, task, network, kept);
+        return Ok(if is_taken { kept.to_vec() } else { vec![] });
+    }
+    match requested.addresses.first() {
+        Some(fixed) if !network.subnets.is_empty() => {
+            let name = &network.spec.name;
+            let unusable = || format!("network {name} cannot provide the fixed address {fixed}");
+            let reason = pass.allocations.exhaustion(network).unwrap_or_else(unusable);
+            Err(AllocationError::Unavailable(reason))
+        }
+        Some(_) | None => pass.allocate_addresses(network, AddressOwner::Task(task.id)),
+    }
 }
 
 /// The action that moves the task to PENDING: a plain status change, unless it has allocations.

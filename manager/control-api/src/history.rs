@@ -176,6 +176,7 @@ pub(crate) fn rolled_back(
     // A rollback to a spec that has not passed its trial repeats that trial.
     if changed.open_trial().is_some() {
         crate::service::settings::check(state, Some(stored), &changed)?;
+        crate::network::fixed::check(state, &changed)?;
     } else if stored.spec.needs_other_tasks(&changed.spec)
         && let Some(obstacle) = scheduler::rollback_obstacle(state, stored, &changed.spec)
     {

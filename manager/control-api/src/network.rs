@@ -1,6 +1,7 @@
 //! Creates, lists and removes networks.
 
 mod connect;
+pub(crate) mod fixed;
 mod target;
 mod verify;
 mod view;

@@ -128,6 +128,7 @@ impl ControlApi {
         let with_placeholder_id = Service::new(ServiceId::MIN, spec.clone());
         let replaced = None;
         settings::check(&self.state(), replaced, &with_placeholder_id)?;
+        crate::network::fixed::check(&self.state(), &with_placeholder_id)?;
         self.check_feature_level(required_level(spec))?;
         let image_warning = self.resolve_image(spec, None, image_options).await?;
         let mut warnings = validate::warnings(spec);
@@ -152,6 +153,7 @@ impl ControlApi {
         let mut service = Service::new(id, spec);
         let replaced = None;
         settings::check(state, replaced, &service)?;
+        crate::network::fixed::check(state, &service)?;
         state
             .check_service(id, &service.spec)
             .and_then(|()| state.check_route_conflicts(id, &service.spec))

@@ -105,7 +105,10 @@ fn needless_replacements<'s>(
     old: &Task,
 ) -> Option<Vec<&'s Task>> {
     let service = state.service(old.service_id)?;
-    if !all_match(&old.spec.placement.constraints, node) || may_lose_data(state, node, old) {
+    if !all_match(&old.spec.placement.constraints, node)
+        || may_lose_data(state, node, old)
+        || state.lacks_addresses(old)
+    {
         return None;
     }
     if service.spec.mode.is_global() {
@@ -140,7 +143,7 @@ fn needless_replacements<'s>(
 
 /// Whether a replacement counts from its assignment, because it may then write or do the work.
 fn must_run_alone(task: &Task) -> bool {
-    task.spec.lasting_data().is_some() || task.job_iteration.is_some()
+    task.spec.must_run_alone() || task.job_iteration.is_some()
 }
 
 /// Whether a move or a restore takes volumes from the node, and may rely on the end of this task.

@@ -18,7 +18,7 @@ pub(crate) fn needs_stand_in(context: &ServiceContext<'_>, task: &Task) -> bool 
         && !mode.is_global()
         && !mode.is_job()
         && !constraints.any(|constraint| constraint.names_node())
-        && task.spec.lasting_data().is_none()
+        && !task.spec.must_run_alone()
 }
 
 /// Starts a stand-in for `old`, unless a dependency is awaited or restarts were given up.

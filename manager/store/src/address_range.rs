@@ -25,7 +25,18 @@ impl AddressRange {
     #[must_use]
     pub fn of(network: &Network, subnet: &Subnet) -> Self {
         let pool = network.spec.pools.iter().find(|pool| pool.subnet == subnet.subnet);
-        let mut range = Self::within(subnet.subnet, pool.and_then(|pool| pool.range));
+        Self::without_reserved(network, subnet, pool.and_then(|pool| pool.range))
+    }
+
+    /// The addresses that a user can choose for a service, which need not be in the IP range.
+    #[must_use]
+    pub fn for_fixed(network: &Network, subnet: &Subnet) -> Self {
+        Self::without_reserved(network, subnet, None)
+    }
+
+    fn without_reserved(network: &Network, subnet: &Subnet, ip_range: Option<IpNet>) -> Self {
+        let pool = network.spec.pools.iter().find(|pool| pool.subnet == subnet.subnet);
+        let mut range = Self::within(subnet.subnet, ip_range);
         let aux = pool.into_iter().flat_map(|pool| pool.aux.values().copied());
         for address in aux.chain([subnet.gateway]) {
             if range.contains(address) {

@@ -27,6 +27,9 @@ pub enum AddressOwner {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Allocations {
     addresses: OrdMap<(NetworkId, IpAddr), AddressOwner>,
+    /// The fixed addresses of services, and those that their slots keep. Planners avoid them, but
+    /// they never make a transaction fail: managers of earlier releases do not know them.
+    reserved: OrdSet<(NetworkId, IpAddr, ServiceId)>,
     /// The last allocated address of each subnet. The search for a free address continues after it,
     /// as in Docker's swarm mode.
     last_allocated: OrdMap<(NetworkId, IpNet), IpAddr>,
@@ -39,6 +42,29 @@ pub struct Allocations {
 impl Allocations {
     pub fn holder(&self, network: NetworkId, address: IpAddr) -> Option<AddressOwner> {
         self.addresses.get(&(network, address)).copied()
+    }
+
+    /// The services that have this fixed address, or whose slots keep it.
+    pub fn reserved_by(
+        &self,
+        network: NetworkId,
+        address: IpAddr,
+    ) -> impl Iterator<Item = ServiceId> {
+        let all = (network, address, ServiceId::MIN)..=(network, address, ServiceId::MAX);
+        self.reserved.range(all).map(|(_, _, service)| *service)
+    }
+
+    pub fn is_reserved(&self, network: NetworkId, address: IpAddr) -> bool {
+        self.reserved_by(network, address).next().is_some()
+    }
+
+    pub fn reserve(&mut self, network: NetworkId, address: IpAddr, service: ServiceId) {
+        self.reserved.insert((network, address, service));
+    }
+
+    /// Allocates a certain address, whatever has it now.
+    pub fn hold(&mut self, network: NetworkId, address: IpAddr, holder: AddressOwner) {
+        self.addresses.insert((network, address), holder);
     }
 
     /// All allocated addresses of a network, in order.
@@ -88,9 +114,9 @@ impl Allocations {
     ) -> Option<IpAddr> {
         let range = AddressRange::of(network, subnet);
         let last = self.last_allocated(network.id, subnet.subnet);
-        let address = range
-            .after(last)
-            .find(|address| !self.addresses.contains_key(&(network.id, *address)))?;
+        let address = range.after(last).find(|address| {
+            self.holder(network.id, *address).is_none() && !self.is_reserved(network.id, *address)
+        })?;
         self.addresses.insert((network.id, address), holder);
         self.record_allocation(network.id, subnet.subnet, address);
         Some(address)
@@ -99,9 +125,12 @@ impl Allocations {
     /// Number of free addresses in a subnet.
     pub fn free(&self, network: &Network, subnet: &Subnet) -> u128 {
         let range = AddressRange::of(network, subnet);
-        let held =
-            self.addresses(network.id).filter(|(address, _)| range.contains(*address)).count();
-        range.count().saturating_sub(held as u128)
+        let first = (network.id, subnet.subnet.network(), ServiceId::MIN);
+        let last = (network.id, subnet.subnet.broadcast(), ServiceId::MAX);
+        let reserved = self.reserved.range(first..=last).map(|(_, address, _)| *address);
+        let used = self.addresses(network.id).map(|(address, _)| address).chain(reserved);
+        let used: BTreeSet<IpAddr> = used.filter(|address| range.contains(*address)).collect();
+        range.count().saturating_sub(used.len() as u128)
     }
 
     /// A message for users if the network has no free address for another task. A network is
@@ -202,6 +231,9 @@ impl Allocations {
             let key = (vip.network, vip.address.addr());
             self.addresses.insert(key, AddressOwner::Service(service.id));
         }
+        for (network, address) in reservations_of(service) {
+            self.reserve(network, address, service.id);
+        }
         for network in networks_of(service) {
             self.services.insert((network, service.id));
         }
@@ -214,6 +246,9 @@ impl Allocations {
         for vip in &service.endpoint.virtual_ips {
             self.addresses.remove(&(vip.network, vip.address.addr()));
         }
+        for (network, address) in reservations_of(service) {
+            self.reserved.remove(&(network, address, service.id));
+        }
         for network in networks_of(service) {
             self.services.remove(&(network, service.id));
         }
@@ -221,6 +256,14 @@ impl Allocations {
             self.ports.remove(&(port.protocol, port.published_port, service.id, port.mode));
         }
     }
+}
+
+fn reservations_of(service: &Service) -> impl Iterator<Item = (NetworkId, IpAddr)> {
+    let kept =
+        service.endpoint.kept_addresses.iter().flat_map(|entry| {
+            entry.addresses.iter().map(|address| (entry.network, address.addr()))
+        });
+    kept.chain(service.spec.task.fixed_addresses())
 }
 
 /// Stored networks that a service requests or still has an address on.

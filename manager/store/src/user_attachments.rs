@@ -11,6 +11,14 @@ use crate::conflict::{Checked, conflict};
 use crate::{AddressOwner, AddressRange, Kind, RefusalReason, State};
 
 impl State {
+    /// Whether a task waits for the addresses of its slot, or has lost them to its successor.
+    #[must_use]
+    pub fn lacks_addresses(&self, task: &Task) -> bool {
+        let mut empty = task.attachments.iter().filter(|own| own.addresses.is_empty());
+        empty
+            .any(|own| self.network(own.network).is_some_and(|found| found.spec.driver.is_global()))
+    }
+
     /// Checks whether a running task can be connected to a network.
     ///
     /// # Errors
@@ -86,6 +94,12 @@ impl State {
                     list_subnets(network)
                 ));
             }
+        }
+        let is_reserved = |address: &&IpAddr| self.allocations().is_reserved(network.id, **address);
+        if let Some(address) = requested.iter().find(is_reserved) {
+            return conflict(format!(
+                "a service keeps the address {address} of network {name}: use another address"
+            ));
         }
         let mut vnis: Vec<u32> = network.subnets.iter().map(|subnet| subnet.vni).collect();
         vnis.dedup();

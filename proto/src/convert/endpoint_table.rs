@@ -1,5 +1,7 @@
 //! Conversions of the endpoint table: the tasks, services and peers that a node must reach.
 
+use std::net::IpAddr;
+
 use types::NetworkId;
 use types::endpoint_table::{
     EarlyClients, NetworkSettings, Peer, ProtectedNode, Routing, ServiceEndpoint, TaskEndpoint,
@@ -21,11 +23,11 @@ enums! {
 messages! {
     required TaskEndpoint = dispatcher::TaskEndpoint {
         slot, name, hostname, attachments, serving, weight, is_candidate, other_routes,
-        early_clients;
+        early_clients, may_have_rival;
         task = task_id, service = service_id, node = node_id
     }
     required ServiceEndpoint = dispatcher::ServiceEndpoint {
-        name, mode, affinity, ports, virtual_ips, aliases, candidate_share, routing;
+        name, mode, affinity, ports, virtual_ips, own_addresses, aliases, candidate_share, routing;
         service = service_id
     }
     required Peer = dispatcher::Peer {
@@ -78,5 +80,16 @@ impl Field<dispatcher::NetworkAlias> for (NetworkId, String) {
 
     fn decode(alias: dispatcher::NetworkAlias) -> Result<Self, ConvertError> {
         Ok((decode("network_id", alias.network_id)?, alias.name))
+    }
+}
+
+impl Field<dispatcher::NetworkAddress> for (NetworkId, IpAddr) {
+    fn encode(&self) -> dispatcher::NetworkAddress {
+        let (network, address) = self;
+        dispatcher::NetworkAddress { network_id: network.encode(), address: address.encode() }
+    }
+
+    fn decode(own: dispatcher::NetworkAddress) -> Result<Self, ConvertError> {
+        Ok((decode("network_id", own.network_id)?, decode("address", own.address)?))
     }
 }

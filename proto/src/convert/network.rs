@@ -1,7 +1,7 @@
 //! Conversions of networks, attachments, published ports and endpoints.
 
 use types::network::{
-    AddressPool, Affinity, Endpoint, EndpointMode, EndpointSpec, NetworkAttachment,
+    AddressPool, Affinity, Endpoint, EndpointMode, EndpointSpec, KeptAddresses, NetworkAttachment,
     NetworkAttachmentSpec, NetworkDriver, Protocol, PublishMode, PublishedPort, Subnet, VirtualIp,
 };
 use types::{Network, NetworkSpec};
@@ -29,7 +29,7 @@ messages! {
     required AddressPool = objects::AddressPool { subnet, range, gateway, aux }
     required Subnet = objects::Subnet { subnet, gateway, vni }
     default NetworkAttachmentSpec = objects::NetworkAttachmentSpec {
-        target, aliases, driver_options,
+        target, aliases, driver_options, addresses,
     }
     required NetworkAttachment = objects::NetworkAttachment {
         addresses, aliases;
@@ -39,6 +39,10 @@ messages! {
     default PublishedPort = objects::PublishedPort {
         name, protocol, target_port, published_port, mode, host_ip, interface, prefer_local,
     }
-    default Endpoint = objects::Endpoint { spec, ports, virtual_ips }
+    default Endpoint = objects::Endpoint { spec, ports, virtual_ips, kept_addresses }
+    required KeptAddresses = objects::KeptAddresses {
+        slot, addresses, is_named;
+        node = node_id, network = network_id
+    }
     required VirtualIp = objects::VirtualIp { address; network = network_id }
 }

@@ -169,6 +169,7 @@ fn task_spec() -> TaskSpec {
             target: "host".into(),
             aliases: vec!["www".into()],
             driver_options: labels(),
+            addresses: vec!["10.0.0.9".parse().unwrap()],
         }],
         force_update: 3,
         compose: Some(types::stack::ComposeOptions { privileged: true, host_pid: true }),

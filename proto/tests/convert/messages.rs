@@ -183,6 +183,7 @@ fn older_nodes_know_no_route_of_a_service_with_a_protected_one() {
             mode: types::network::EndpointMode::Vip,
             affinity: types::network::Affinity::None,
             ports: vec![],
+            own_addresses: vec![],
             virtual_ips: vec![],
             aliases: vec![],
             candidate_share: 0,

@@ -179,6 +179,7 @@ fn remote_endpoints() -> Result<RemoteEndpoints> {
             candidate_share: 0,
             routing: types::endpoint_table::Routing::default(),
             ports: Vec::new(),
+            own_addresses: vec![],
             virtual_ips: vec![VirtualIp {
                 network: network_id(),
                 address: address(2, number + 1)?,
@@ -202,6 +203,7 @@ fn remote_endpoints() -> Result<RemoteEndpoints> {
                 serving: true,
                 early_clients: EarlyClients::None,
                 weight: 1,
+                may_have_rival: false,
                 other_routes: vec![],
                 is_candidate: false,
             };

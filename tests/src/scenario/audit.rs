@@ -42,6 +42,14 @@ pub(super) fn check_plan(planner: &str, actions: &[Action], state: &State) {
             Action::ServiceEndpoint { .. } | Action::Update(Object::Network(_)) => {
                 planner == "allocator"
             }
+            // Only the addresses of a task pass to its successor.
+            Action::Update(Object::Task(task)) => {
+                let stored = state.task(task.id);
+                let has_same_states = stored.is_some_and(|stored| {
+                    stored.status == task.status && stored.desired_state == task.desired_state
+                });
+                planner == "allocator" && has_same_states
+            }
             Action::Update(Object::Cluster(_)) => {
                 matches!(planner, "gossip keys" | "volume mover" | "backup watch")
             }

@@ -434,6 +434,7 @@ mod tests {
                 early_clients: types::endpoint_table::EarlyClients::None,
                 weight: 1,
                 is_candidate: false,
+                may_have_rival: false,
                 other_routes: vec![],
             };
             (task, Arc::new(endpoint))

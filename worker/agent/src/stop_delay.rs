@@ -88,6 +88,7 @@ mod tests {
             serving: true,
             early_clients: types::endpoint_table::EarlyClients::None,
             weight: 1,
+            may_have_rival: false,
             other_routes: vec![],
             is_candidate: false,
         };
@@ -100,6 +101,7 @@ mod tests {
             candidate_share: 0,
             routing: types::endpoint_table::Routing::default(),
             ports: vec![],
+            own_addresses: vec![],
             virtual_ips: vec![],
             aliases: vec![],
         };

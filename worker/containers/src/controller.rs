@@ -144,6 +144,7 @@ impl Controller for ContainerController {
         if self.inner.local.is_none() {
             let task = self.inner.task();
             Span::child("pull image").run(pull_images(&self.inner.shared, &task)).await?;
+            self.inner.shared.wait_for_addresses(self.inner.task.subscribe()).await;
         }
         let creating = tokio::time::timeout(CREATION_REPORTED_AFTER, self.inner.create());
         creating.await.unwrap_or_else(|_| {

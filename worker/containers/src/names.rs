@@ -31,19 +31,23 @@ pub(crate) fn hosts(
         let names = vec![alias.name.clone()];
         Some(HostEntry { address, names })
     });
-    extra_hosts
-        .chain(hostname_entries(task, hostname, own_addresses))
-        .chain(service_entries(task))
-        .collect()
+    let own = hostname_entries(task, hostname, own_addresses);
+    let of_service = service_entries(task, &own);
+    extra_hosts.chain(own).chain(of_service).collect()
 }
 
 /// The names of the service with the task's own addresses, so that its program can listen on them.
-/// A name to which the user has given another address is left out.
-fn service_entries(task: &Task) -> Vec<HostEntry> {
+/// A name to which the user has given another address is left out. So is one in the lines of the
+/// hostname, because `hostname -i` prints the address of each line that has that name.
+fn service_entries(task: &Task, of_hostname: &[HostEntry]) -> Vec<HostEntry> {
     if !task.has_service_names {
         return vec![];
     }
-    let is_free = |name: &&String| task.spec.container.hosts.iter().all(|host| host.name != **name);
+    let is_free = |name: &&String| {
+        let mut hostnames = of_hostname.iter().flat_map(|entry| &entry.names);
+        task.spec.container.hosts.iter().all(|host| host.name != **name)
+            && !hostnames.any(|hostname| hostname.eq_ignore_ascii_case(name))
+    };
     let mut entries = vec![];
     for network in &task.spec.networks {
         let names: Vec<String> =

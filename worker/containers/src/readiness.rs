@@ -431,6 +431,7 @@ mod tests {
             candidate_share: 0,
             routing: types::endpoint_table::Routing::default(),
             ports: vec![published(8080)],
+            own_addresses: vec![],
             virtual_ips: vec![],
             aliases: vec![],
         };

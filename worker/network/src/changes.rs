@@ -22,6 +22,7 @@ pub fn changed_networks(old: &EndpointTable, new: &EndpointTable) -> BTreeSet<Ne
     for service in differing(&old.services, &new.services) {
         services.insert(service.service);
         changed.extend(service.virtual_ips.iter().map(|vip| vip.network));
+        changed.extend(service.own_addresses.iter().map(|(network, _)| *network));
         changed.extend(service.aliases.iter().map(|(network, _)| *network));
     }
     // A service without virtual IPs has its name wherever it has a task.

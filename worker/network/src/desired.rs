@@ -257,7 +257,12 @@ fn remove_remote_mac(tunnels: &[LinkName], mac: Mac, state: &mut KernelState) {
 
 /// Adds the host side of the containers' interfaces, unless `kept` has their bridge.
 fn add_host_sides(context: NodeContext<'_>, kept: &KernelState, state: &mut KernelState) {
-    for interface in context.sandboxes.iter().flat_map(|sandbox| &sandbox.interfaces) {
+    let holders = context.inputs.rightful_holders();
+    let interfaces = context
+        .sandboxes
+        .iter()
+        .flat_map(|sandbox| sandbox.interfaces.iter().map(|interface| (sandbox.task, interface)));
+    for (task, interface) in interfaces {
         let InterfaceKind::Bridge { bridge, port, is_isolated } = &interface.base else {
             continue;
         };
@@ -281,7 +286,12 @@ fn add_host_sides(context: NodeContext<'_>, kept: &KernelState, state: &mut Kern
         };
         let link = Link { kind: LinkKind::Veth, mac: None, mtu, is_up: true, port: Some(settings) };
         state.links.insert(port.clone(), link);
-        // A container on this node takes precedence over a remote endpoint with its MAC address.
+        // A superseded container gets no entries, so the source guard drops all of its frames.
+        let holder = interface.network.and_then(|id| holders.get(&(id, interface.mac)));
+        if holder.is_some_and(|holder| holder.task != task) {
+            continue;
+        }
+        // Any other container on this node takes precedence over a remote one with its MAC address.
         let network = interface.network.and_then(|id| context.inputs.network(id));
         if let Some(network) = network {
             remove_remote_mac(&tunnels_of(network), interface.mac, state);

@@ -71,6 +71,16 @@ impl BalancerInputs {
                 };
                 balancer.by_network.entry(virtual_ip.network).or_default().insert(frontend, target);
             }
+            // Without a task, clients are refused at once, as they are at a virtual IP.
+            for (network, address) in &service.own_addresses {
+                let mut tasks = tasks_on(service.service, *network).iter();
+                if !tasks.any(|task| task.address == *address)
+                    && !inputs.has_task_at(*network, *address)
+                {
+                    let services = balancer.by_network.entry(*network).or_default();
+                    services.entry(Frontend::address(*address)).or_default();
+                }
+            }
             let Some(ingress) = ingress else { continue };
             let is_ingress = |port: &&PublishedPort| port.mode == PublishMode::Ingress;
             for port in service.ports.iter().filter(is_ingress) {

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use nft::host_firewall::{ClusterPorts, Forwarding, HostPolicy};
+use nft::host_firewall::{ClusterPorts, Forwarding, Holders, HostPolicy};
 use types::NodeId;
 use types::network::{DATA_PATH_PORT_DEFAULT, GOSSIP_PORT, IMAGE_PORT, Network, NetworkDriver};
 
@@ -35,6 +35,7 @@ pub(crate) fn host_policy(context: NodeContext<'_>, facts: &MachineFacts) -> Hos
         vxlan_port: data_path_port(inputs),
         vxlan_interfaces: facts.vxlan_interfaces.clone(),
         vxlan_peers: vxlan_peers(context),
+        vxlan_holders: vxlan_holders(context),
         cluster_ports: ClusterPorts {
             tcp: [inputs.manager_port, IMAGE_PORT].into(),
             udp: [GOSSIP_PORT, inputs.endpoints.wireguard_port()].into(),
@@ -109,6 +110,26 @@ fn vxlan_peers(context: NodeContext<'_>) -> BTreeMap<u32, BTreeSet<IpAddr>> {
         peers_by_vni.extend(network.subnets.iter().map(|subnet| (subnet.vni, addresses.clone())));
     }
     peers_by_vni
+}
+
+/// The nodes of the tasks whose addresses a superseded task may still use. On an encrypted network,
+/// the tunnel already ties each address to its node. Addresses on the ingress network are not kept.
+fn vxlan_holders(context: NodeContext<'_>) -> BTreeMap<u32, Holders> {
+    let inputs = context.inputs;
+    let overlays = context.overlays();
+    let mut holders: BTreeMap<u32, Holders> = BTreeMap::new();
+    for ((id, mac), task) in inputs.rightful_holders() {
+        let network = overlays.iter().find(|network| network.id == id);
+        let plain = network.filter(|network| !network.spec.encrypted && !network.spec.ingress);
+        // The source guard already drops frames from tunnels with the address of a local task.
+        let peer = inputs.endpoints.peers.get(&task.node).filter(|peer| peer.node != inputs.node);
+        let Some((network, peer)) = plain.zip(peer) else { continue };
+        for subnet in &network.subnets {
+            let addresses = peer.data_path.iter().copied().collect();
+            holders.entry(subnet.vni).or_default().insert(mac, addresses);
+        }
+    }
+    holders
 }
 
 /// Returns the interfaces on which packets for these addresses arrive, or `None` if there are none.

@@ -5,9 +5,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use types::endpoint_table::{EndpointTable, ProtectedNode};
+use types::endpoint_table::{EndpointTable, ProtectedNode, TaskEndpoint};
 use types::network::{
-    MANAGER_PORT_DEFAULT, Network, NetworkAttachment, NetworkDriver, NetworkSpec, Subnet,
+    MANAGER_PORT_DEFAULT, Mac, Network, NetworkAttachment, NetworkDriver, NetworkSpec, Subnet,
+    endpoint_mac,
 };
 use types::{Meta, NetworkId, NodeId};
 
@@ -119,6 +120,25 @@ impl NetworkInputs {
     /// Whether a node is considered dead. Never true for this node.
     pub fn is_lost(&self, node: NodeId) -> bool {
         node != self.node && self.lost.contains(&node)
+    }
+
+    /// Whether any task has this address.
+    pub(crate) fn has_task_at(&self, network: NetworkId, address: IpAddr) -> bool {
+        let attachments = self.endpoints.tasks.values().flat_map(|task| &task.attachments);
+        let on_network = attachments.filter(|attachment| attachment.network == network);
+        on_network.flat_map(|attachment| &attachment.addresses).any(|own| own.addr() == address)
+    }
+
+    /// The tasks whose addresses a superseded task may still use, by network and MAC address.
+    pub(crate) fn rightful_holders(&self) -> BTreeMap<(NetworkId, Mac), &TaskEndpoint> {
+        let mut holders = BTreeMap::new();
+        for task in self.endpoints.tasks.values().filter(|task| task.may_have_rival) {
+            for attachment in &task.attachments {
+                let mac = attachment.addresses.first().map(|first| endpoint_mac(first.addr()));
+                holders.extend(mac.map(|mac| ((attachment.network, mac), &**task)));
+            }
+        }
+        holders
     }
 
     /// Returns a network with its complete configuration.

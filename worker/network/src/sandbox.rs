@@ -338,7 +338,10 @@ fn plan_interface(
     } else {
         local.iter().map(|(_, address)| *address).collect()
     };
-    let Some(first) = addresses.first() else { return Err(Error::NoAddress(spec.name.clone())) };
+    let Some(first) = addresses.first() else {
+        let error = if is_global { Error::AddressInUse } else { Error::NoAddress };
+        return Err(error(spec.name.clone()));
+    };
     // Overlay networks (`is_global`) have external access through the outbound bridge only.
     let gateways = if spec.internal || is_global {
         Vec::new()

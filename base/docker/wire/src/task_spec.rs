@@ -168,6 +168,7 @@ impl From<Network> for NetworkAttachmentSpec {
             target: network.target.into(),
             aliases: network.aliases,
             driver_options: network.driver_opts,
+            addresses: vec![],
         }
     }
 }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use super::KeptAddresses;
 use crate::NetworkId;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,6 +105,9 @@ pub struct Endpoint {
     /// Virtual IPs, at most one per network and address family.
     #[serde(rename = "VirtualIPs")]
     pub virtual_ips: Vec<VirtualIp>,
+    /// The addresses that its slots keep from task to task.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub kept_addresses: Vec<KeptAddresses>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

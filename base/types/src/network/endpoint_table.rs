@@ -55,6 +55,8 @@ pub struct TaskEndpoint {
     pub is_candidate: bool,
     /// The routes whose port or protocol has changed since the task's start, with the old values.
     pub other_routes: Vec<Route>,
+    /// Whether an earlier task of its slot may still use its addresses, on a node that is cut off.
+    pub may_have_rival: bool,
 }
 
 /// The clients that reach a task through the virtual IP of its service before the task is healthy.
@@ -82,6 +84,9 @@ pub struct ServiceEndpoint {
     pub ports: Vec<PublishedPort>,
     /// Virtual IPs on the networks of the node.
     pub virtual_ips: Vec<VirtualIp>,
+    /// The addresses that its only slot keeps. Its names resolve to them, whether or not a task
+    /// serves there, instead of to the virtual IPs.
+    pub own_addresses: Vec<(NetworkId, IpAddr)>,
     /// Further DNS names of the service, each with the network on which it resolves.
     pub aliases: Vec<(NetworkId, String)>,
     /// Percentage of new connections for the candidates of a trial.

@@ -182,11 +182,19 @@ fn keys_that_need_one_machine_suggest_compose_up() {
         "pid: 'service:b'",
         "ipc: 'container:c'",
         "volumes_from: ['container:c']",
-        "networks: {default: {ipv4_address: 10.0.0.9}}",
     ] {
         let errors = file(keys, "").errors(COMPOSE_STACK);
         assert!(errors.contains("swarmctl compose up"), "{keys}: {errors}");
     }
+}
+
+#[test]
+fn fixed_addresses_become_part_of_the_spec() {
+    let keys = "networks: {default: {ipv4_address: 10.0.0.9, ipv6_address: 'fd00::9'}}";
+    let project = file(keys, "").load(COMPOSE_STACK).unwrap();
+    assert!(project.warnings.is_empty());
+    let expected = ["10.0.0.9", "fd00::9"].map(|text| text.parse::<std::net::IpAddr>().unwrap());
+    assert_eq!(project.stack().services[0].task.networks[0].addresses, expected);
 }
 
 #[test]

@@ -159,6 +159,13 @@ impl Page {
             let network = network_name(vip.network.to_string());
             self.line(format_args!(" Virtual IP:\t{} on {network}", vip.address));
         }
+        for kept in &service.endpoint.kept_addresses {
+            let network = network_name(kept.network.to_string());
+            let slot = kept.node.map_or_else(|| kept.slot.to_string(), |node| node.to_string());
+            for address in &kept.addresses {
+                self.line(format_args!(" Address:\t{address} on {network}, kept by slot {slot}"));
+            }
+        }
         if !service.endpoint.ports.is_empty() {
             self.line("Ports:");
         }

@@ -110,7 +110,11 @@ impl<'f> Deployment<'f> {
         let deployed = stored.deployed.services.clone();
         let earlier_notes = stored.notes.clone();
         let reusable_builds = stored.reusable_builds.clone();
+        let knows_fixed_addresses = stored.knows_fixed_addresses;
         let mut project = files.load(stored)?;
+        if !knows_fixed_addresses {
+            super::stored::refuse_fixed_addresses(&project.stack())?;
+        }
         let builds = StackBuilds::new(&project, &deployed, reusable_builds);
         let notes = Notes::of(&project, earlier_notes).await;
         let mistake =

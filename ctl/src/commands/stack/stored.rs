@@ -7,7 +7,7 @@ use ctl_client::error::Error;
 use proto::control::GetStackRulesRequest;
 use types::deployment::Outcome;
 use types::stack::builds::BuildRecord;
-use types::stack::{FileNotes, Rules};
+use types::stack::{FileNotes, Rules, StackSpec};
 
 use super::all_services;
 
@@ -58,6 +58,8 @@ pub(super) struct Stored {
     pub(super) notes: FileNotes,
     /// Whether the manager predates Compose's rules, and would drop them from a request.
     pub(super) has_old_manager: bool,
+    /// False if the manager would drop fixed addresses from a request.
+    pub(super) knows_fixed_addresses: bool,
 }
 
 impl Stored {
@@ -75,6 +77,7 @@ impl Stored {
         match answer {
             Ok(response) => {
                 stored.rules = response.rules.map(|number| decode(stack, number)).transpose()?;
+                stored.knows_fixed_addresses = response.knows_fixed_addresses;
                 stored.deployed.volumes.extend(response.directory_volumes);
                 let builds = response.reusable_builds.into_iter().map(BuildRecord::try_from);
                 stored.reusable_builds = builds.collect::<Result<_, _>>()?;
@@ -91,6 +94,17 @@ impl Stored {
             Err(status) => return Err(status.into()),
         }
         Ok(stored)
+    }
+}
+
+/// Fails if a service has a fixed address, which a manager of an earlier release would ignore.
+pub(super) fn refuse_fixed_addresses(stack: &StackSpec) -> Result<(), Error> {
+    match stack.services.iter().find(|service| service.task.has_fixed_address()) {
+        None => Ok(()),
+        Some(service) => Err(Error::Failed(format!(
+            "the manager is too old for the fixed address of service {}: run `swarmctl upgrade`",
+            service.name
+        ))),
     }
 }
 

@@ -78,7 +78,10 @@ fn job_spec(
     let mut task = TaskSpec::clone(&original.task);
     task.restart_policy =
         RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() };
-    task.networks.iter_mut().for_each(|network| network.aliases.clear());
+    for network in &mut task.networks {
+        network.aliases.clear();
+        network.addresses.clear();
+    }
     set_program(&mut task.container, command);
     task.container.labels.insert(RUN_LABEL.to_owned(), name.clone());
     let mut omitted = vec![];

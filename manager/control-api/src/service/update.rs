@@ -115,6 +115,7 @@ impl ControlApi {
         };
         let mut spec = ServiceSpec::clone(spec);
         keep_rules(&stored.spec, &mut spec)?;
+        crate::network::fixed::keep(&state, &stored.spec.task, &mut spec);
         // This call only reports errors before the slow query of the registry.
         self.with_new_spec(&state, stored, spec.clone(), Service::with_spec)?;
         self.check_feature_level(required_level(&spec))?;
@@ -189,6 +190,7 @@ impl ControlApi {
         let changed =
             write(&with_proven_spec_marked(state, stored, &spec, self.system.now()), spec);
         settings::check(state, Some(stored), &changed)?;
+        crate::network::fixed::check(state, &changed)?;
         state.check_route_conflicts(changed.id, &changed.spec).map_err(Error::from_check)?;
         // `secret update` also changes the spec of a job, but only this path starts a new run.
         let job_status = stored.updated_job(&changed.spec, self.system.now());

@@ -193,6 +193,7 @@ pub(super) fn task_endpoint(
             && service.is_some_and(|service| service.candidate_share().is_some()),
         // The routes for which a task of an earlier spec has another port or protocol.
         other_routes: service.map_or_else(Vec::new, |service| service.other_routes(task)),
+        may_have_rival: task.spec.may_keep_addresses(),
     })
 }
 
@@ -231,6 +232,12 @@ pub(super) fn service_endpoint(
         candidate_share: service.candidate_share().unwrap_or_default(),
         ports: if is_on_ingress { mesh_ports.cloned().collect() } else { vec![] },
         virtual_ips,
+        own_addresses: endpoint
+            .kept_addresses
+            .iter()
+            .filter(|kept| kept.is_named && own_networks.contains(&kept.network))
+            .flat_map(|kept| kept.addresses.iter().map(|address| (kept.network, address.addr())))
+            .collect(),
         aliases: aliases_by_network
             .into_iter()
             .flat_map(|(network, names)| names.iter().map(move |name| (network, name.clone())))

@@ -241,6 +241,7 @@ fn allocate(service: &Service) -> Endpoint {
     Endpoint {
         spec: service.spec.endpoint.clone(),
         ports: service.spec.endpoint.ports.clone(),
+        kept_addresses: vec![],
         virtual_ips: networks.iter().map(vip).collect(),
     }
 }

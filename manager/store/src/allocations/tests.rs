@@ -100,6 +100,7 @@ fn virtual_ip_belongs_to_one_service() {
         second.clone().into(),
     ]);
     let endpoint = Endpoint {
+        kept_addresses: vec![],
         virtual_ips: vec![VirtualIp {
             network: NetworkId::from_number(1),
             address: "10.0.0.2/24".parse().unwrap(),

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use background::blocking;
 use executor::Error;
 use network::Sandbox;
 use network_services::{host_resolv_conf, reachable_resolv_conf};
 use runtime::Container;
+use tokio::sync::watch;
 use trace::Span;
 use types::{Event, EventKind, NetworkId, Task, TaskId, Timestamp};
 
@@ -19,7 +21,21 @@ use crate::shared::Shared;
 /// Reserves the addresses and ports of a container, and attaches it to its networks.
 pub(super) struct Networks;
 
+/// After this time, the creation of a container reports that it waits for an address.
+const ADDRESS_REPORTED_AFTER: Duration = Duration::from_secs(30);
+
 impl Shared {
+    /// Waits for a while until the previous task of the slot has given up its addresses.
+    pub(crate) async fn wait_for_addresses(&self, mut task: watch::Receiver<Arc<Task>>) {
+        let has_addresses = |task: &Arc<Task>| {
+            let endpoints = self.networks.endpoints();
+            let empty = task.attachments.iter().filter(|own| own.addresses.is_empty());
+            let mut networks = empty.filter_map(|own| endpoints.networks.get(&own.network));
+            !networks.any(|network| network.spec.driver.is_global())
+        };
+        let _ = tokio::time::timeout(ADDRESS_REPORTED_AFTER, task.wait_for(has_addresses)).await;
+    }
+
     /// Attaches a running container to the current networks of its task, and updates its
     /// `resolv.conf` to match.
     pub(crate) async fn adjust_networks(

@@ -40,6 +40,8 @@ pub struct HostPolicy {
     /// The nodes that may send packets of a VXLAN network, by its identifier. Networks that are not
     /// listed belong to other programs and are not filtered.
     pub vxlan_peers: BTreeMap<u32, BTreeSet<IpAddr>>,
+    /// The inner source MAC addresses that only one of these nodes may use, by network identifier.
+    pub vxlan_holders: BTreeMap<u32, Holders>,
     /// Ports for communication between nodes, except VXLAN. Containers can reach them neither on
     /// this node nor on those in `nodes`.
     pub cluster_ports: ClusterPorts,
@@ -52,6 +54,9 @@ pub struct HostPolicy {
     /// `None` if no container has blocked destinations.
     pub blocked: Option<BlockPolicy>,
 }
+
+/// MAC addresses of endpoints, each with the addresses of its node.
+pub type Holders = BTreeMap<[u8; 6], BTreeSet<IpAddr>>;
 
 /// Ports for communication between nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

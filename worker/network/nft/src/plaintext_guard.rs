@@ -27,6 +27,10 @@ const SENDERS: &str = "senders";
 /// A VXLAN network identifier (VNI) has three bytes.
 pub(crate) const VNI_FORMAT: Format = Format { print_as: print_as::INTEGER, length: 3 };
 
+/// The inner source MAC address: after UDP, VXLAN and the destination MAC address.
+pub(crate) const INNER_SOURCE_OFFSET: u32 = 8 + 8 + MAC_BYTES;
+pub(crate) const MAC_BYTES: u32 = 6;
+
 /// Encrypted networks of a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EncryptedNetworks {
@@ -128,9 +132,6 @@ fn ruleset(encrypted: &EncryptedNetworks) -> Ruleset {
 
 /// Adds a chain for each network, which accepts packets of its endpoints.
 fn add_sender_chains(senders_by_vni: &BTreeMap<u32, BTreeSet<TunnelSender>>, table: &mut Table) {
-    /// The inner source MAC address: after UDP, VXLAN and the destination MAC address.
-    const MAC_OFFSET: u32 = 8 + 8 + MAC_BYTES;
-    const MAC_BYTES: u32 = 6;
     // A key has three registers: the node's address, and the MAC address padded with zeros.
     let print_as = print_as::joined(&[print_as::ADDRESS_V4, print_as::ETHERNET]);
     let key_format = Format { print_as, length: 3 * REGISTER_BYTES };
@@ -141,7 +142,7 @@ fn add_sender_chains(senders_by_vni: &BTreeMap<u32, BTreeSet<TunnelSender>>, tab
         table.add_set(&name, key_format, keys);
         let known = Layout::V4
             .load_source(Expressions::default(), Register(0))
-            .payload(Register(1), Header::Transport, MAC_OFFSET, MAC_BYTES)
+            .payload(Register(1), Header::Transport, INNER_SOURCE_OFFSET, MAC_BYTES)
             .contains(&name, Register(0))
             .verdict(Verdict::Accept);
         table.add_chain(&name, None, vec![known, Expressions::default().count_and_drop()]);

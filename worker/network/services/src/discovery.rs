@@ -282,6 +282,7 @@ fn add_direct_aliases(record: &mut TaskRecord, network: NetworkId, task: &TaskEn
 /// Whether a service has a virtual IP on a network, or an alias, as a `dnsrr` service can.
 fn has_record_on(network: NetworkId, service: &ServiceEndpoint) -> bool {
     service.virtual_ips.iter().any(|vip| vip.network == network)
+        || service.own_addresses.iter().any(|(own_network, _)| *own_network == network)
         || service.aliases.iter().any(|(alias_network, _)| *alias_network == network)
 }
 
@@ -289,11 +290,15 @@ fn service_set(network: NetworkId, service: &ServiceEndpoint) -> RecordSet {
     let addresses = service.virtual_ips.iter().filter(|vip| vip.network == network);
     let aliases = service.aliases.iter().filter(|(alias_network, _)| *alias_network == network);
     let names = std::iter::once(&service.name).chain(aliases.map(|(_, name)| name));
+    let mut own = service.own_addresses.clone();
+    own.retain(|(own_network, _)| *own_network == network);
     RecordSet {
         owner: service.service.to_string(),
         version: 0, // Only one sender exists, so no older set can overtake a newer one.
         names: names.cloned().collect(),
         virtual_ips: match service.mode {
+            // Like a virtual IP, the address of the only slot outlasts its tasks.
+            _ if !own.is_empty() => own.into_iter().map(|(_, address)| address).collect(),
             EndpointMode::Vip => addresses.map(|vip| vip.address.addr()).collect(),
             EndpointMode::Dnsrr => Vec::new(),
         },

@@ -583,6 +583,7 @@ fn executor_error(error: network::Error) -> Error {
         network::Error::UnknownNetwork(_)
         | network::Error::NoView
         | network::Error::Exhausted(_)
+        | network::Error::AddressInUse(_)
         | network::Error::Stopped => Error::temporary(&error),
         error => Error::fatal(&error),
     }

@@ -78,6 +78,7 @@ pub(crate) fn task(number: u128, node: u128, address: &str) -> TaskEndpoint {
         serving: true,
         early_clients: EarlyClients::None,
         weight: 1,
+        may_have_rival: false,
         other_routes: vec![],
         is_candidate: false,
     }

@@ -34,6 +34,7 @@ fn service_on(tasks: &[(u128, bool)]) -> NetworkInputs {
         candidate_share: 0,
         routing: types::endpoint_table::Routing::default(),
         ports: vec![],
+        own_addresses: vec![],
         virtual_ips: vec![VirtualIp { network, address: format!("{VIP}/24").parse().unwrap() }],
         aliases: vec![],
     };

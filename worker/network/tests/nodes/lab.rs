@@ -334,6 +334,7 @@ impl Lab {
                 target_port: TARGET_PORT,
                 ..PublishedPort::default()
             }],
+            own_addresses: vec![],
             virtual_ips: addresses.iter().map(virtual_ip).collect(),
             aliases: vec![],
         });
@@ -414,6 +415,7 @@ impl Lab {
             serving: true,
             early_clients: EarlyClients::None,
             weight: 1,
+            may_have_rival: false,
             other_routes: vec![],
             is_candidate: false,
         });

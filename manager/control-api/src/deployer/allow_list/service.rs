@@ -270,7 +270,7 @@ impl AllowList<'_> {
 
     fn check_attachment(&mut self, attachment: &NetworkAttachmentSpec, container: &ContainerSpec) {
         const FIELD: &str = "Networks";
-        let NetworkAttachmentSpec { target, aliases, driver_options } = attachment;
+        let NetworkAttachmentSpec { target, aliases, driver_options, addresses } = attachment;
         self.require(driver_options.is_empty(), FIELD, "driver_opts");
         let requested = target.to_string();
         let stored = match target {
@@ -303,6 +303,8 @@ impl AllowList<'_> {
         if self.deployer.has(&format!("network={name}")) {
             let is_allowed = aliases.is_empty() || !self.needs_additions();
             self.require(is_allowed, FIELD, "aliases on a shared network");
+            // It could be one that others still expect to lead to their own service.
+            self.require(addresses.is_empty(), FIELD, "a fixed address on a shared network");
             // DNS resolves it like an alias.
             let what = "a hostname on a shared network";
             self.require(container.hostname.is_empty(), "ContainerSpec.Hostname", what);

@@ -70,6 +70,7 @@ fn allocated_port_belongs_to_one_service_until_its_spec_changes() {
     let endpoint = Endpoint {
         spec: first.spec.endpoint.clone(),
         ports: vec![published(PORT, 8080, PublishMode::Ingress)],
+        kept_addresses: vec![],
         virtual_ips: vec![],
     };
     let allocate_endpoint = |id: u128, endpoint: &Endpoint| Action::ServiceEndpoint {

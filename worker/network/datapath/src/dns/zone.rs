@@ -219,6 +219,11 @@ impl NetworkZone {
                 None => found.addresses.extend(&set.virtual_ips),
             }
         }
+        // The hostname of a task can also be a name of its service that leads to the same address.
+        if refs.len() > 1 {
+            let mut seen = HashSet::new();
+            found.addresses.retain(|address| seen.insert(*address));
+        }
         found
     }
 

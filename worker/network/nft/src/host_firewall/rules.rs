@@ -6,16 +6,16 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::{Forwarding, HostPolicy, TABLE, blocked};
-use crate::compile::Layout;
+use super::{Forwarding, Holders, HostPolicy, TABLE, blocked};
+use crate::compile::{Layout, REGISTER_BYTES};
 use crate::expression::{
-    Connection, Expressions, ICMP, ICMP_V6, Meta, SCRATCH, STATE_ESTABLISHED, STATE_RELATED, TCP,
-    UDP, Verdict, address_bytes, arriving_on, interface_name,
+    Connection, Expressions, Header, ICMP, ICMP_V6, Meta, Register, SCRATCH, STATE_ESTABLISHED,
+    STATE_RELATED, TCP, UDP, Verdict, address_bytes, arriving_on, interface_name,
 };
-use crate::plaintext_guard::{VNI_FORMAT, load_vni, vni_key};
+use crate::plaintext_guard::{INNER_SOURCE_OFFSET, MAC_BYTES, VNI_FORMAT, load_vni, vni_key};
 use crate::table::{
     Elements, Family, Format, Hook, PRIORITY_FILTER, Ruleset, Shape, Table, Value, ValueShape,
-    family_of,
+    family_of, print_as,
 };
 
 // Types of ICMP and ICMPv6 messages.
@@ -80,11 +80,40 @@ fn add_vxlan_chains(layout: Layout, policy: &HostPolicy, table: &mut Table) {
             // Without a list of interfaces, peers may use any.
             rules.push(accept_peer(Expressions::default()));
         }
+        if let Some(holders) = policy.vxlan_holders.get(vni) {
+            rules.insert(0, drop_superseded(layout, *vni, holders, table));
+        }
         rules.push(Expressions::default().count_and_drop());
         table.add_chain(&name, None, rules);
         networks.insert(vni_key(*vni), Value::Goto(name));
     }
     table.add_map(VXLAN_NETWORKS, Shape { key: VNI_FORMAT, value: ValueShape::Verdict }, networks);
+}
+
+/// The rule that drops a frame whose source has moved to another node, whose sets it adds.
+fn drop_superseded(layout: Layout, vni: u32, holders: &Holders, table: &mut Table) -> Expressions {
+    let [kept, held] = ["kept", "held"].map(|name| format!("{name}-{vni}"));
+    table.add_set(
+        &kept,
+        Format { print_as: print_as::ETHERNET, length: MAC_BYTES },
+        holders.keys().map(|mac| mac.to_vec()),
+    );
+    // In a key, the MAC address fills two registers, and the address of the node follows.
+    let print_as = print_as::joined(&[print_as::ETHERNET, layout.print_as]);
+    let pairs = holders.iter().flat_map(|(mac, addresses)| {
+        let of_family = addresses.iter().filter(|address| family_of(**address) == layout.family);
+        of_family.map(move |address| [&mac[..], &[0; 2], &address_bytes(*address)].concat())
+    });
+    table.add_set(
+        &held,
+        Format { print_as, length: 2 * REGISTER_BYTES + layout.address_length },
+        pairs,
+    );
+    let load_mac = |rule: Expressions| {
+        rule.payload(Register(0), Header::Transport, INNER_SOURCE_OFFSET, MAC_BYTES)
+    };
+    let is_kept = load_mac(Expressions::default()).contains(&kept, Register(0));
+    layout.load_source(load_mac(is_kept), Register(2)).lacks(&held, Register(0)).count_and_drop()
 }
 
 /// Packets from containers to the node. Some ports and ICMP types are always dropped. Otherwise

@@ -101,6 +101,7 @@ fn host_policy() -> Result<HostPolicy> {
         vxlan_port: 4789,
         vxlan_interfaces: names(&["eth0", "eth1"]),
         vxlan_peers: [(VNI, nodes.clone())].into(),
+        vxlan_holders: [(VNI, [([2, 0x42, 10, 0, 0, 5], nodes.clone())].into())].into(),
         cluster_ports: ClusterPorts { tcp: [2377].into(), udp: [7946].into() },
         blocked: Some(BlockPolicy {
             kept_from_nodes: nodes.clone(),

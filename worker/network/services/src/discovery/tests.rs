@@ -23,6 +23,7 @@ fn shop_service(network: NetworkId) -> ServiceEndpoint {
         candidate_share: 0,
         routing: types::endpoint_table::Routing::default(),
         ports: vec![],
+        own_addresses: vec![],
         virtual_ips: vec![VirtualIp { network, address: "10.0.1.2/24".parse().unwrap() }],
         aliases: vec![],
     }
@@ -44,6 +45,7 @@ fn shop_task(network: NetworkId, service: ServiceId) -> TaskEndpoint {
         serving: true,
         early_clients: types::endpoint_table::EarlyClients::None,
         weight: 1,
+        may_have_rival: false,
         other_routes: vec![],
         is_candidate: false,
     }

@@ -121,27 +121,46 @@ pub mod backups_client {
     client_type!(BackupsClient);
     impl BackupsClient {
         pub fn setup(&self, request: SetupRequest) -> Call<SetupResponse> {
-            self.0.call("/swarm.backups.v1.Backups/Setup", Requests::single(Box::new(request)))
+            self.0
+                .call(
+                    "/swarm.backups.v1.Backups/Setup",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn list_snapshots(&self, request: ListSnapshotsRequest) -> Call<ListSnapshotsResponse> {
-            self.0.call(
-                "/swarm.backups.v1.Backups/ListSnapshots",
-                Requests::single(Box::new(request)),
-            )
+        pub fn list_snapshots(
+            &self,
+            request: ListSnapshotsRequest,
+        ) -> Call<ListSnapshotsResponse> {
+            self.0
+                .call(
+                    "/swarm.backups.v1.Backups/ListSnapshots",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn fetch_swarm(&self, request: FetchSwarmRequest) -> Opening<FetchSwarmResponse> {
-            self.0.open("/swarm.backups.v1.Backups/FetchSwarm", Requests::single(Box::new(request)))
+        pub fn fetch_swarm(
+            &self,
+            request: FetchSwarmRequest,
+        ) -> Opening<FetchSwarmResponse> {
+            self.0
+                .open(
+                    "/swarm.backups.v1.Backups/FetchSwarm",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn report(&self, request: ReportRequest) -> Call<ReportResponse> {
-            self.0.call("/swarm.backups.v1.Backups/Report", Requests::single(Box::new(request)))
+            self.0
+                .call(
+                    "/swarm.backups.v1.Backups/Report",
+                    Requests::single(Box::new(request)),
+                )
         }
     }
 }
 pub mod backups_server {
-    use super::*;
-    use crate::rpc::*;
     use std::sync::Arc;
     use tonic::{Request, Response, Status};
+    use super::*;
+    use crate::rpc::*;
     pub const SERVICE_NAME: &str = "swarm.backups.v1.Backups";
     #[boxed::future]
     pub trait Backups: Send + Sync + 'static {
@@ -182,7 +201,9 @@ pub mod backups_server {
                 "/swarm.backups.v1.Backups/FetchSwarm" => {
                     call.single(self, Self::fetch_swarm, many)
                 }
-                "/swarm.backups.v1.Backups/Report" => call.single(self, Self::report, one),
+                "/swarm.backups.v1.Backups/Report" => {
+                    call.single(self, Self::report, one)
+                }
                 _ => Incoming::unimplemented(),
             }
         }

@@ -1055,10 +1055,15 @@ pub struct GetStackRulesResponse {
     pub directory_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The builds whose images a service has and a node provides, and whose base images are unchanged.
     #[prost(message, repeated, tag = "3")]
-    pub reusable_builds: ::prost::alloc::vec::Vec<super::super::objects::v1::BuildRecord>,
+    pub reusable_builds: ::prost::alloc::vec::Vec<
+        super::super::objects::v1::BuildRecord,
+    >,
     /// Those of the last deployment.
     #[prost(message, optional, tag = "20")]
     pub notes: ::core::option::Option<super::super::objects::v1::FileNotes>,
+    /// False from an earlier manager, which would drop these addresses from a request.
+    #[prost(bool, tag = "30")]
+    pub knows_fixed_addresses: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RollbackStackRequest {
@@ -1932,382 +1937,687 @@ pub mod control_client {
     use crate::rpc::*;
     client_type!(ControlClient);
     impl ControlClient {
-        pub fn get_cluster(&self, request: GetClusterRequest) -> Call<GetClusterResponse> {
-            self.0.call("/swarm.control.v1.Control/GetCluster", Requests::single(Box::new(request)))
-        }
-        pub fn update_cluster(&self, request: UpdateClusterRequest) -> Call<UpdateClusterResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/UpdateCluster",
-                Requests::single(Box::new(request)),
-            )
-        }
-        pub fn get_unlock_key(&self, request: GetUnlockKeyRequest) -> Call<GetUnlockKeyResponse> {
+        pub fn get_cluster(
+            &self,
+            request: GetClusterRequest,
+        ) -> Call<GetClusterResponse> {
             self.0
-                .call("/swarm.control.v1.Control/GetUnlockKey", Requests::single(Box::new(request)))
+                .call(
+                    "/swarm.control.v1.Control/GetCluster",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn rotate_root(&self, request: RotateRootRequest) -> Call<RotateRootResponse> {
-            self.0.call("/swarm.control.v1.Control/RotateRoot", Requests::single(Box::new(request)))
+        pub fn update_cluster(
+            &self,
+            request: UpdateClusterRequest,
+        ) -> Call<UpdateClusterResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/UpdateCluster",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn get_unlock_key(
+            &self,
+            request: GetUnlockKeyRequest,
+        ) -> Call<GetUnlockKeyResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/GetUnlockKey",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn rotate_root(
+            &self,
+            request: RotateRootRequest,
+        ) -> Call<RotateRootResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RotateRoot",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn rotate_join_token(
             &self,
             request: RotateJoinTokenRequest,
         ) -> Call<RotateJoinTokenResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/RotateJoinToken",
-                Requests::single(Box::new(request)),
-            )
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RotateJoinToken",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn create_join_token(
             &self,
             request: CreateJoinTokenRequest,
         ) -> Call<CreateJoinTokenResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/CreateJoinToken",
-                Requests::single(Box::new(request)),
-            )
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/CreateJoinToken",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn list_join_tokens(
             &self,
             request: ListJoinTokensRequest,
         ) -> Call<ListJoinTokensResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/ListJoinTokens",
-                Requests::single(Box::new(request)),
-            )
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListJoinTokens",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn remove_join_token(
             &self,
             request: RemoveJoinTokenRequest,
         ) -> Call<RemoveJoinTokenResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/RemoveJoinToken",
-                Requests::single(Box::new(request)),
-            )
-        }
-        pub fn create_client(&self, request: CreateClientRequest) -> Call<CreateClientResponse> {
             self.0
-                .call("/swarm.control.v1.Control/CreateClient", Requests::single(Box::new(request)))
+                .call(
+                    "/swarm.control.v1.Control/RemoveJoinToken",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn renew_client(&self, request: RenewClientRequest) -> Call<CreateClientResponse> {
+        pub fn create_client(
+            &self,
+            request: CreateClientRequest,
+        ) -> Call<CreateClientResponse> {
             self.0
-                .call("/swarm.control.v1.Control/RenewClient", Requests::single(Box::new(request)))
+                .call(
+                    "/swarm.control.v1.Control/CreateClient",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn list_clients(&self, request: ListClientsRequest) -> Call<ListClientsResponse> {
+        pub fn renew_client(
+            &self,
+            request: RenewClientRequest,
+        ) -> Call<CreateClientResponse> {
             self.0
-                .call("/swarm.control.v1.Control/ListClients", Requests::single(Box::new(request)))
+                .call(
+                    "/swarm.control.v1.Control/RenewClient",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn remove_client(&self, request: RemoveClientRequest) -> Call<RemoveClientResponse> {
+        pub fn list_clients(
+            &self,
+            request: ListClientsRequest,
+        ) -> Call<ListClientsResponse> {
             self.0
-                .call("/swarm.control.v1.Control/RemoveClient", Requests::single(Box::new(request)))
+                .call(
+                    "/swarm.control.v1.Control/ListClients",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn remove_client(
+            &self,
+            request: RemoveClientRequest,
+        ) -> Call<RemoveClientResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RemoveClient",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn list_nodes(&self, request: ListNodesRequest) -> Call<ListNodesResponse> {
-            self.0.call("/swarm.control.v1.Control/ListNodes", Requests::single(Box::new(request)))
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListNodes",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn get_node(&self, request: GetNodeRequest) -> Call<GetNodeResponse> {
-            self.0.call("/swarm.control.v1.Control/GetNode", Requests::single(Box::new(request)))
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/GetNode",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn update_node(&self, request: UpdateNodeRequest) -> Call<UpdateNodeResponse> {
-            self.0.call("/swarm.control.v1.Control/UpdateNode", Requests::single(Box::new(request)))
+        pub fn update_node(
+            &self,
+            request: UpdateNodeRequest,
+        ) -> Call<UpdateNodeResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/UpdateNode",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn plan_node(&self, request: PlanNodeRequest) -> Call<PlanNodeResponse> {
-            self.0.call("/swarm.control.v1.Control/PlanNode", Requests::single(Box::new(request)))
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/PlanNode",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn remove_node(&self, request: RemoveNodeRequest) -> Call<RemoveNodeResponse> {
-            self.0.call("/swarm.control.v1.Control/RemoveNode", Requests::single(Box::new(request)))
+        pub fn remove_node(
+            &self,
+            request: RemoveNodeRequest,
+        ) -> Call<RemoveNodeResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RemoveNode",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn abandon_volumes(
             &self,
             request: AbandonVolumesRequest,
         ) -> Call<AbandonVolumesResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/AbandonVolumes",
-                Requests::single(Box::new(request)),
-            )
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/AbandonVolumes",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn move_volume(&self, request: MoveVolumeRequest) -> Call<MoveVolumeResponse> {
-            self.0.call("/swarm.control.v1.Control/MoveVolume", Requests::single(Box::new(request)))
+        pub fn move_volume(
+            &self,
+            request: MoveVolumeRequest,
+        ) -> Call<MoveVolumeResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/MoveVolume",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn get_volume_move(
             &self,
             request: GetVolumeMoveRequest,
         ) -> Call<GetVolumeMoveResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/GetVolumeMove",
-                Requests::single(Box::new(request)),
-            )
-        }
-        pub fn list_backups(&self, request: ListBackupsRequest) -> Call<ListBackupsResponse> {
             self.0
-                .call("/swarm.control.v1.Control/ListBackups", Requests::single(Box::new(request)))
+                .call(
+                    "/swarm.control.v1.Control/GetVolumeMove",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn list_backups(
+            &self,
+            request: ListBackupsRequest,
+        ) -> Call<ListBackupsResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListBackups",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn run_backup(&self, request: RunBackupRequest) -> Call<RunBackupResponse> {
-            self.0.call("/swarm.control.v1.Control/RunBackup", Requests::single(Box::new(request)))
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RunBackup",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn restore_service(
             &self,
             request: RestoreServiceRequest,
         ) -> Call<RestoreServiceResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/RestoreService",
-                Requests::single(Box::new(request)),
-            )
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RestoreService",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn list_needed_volumes(
             &self,
             request: ListNeededVolumesRequest,
         ) -> Call<ListNeededVolumesResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/ListNeededVolumes",
-                Requests::single(Box::new(request)),
-            )
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListNeededVolumes",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn list_swarm_volumes(
             &self,
             request: ListSwarmVolumesRequest,
         ) -> Call<ListSwarmVolumesResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/ListSwarmVolumes",
-                Requests::single(Box::new(request)),
-            )
-        }
-        pub fn create_service(&self, request: CreateServiceRequest) -> Call<CreateServiceResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/CreateService",
-                Requests::single(Box::new(request)),
-            )
-        }
-        pub fn list_services(&self, request: ListServicesRequest) -> Call<ListServicesResponse> {
             self.0
-                .call("/swarm.control.v1.Control/ListServices", Requests::single(Box::new(request)))
+                .call(
+                    "/swarm.control.v1.Control/ListSwarmVolumes",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn get_service(&self, request: GetServiceRequest) -> Call<GetServiceResponse> {
-            self.0.call("/swarm.control.v1.Control/GetService", Requests::single(Box::new(request)))
+        pub fn create_service(
+            &self,
+            request: CreateServiceRequest,
+        ) -> Call<CreateServiceResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/CreateService",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn update_service(&self, request: UpdateServiceRequest) -> Call<UpdateServiceResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/UpdateService",
-                Requests::single(Box::new(request)),
-            )
+        pub fn list_services(
+            &self,
+            request: ListServicesRequest,
+        ) -> Call<ListServicesResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListServices",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn remove_service(&self, request: RemoveServiceRequest) -> Call<RemoveServiceResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/RemoveService",
-                Requests::single(Box::new(request)),
-            )
+        pub fn get_service(
+            &self,
+            request: GetServiceRequest,
+        ) -> Call<GetServiceResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/GetService",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn update_service(
+            &self,
+            request: UpdateServiceRequest,
+        ) -> Call<UpdateServiceResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/UpdateService",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn remove_service(
+            &self,
+            request: RemoveServiceRequest,
+        ) -> Call<RemoveServiceResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RemoveService",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn run_job(&self, request: RunJobRequest) -> Call<RunJobResponse> {
-            self.0.call("/swarm.control.v1.Control/RunJob", Requests::single(Box::new(request)))
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RunJob",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn run_command(&self, request: RunCommandRequest) -> Call<RunCommandResponse> {
-            self.0.call("/swarm.control.v1.Control/RunCommand", Requests::single(Box::new(request)))
+        pub fn run_command(
+            &self,
+            request: RunCommandRequest,
+        ) -> Call<RunCommandResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RunCommand",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn promote(&self, request: PromoteRequest) -> Call<PromoteResponse> {
-            self.0.call("/swarm.control.v1.Control/Promote", Requests::single(Box::new(request)))
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/Promote",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn stop_anyway(&self, request: StopAnywayRequest) -> Call<StopAnywayResponse> {
-            self.0.call("/swarm.control.v1.Control/StopAnyway", Requests::single(Box::new(request)))
+        pub fn stop_anyway(
+            &self,
+            request: StopAnywayRequest,
+        ) -> Call<StopAnywayResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/StopAnyway",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn rebalance(&self, request: RebalanceRequest) -> Call<RebalanceResponse> {
-            self.0.call("/swarm.control.v1.Control/Rebalance", Requests::single(Box::new(request)))
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/Rebalance",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn list_routes(&self, request: ListRoutesRequest) -> Call<ListRoutesResponse> {
-            self.0.call("/swarm.control.v1.Control/ListRoutes", Requests::single(Box::new(request)))
+        pub fn list_routes(
+            &self,
+            request: ListRoutesRequest,
+        ) -> Call<ListRoutesResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListRoutes",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn list_failing_routes(
             &self,
             request: ListFailingRoutesRequest,
         ) -> Call<ListFailingRoutesResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/ListFailingRoutes",
-                Requests::single(Box::new(request)),
-            )
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListFailingRoutes",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn retry_certificate(
             &self,
             request: RetryCertificateRequest,
         ) -> Call<RetryCertificateResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/RetryCertificate",
-                Requests::single(Box::new(request)),
-            )
-        }
-        pub fn plan_service(&self, request: PlanServiceRequest) -> Call<PlanServiceResponse> {
             self.0
-                .call("/swarm.control.v1.Control/PlanService", Requests::single(Box::new(request)))
+                .call(
+                    "/swarm.control.v1.Control/RetryCertificate",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn watch_service(&self, request: WatchServiceRequest) -> Opening<ServiceProgress> {
+        pub fn plan_service(
+            &self,
+            request: PlanServiceRequest,
+        ) -> Call<PlanServiceResponse> {
             self.0
-                .open("/swarm.control.v1.Control/WatchService", Requests::single(Box::new(request)))
+                .call(
+                    "/swarm.control.v1.Control/PlanService",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn service_logs(&self, request: ServiceLogsRequest) -> Opening<ServiceLogsResponse> {
+        pub fn watch_service(
+            &self,
+            request: WatchServiceRequest,
+        ) -> Opening<ServiceProgress> {
             self.0
-                .open("/swarm.control.v1.Control/ServiceLogs", Requests::single(Box::new(request)))
+                .open(
+                    "/swarm.control.v1.Control/WatchService",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn deploy_stack(&self, request: DeployStackRequest) -> Call<DeployStackResponse> {
+        pub fn service_logs(
+            &self,
+            request: ServiceLogsRequest,
+        ) -> Opening<ServiceLogsResponse> {
             self.0
-                .call("/swarm.control.v1.Control/DeployStack", Requests::single(Box::new(request)))
+                .open(
+                    "/swarm.control.v1.Control/ServiceLogs",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn rollback_stack(&self, request: RollbackStackRequest) -> Call<RollbackStackResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/RollbackStack",
-                Requests::single(Box::new(request)),
-            )
-        }
-        pub fn remove_stack(&self, request: RemoveStackRequest) -> Call<RemoveStackResponse> {
+        pub fn deploy_stack(
+            &self,
+            request: DeployStackRequest,
+        ) -> Call<DeployStackResponse> {
             self.0
-                .call("/swarm.control.v1.Control/RemoveStack", Requests::single(Box::new(request)))
+                .call(
+                    "/swarm.control.v1.Control/DeployStack",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn rollback_stack(
+            &self,
+            request: RollbackStackRequest,
+        ) -> Call<RollbackStackResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RollbackStack",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn remove_stack(
+            &self,
+            request: RemoveStackRequest,
+        ) -> Call<RemoveStackResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RemoveStack",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn watch_stack(&self, request: WatchStackRequest) -> Opening<StackProgress> {
-            self.0.open("/swarm.control.v1.Control/WatchStack", Requests::single(Box::new(request)))
+            self.0
+                .open(
+                    "/swarm.control.v1.Control/WatchStack",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn get_stack_rules(
             &self,
             request: GetStackRulesRequest,
         ) -> Call<GetStackRulesResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/GetStackRules",
-                Requests::single(Box::new(request)),
-            )
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/GetStackRules",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn list_deployments(
             &self,
             request: ListDeploymentsRequest,
         ) -> Call<ListDeploymentsResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/ListDeployments",
-                Requests::single(Box::new(request)),
-            )
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListDeployments",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn list_tasks(&self, request: ListTasksRequest) -> Call<ListTasksResponse> {
-            self.0.call("/swarm.control.v1.Control/ListTasks", Requests::single(Box::new(request)))
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListTasks",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn get_task(&self, request: GetTaskRequest) -> Call<GetTaskResponse> {
-            self.0.call("/swarm.control.v1.Control/GetTask", Requests::single(Box::new(request)))
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/GetTask",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn login_registry(&self, request: LoginRegistryRequest) -> Call<LoginRegistryResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/LoginRegistry",
-                Requests::single(Box::new(request)),
-            )
+        pub fn login_registry(
+            &self,
+            request: LoginRegistryRequest,
+        ) -> Call<LoginRegistryResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/LoginRegistry",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn logout_registry(
             &self,
             request: LogoutRegistryRequest,
         ) -> Call<LogoutRegistryResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/LogoutRegistry",
-                Requests::single(Box::new(request)),
-            )
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/LogoutRegistry",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn list_registries(
             &self,
             request: ListRegistriesRequest,
         ) -> Call<ListRegistriesResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/ListRegistries",
-                Requests::single(Box::new(request)),
-            )
-        }
-        pub fn get_seal_key(&self, request: GetSealKeyRequest) -> Call<GetSealKeyResponse> {
-            self.0.call("/swarm.control.v1.Control/GetSealKey", Requests::single(Box::new(request)))
-        }
-        pub fn create_secret(&self, request: CreateSecretRequest) -> Call<CreateSecretResponse> {
             self.0
-                .call("/swarm.control.v1.Control/CreateSecret", Requests::single(Box::new(request)))
+                .call(
+                    "/swarm.control.v1.Control/ListRegistries",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn list_secrets(&self, request: ListSecretsRequest) -> Call<ListSecretsResponse> {
+        pub fn get_seal_key(
+            &self,
+            request: GetSealKeyRequest,
+        ) -> Call<GetSealKeyResponse> {
             self.0
-                .call("/swarm.control.v1.Control/ListSecrets", Requests::single(Box::new(request)))
+                .call(
+                    "/swarm.control.v1.Control/GetSealKey",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn create_secret(
+            &self,
+            request: CreateSecretRequest,
+        ) -> Call<CreateSecretResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/CreateSecret",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn list_secrets(
+            &self,
+            request: ListSecretsRequest,
+        ) -> Call<ListSecretsResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListSecrets",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn get_secret(&self, request: GetSecretRequest) -> Call<GetSecretResponse> {
-            self.0.call("/swarm.control.v1.Control/GetSecret", Requests::single(Box::new(request)))
-        }
-        pub fn update_secret(&self, request: UpdateSecretRequest) -> Call<UpdateSecretResponse> {
             self.0
-                .call("/swarm.control.v1.Control/UpdateSecret", Requests::single(Box::new(request)))
+                .call(
+                    "/swarm.control.v1.Control/GetSecret",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn remove_secret(&self, request: RemoveSecretRequest) -> Call<RemoveSecretResponse> {
+        pub fn update_secret(
+            &self,
+            request: UpdateSecretRequest,
+        ) -> Call<UpdateSecretResponse> {
             self.0
-                .call("/swarm.control.v1.Control/RemoveSecret", Requests::single(Box::new(request)))
+                .call(
+                    "/swarm.control.v1.Control/UpdateSecret",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn create_config(&self, request: CreateConfigRequest) -> Call<CreateConfigResponse> {
+        pub fn remove_secret(
+            &self,
+            request: RemoveSecretRequest,
+        ) -> Call<RemoveSecretResponse> {
             self.0
-                .call("/swarm.control.v1.Control/CreateConfig", Requests::single(Box::new(request)))
+                .call(
+                    "/swarm.control.v1.Control/RemoveSecret",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn list_configs(&self, request: ListConfigsRequest) -> Call<ListConfigsResponse> {
+        pub fn create_config(
+            &self,
+            request: CreateConfigRequest,
+        ) -> Call<CreateConfigResponse> {
             self.0
-                .call("/swarm.control.v1.Control/ListConfigs", Requests::single(Box::new(request)))
+                .call(
+                    "/swarm.control.v1.Control/CreateConfig",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn list_configs(
+            &self,
+            request: ListConfigsRequest,
+        ) -> Call<ListConfigsResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListConfigs",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn get_config(&self, request: GetConfigRequest) -> Call<GetConfigResponse> {
-            self.0.call("/swarm.control.v1.Control/GetConfig", Requests::single(Box::new(request)))
-        }
-        pub fn update_config(&self, request: UpdateConfigRequest) -> Call<UpdateConfigResponse> {
             self.0
-                .call("/swarm.control.v1.Control/UpdateConfig", Requests::single(Box::new(request)))
+                .call(
+                    "/swarm.control.v1.Control/GetConfig",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn remove_config(&self, request: RemoveConfigRequest) -> Call<RemoveConfigResponse> {
+        pub fn update_config(
+            &self,
+            request: UpdateConfigRequest,
+        ) -> Call<UpdateConfigResponse> {
             self.0
-                .call("/swarm.control.v1.Control/RemoveConfig", Requests::single(Box::new(request)))
+                .call(
+                    "/swarm.control.v1.Control/UpdateConfig",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn create_network(&self, request: CreateNetworkRequest) -> Call<CreateNetworkResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/CreateNetwork",
-                Requests::single(Box::new(request)),
-            )
-        }
-        pub fn list_networks(&self, request: ListNetworksRequest) -> Call<ListNetworksResponse> {
+        pub fn remove_config(
+            &self,
+            request: RemoveConfigRequest,
+        ) -> Call<RemoveConfigResponse> {
             self.0
-                .call("/swarm.control.v1.Control/ListNetworks", Requests::single(Box::new(request)))
+                .call(
+                    "/swarm.control.v1.Control/RemoveConfig",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn get_network(&self, request: GetNetworkRequest) -> Call<GetNetworkResponse> {
-            self.0.call("/swarm.control.v1.Control/GetNetwork", Requests::single(Box::new(request)))
+        pub fn create_network(
+            &self,
+            request: CreateNetworkRequest,
+        ) -> Call<CreateNetworkResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/CreateNetwork",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn remove_network(&self, request: RemoveNetworkRequest) -> Call<RemoveNetworkResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/RemoveNetwork",
-                Requests::single(Box::new(request)),
-            )
+        pub fn list_networks(
+            &self,
+            request: ListNetworksRequest,
+        ) -> Call<ListNetworksResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListNetworks",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn prune_networks(&self, request: PruneNetworksRequest) -> Call<PruneNetworksResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/PruneNetworks",
-                Requests::single(Box::new(request)),
-            )
+        pub fn get_network(
+            &self,
+            request: GetNetworkRequest,
+        ) -> Call<GetNetworkResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/GetNetwork",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn remove_network(
+            &self,
+            request: RemoveNetworkRequest,
+        ) -> Call<RemoveNetworkResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RemoveNetwork",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn prune_networks(
+            &self,
+            request: PruneNetworksRequest,
+        ) -> Call<PruneNetworksResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/PruneNetworks",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn connect_network(
             &self,
             request: ConnectNetworkRequest,
         ) -> Call<ConnectNetworkResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/ConnectNetwork",
-                Requests::single(Box::new(request)),
-            )
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ConnectNetwork",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn disconnect_network(
             &self,
             request: DisconnectNetworkRequest,
         ) -> Call<DisconnectNetworkResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/DisconnectNetwork",
-                Requests::single(Box::new(request)),
-            )
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/DisconnectNetwork",
+                    Requests::single(Box::new(request)),
+                )
         }
         pub fn verify_networks(
             &self,
             request: VerifyNetworksRequest,
         ) -> Call<VerifyNetworksResponse> {
-            self.0.call(
-                "/swarm.control.v1.Control/VerifyNetworks",
-                Requests::single(Box::new(request)),
-            )
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/VerifyNetworks",
+                    Requests::single(Box::new(request)),
+                )
         }
     }
 }
 pub mod control_server {
-    use super::*;
-    use crate::rpc::*;
     use std::sync::Arc;
     use tonic::{Request, Response, Status};
+    use super::*;
+    use crate::rpc::*;
     pub const SERVICE_NAME: &str = "swarm.control.v1.Control";
     #[boxed::future]
     pub trait Control: Send + Sync + 'static {
@@ -2640,14 +2950,18 @@ pub mod control_server {
         const NAME: &'static str = SERVICE_NAME;
         fn route(self: Arc<Self>, call: Incoming) -> Answer {
             match call.path() {
-                "/swarm.control.v1.Control/GetCluster" => call.single(self, Self::get_cluster, one),
+                "/swarm.control.v1.Control/GetCluster" => {
+                    call.single(self, Self::get_cluster, one)
+                }
                 "/swarm.control.v1.Control/UpdateCluster" => {
                     call.single(self, Self::update_cluster, one)
                 }
                 "/swarm.control.v1.Control/GetUnlockKey" => {
                     call.single(self, Self::get_unlock_key, one)
                 }
-                "/swarm.control.v1.Control/RotateRoot" => call.single(self, Self::rotate_root, one),
+                "/swarm.control.v1.Control/RotateRoot" => {
+                    call.single(self, Self::rotate_root, one)
+                }
                 "/swarm.control.v1.Control/RotateJoinToken" => {
                     call.single(self, Self::rotate_join_token, one)
                 }
@@ -2672,22 +2986,36 @@ pub mod control_server {
                 "/swarm.control.v1.Control/RemoveClient" => {
                     call.single(self, Self::remove_client, one)
                 }
-                "/swarm.control.v1.Control/ListNodes" => call.single(self, Self::list_nodes, one),
-                "/swarm.control.v1.Control/GetNode" => call.single(self, Self::get_node, one),
-                "/swarm.control.v1.Control/UpdateNode" => call.single(self, Self::update_node, one),
-                "/swarm.control.v1.Control/PlanNode" => call.single(self, Self::plan_node, one),
-                "/swarm.control.v1.Control/RemoveNode" => call.single(self, Self::remove_node, one),
+                "/swarm.control.v1.Control/ListNodes" => {
+                    call.single(self, Self::list_nodes, one)
+                }
+                "/swarm.control.v1.Control/GetNode" => {
+                    call.single(self, Self::get_node, one)
+                }
+                "/swarm.control.v1.Control/UpdateNode" => {
+                    call.single(self, Self::update_node, one)
+                }
+                "/swarm.control.v1.Control/PlanNode" => {
+                    call.single(self, Self::plan_node, one)
+                }
+                "/swarm.control.v1.Control/RemoveNode" => {
+                    call.single(self, Self::remove_node, one)
+                }
                 "/swarm.control.v1.Control/AbandonVolumes" => {
                     call.single(self, Self::abandon_volumes, one)
                 }
-                "/swarm.control.v1.Control/MoveVolume" => call.single(self, Self::move_volume, one),
+                "/swarm.control.v1.Control/MoveVolume" => {
+                    call.single(self, Self::move_volume, one)
+                }
                 "/swarm.control.v1.Control/GetVolumeMove" => {
                     call.single(self, Self::get_volume_move, one)
                 }
                 "/swarm.control.v1.Control/ListBackups" => {
                     call.single(self, Self::list_backups, one)
                 }
-                "/swarm.control.v1.Control/RunBackup" => call.single(self, Self::run_backup, one),
+                "/swarm.control.v1.Control/RunBackup" => {
+                    call.single(self, Self::run_backup, one)
+                }
                 "/swarm.control.v1.Control/RestoreService" => {
                     call.single(self, Self::restore_service, one)
                 }
@@ -2703,19 +3031,33 @@ pub mod control_server {
                 "/swarm.control.v1.Control/ListServices" => {
                     call.single(self, Self::list_services, one)
                 }
-                "/swarm.control.v1.Control/GetService" => call.single(self, Self::get_service, one),
+                "/swarm.control.v1.Control/GetService" => {
+                    call.single(self, Self::get_service, one)
+                }
                 "/swarm.control.v1.Control/UpdateService" => {
                     call.single(self, Self::update_service, one)
                 }
                 "/swarm.control.v1.Control/RemoveService" => {
                     call.single(self, Self::remove_service, one)
                 }
-                "/swarm.control.v1.Control/RunJob" => call.single(self, Self::run_job, one),
-                "/swarm.control.v1.Control/RunCommand" => call.single(self, Self::run_command, one),
-                "/swarm.control.v1.Control/Promote" => call.single(self, Self::promote, one),
-                "/swarm.control.v1.Control/StopAnyway" => call.single(self, Self::stop_anyway, one),
-                "/swarm.control.v1.Control/Rebalance" => call.single(self, Self::rebalance, one),
-                "/swarm.control.v1.Control/ListRoutes" => call.single(self, Self::list_routes, one),
+                "/swarm.control.v1.Control/RunJob" => {
+                    call.single(self, Self::run_job, one)
+                }
+                "/swarm.control.v1.Control/RunCommand" => {
+                    call.single(self, Self::run_command, one)
+                }
+                "/swarm.control.v1.Control/Promote" => {
+                    call.single(self, Self::promote, one)
+                }
+                "/swarm.control.v1.Control/StopAnyway" => {
+                    call.single(self, Self::stop_anyway, one)
+                }
+                "/swarm.control.v1.Control/Rebalance" => {
+                    call.single(self, Self::rebalance, one)
+                }
+                "/swarm.control.v1.Control/ListRoutes" => {
+                    call.single(self, Self::list_routes, one)
+                }
                 "/swarm.control.v1.Control/ListFailingRoutes" => {
                     call.single(self, Self::list_failing_routes, one)
                 }
@@ -2749,8 +3091,12 @@ pub mod control_server {
                 "/swarm.control.v1.Control/ListDeployments" => {
                     call.single(self, Self::list_deployments, one)
                 }
-                "/swarm.control.v1.Control/ListTasks" => call.single(self, Self::list_tasks, one),
-                "/swarm.control.v1.Control/GetTask" => call.single(self, Self::get_task, one),
+                "/swarm.control.v1.Control/ListTasks" => {
+                    call.single(self, Self::list_tasks, one)
+                }
+                "/swarm.control.v1.Control/GetTask" => {
+                    call.single(self, Self::get_task, one)
+                }
                 "/swarm.control.v1.Control/LoginRegistry" => {
                     call.single(self, Self::login_registry, one)
                 }
@@ -2769,7 +3115,9 @@ pub mod control_server {
                 "/swarm.control.v1.Control/ListSecrets" => {
                     call.single(self, Self::list_secrets, one)
                 }
-                "/swarm.control.v1.Control/GetSecret" => call.single(self, Self::get_secret, one),
+                "/swarm.control.v1.Control/GetSecret" => {
+                    call.single(self, Self::get_secret, one)
+                }
                 "/swarm.control.v1.Control/UpdateSecret" => {
                     call.single(self, Self::update_secret, one)
                 }
@@ -2782,7 +3130,9 @@ pub mod control_server {
                 "/swarm.control.v1.Control/ListConfigs" => {
                     call.single(self, Self::list_configs, one)
                 }
-                "/swarm.control.v1.Control/GetConfig" => call.single(self, Self::get_config, one),
+                "/swarm.control.v1.Control/GetConfig" => {
+                    call.single(self, Self::get_config, one)
+                }
                 "/swarm.control.v1.Control/UpdateConfig" => {
                     call.single(self, Self::update_config, one)
                 }
@@ -2795,7 +3145,9 @@ pub mod control_server {
                 "/swarm.control.v1.Control/ListNetworks" => {
                     call.single(self, Self::list_networks, one)
                 }
-                "/swarm.control.v1.Control/GetNetwork" => call.single(self, Self::get_network, one),
+                "/swarm.control.v1.Control/GetNetwork" => {
+                    call.single(self, Self::get_network, one)
+                }
                 "/swarm.control.v1.Control/RemoveNetwork" => {
                     call.single(self, Self::remove_network, one)
                 }

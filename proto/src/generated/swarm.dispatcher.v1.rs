@@ -105,7 +105,10 @@ pub struct MeasureTasks {
 pub struct LoadReport {
     /// The processor use since the previous report, in billionths of a CPU, by task ID.
     #[prost(btree_map = "string, uint64", tag = "1")]
-    pub nano_cpus: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
+    pub nano_cpus: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
     /// Sent without a request, when it has changed.
     #[prost(message, optional, tag = "2")]
     pub memory: ::core::option::Option<MemoryReport>,
@@ -119,7 +122,10 @@ pub struct MemoryReport {
     pub free_bytes: u64,
     /// By task ID.
     #[prost(btree_map = "string, uint64", tag = "3")]
-    pub task_bytes: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
+    pub task_bytes: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
 }
 /// The response to ConfirmEndpoints. An agent that gives it also sends one at the start of its session.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -285,7 +291,9 @@ pub struct ContainerAttachments {
     pub id: ::prost::alloc::string::String,
     /// In the order of the networks.
     #[prost(message, repeated, tag = "2")]
-    pub attachments: ::prost::alloc::vec::Vec<super::super::objects::v1::NetworkAttachment>,
+    pub attachments: ::prost::alloc::vec::Vec<
+        super::super::objects::v1::NetworkAttachment,
+    >,
     /// The reason if there are none.
     #[prost(string, tag = "3")]
     pub problem: ::prost::alloc::string::String,
@@ -449,7 +457,17 @@ pub struct Assignments {
 }
 /// Nested message and enum types in `Assignments`.
 pub mod assignments {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Kind {
         Complete = 0,
@@ -573,7 +591,9 @@ pub struct TaskEndpoint {
     #[prost(string, tag = "6")]
     pub hostname: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "7")]
-    pub attachments: ::prost::alloc::vec::Vec<super::super::objects::v1::NetworkAttachment>,
+    pub attachments: ::prost::alloc::vec::Vec<
+        super::super::objects::v1::NetworkAttachment,
+    >,
     #[prost(bool, tag = "8")]
     pub serving: bool,
     #[prost(uint32, tag = "9")]
@@ -585,6 +605,9 @@ pub struct TaskEndpoint {
     pub other_routes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(enumeration = "EarlyClients", tag = "12")]
     pub early_clients: i32,
+    /// Whether an earlier task of its slot may still use its addresses on another node.
+    #[prost(bool, tag = "13")]
+    pub may_have_rival: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ServiceEndpoint {
@@ -607,6 +630,16 @@ pub struct ServiceEndpoint {
     pub candidate_share: u32,
     #[prost(message, optional, tag = "9")]
     pub routing: ::core::option::Option<Routing>,
+    /// The addresses of its only slot, to which its names resolve instead of to the virtual IPs.
+    #[prost(message, repeated, tag = "10")]
+    pub own_addresses: ::prost::alloc::vec::Vec<NetworkAddress>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NetworkAddress {
+    #[prost(string, tag = "1")]
+    pub network_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NetworkAlias {
@@ -705,7 +738,9 @@ pub struct NodeNotice {
     pub log_retention: ::core::option::Option<u64>,
     /// The other addresses of those `managers` that have several.
     #[prost(message, repeated, tag = "260")]
-    pub manager_addresses: ::prost::alloc::vec::Vec<super::super::objects::v1::ManagerAddresses>,
+    pub manager_addresses: ::prost::alloc::vec::Vec<
+        super::super::objects::v1::ManagerAddresses,
+    >,
 }
 /// Mirrors `base/types/src/volume/owner.rs`, which describes the fields.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -913,24 +948,29 @@ pub mod dispatcher_client {
             &self,
             requests: impl Stream<Item = AgentMessage> + Send + 'static,
         ) -> Opening<ManagerMessage> {
-            self.0.open("/swarm.dispatcher.v1.Dispatcher/Session", Requests::stream(requests))
+            self.0
+                .open(
+                    "/swarm.dispatcher.v1.Dispatcher/Session",
+                    Requests::stream(requests),
+                )
         }
         pub fn permit_container(
             &self,
             request: PermitContainerRequest,
         ) -> Call<PermitContainerResponse> {
-            self.0.call(
-                "/swarm.dispatcher.v1.Dispatcher/PermitContainer",
-                Requests::single(Box::new(request)),
-            )
+            self.0
+                .call(
+                    "/swarm.dispatcher.v1.Dispatcher/PermitContainer",
+                    Requests::single(Box::new(request)),
+                )
         }
     }
 }
 pub mod dispatcher_server {
-    use super::*;
-    use crate::rpc::*;
     use std::sync::Arc;
     use tonic::{Request, Response, Status};
+    use super::*;
+    use crate::rpc::*;
     pub const SERVICE_NAME: &str = "swarm.dispatcher.v1.Dispatcher";
     #[boxed::future]
     pub trait Dispatcher: Send + Sync + 'static {

@@ -448,7 +448,17 @@ pub struct TaskCause {
 }
 /// Nested message and enum types in `TaskCause`.
 pub mod task_cause {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Kind {
         Other = 0,
@@ -583,6 +593,9 @@ pub struct NetworkAttachmentSpec {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// Fixed addresses of the only task.
+    #[prost(string, repeated, tag = "4")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Limits {
@@ -600,7 +613,10 @@ pub struct Resources {
     #[prost(uint64, tag = "2")]
     pub memory_bytes: u64,
     #[prost(btree_map = "string, uint64", tag = "150")]
-    pub generic: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
+    pub generic: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestartPolicy {
@@ -1111,7 +1127,10 @@ pub struct Cluster {
     pub root_ca: ::core::option::Option<RootCaState>,
     /// Node ID to the time after which the entry can be deleted.
     #[prost(btree_map = "string, uint64", tag = "5")]
-    pub revoked: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
+    pub revoked: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
     #[prost(bytes = "vec", repeated, tag = "80")]
     pub gossip_keys: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
     #[prost(uint64, tag = "81")]
@@ -1234,17 +1253,27 @@ pub struct ClusterLock {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Access {
     #[prost(btree_map = "string, message", tag = "1")]
-    pub join_tokens:
-        ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, NamedToken>,
+    pub join_tokens: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        NamedToken,
+    >,
     #[prost(btree_map = "string, message", tag = "2")]
-    pub clients: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, Client>,
+    pub clients: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        Client,
+    >,
     /// Node ID to the time before which issued manager certificates are no longer valid.
     #[prost(btree_map = "string, uint64", tag = "3")]
-    pub demoted: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
+    pub demoted: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
     /// Credentials that all nodes use, by registry.
     #[prost(btree_map = "string, message", tag = "90")]
-    pub registries:
-        ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, RegistryLogin>,
+    pub registries: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        RegistryLogin,
+    >,
     /// Time at which the managers were last replaced by a single one, after a loss of quorum or from a
     /// backup. Managers of an earlier time are obsolete.
     #[prost(uint64, tag = "160")]
@@ -1311,7 +1340,10 @@ pub struct Notifications {
     pub failure: ::prost::alloc::string::String,
     /// The announced keys that were errors, with the time of the last message about each.
     #[prost(btree_map = "string, uint64", tag = "4")]
-    pub errors: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
+    pub errors: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClusterSpec {
@@ -1787,6 +1819,24 @@ pub struct Endpoint {
     pub ports: ::prost::alloc::vec::Vec<PublishedPort>,
     #[prost(message, repeated, tag = "3")]
     pub virtual_ips: ::prost::alloc::vec::Vec<VirtualIp>,
+    #[prost(message, repeated, tag = "4")]
+    pub kept_addresses: ::prost::alloc::vec::Vec<KeptAddresses>,
+}
+/// The addresses that a slot keeps on one network.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeptAddresses {
+    #[prost(uint64, tag = "1")]
+    pub slot: u64,
+    /// Only in a global service.
+    #[prost(string, tag = "2")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub network_id: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "4")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether the names of the service resolve to them.
+    #[prost(bool, tag = "5")]
+    pub is_named: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VirtualIp {
@@ -1811,7 +1861,10 @@ pub struct NetworkCheck {
     #[prost(uint64, tag = "5")]
     pub pass_last: u64,
     #[prost(btree_map = "string, uint64", tag = "6")]
-    pub repairs: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
+    pub repairs: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
     #[prost(uint64, tag = "7")]
     pub failed_changes: u64,
 }
@@ -1884,7 +1937,17 @@ pub struct RequestFailure {
 }
 /// Nested message and enum types in `RequestFailure`.
 pub mod request_failure {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Kind {
         Unknown = 0,

@@ -23,7 +23,7 @@ use types::{Cluster, ContainerSpec, Meta, SecretBytes, Service, ServiceId, Times
 use self::rotation::{Rotation, fallback_using_secret};
 use crate::api::STALE_RETRIES_MAX;
 use crate::service::{redacted, settings};
-use crate::{ControlApi, Error, Invalid, key, migration, validate};
+use crate::{ControlApi, Error, Invalid, key, validate};
 
 pub(crate) use kind::ContentKind;
 pub(crate) use reference::{NEWEST_VERSION, resolve};
@@ -249,7 +249,7 @@ impl ControlApi {
             version: unwritten.as_ref().unwrap_or(stored).newest(),
             selected: services.as_ref(),
         };
-        let mut warnings = rotation.warnings(&self.state());
+        let warnings = rotation.warnings(&self.state());
         let mut unwritten = unwritten.map(Arc::new);
         let mut updated = BTreeSet::new();
         let mut risks = vec![];

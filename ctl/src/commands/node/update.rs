@@ -139,7 +139,7 @@ impl Update {
             Error::Advice("With --move-volumes, services take their volumes along.".to_owned())
         });
         if let Err(declined) = self.ask(&plan, kinds).await {
-            return Error::join([declined].into_iter().chain(advice).collect());
+            Error::join([declined].into_iter().chain(advice).collect())?;
         }
         node_spec::change(connection, &self.node, apply).await?;
         for Objection { kind, reason, .. } in &plan.objections {

@@ -106,7 +106,9 @@ impl<'s> Stops<'s> {
         // After an election, nodes are unknown until they connect, and their tasks keep running.
         let is_present =
             matches!(status.state, NodeState::Ready | NodeState::Unknown) && !status.is_unreachable;
+        // The error of a running task says that its latest health check has failed.
         let runs = task.status.state == TaskState::Running
+            && task.status.err.is_empty()
             && task.is_runnable()
             && !self.decided.contains(&task.id)
             && !volumes::is_evicted(self.state, task);

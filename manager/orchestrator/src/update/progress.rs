@@ -20,7 +20,7 @@ pub(crate) type RunningSince = HashMap<TaskId, Timestamp>;
 /// The order in which an update replaces slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Turn {
-    /// The slot serves nothing, so replacing its task costs nothing.
+    /// The slot serves nothing or fails its health check, so replacing its task costs least.
     NotRunning,
     /// The same spec has failed in this slot before. The slot comes early, so that a repeated
     /// failure leaves the other slots untouched.
@@ -136,7 +136,8 @@ impl<'s> UpdateProgress<'s> {
         let last_was_old = slot.newest().is_some_and(|task| context.is_outdated(task));
         let needs_update = new.live.is_none() && (has_old || last_was_old || is_retry);
         if needs_update && !new.is_in_update {
-            let turn = if !slot.live().any(|task| context.runs(task)) {
+            let is_up = |task: &Task| context.runs(task) && task.status.err.is_empty();
+            let turn = if !slot.live().any(is_up) {
                 Turn::NotRunning
             } else if new.has_failed_earlier {
                 Turn::Failed

@@ -1,16 +1,19 @@
 //! Tests the sequence of `shop_db`, the job `shop_migrate` and `shop_web`, with the orchestrator.
 //! A task is written as its service and version, such as `web2`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use orchestrator::{Orchestrator, Results};
 use store::{Object, PlanContext, Planner as _};
+use types::change_plan::ObjectionKind;
 use types::dependency::DependencyCondition::{Completed, Healthy};
 use types::deployment::Stage;
+use types::node::Availability;
 use types::service::ServiceMode;
 use types::task::RestartCondition;
 use types::update::FailureAction;
-use types::{System, Task, TaskStatus, Timestamp};
+use types::{NodeSpec, System, Task, TaskStatus, Timestamp};
 
 use super::*;
 use crate::UpdateService;
@@ -515,4 +518,58 @@ async fn failure_behind_an_optional_dependency_stops_nothing() {
         assert_eq!(end_migration(&fixture, TaskState::Failed).await, [format!("front{version}")]);
         assert_eq!(stored_service(&fixture, "shop_web").stage(), Stage::Blocked);
     }
+}
+
+#[tokio::test]
+async fn database_waits_for_the_running_migration_unless_it_must_stop_anyway() {
+    for stops_anyway in [false, true] {
+        let fixture = with_second_migration_running().await;
+        let request = DeployStack { spec: release(2, 2), dry_run: true, ..DeployStack::default() };
+        let objections = fixture.api.deploy_stack(request).await.unwrap().objections;
+        assert_eq!(
+            Vec::from_iter(objections.iter().map(|objection| &objection.reason)),
+            ["the migration shop_migrate.1 is running, and needs shop_db.1"]
+        );
+        deploy(&fixture, release(2, 2)).await;
+        assert!(settle(&fixture).await.is_empty());
+        let started = if stops_anyway {
+            fixture.api.stop_anyway(&["shop_db".to_owned()]).await.unwrap();
+            settle(&fixture).await
+        } else {
+            end_migration(&fixture, TaskState::Complete).await
+        };
+        assert_eq!(started.first().unwrap(), "db2");
+    }
+}
+
+#[tokio::test]
+async fn drain_keeps_a_migration_and_its_database_until_it_ends() {
+    let fixture = with_second_migration_running().await;
+    let node = fixture.api.get_node("n1").unwrap().node;
+    let spec = NodeSpec { availability: Availability::Drain, ..node.spec.clone() };
+    let plan = fixture.api.plan_node_update("n1", spec.clone()).await.unwrap();
+    let awaited = plan.objections.iter().filter(|found| found.kind == ObjectionKind::Migration);
+    assert_eq!(Vec::from_iter(awaited.map(|found| &found.service)), ["shop_db", "shop_migrate"]);
+
+    let state = fixture.store.state();
+    let before = Vec::from_iter(state.tasks().filter(|task| task.holds_resources()));
+    fixture.api.update_node(node.id, node.meta.version, spec).await.unwrap();
+    let remaining = async || {
+        let state = fixture.store.state();
+        let mut orchestrator = Orchestrator::default();
+        orchestrator.resync(&state);
+        let system = &fixture.api.system;
+        let context =
+            &mut PlanContext { state: &state, now: system.now(), ids: &mut system.random() };
+        for action in orchestrator.plan(context).transactions.concat() {
+            fixture.commit(action).await;
+        }
+        let state = fixture.store.state();
+        let kept = before.iter().filter(|task| state.task(task.id).unwrap().is_runnable());
+        BTreeSet::from_iter(kept.map(|task| task.spec.container.hostname.as_str()))
+    };
+    assert_eq!(remaining().await, ["db1", "migrate2"].into());
+    let migration = state.migrating_tasks(&stored_service(&fixture, "shop_migrate"))[0];
+    fixture.commit(report(migration, TaskState::Complete)).await;
+    assert!(!remaining().await.contains("db1"));
 }

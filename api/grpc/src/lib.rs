@@ -203,6 +203,7 @@ control_service! {
         remove_service(RemoveServiceRequest) -> RemoveServiceResponse = service::remove;
         deploy_stack(DeployStackRequest) -> DeployStackResponse = stack::deploy, reads if dry_run;
         rollback_stack(RollbackStackRequest) -> RollbackStackResponse = stack::roll_back, reads if dry_run;
+        rollback_stack_data(RollbackStackDataRequest) -> RollbackStackDataResponse = stack::roll_back_data, reads if dry_run;
         remove_stack(RemoveStackRequest) -> RemoveStackResponse = stack::remove;
         get_stack_rules(GetStackRulesRequest) -> GetStackRulesResponse = stack::rules;
         list_deployments(ListDeploymentsRequest) -> ListDeploymentsResponse = stack::list_deployments;

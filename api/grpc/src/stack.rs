@@ -1,7 +1,7 @@
 //! RPCs for stacks, and for the histories of deployments.
 
 use control_api::{
-    ControlApi, DeployStack, Error, Invalid, ObjectProblem, ResolveImages, RollbackGoal,
+    ControlApi, DeployStack, Error, Invalid, ObjectProblem, ResolveImages, ReturnData, RollbackGoal,
 };
 use proto::control as wire;
 use proto::control::list_deployments_request::Of;
@@ -87,6 +87,21 @@ pub(crate) async fn roll_back(
     };
     let plan = api.roll_back_stack(&request.name, goal, request.dry_run).await?;
     Ok(wire::RollbackStackResponse { plan: Some((&plan).into()) })
+}
+
+pub(crate) async fn roll_back_data(
+    api: &ControlApi,
+    request: wire::RollbackStackDataRequest,
+) -> Result<wire::RollbackStackDataResponse, Error> {
+    let wire::RollbackStackDataRequest { name, dry_run, to, present, volumes, starts } = request;
+    let rollback = if starts && !dry_run {
+        api.start_after_data(&name, present).await?
+    } else {
+        let volumes = volumes.into_iter().map(TryInto::try_into).collect::<Result<_, _>>();
+        let volumes = volumes.map_err(malformed)?;
+        api.stop_for_data(ReturnData { stack: name, to, dry_run, present, volumes }).await?
+    };
+    Ok((&rollback).into())
 }
 
 pub(crate) async fn remove(

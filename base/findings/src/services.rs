@@ -56,6 +56,10 @@ pub(crate) fn findings(
     let mut findings = vec![];
     for view in views {
         let service = &view.service;
+        if let Some(finding) = stopped(service) {
+            findings.push((Subject::of_service(service), finding));
+            continue;
+        }
         let tasks = tasks_by_service.remove(&service.id).unwrap_or_default();
         let missing = lacks_tasks(view).then(|| {
             let causes = [awaited_nodes(&tasks, &absent_nodes), lost_nodes(&tasks, &absent_nodes)];
@@ -101,6 +105,15 @@ pub fn release(service: &Service, tasks: &[Task], views: &[ServiceView]) -> Opti
         let finding = deployments::automatic_rollback(service, tasks)?;
         Some(Finding { check: check("is an automatic rollback"), ..finding })
     }
+}
+
+/// The client of a rollback with data starts the services again, unless it is interrupted.
+fn stopped(service: &Service) -> Option<Finding> {
+    let stack = service.spec.labels.get(STACK_LABEL).filter(|_| service.is_stopped)?;
+    let problem = format!("stack {stack} is stopped for a return of its data");
+    let remedy =
+        format!("if no command is at work, finish it with `swarmctl rollback --data {stack}`");
+    Some(Finding::error(Check::Tasks, problem, remedy))
 }
 
 /// Explains why too few tasks run. Without a task error this is only a warning, because tasks are

@@ -7,6 +7,7 @@
 //! returns to `web:1` with the new scale. [`TABLE`] has the effect of every command and event, and
 //! [`verdict`] says whether a deployment has worked.
 
+pub mod data;
 pub mod progress;
 mod table;
 pub mod verdict;
@@ -59,6 +60,8 @@ pub struct Deployment {
     pub changes: SecretBytes,
     /// The commit of the compose files, if they were deployed from a Git checkout.
     pub commit: Option<Commit>,
+    /// Present for the rollback of a stack that also returns its data.
+    pub data: Option<data::DataReturn>,
 }
 
 /// The state of a Git checkout.
@@ -224,4 +227,6 @@ pub struct DeploymentView {
     pub trial: String,
     /// For a rollback, the commit of the deployment that it restores.
     pub commit: Option<Commit>,
+    /// Whether it is a rollback that has also returned data.
+    pub returns_data: bool,
 }

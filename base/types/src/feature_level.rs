@@ -65,6 +65,10 @@ pub const LEGO_5_LEVEL: u32 = 15;
 /// [basic ones](crate::route::Route::basic), and for certificates by DNS.
 pub const ROUTE_OPTIONS_LEVEL: u32 = 14;
 
+/// The feature level of the managers that keep a service stopped while its data returns. That state
+/// is brief, so it does not raise the level of the cluster.
+pub const DATA_RETURN_LEVEL: u32 = 15;
+
 /// The feature level that managers and nodes need to [block destinations](crate::blocked).
 pub const FIREWALL_LEVEL: u32 = 13;
 

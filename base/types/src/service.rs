@@ -77,6 +77,9 @@ pub struct Service {
     /// Its outcome, and which spec works. Older daemons store none, so use [`Self::rollout`].
     #[serde(skip)]
     pub rollout: Option<Rollout>,
+    /// Whether it runs no tasks, because the [data](crate::deployment::data) of its stack returns.
+    #[serde(skip)]
+    pub is_stopped: bool,
 }
 
 impl Service {
@@ -96,6 +99,7 @@ impl Service {
             trace: None,
             deployment: None,
             rollout: None,
+            is_stopped: false,
             trial: None,
             scaling: None,
             rebalancing: Rebalancing::default(),

@@ -283,6 +283,7 @@ pub fn summary(view: &DeploymentView, is_service: bool) -> String {
     }
     let objects = &view.changes.objects;
     match (view.restores, objects.first()) {
+        (Some(number), _) if view.returns_data => format!("rollback to {number} with data"),
         (Some(number), _) => format!("rollback to {number}"),
         (None, Some(service)) if is_service => {
             // For a new service, or with a warning that the previous spec is unknown, all fields

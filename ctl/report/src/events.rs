@@ -30,8 +30,8 @@ const REQUESTS: [(&str, &str); 14] = [
     ("VerifyNetworks", "checked the nodes and their networks"),
 ];
 
-const DEPLOYING_REQUESTS: [&str; 4] =
-    ["CreateService", "DeployStack", "RollbackStack", "UpdateService"];
+const DEPLOYING_REQUESTS: [&str; 5] =
+    ["CreateService", "DeployStack", "RollbackStack", "RollbackStackData", "UpdateService"];
 
 /// The verbs whose past tense does not simply end in `ed`.
 const PAST_TENSES: [(&str, &str); 12] = [
@@ -260,6 +260,9 @@ fn change(event: &Event, name: &str) -> String {
     let keys = abbreviated(keys.collect());
     let values = values(event);
     match (get("request"), event.action.as_str()) {
+        ("RollbackStackData", _) if kind == "stack" => {
+            format!("rolled back {object} with its data")
+        }
         _ if !get("restores").is_empty() => format!("rolled back {object}{values}"),
         ("RollbackStack", "update") => format!("rolled back {object}"),
         ("DeployStack", _) if kind == "stack" => format!("deployed {object}"),

@@ -117,6 +117,7 @@ impl ControlApi {
             changes,
             trial: String::new(),
             commit: deployment.commit.clone(),
+            returns_data: deployment.data.is_some(),
         }
     }
 

@@ -11,6 +11,7 @@
 mod ancestry;
 mod builds;
 mod contents;
+mod data;
 mod deploy;
 mod draft;
 mod history;
@@ -40,6 +41,7 @@ use crate::content::Vault;
 use crate::risks::Ending;
 use crate::{ControlApi, Error, Invalid};
 
+pub use data::ReturnData;
 use draft::{Changes, Draft};
 use inputs::Inputs;
 pub use rules::StackRules;

@@ -224,6 +224,9 @@ impl Orchestrator {
         plan: &mut ServicePlan<'_>,
     ) {
         let tasks: Vec<_> = state.tasks_of_service(service.id).map(|task| &**task).collect();
+        if service.is_stopped {
+            return stop_tasks(state, service, &tasks, plan);
+        }
         let deployed = ServiceContext::new(state, service, &tasks, now);
         if sequence::plan(&deployed, &tasks, plan).is_break() {
             return;
@@ -376,7 +379,11 @@ fn try_supervise_slots(
 ) -> bool {
     let mode = service.spec.mode;
     // In these services one slot can affect others: the end of a job's task can start the next.
-    if mode.is_global() || mode.is_job() || service.is_changing() || service.stage() != Stage::Free
+    if mode.is_global()
+        || mode.is_job()
+        || service.is_changing()
+        || service.is_stopped
+        || service.stage() != Stage::Free
     {
         return false;
     }
@@ -415,6 +422,17 @@ fn has_several_tasks(state: &State, id: ServiceId, key: SlotKey) -> bool {
     let SlotKey::Number(number) = key else { return false };
     let tasks = state.tasks_in_slot(id, number);
     tasks.filter(|task| task.is_runnable()).nth(1).is_some()
+}
+
+/// Removes the tasks of a stopped service, so that the next ones are first starts, which wait for
+/// their dependencies. Work that is done keeps its tasks, because it must not run again.
+fn stop_tasks(state: &State, service: &Service, tasks: &[&Task], plan: &mut ServicePlan<'_>) {
+    let keeps_ended =
+        service.spec.mode.is_job() || service.is_migration() || state.has_completed(service);
+    let stays = |task: &Task| keeps_ended && task.status.state.is_terminal();
+    let removed =
+        tasks.iter().filter(|task| task.desired_state < TaskState::Remove && !stays(task));
+    removed.for_each(|task| plan.add(vec![set_desired(task, TaskState::Remove)]));
 }
 
 /// Removes all tasks of a removed service. Those of local containers have no service, and stay.

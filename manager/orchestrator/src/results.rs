@@ -80,7 +80,10 @@ impl Results {
         let has_result = rollout.outcome == Outcome::Succeeded
             && (rollout.working == Working::Spec || service.job_status.is_some());
         // While a service changes, its rolling update or trial determines the result.
-        let needs_checks = !has_result && !service.is_changing() && !rollout.stage.is_held();
+        let needs_checks = !has_result
+            && !service.is_changing()
+            && !service.is_stopped
+            && !rollout.stage.is_held();
         let check = self.unfinished.get(&service.id).copied().unwrap_or_default();
         self.set(service.id, needs_checks.then_some(Check { has_changed: true, ..check }));
     }

@@ -1,5 +1,6 @@
 //! Conversions of deployments.
 
+use types::deployment::data::{DataProgress, DataReturn, DataRollback, ReturnedVolume};
 use types::deployment::verdict::{Cause, Goal, Verdict};
 use types::deployment::{Commit, Deployment, DeploymentView, Outcome, Rollout, Stage, Working};
 
@@ -12,13 +13,21 @@ enums! {
     Outcome = objects::DeploymentOutcome { Unfinished, Succeeded, Failed }
     Goal = control::WatchGoal { Update, OtherChange, Unchanged }
     Working = objects::WorkingSide { Neither, Previous, Spec }
+    DataProgress = control::DataProgress { Planned, Stopped, Started }
 }
 
 // Decoding fails for an unset field of a `required` type.
 messages! {
     required Deployment = objects::Deployment {
         number, created_at, user, restores, is_automatic, replaced, changes, rejects, created_index,
-        commit,
+        commit, data,
+    }
+    required DataReturn = objects::DataReturn { target, volumes }
+    required ReturnedVolume = objects::ReturnedVolume {
+        name, saved_at, source, service, slot; node = node_id
+    }
+    required DataRollback = control::RollbackStackDataResponse {
+        plan, progress, present, data, suitable, volumes,
     }
     required Commit = objects::Commit { hash, has_changes }
     required Rollout = objects::Rollout {
@@ -27,7 +36,7 @@ messages! {
     }
     required DeploymentView = control::DeploymentView {
         number, created_at, user, restores, is_automatic, outcome, changes, trial, is_rejected,
-        commit,
+        commit, returns_data,
     }
 }
 

@@ -48,6 +48,7 @@ impl From<&Service> for objects::Service {
             scaling: service.scaling.encode(),
             rebalancing: service.rebalancing.encode(),
             rollout: service.rollout.encode(),
+            is_stopped: service.is_stopped,
             logins: service.logins.as_stored().encode(),
             registry_auth: present_login.map(Field::encode).unwrap_or_default(),
         }
@@ -73,6 +74,7 @@ impl TryFrom<objects::Service> for Service {
             scaling: decode("scaling", message.scaling)?,
             rebalancing: decode("rebalancing", message.rebalancing)?,
             rollout: decode("rollout", message.rollout)?,
+            is_stopped: message.is_stopped,
             logins: ServiceLogins::from_stored(decode("logins", message.logins)?),
         };
         // Releases before 0.4.0 store one login without its registry. It belongs to the registry

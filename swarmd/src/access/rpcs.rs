@@ -129,6 +129,7 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         unrecorded(control::SERVICE_LOGS, READ_IN_STACK),
         in_raft_log(control::DEPLOY_STACK, WRITE_STACK),
         in_raft_log(control::ROLLBACK_STACK, WRITE_STACK),
+        in_raft_log(control::ROLLBACK_STACK_DATA, WRITE_STACK),
         in_raft_log(control::REMOVE_STACK, WRITE_STACK),
         unrecorded(control::GET_STACK_RULES, READ_STACK),
         unrecorded(control::LIST_DEPLOYMENTS, READ_STACK),

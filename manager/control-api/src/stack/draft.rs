@@ -6,6 +6,7 @@ use std::sync::Arc;
 use store::{Action, Kind, Object, ObjectId, ProposeError, State, Transaction};
 use types::change_plan::{ChangePlan, ObjectEffect, ObjectPlan};
 use types::deployment::Phase;
+use types::deployment::data::DataReturn;
 use types::feature_level::ROUTE_EXCHANGE_LEVEL;
 use types::risk::Risk;
 use types::secret::ContentId;
@@ -103,6 +104,8 @@ pub(super) struct Draft<'a> {
     pub(super) leaving_networks: Vec<NetworkId>,
     /// The number of the deployment to which this change returns.
     pub(super) restored_deployment: Option<u64>,
+    /// Present if this change is a rollback that stops the services, so that their data can return.
+    pub(super) data_return: Option<DataReturn>,
     /// Whether the stack's record keeps what a rollback needs. False if the stack is removed.
     pub(super) keeps_rollback_data: bool,
     /// The stage at which the grants of a deployer are compared with the result.
@@ -125,6 +128,7 @@ impl<'a> Draft<'a> {
             replaced_services: BTreeSet::new(),
             leaving_networks: stored.map_or_else(Vec::new, |stored| stored.leaving.clone()),
             restored_deployment: None,
+            data_return: None,
             keeps_rollback_data: true,
             stage: Stage::Planned,
             accepted_risks: None,

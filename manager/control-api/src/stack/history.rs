@@ -5,6 +5,7 @@ use types::Timestamp;
 use types::change_plan::{ChangePlan, FieldChange, ObjectEffect};
 use types::deployment::{Deployment, DeploymentView, Outcome};
 
+use super::data::is_stopped;
 use super::draft::{Draft, KINDS, stack_objects};
 use crate::history::HistoryEntry;
 use crate::plan::fields;
@@ -58,6 +59,7 @@ impl Draft<'_> {
     pub(super) fn deployment(&self) -> Deployment {
         let as_first = Deployment {
             restores: self.restored_deployment,
+            data: self.data_return.clone(),
             changes: store::encode_changes(&self.changed_fields()),
             ..self.api.new_deployment(1, self.before.moment(self.now))
         };
@@ -153,7 +155,11 @@ fn entry_with(
     });
     // Among equal outcomes, a real failure takes priority over a rollback by a user.
     let worst = results.max_by_key(|(outcome, is_rejected)| (*outcome, !is_rejected));
-    let (outcome, is_rejected) = worst.unwrap_or((Outcome::Succeeded, false));
+    let (outcome, is_rejected) = if is_stopped(state, name) {
+        (Outcome::Unfinished, false)
+    } else {
+        worst.unwrap_or((Outcome::Succeeded, false))
+    };
     HistoryEntry {
         deployment: recorded.unwrap_or_else(|| Deployment::unrecorded(Timestamp::default())),
         outcome,

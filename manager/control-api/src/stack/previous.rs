@@ -5,6 +5,7 @@ use types::deployment::Deployment;
 use types::stack::{ServiceCredentials, Stack, StackObjects};
 use types::{Meta, Service, ServiceSpec, StackId};
 
+use super::data::is_stopped;
 use super::draft::{Draft, stack_objects};
 use super::write::fits_in_transaction;
 
@@ -13,10 +14,18 @@ impl Draft<'_> {
     /// new stack, or if they are too large, which adds a warning.
     pub(super) fn deployment_and_previous(&mut self) -> (Option<Deployment>, Option<StackObjects>) {
         if let Some(stored) = self.stored()
+            && self.data_return.is_none()
             && self.changes_no_spec(stored)
         {
+            let mut deployment = stored.deployment.clone();
+            // A plain rollback gives up a return of data, so that a later one does not count as done.
+            if let Some(given_up) = &mut deployment
+                && is_stopped(&self.before, &self.stack)
+            {
+                given_up.data = None;
+            }
             // Deploying the same files again must keep the objects to which a rollback returns.
-            return (stored.deployment.clone(), stored.previous.clone());
+            return (deployment, stored.previous.clone());
         }
         let deployment = self.deployment();
         let objects = self.objects_before();

@@ -10,6 +10,7 @@ use types::service::JobStatus;
 use types::stack::ServiceCredentials;
 use types::{Meta, Network, Service, ServiceId, ServiceSpec};
 
+use super::data::is_stopped;
 use super::deploy::has_paused_update;
 use super::draft::{Draft, positions_of};
 use super::sequence;
@@ -24,15 +25,12 @@ use crate::service::{check_change, scale_warning, stack_services};
 
 /// Adds the changes to the draft that restore a deployment.
 pub(super) fn plan(draft: &mut Draft<'_>, goal: RollbackGoal) -> Result<(), Error> {
-    let Some(target) = select(&draft.before, &draft.stack, goal)? else {
-        if draft.is_empty() {
-            return Err(Error::NoStack(draft.stack.clone()));
-        }
-        let problem = "the stack has no earlier deployment: deploy a correction, or remove it \
-                       with `swarmctl stack rm`. A stack of `docker stack deploy` has no history, \
-                       but its services have `swarmctl service rollback`";
-        return Err(Error::Precondition(problem.to_owned()));
-    };
+    let target = select(&draft.before, &draft.stack, goal)?.ok_or_else(|| no_target(draft))?;
+    if is_stopped(&draft.before, &draft.stack) && draft.data_return.is_none() {
+        let warning = "the stack was stopped for `rollback --data`, and starts with its data as it \
+                       is, although only some volumes may have returned";
+        draft.changes.warnings.push(warning.to_owned());
+    }
     draft.stage = Stage::Restored;
     draft.restored_deployment = target.origin;
     draft.changes.warnings.extend(target.warnings);
@@ -80,6 +78,17 @@ pub(super) fn plan(draft: &mut Draft<'_>, goal: RollbackGoal) -> Result<(), Erro
     sequence::skip(draft);
     draft.sort_changes(&positions);
     Ok(())
+}
+
+/// The error for a stack that is unknown, or has no earlier deployment.
+pub(super) fn no_target(draft: &Draft<'_>) -> Error {
+    if draft.is_empty() {
+        return Error::NoStack(draft.stack.clone());
+    }
+    let problem = "the stack has no earlier deployment: deploy a correction, or remove it with \
+                   `swarmctl stack rm`. A stack of `docker stack deploy` has no history, but its \
+                   services have `swarmctl service rollback`";
+    Error::Precondition(problem.to_owned())
 }
 
 /// The routes and ports of each of the `earlier` services, by its name. Warns of what stays closed.
@@ -163,7 +172,16 @@ fn restore_service(
     check_change(&stored.spec, spec)?;
     // The history only knows the spec without a deployer's labels as one that has worked.
     let target = if spec.task == stored.spec.task { &confined } else { spec };
-    let (mut restored, warnings) = rolled_back(&draft.state, &stored, target, exposure, draft.now)?;
+    let mut base = Service::clone(&stored);
+    // The working version has received the secrets of the meantime, but returned data only knows
+    // the passwords of its own time.
+    if draft.data_return.is_some()
+        && draft.state.restored_spec(&stored, target) != target
+        && let Some(working) = &mut base.previous_spec
+    {
+        Arc::make_mut(&mut working.task).container.secrets.clone_from(&spec.task.container.secrets);
+    }
+    let (mut restored, warnings) = rolled_back(&draft.state, &base, target, exposure, draft.now)?;
     draft.api.confine_earlier(&draft.before, &draft.stack, &mut restored.spec);
     draft.changes.warnings.extend(warnings);
     draft.changes.warnings.extend(scale_warning(&stored.spec, &restored.spec));

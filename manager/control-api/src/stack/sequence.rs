@@ -40,28 +40,44 @@ pub(super) fn queue(draft: &mut Draft<'_>) {
     });
 }
 
-/// For a rollback: ends all waits, and lets no migration start.
+/// For a rollback: ends all waits, and lets no migration start. One that returns data also stops
+/// all services, and any other starts those that were stopped.
 pub(super) fn skip(draft: &mut Draft<'_>) {
+    if draft.data_return.is_some() {
+        // The warnings about migrations concern changes to data, which this rollback undoes.
+        return revise(draft, |member, _| {
+            Some(skipped(member, &mut vec![]).unwrap_or_else(|| member.planned.clone()).stopped())
+        });
+    }
     revise(draft, |member, warnings| {
-        let planned = member.planned;
-        if !member.is_migration && !has_run_once(member) {
-            let service = with_role(planned.clone(), member).with_stage(Stage::Free);
-            return (planned.stage() != Stage::Free).then_some(service);
+        let service = skipped(member, warnings);
+        if member.planned.is_stopped {
+            return Some(service.unwrap_or_else(|| member.planned.clone()).started());
         }
-        let is_kept = member.stored.is_some_and(|stored| stored.spec == planned.spec);
-        if is_kept && (planned.stage() == Stage::Skipped || member.state.has_completed(planned)) {
-            return None;
-        }
-        let service = planned.clone().skipped(member.stored.unwrap_or(planned).job_status);
-        warnings.push(migration::skipping_warning(member.state, &service));
-        warnings.extend(migration::withdrawal_warning(member.state, &service));
-        Some(service)
+        service
     });
     for service in
         stack_services(&draft.state, &draft.stack).filter(|service| service.is_migration())
     {
         draft.changes.warnings.extend(migration::lockouts(&draft.state, service));
     }
+}
+
+/// The service after a rollback; `None` if it neither waits nor is a migration that could start.
+fn skipped(member: &Member<'_>, warnings: &mut Vec<String>) -> Option<Service> {
+    let planned = member.planned;
+    if !member.is_migration && !has_run_once(member) {
+        let service = with_role(planned.clone(), member).with_stage(Stage::Free);
+        return (planned.stage() != Stage::Free).then_some(service);
+    }
+    let is_kept = member.stored.is_some_and(|stored| stored.spec == planned.spec);
+    if is_kept && (planned.stage() == Stage::Skipped || member.state.has_completed(planned)) {
+        return None;
+    }
+    let service = planned.clone().skipped(member.stored.unwrap_or(planned).job_status);
+    warnings.push(migration::skipping_warning(member.state, &service));
+    warnings.extend(migration::withdrawal_warning(member.state, &service));
+    Some(service)
 }
 
 /// Warns of the running migrations that the draft removes, or whose dependencies it restarts.

@@ -24,6 +24,7 @@ use types::update::UpdateState;
 use types::{Service, ServiceSpec};
 
 use super::ancestry;
+use super::data::is_stopped;
 use super::history::present_entry;
 use crate::plan::fields::REPLICAS_FIELD;
 use crate::service::stack_services;
@@ -63,6 +64,8 @@ pub(super) struct Target {
     pub(super) description: String,
     /// The number of the deployment that first had these settings; `None` without a history.
     pub(super) origin: Option<u64>,
+    /// The number of the deployment in the history; `None` if the target is the present one.
+    pub(super) number: Option<u64>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -143,7 +146,14 @@ fn target_in_history(state: &State, stack: &Stack, earlier: &Earlier) -> Result<
     } else {
         format!("Stack {name} returns to deployment {number}, which has restored {origin}.")
     };
-    Ok(Target { objects, scope: Scope::AllObjects, description, origin: Some(origin), warnings })
+    Ok(Target {
+        objects,
+        scope: Scope::AllObjects,
+        description,
+        origin: Some(origin),
+        number: Some(number),
+        warnings,
+    })
 }
 
 /// The history has the objects at the end of a deployment, so it lacks a service that a user has
@@ -198,18 +208,18 @@ fn keep_resumed_services(
     target: &Earlier,
     objects: &mut StackObjects,
 ) {
-    let is_stopped = |spec: &ServiceSpec| spec.mode.replicas() == Some(0);
+    let has_no_replicas = |spec: &ServiceSpec| spec.mode.replicas() == Some(0);
     let changes = store::decode_changes(&target.deployment);
     let predecessor =
         entries.iter().find(|entry| entry.deployment.number + 1 == target.deployment.number);
     let inherited = predecessor.and_then(Earlier::objects).unwrap_or_default().services;
-    for spec in objects.services.iter_mut().filter(|spec| is_stopped(spec)) {
+    for spec in objects.services.iter_mut().filter(|spec| has_no_replicas(spec)) {
         let own = changes.objects.iter().filter(|object| object.name == spec.name);
         let scaling =
             own.flat_map(|object| &object.fields).find(|change| change.field == REPLICAS_FIELD);
         let is_from_files = match scaling {
             Some(change) => change.new.as_deref() == Some("0"),
-            None => inherited.iter().any(|old| old.name == spec.name && is_stopped(old)),
+            None => inherited.iter().any(|old| old.name == spec.name && has_no_replicas(old)),
         };
         if !is_from_files && let Some(present) = state.service_by_name(&spec.name) {
             spec.mode = present.spec.mode;
@@ -224,6 +234,7 @@ fn target_without_history(stack: &Stack) -> Option<Target> {
         scope: Scope::AllObjects,
         description: format!("Stack {} returns to its previous deployment.", stack.name),
         origin: None,
+        number: None,
         warnings: vec![],
     })
 }
@@ -271,6 +282,7 @@ fn without_changes_by_hand(state: &State, name: &str, present: &Deployment) -> O
             changed.join(", ")
         ),
         origin: Some(present.origin()),
+        number: None,
         warnings,
     })
 }
@@ -316,7 +328,9 @@ fn unfinished_rollback(
             (_, Outcome::Succeeded | Outcome::Unfinished) => false,
         }
     };
-    if !is_repetition || !stack_services(state, name).any(is_unfinished) {
+    let continues = is_repetition && stack_services(state, name).any(is_unfinished);
+    let starts_stopped = !matches!(goal, RollbackGoal::Number(_)) && is_stopped(state, name);
+    if !continues && !starts_stopped {
         return None;
     }
     let services = stack_services(state, name).map(|service| service.spec.clone()).collect();
@@ -325,6 +339,7 @@ fn unfinished_rollback(
         scope: Scope::Services,
         description: format!("Stack {name} is already returning to deployment {origin}."),
         origin: Some(origin),
+        number: None,
         warnings: vec![],
     })
 }

@@ -9,8 +9,11 @@ use ctl_client::flags::wait_timeout::WaitTimeout;
 use ctl_client::output;
 use ctl_client::output::change_plan::PlanFlags;
 use proto::control::RollbackStackRequest;
+use types::ChangePlan;
+use types::deployment::data::DataProgress;
 use types::stack::Rules;
 
+use super::data::DataReturn;
 use super::deployment::{Deployment, Question};
 use super::files::StackName;
 use super::progress::WaitFlags;
@@ -86,16 +89,26 @@ impl DeployApplication {
   swarmctl rollback
   swarmctl rollback --plan shop
   swarmctl rollback --to 3 shop
+  swarmctl rollback --data shop
 
 A rollback returns to the last deployment that worked before the present one. If you have changed
 services by hand since you deployed, it only undoes those changes. A second rollback waits for the
-first, or goes further back if that has ended. Migrations do not run, and data stays as it is.")]
+first, or goes further back if that has ended. Migrations do not run, and data stays as it is.
+
+With --data, the stack stops, and its volumes return to the copies that `deploy` has saved. Their
+later data goes to the trash. Repeating the command finishes the same return, and goes no further.")]
 pub(crate) struct RollBackApplication {
     #[command(flatten)]
     stack: StackName,
     /// Return to this deployment of `stack history` instead, which can be a later one
     #[arg(long, value_name = "NUMBER")]
     to: Option<u64>,
+    /// Also return the volumes to their data at the end of that deployment
+    #[arg(long)]
+    data: bool,
+    /// With --data, do not ask
+    #[arg(short, long, requires = "data")]
+    yes: bool,
     #[command(flatten)]
     plan: PlanFlags,
     #[command(flatten)]
@@ -106,6 +119,9 @@ impl RollBackApplication {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let name = self.stack.resolve_as_deploy()?;
         let connection = host.connect().await?;
+        if self.data {
+            return Box::pin(self.run_with_data(&connection, &name)).await;
+        }
         if Stored::read(&connection, &name).await?.has_old_manager {
             let problem = "the manager is too old for this command: run `swarmctl upgrade`, or use \
                            `swarmctl stack rollback`";
@@ -122,9 +138,47 @@ impl RollBackApplication {
             return self.plan.print(&changes);
         }
         report::print_changes(&connection, &name, &changes).await?;
-        let Some(flags) = self.waiting.flags(&name) else { return Ok(()) };
-        Box::pin(flags.wait(&connection, &name, &changes, Operation::Rollback)).await?;
-        print_result(&connection, &name, Some("rolled back"), &BTreeSet::new(), None).await
+        self.wait(&connection, &name, &changes).await
+    }
+
+    async fn run_with_data(&self, connection: &Connection, name: &str) -> Result<(), Error> {
+        let data = Box::pin(DataReturn::prepare(connection, name, self.to)).await?;
+        if self.plan.plan {
+            return self.plan.print(&data.plan());
+        }
+        data.print()?;
+        if self.yes && data.has_unknown_copy() {
+            let problem = "nothing was changed: repair the backups, or confirm without --yes that \
+                           their volumes stay as they are";
+            return Err(Error::Failed(problem.to_owned()));
+        }
+        // A return that has begun was confirmed already.
+        if data.progress() == DataProgress::Planned
+            && !self.yes
+            && !output::confirm_or_recommend("The stack is unavailable meanwhile.", "--yes").await?
+        {
+            return Err(Error::Failed("canceled: nothing was changed".to_owned()));
+        }
+        // A closed output must not leave the stack stopped.
+        let report = |step: &str| drop(output::line(step));
+        let changes = tokio::select! {
+            changes = Box::pin(data.run(&report)) => changes?,
+            _ = tokio::signal::ctrl_c() => {
+                return Err(Error::Interrupted(format!("\n{}", data.advice("may be"))));
+            }
+        };
+        self.wait(connection, name, &changes).await
+    }
+
+    async fn wait(
+        &self,
+        connection: &Connection,
+        name: &str,
+        changes: &ChangePlan,
+    ) -> Result<(), Error> {
+        let Some(flags) = self.waiting.flags(name) else { return Ok(()) };
+        Box::pin(flags.wait(connection, name, changes, Operation::Rollback)).await?;
+        print_result(connection, name, Some("rolled back"), &BTreeSet::new(), None).await
     }
 }
 

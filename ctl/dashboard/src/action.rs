@@ -15,6 +15,9 @@ pub enum Verb {
     Promote,
     RollBack,
     RollBackStack,
+    RollBackData,
+    RestoreVolume,
+    ReplaceVolume,
     Drain,
     Activate,
     RunJob,
@@ -27,7 +30,7 @@ pub enum Verb {
 
 /// Rows of (verb, key in requests, button label, subcommand of `swarmctl`). A verb is the index of
 /// its row, so the order must be that of the enum.
-const VERBS: [(Verb, &str, &str, &str); 17] = [
+const VERBS: [(Verb, &str, &str, &str); 20] = [
     (Verb::Scale, "scale", "Scale", "service scale"),
     (Verb::Restart, "restart", "Restart", "service update --force"),
     (Verb::ChangeImage, "image", "Change image", "service update"),
@@ -37,6 +40,9 @@ const VERBS: [(Verb, &str, &str, &str); 17] = [
     (Verb::Promote, "promote", "Promote", "service promote"),
     (Verb::RollBack, "rollback", "Roll back", "service rollback"),
     (Verb::RollBackStack, "stack-rollback", "Roll back", "rollback"),
+    (Verb::RollBackData, "data-rollback", "Roll back with data", "rollback --data"),
+    (Verb::RestoreVolume, "volume-restore", "Restore", "volume restore"),
+    (Verb::ReplaceVolume, "volume-replace", "Restore", "volume restore --replace"),
     (Verb::Drain, "drain", "Drain", "node update --availability drain"),
     (Verb::Activate, "activate", "Activate", "node update --availability active"),
     (Verb::RunJob, "run", "Run", "job run"),
@@ -92,7 +98,7 @@ impl Verb {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Action {
     pub verb: Verb,
-    /// The name of the service, stack, secret or config, or the ID of the node.
+    /// The name of the service, stack, secret or config, or the ID of the node or the trash entry.
     pub name: String,
     /// The replica count for scaling, or the number of the deployment to which a rollback returns.
     pub number: Option<u64>,
@@ -149,7 +155,7 @@ impl Action {
         let name = quote(&self.name);
         match (self.verb, self.number) {
             (Verb::Scale, Some(number)) => format!("{subcommand} {name}={number}"),
-            (Verb::RollBack | Verb::RollBackStack, Some(number)) => {
+            (Verb::RollBack | Verb::RollBackStack | Verb::RollBackData, Some(number)) => {
                 format!("{subcommand} --to {number} {name}")
             }
             (verb, _) if verb.has_content() => format!("{subcommand} {name} FILE"),
@@ -166,7 +172,7 @@ impl Action {
     pub(crate) fn basis(&self, swarm: &Snapshot) -> String {
         let services = swarm.services.iter().filter(|service| match self.verb {
             Verb::RollBack | Verb::Promote => service.name() == self.name,
-            Verb::RollBackStack => service.stack() == Some(&self.name),
+            Verb::RollBackStack | Verb::RollBackData => service.stack() == Some(&self.name),
             _ => false,
         });
         let positions = services.map(|service| {
@@ -199,6 +205,8 @@ mod tests {
             ("verb=scale&name=web&number=0", "service scale web=0"),
             ("verb=rollback&name=web&number=2", "service rollback --to 2 web"),
             ("verb=stack-rollback&name=shop", "rollback shop"),
+            ("verb=data-rollback&name=shop&number=3", "rollback --data --to 3 shop"),
+            ("verb=volume-replace&name=3f9a", "volume restore --replace 3f9a"),
             ("verb=secret-create&name=a';b", r"secret create 'a'\'';b' FILE"),
             ("verb=scale&name=web", "invalid number \"\""),
             ("verb=scale&name=web&number=-1", "invalid number \"-1\""),

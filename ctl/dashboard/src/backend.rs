@@ -12,6 +12,7 @@ use report::{Findings, Snapshot};
 use tokio::sync::mpsc;
 use types::deployment::DeploymentView;
 use types::usage::UsageSample;
+use types::volume_trash::TrashEntry;
 use types::{ChangePlan, Event, NodeId, ServiceId, Timestamp};
 
 use crate::action::Action;
@@ -39,6 +40,8 @@ pub trait Backend {
     fn images(&self, node: Option<NodeId>) -> Call<'_, Vec<ImageSummary>>;
     /// Reads the volumes of one machine with their sizes, for which it visits all of their files.
     fn measured_volumes(&self, node: Option<NodeId>) -> Call<'_, Vec<proto::daemon::Volume>>;
+    /// Reads the trash of all machines.
+    fn trash(&self) -> Call<'_, Trash>;
     /// Runs a program in a container, like `swarmctl exec`. The first request starts it.
     fn exec(
         &self,
@@ -74,6 +77,21 @@ pub trait Backend {
 pub struct Machine {
     pub containers: Vec<proto::local::Container>,
     pub volumes: Vec<proto::daemon::Volume>,
+}
+
+#[derive(Default)]
+pub struct Trash {
+    /// The newest entry comes first.
+    pub entries: Vec<TrashedVolume>,
+    /// The hostnames of the nodes that did not answer.
+    pub unlisted: Vec<String>,
+}
+
+pub struct TrashedVolume {
+    pub entry: TrashEntry,
+    pub node: Option<NodeId>,
+    /// Whether its node has a volume with the same name, which a restore would replace.
+    pub has_successor: bool,
 }
 
 #[derive(Default)]

@@ -15,7 +15,7 @@ use types::deployment::DeploymentView;
 use types::{Event, NodeId, ServiceId, Timestamp};
 
 use crate::address::parameter;
-use crate::backend::{LogSource, Machine, RETRY_PAUSE, with_timeout};
+use crate::backend::{LogSource, Machine, RETRY_PAUSE, Trash, with_timeout};
 use crate::past::{self, PERIODS, Past, Subject};
 use crate::source::Source;
 
@@ -29,6 +29,7 @@ const OTHER_MACHINE_PERIOD: Duration = Duration::from_secs(15);
 const OWN_MACHINE_PERIOD: Duration = Duration::from_millis(700);
 /// A node visits all files of its volumes to measure them.
 const VOLUME_SIZES_PERIOD: Duration = Duration::from_mins(5);
+const TRASH_PERIOD: Duration = Duration::from_secs(5);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(15);
 
 /// A feed that a page needs. Without a node, it concerns the machine of the daemon.
@@ -37,6 +38,8 @@ pub(crate) enum Need {
     Images(Option<NodeId>),
     Machine(Option<NodeId>),
     VolumeSizes(Option<NodeId>),
+    /// The trash of all machines.
+    Trash,
     /// The number is the sum of the subject's service versions, so a change restarts the feed.
     History(HistorySubject, u64),
     Logs(LogSource),
@@ -69,6 +72,7 @@ pub(crate) struct Feeds {
     pub(crate) machines: BTreeMap<Option<NodeId>, Machine>,
     /// The bytes in each volume, by its name.
     pub(crate) volume_sizes: BTreeMap<Option<NodeId>, BTreeMap<String, u64>>,
+    pub(crate) trash: Trash,
     pub(crate) history: Option<Vec<DeploymentView>>,
     /// `None` if the charts show the present.
     pub(crate) past: Option<Past>,
@@ -192,6 +196,11 @@ impl Need {
                 let sizes = volumes.filter_map(|volume| Some((volume.name, volume.size_bytes?)));
                 mark_changed().volume_sizes.insert(*node, sizes.collect());
                 return Ok(VOLUME_SIZES_PERIOD);
+            }
+            Self::Trash => {
+                let trash = with_timeout(backend.trash()).await?;
+                mark_changed().trash = trash;
+                return Ok(TRASH_PERIOD);
             }
             Self::Machine(node) => {
                 let machine = with_timeout(backend.machine(*node)).await?;

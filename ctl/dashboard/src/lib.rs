@@ -23,5 +23,5 @@ mod terminal;
 mod view;
 
 pub use action::{Action, Verb};
-pub use backend::{Backend, Call, Feed, LogSource, Machine, Pulse};
+pub use backend::{Backend, Call, Feed, LogSource, Machine, Pulse, Trash, TrashedVolume};
 pub use server::Server;

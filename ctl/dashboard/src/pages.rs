@@ -11,6 +11,7 @@ mod releases;
 mod settings;
 mod states;
 mod streams;
+mod trash;
 
 use maud::{DOCTYPE, Markup, html};
 use report::Snapshot;
@@ -289,6 +290,7 @@ fn list_page(view: &View<'_>, table: Option<Markup>, hint: &str, example: &str) 
         } @else {
             .empty { p { "Nothing matches “" (view.feeds.filter) "”." } }
         }
+        @if *view.page == Page::Volumes { (trash::section(view)) }
         @if matches!(view.page, Page::Containers | Page::Search) && view.has_many_nodes() {
             p.note { "In a swarm of this size, containers without a service are on the pages of \
                       their nodes." }

@@ -239,7 +239,10 @@ impl Server {
                  bytes, a config {CONFIG_BYTES_MAX}"
             )
         })?;
-        with_timeout(self.source.backend.apply(action, content.to_bytes().into())).await
+        // A time limit would leave the stack stopped.
+        let is_unlimited = action.verb == Verb::RollBackData;
+        let call = self.source.backend.apply(action, content.to_bytes().into());
+        if is_unlimited { call.await } else { with_timeout(call).await }
     }
 
     /// The server-sent events of an open page. They end with `pause` when newer pages displace it.

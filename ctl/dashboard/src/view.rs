@@ -165,6 +165,7 @@ impl<'a> View<'a> {
                 vec![Need::Machine(None), Need::Logs(LogSource::Container(format!("/{name}")))]
             }
             Page::Images | Page::Image(_) if !swarm.is_swarm() => vec![Need::Images(None)],
+            Page::Volumes if !swarm.is_swarm() => vec![Need::Machine(None), Need::Trash],
             _ if !swarm.is_swarm() => vec![Need::Machine(None)],
             Page::Route(host) if !swarm.is_reader => {
                 vec![Need::Logs(LogSource::Route(host.clone()))]
@@ -172,7 +173,7 @@ impl<'a> View<'a> {
             Page::Overview if !self.has_many_nodes() => vec![Need::Examination],
             Page::Containers | Page::Search => near.map(Need::Machine).collect(),
             Page::Images | Page::Image(_) => near.map(Need::Images).collect(),
-            Page::Volumes => near.map(Need::VolumeSizes).collect(),
+            Page::Volumes => near.map(Need::VolumeSizes).chain([Need::Trash]).collect(),
             Page::Node(id) => {
                 ready.filter(|node| *node == Some(*id)).map(machine).map(Need::Machine).collect()
             }
@@ -197,6 +198,7 @@ impl<'a> View<'a> {
                     Need::Machine(_)
                         | Need::Images(_)
                         | Need::VolumeSizes(_)
+                        | Need::Trash
                         | Need::Examination
                         | Need::Events { is_audit: true }
                 )

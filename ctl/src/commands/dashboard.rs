@@ -3,6 +3,7 @@
 mod actions;
 mod backend;
 mod snapshot;
+mod trash;
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};

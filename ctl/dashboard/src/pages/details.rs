@@ -25,7 +25,11 @@ pub(super) fn stack(view: &View<'_>, name: &str, tab: Tab) -> Option<Markup> {
     let service_lists =
         html! { (section("Services", lists::services(view))) (section("Jobs", lists::jobs(view))) };
     Some(html! {
-        header { h1 { (name) } (button(view.swarm, Verb::RollBackStack, name)) }
+        header {
+            h1 { (name) }
+            (button(view.swarm, Verb::RollBackStack, name))
+            (button(view.swarm, Verb::RollBackData, name))
+        }
         (tabs(view, "stacks", name, Verb::RollBackStack, tab, &service_lists))
     })
 }

@@ -12,12 +12,14 @@ use types::secret::ContentSpec;
 use types::service::ServiceMode;
 use types::{ChangePlan, ConfigId, NodeSpec, SecretId, Service, ServiceSpec, Timestamp};
 
+use super::trash;
 use crate::commands::content;
 use crate::commands::content::commands::ContentKind;
 use crate::commands::registry::ImageFlags;
 use crate::commands::service::scale::set_replicas;
 use crate::commands::service::update::apply_flags;
 use crate::commands::service::update_spec::{self, SpecUpdate};
+use crate::commands::stack::DataReturn;
 
 /// Returns the changes that [`apply`] would make.
 pub(super) async fn plan(connection: &Connection, action: &Action) -> Result<ChangePlan, Error> {
@@ -37,6 +39,12 @@ pub(super) async fn plan(connection: &Connection, action: &Action) -> Result<Cha
         Verb::RollBackStack => {
             let request = RollbackStackRequest { dry_run: true, ..stack_rollback(action) };
             Ok(connection.control().rollback_stack(request).await?.into_plan()?)
+        }
+        Verb::RollBackData => {
+            Ok(Box::pin(DataReturn::prepare(connection, name, action.number)).await?.plan())
+        }
+        Verb::RestoreVolume | Verb::ReplaceVolume => {
+            Box::pin(trash::plan_restore(connection, action)).await
         }
         Verb::Drain | Verb::Activate => {
             node_spec::plan(connection, name, |spec| change_node(action, spec)).await
@@ -89,6 +97,13 @@ pub(super) async fn apply(
         }
         Verb::RollBackStack => {
             control.rollback_stack(stack_rollback(action)).await?;
+        }
+        Verb::RollBackData => {
+            let data = Box::pin(DataReturn::prepare(connection, name, action.number)).await?;
+            Box::pin(data.run(&|_step| {})).await?;
+        }
+        Verb::RestoreVolume | Verb::ReplaceVolume => {
+            Box::pin(trash::restore(connection, action)).await?;
         }
         Verb::Drain | Verb::Activate => {
             node_spec::change(connection, name, |spec| change_node(action, spec)).await?;

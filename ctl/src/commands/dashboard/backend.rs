@@ -6,7 +6,7 @@ use std::time::Duration;
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::connection::stale;
 use ctl_client::error::Error;
-use dashboard::{Action, Backend, Call, Feed, LogSource, Machine, Pulse};
+use dashboard::{Action, Backend, Call, Feed, LogSource, Machine, Pulse, Trash};
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _};
 use proto::containers::containers_client::ContainersClient;
 use proto::containers::{
@@ -31,7 +31,7 @@ use types::deployment::DeploymentView;
 use types::usage::UsageSample;
 use types::{ChangePlan, Event, NodeId, ServiceId, Timestamp};
 
-use super::{actions, snapshot};
+use super::{actions, snapshot, trash};
 use crate::commands::route::logs::{Entry, Reading};
 use crate::commands::{doctor, history, route};
 
@@ -231,6 +231,10 @@ impl Backend for Client {
             }
             Ok(connection.volumes()?.list(ListVolumesRequest { with_sizes: true }).await?.volumes)
         })
+    }
+
+    fn trash(&self) -> Call<'_, Trash> {
+        self.call(async |connection| Box::pin(trash::list(&connection)).await)
     }
 
     fn exec(

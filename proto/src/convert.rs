@@ -26,6 +26,7 @@ mod usage;
 mod view;
 mod volume_move;
 mod volume_owner;
+mod volume_trash;
 mod volume_view;
 
 pub use event::{decode_event, encode_event};

@@ -23,6 +23,8 @@ pub enum Reason {
     NoFile,
     /// The node exists, but the volume on it does not.
     NoVolume,
+    /// A container that may run mounts the volume that a restore would replace.
+    VolumeInUse,
 }
 
 impl Reason {
@@ -30,7 +32,7 @@ impl Reason {
     #[must_use]
     pub fn of(status: &Status) -> Option<Self> {
         let Some(name) = status.metadata().get(REASON_KEY) else { return legacy::reason(status) };
-        [Self::NotManager, Self::NoFile, Self::NoVolume]
+        [Self::NotManager, Self::NoFile, Self::NoVolume, Self::VolumeInUse]
             .into_iter()
             .find(|reason| name == reason.name())
     }
@@ -48,6 +50,7 @@ impl Reason {
             Self::NotManager => "not-manager",
             Self::NoFile => "no-file",
             Self::NoVolume => "no-volume",
+            Self::VolumeInUse => "volume-in-use",
         }
     }
 }

@@ -52,7 +52,7 @@ impl Daemon {
         let wireguard = options.engine.wireguard();
         let peers = Peers::default();
         let images = open_images(&state_dir, options.registries, &peers, &tasks, &journal)?;
-        let volumes = open_volumes(&state_dir, &journal)?;
+        let volumes = open_volumes(&state_dir, &tasks, &journal)?;
         let engine = options.engine.open(EngineParts {
             state_dir: &state_dir,
             images: &images,
@@ -204,8 +204,13 @@ fn open_images(
     Ok(Images::open(&state_dir.images(), registries, dialer, tasks, journal.clone())?)
 }
 
-fn open_volumes(state_dir: &StateDir, journal: &Journal) -> Result<VolumeStore, Error> {
+fn open_volumes(
+    state_dir: &StateDir,
+    tasks: &TaskGroup,
+    journal: &Journal,
+) -> Result<VolumeStore, Error> {
     let volumes = VolumeStore::open(&state_dir.volumes(), PluginOptions::default())
         .map_err(worker::Error::from)?;
+    tasks.spawn_endless("watching the disk of the volumes", volumes.clone().watch_disk());
     Ok(volumes.with_events(journal.clone()))
 }

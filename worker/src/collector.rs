@@ -3,7 +3,8 @@
 //! It is one task, which measures the disk every two seconds, and serves writers that need room
 //! (see [`image::Room`]). A *round* goes through [`policy::STAGES`], from what is cheapest to get
 //! again to what may be irreplaceable. It then publishes the state of the disk for the scheduler.
-//! It never removes a volume, a container, or an image that a container or a service needs.
+//! It never removes a volume, a container, or an image that a container or a service needs. The
+//! trash of volumes counts as free space, and is the first to go from a nearly full disk.
 //!
 //! ```text
 //! 79 % used                      nothing happens
@@ -152,8 +153,17 @@ impl Collector {
         self.measure()
     }
 
+    /// The disk of the images, on which the trash counts as free. Blocks.
+    fn space(&self, wanted_bytes: u64) -> Option<Space> {
+        Some(policy::without_trash(Space::of(&self.dir).ok()?, wanted_bytes, || self.trash_bytes()))
+    }
+
+    fn trash_bytes(&self) -> u64 {
+        self.volumes.iter().flat_map(VolumeStore::trash_sizes).sum()
+    }
+
     fn measure(&self) -> (Option<Measurement>, DiskState) {
-        let space = Space::of(&self.dir).ok();
+        let space = self.space(0);
         // The containers can have a file system of their own.
         let is_full = space.is_some_and(|space| !space.has_room_for(0))
             || shortage(self.executor.disk().dir()).is_some();
@@ -199,7 +209,7 @@ impl Collector {
                 garbage.is_hard_to_get() && wanted_bytes > 0 && !self.could_fit(wanted_bytes);
             let bytes = if is_in_vain { 0 } else { wanted_bytes };
             // Nothing is removed from a disk that cannot be measured.
-            let is_needed = || Space::of(&self.dir).is_ok_and(|space| !goal.is_met(space, bytes));
+            let is_needed = || self.space(bytes).is_some_and(|space| !goal.is_met(space, bytes));
             let is_enough = || {
                 if is_needed() {
                     self.complete_removals();
@@ -207,6 +217,8 @@ impl Collector {
                 !is_needed()
             };
             match garbage {
+                Garbage::Trash if is_needed() => self.free_trash_for(bytes),
+                Garbage::Trash => {}
                 Garbage::OldCache => self.shrink_cache(&|used_at| {
                     policy::is_recent(used_at, Timestamp::now()) || !is_needed()
                 }),
@@ -233,7 +245,8 @@ impl Collector {
         let (_total, unused) = self.images.disk_usage(&|id| self.executor.image_in_use(id));
         let shadows: u64 = self.volumes.iter().flat_map(VolumeStore::shadow_sizes).sum();
         let logs = if self.has_separate_containers { 0 } else { self.executor.kept_logs().bytes() };
-        Space::of(&self.dir).is_ok_and(|space| bytes <= space.free_bytes + unused + shadows + logs)
+        let removable = self.trash_bytes() + unused + shadows + logs;
+        Space::of(&self.dir).is_ok_and(|space| bytes <= space.free_bytes + removable)
     }
 
     /// Btrfs and ZFS count deleted files as free only after their next transaction. Without waiting
@@ -248,6 +261,14 @@ impl Collector {
     fn shrink_cache(&self, must_stay: &dyn Fn(Timestamp) -> bool) {
         if let Err(error) = self.builder.reclaim(must_stay) {
             tracing::warn!(error = failure::chain(&error), "failed to shrink the build cache");
+        }
+    }
+
+    fn free_trash_for(&self, bytes: u64) {
+        if let Some(volumes) = &self.volumes
+            && let Err(error) = volumes.free_trash_for(bytes)
+        {
+            tracing::warn!(error = failure::chain(&error), "failed to delete entries of the trash");
         }
     }
 

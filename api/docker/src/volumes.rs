@@ -42,8 +42,11 @@ pub(crate) async fn remove(request: Request) -> Answer {
         Err(cause) if cause.kind == ErrorKind::NotFound && request.query.flag("force") => {}
         Err(cause) => return Err(docker_error(name, cause)),
         // Docker's answer has no body that could carry the warning.
-        Ok(Some(warning)) => tracing::warn!("{warning}"),
-        Ok(None) => {}
+        Ok(removed) => {
+            if let Some(warning) = removed.warning() {
+                tracing::warn!("{warning}");
+            }
+        }
     }
     Ok(empty(StatusCode::NO_CONTENT))
 }
@@ -56,7 +59,8 @@ pub(crate) async fn prune(request: Request) -> Answer {
     let volumes = &request.api.machine.volumes;
     let unused = volumes.unused(with_named, &filters).await;
     let (removed, bytes) = volumes.prune(unused).await?;
-    ok(&json!({"VolumesDeleted": removed, "SpaceReclaimed": bytes}))
+    let names: Vec<String> = removed.into_iter().map(|volume| volume.name).collect();
+    ok(&json!({"VolumesDeleted": names, "SpaceReclaimed": bytes}))
 }
 
 /// The error about a volume, with Docker's text where clients know it.

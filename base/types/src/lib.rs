@@ -52,7 +52,8 @@ pub use service::{
 pub use task::{key as task_key, state as task_state};
 pub use text::{cpus, duration, escape, file as text_file, program_output, similar, size};
 pub use volume::{
-    layout as volume_layout, moves as volume_move, owner as volume_owner, view as volume_view,
+    layout as volume_layout, moves as volume_move, owner as volume_owner, trash as volume_trash,
+    view as volume_view,
 };
 
 pub use activity::Activity;

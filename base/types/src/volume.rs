@@ -3,6 +3,7 @@
 pub mod layout;
 pub mod moves;
 pub mod owner;
+pub mod trash;
 pub mod view;
 
 use serde::{Deserialize, Serialize};

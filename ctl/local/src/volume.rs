@@ -9,7 +9,9 @@ mod ls;
 pub mod mv;
 pub mod paths;
 mod prune;
+mod restore;
 mod rm;
+pub mod trash;
 mod update;
 
 use clap::Subcommand;
@@ -33,8 +35,10 @@ pub enum Command {
     #[command(alias = "mv")]
     Move(mv::Move),
     Prune(prune::Prune),
+    Restore(restore::Restore),
     #[command(alias = "remove")]
     Rm(rm::Rm),
+    Trash(trash::TrashCommand),
     Update(update::Update),
 }
 
@@ -49,7 +53,9 @@ impl Command {
             Self::Ls(command) => command.run(host).await,
             Self::Move(command) => command.run(host).await,
             Self::Prune(command) => command.run(host).await,
+            Self::Restore(command) => command.run(host).await,
             Self::Rm(command) => command.run(host).await,
+            Self::Trash(command) => command.run(host).await,
             Self::Update(command) => command.run(host).await,
         }
     }

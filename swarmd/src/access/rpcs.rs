@@ -260,6 +260,9 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         unrecorded(volumes::COMPARE_FILES, RUN_IN_STACK),
         named(volumes::STAGE_FILES, RUN_IN_STACK, Volume, |request| request.volume),
         named(volumes::REMOVE_OF_STACK, RUN_IN_STACK, Volume, |request| request.stack),
+        unrecorded(volumes::LIST_TRASH, RUN_IN_STACK),
+        named(volumes::RESTORE_FROM_TRASH, RUN_IN_STACK, Volume, |request| request.id),
+        named(volumes::EMPTY_TRASH, ANY_NODE, Volume, |request| request.ids.join(" ")),
         // Operators may manage plugins: a plugin can be root on its node, but so can their
         // services. Settings of plugins can be passwords, so only names are recorded.
         unrecorded(plugins::GET_PRIVILEGES, ANY_NODE),

@@ -34,6 +34,8 @@ use crate::peers::{CONTAINER_REQUESTS_MAX, Peers};
 const LOAD_AS: &str = "Images/LoadAs";
 const SAVE: &str = "Images/Save";
 const COMPARE_FILES: &str = "Volumes/CompareFiles";
+const LIST_TRASH: &str = "Volumes/ListTrash";
+const RESTORE_FROM_TRASH: &str = "Volumes/RestoreFromTrash";
 const REMOVE_OF_STACK: &str = "Volumes/RemoveOfStack";
 const STAGE_FILES: &str = "Volumes/StageFiles";
 
@@ -139,7 +141,7 @@ impl ContainerRouter {
                 confined.find_own_container(key)
             }
             ("Build" | LOAD_AS, None) => confined.find_build_node(header_text(headers, NODE_KEY)?),
-            (REMOVE_OF_STACK, None) => {
+            (REMOVE_OF_STACK | LIST_TRASH | RESTORE_FROM_TRASH, None) => {
                 confined.find_node(header_text(headers, NODE_KEY)?.unwrap_or("self"))
             }
             (COMPARE_FILES | STAGE_FILES, None) => {

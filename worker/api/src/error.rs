@@ -148,10 +148,12 @@ impl From<volume::Error> for Error {
             return ErrorKind::NoSpace.error(message);
         }
         let kind = match error {
-            Cause::InvalidName(_) | Cause::InvalidDriver { .. } | Cause::Archive(_) => {
-                ErrorKind::Invalid
-            }
+            Cause::InvalidName(_)
+            | Cause::NameOutsideStack { .. }
+            | Cause::InvalidDriver { .. }
+            | Cause::Archive(_) => ErrorKind::Invalid,
             Cause::Unknown(name) => return Self::not_found(NameKind::Volume, &name, message),
+            Cause::NoEntry(_) => ErrorKind::NotFound,
             Cause::Exists { .. } | Cause::Occupied(_) | Cause::OfOtherStack { .. } => {
                 ErrorKind::Exists
             }

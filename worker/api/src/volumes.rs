@@ -3,6 +3,7 @@
 mod archives;
 pub mod pause;
 mod project;
+mod trash;
 
 use background::blocking;
 use selection::volume::Candidate;
@@ -12,7 +13,7 @@ use types::deployer::Confinement;
 use types::filter::Filters;
 use types::node::NodeVolume;
 use volume::VolumeStore;
-pub use volume::{NewVolume, VolumeSummary};
+pub use volume::{NewVolume, Removed, VolumeSummary};
 
 use crate::{ContainerParts, Error, Parts};
 
@@ -111,24 +112,19 @@ impl Volumes {
         self.store.get(name).is_ok_and(|found| found.volume.is_of_project(project))
     }
 
-    /// Removes a volume that the user has named. Returns a warning if a service has owned it.
-    pub async fn remove(&self, name: &str) -> Result<Option<String>, Error> {
+    /// Removes a volume that the user has named.
+    pub async fn remove(&self, name: &str) -> Result<Removed, Error> {
         self.store.adopt(name).await?;
         self.store.wait_for_release(name).await;
-        let holder = self.store.remove(name).await?.holder();
-        Ok(holder.map(|holder| {
-            format!(
-                "the removed volume {name} belonged to {holder}; any copies on other nodes stay"
-            )
-        }))
+        Ok(self.store.remove(name).await?)
     }
 
-    /// Removes the volumes of a removed stack. Returns the name of each, or why it stays.
+    /// Removes the volumes of a removed stack. Returns each, or why it stays.
     pub async fn remove_of_stack(
         &self,
         stack: &str,
         deployer: Option<&Confinement>,
-    ) -> Vec<Result<String, Error>> {
+    ) -> Vec<Result<Removed, Error>> {
         let results = self.store.remove_of_stack(stack, deployer).await;
         results.into_iter().map(|result| result.map_err(Error::from)).collect()
     }
@@ -143,8 +139,8 @@ impl Volumes {
     }
 
     /// Removes those of the volumes that are still unused. Returns them and the number of bytes
-    /// that became free.
-    pub async fn prune(&self, names: Vec<String>) -> Result<(Vec<String>, u64), Error> {
+    /// that are free once they are needed.
+    pub async fn prune(&self, names: Vec<String>) -> Result<(Vec<Removed>, u64), Error> {
         Ok(self.store.prune(names).await?)
     }
 }

@@ -139,7 +139,7 @@ impl LocalContainers {
                 continue;
             }
             match self.shared.executor.volumes().remove_unowned(&mount.source).await {
-                Ok(())
+                Ok(_)
                 | Err(
                     volume::Error::InUse { .. }
                     | volume::Error::Kept(_)

@@ -16,6 +16,8 @@ const PAUSE_WHILE_FULL: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Garbage {
+    /// An entry of the trash of volumes. It only uses space that nothing else needs.
+    Trash,
     OldCache,
     /// An old download, or an old version of a service.
     ReplaceableImage,
@@ -34,7 +36,10 @@ pub(super) enum Garbage {
 
 impl Garbage {
     pub(super) fn is_hard_to_get(self) -> bool {
-        matches!(self, Self::KeptLog | Self::UsageHistory | Self::Shadow | Self::OtherImage)
+        matches!(
+            self,
+            Self::Trash | Self::KeptLog | Self::UsageHistory | Self::Shadow | Self::OtherImage
+        )
     }
 }
 
@@ -48,7 +53,8 @@ pub(super) enum Goal {
 
 /// Each kind of garbage is removed until its goal is met. The cache precedes images of the same age,
 /// because it would keep their layers on the disk.
-pub(super) const STAGES: [(Garbage, Goal); 8] = [
+pub(super) const STAGES: [(Garbage, Goal); 9] = [
+    (Garbage::Trash, Goal::Room),
     (Garbage::OldCache, Goal::Headroom),
     (Garbage::ReplaceableImage, Goal::Headroom),
     (Garbage::KeptLog, Goal::Room),
@@ -64,6 +70,20 @@ impl Goal {
         space.has_room_for(wanted_bytes)
             && (self == Self::Room || space.used_percent() < STOP_PERCENT)
     }
+}
+
+/// The space as if the trash were empty, so that it costs no cache and no image. The size of the
+/// trash can be too high because of cloned files, so a nearly full disk keeps its real values.
+pub(super) fn without_trash(
+    space: Space,
+    wanted_bytes: u64,
+    trash_bytes: impl FnOnce() -> u64,
+) -> Space {
+    if space.used_percent() < STOP_PERCENT || !space.has_room_for(wanted_bytes) {
+        return space;
+    }
+    let bytes = trash_bytes().min(space.used_bytes);
+    Space { used_bytes: space.used_bytes - bytes, free_bytes: space.free_bytes + bytes, ..space }
 }
 
 /// An image that no container uses, and that no service needs on this node.
@@ -160,10 +180,18 @@ mod tests {
     }
 
     #[test]
-    fn logs_stay_on_a_crowded_disk_and_go_first_from_a_full_one() {
+    fn logs_stay_on_a_crowded_disk_and_follow_the_trash_from_a_full_one() {
         let mut on_full_disk = STAGES.into_iter().filter(|(_, goal)| goal.is_met(used(90), 0));
+        assert_eq!(on_full_disk.next(), Some((Garbage::Trash, Goal::Room)));
         assert_eq!(on_full_disk.next(), Some((Garbage::KeptLog, Goal::Room)));
         assert!(on_full_disk.any(|(garbage, _)| garbage == Garbage::UsageHistory));
+    }
+
+    #[test]
+    fn trash_counts_as_free_until_the_disk_is_nearly_full() {
+        for (percent, wanted_bytes, expected) in [(85, 0, 55), (85, 11, 85), (97, 0, 97)] {
+            assert_eq!(without_trash(used(percent), wanted_bytes, || 30), used(expected));
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ use archive::{Descriptors, Ids, Node, Packer, TarReader, Tree};
 use files::failed_to;
 use rustix::fs::CWD;
 use tokio_util::sync::CancellationToken;
+use types::volume_trash::Disposal;
 use types::{TaskId, Timestamp};
 
 use crate::Error;
@@ -162,8 +163,9 @@ impl Export {
 }
 
 impl Import {
-    /// Extracts the archive next to the volume, and then replaces it in one step. Blocks.
-    pub fn read(self, archive: impl Read) -> Result<Volume, Error> {
+    /// Extracts the archive next to the volume, and then replaces it in one step. Returns what has
+    /// become of its old files. Blocks.
+    pub fn read(self, archive: impl Read) -> Result<Disposal, Error> {
         let imported = self.extract(archive).and_then(|()| self.commit());
         let directory = &self.store.shared.directory;
         if let Err(error) = directory.end_import(&self.reservation.name) {
@@ -184,34 +186,49 @@ impl Import {
         Ok(directory.sync_import(name)?)
     }
 
-    fn commit(&self) -> Result<Volume, Error> {
-        let shared = &self.store.shared;
-        let name = &self.reservation.name;
-        let _writing = shared.begin_write();
+    fn commit(&self) -> Result<Disposal, Error> {
+        let _writing = self.store.shared.begin_write();
         let existing = self.replaceable_volume()?;
-        let exists = existing.is_some();
+        let new = Volume::new(default_settings(self.name()));
+        let volume = self.new_properties(existing.as_ref(), new);
+        let replaced = self.store.commit_import(&volume, existing.as_ref())?;
+        self.publish(&volume, existing.as_ref())?;
+        Ok(replaced)
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.reservation.name
+    }
+
+    /// The properties of the imported volume: those of the `existing` one, or else those of `new`.
+    pub(crate) fn new_properties(&self, existing: Option<&Volume>, new: Volume) -> Volume {
         // A service may be waiting for this data, so no prune may take it before the leader knows it.
-        let owners =
-            if shared.lock().is_without_swarm { OwnerRecord::NONE } else { OwnerRecord::default() };
-        let volume = Volume {
+        let is_without_swarm = self.store.shared.lock().is_without_swarm;
+        let owners = if is_without_swarm { OwnerRecord::NONE } else { OwnerRecord::default() };
+        Volume {
             imported_at: Some(Timestamp::now().0),
             // The fence of a forgotten move is a file in the old directory, and is removed with it.
             fence: None,
-            ..existing.unwrap_or_else(|| Volume { owners, ..Volume::new(default_settings(name)) })
-        };
-        shared.directory.commit_import(&volume, exists)?;
-        shared.lock().volumes.insert(name.clone(), volume.clone());
+            restored: None,
+            ..existing.cloned().unwrap_or(Volume { owners, ..new })
+        }
+    }
+
+    /// Registers a volume whose directory is in place. The caller must exclude other writers.
+    pub(crate) fn publish(&self, volume: &Volume, replaced: Option<&Volume>) -> Result<(), Error> {
+        let shared = &self.store.shared;
+        shared.lock().volumes.insert(volume.name.clone(), volume.clone());
         shared.directory.sync_root()?;
         shared.notify();
-        if !exists {
-            self.store.report("create", &volume);
+        if replaced.is_none() {
+            self.store.report("create", volume);
         }
-        self.store.report("import", &volume);
-        Ok(volume)
+        self.store.report("import", volume);
+        Ok(())
     }
 
     /// The volume that the import replaces, if there is one. Fails if it may not be replaced.
-    fn replaceable_volume(&self) -> Result<Option<Volume>, Error> {
+    pub(crate) fn replaceable_volume(&self) -> Result<Option<Volume>, Error> {
         let shared = &self.store.shared;
         let name = &self.reservation.name;
         let state = shared.lock();

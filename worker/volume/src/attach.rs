@@ -6,7 +6,7 @@
 //!            (the runtime creates the container, and fills empty volumes from its image)
 //! complete   makes the copied files durable; the program may now start
 //! unmount    after the program has exited: plugins unmount their volumes
-//! release    after the container was removed: removes its anonymous volumes
+//! release    after the container was removed: moves its anonymous volumes to the trash
 //! ```
 //!
 //! After a restart of the daemon, `restore` registers the existing containers again.
@@ -208,6 +208,11 @@ impl VolumeStore {
         };
         let volume = self.create(new).await?;
         check_stack(options, &volume)?;
+        if volume.restored.is_some() {
+            let store = self.clone();
+            let name = volume.name.clone();
+            blocking(move || store.forget_restored(&name)).await?;
+        }
         let copy = request.wants_copy();
         if volume.is_of_plugin() {
             let driver = &volume.driver;
@@ -315,8 +320,16 @@ impl VolumeStore {
         self.unmount(task);
         let _writing = self.shared.begin_write();
         let is_own = |volume: &Volume| volume.task == Some(task);
-        let has_own = self.shared.lock().volumes.values().any(is_own);
-        if has_own {
+        let state = self.shared.lock();
+        let own: Vec<Volume> =
+            state.volumes.values().filter(|volume| is_own(volume)).cloned().collect();
+        let name =
+            state.users.get(&task).map_or_else(|| task.to_string(), |user| user.name.clone());
+        drop(state);
+        for volume in &own {
+            self.keep(volume, Some(name.clone()))?;
+        }
+        if !own.is_empty() {
             self.shared.directory.remove_of_task(task)?;
         }
         let mut state = self.shared.lock();

@@ -8,6 +8,7 @@ mod moves;
 mod owners;
 mod project;
 mod removed;
+mod trash;
 
 use std::fs::Metadata;
 use std::io::{self, ErrorKind};
@@ -39,6 +40,8 @@ const IMPORTS: &str = ".imports";
 const TASKS: &str = ".tasks";
 const SHADOWS: &str = ".shadows";
 const WAITING: &str = ".waiting";
+/// Contains the entries of the trash. Earlier releases leave it alone, but empty [`TRASH`].
+const KEPT: &str = ".kept";
 const TRASH: &str = ".trash";
 
 /// Makes the names in [`TRASH`] unique.
@@ -82,8 +85,9 @@ impl Directory {
             if !name.starts_with('.') {
                 let fence = self.read_fence(&name);
                 let owners = self.read_owners(&name);
+                let restored = self.read_restored(&name);
                 let volume = self.read_volume(name)?;
-                volumes.extend(volume.map(|volume| Volume { fence, owners, ..volume }));
+                volumes.extend(volume.map(|volume| Volume { fence, owners, restored, ..volume }));
             }
         }
         let tasks = self.root.join(TASKS);
@@ -95,7 +99,9 @@ impl Directory {
         }
         // Volumes without readable metadata take their time of creation from their directory.
         for volume in volumes.iter_mut().filter(|volume| volume.created_at == 0) {
-            let ctime = std::fs::metadata(self.data(volume)).map_or(0, |data| data.ctime());
+            // That of a task's files changes with them, and would make old data look new.
+            let dir = volume.task.map_or_else(|| self.data(volume), |task| self.task_dir(task));
+            let ctime = std::fs::metadata(dir).map_or(0, |data| data.ctime());
             volume.created_at = Timestamp::from_secs(u64::try_from(ctime).unwrap_or(0)).0;
         }
         Ok(volumes)

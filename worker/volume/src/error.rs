@@ -18,6 +18,13 @@ pub enum Error {
     Newer(String),
     #[error("no such volume: {0}")]
     Unknown(String),
+    #[error("the trash has no entry {0:?}: list the entries with `swarmctl volume trash`")]
+    NoEntry(String),
+    #[error(
+        "a deployer cannot use the name {volume:?}: use {stack}_NAME, without further dots or \
+         underscores"
+    )]
+    NameOutsideStack { volume: String, stack: String },
     #[error("volume {volume} already exists with driver {driver} and other options")]
     Exists {
         volume: String,

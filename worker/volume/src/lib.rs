@@ -6,13 +6,16 @@
 //! NAME/owners.json       the services that own it; without this file, they are unknown
 //! NAME/data/             its files, unless its options name another file system to mount instead
 //! NAME/copying           exists while files of an image are copied to the volume
+//! NAME/restored.json     the entry of the trash that it was, until a container mounts it
 //! NAME/moving            exists while a move to another node forbids containers to use the volume
 //! .tasks/TASK/NAME/      volumes that are removed with their task
 //! .imports/NAME/         temporary: files from an archive, or the `Shadow` (copy) for an export
 //! .shadows/NAME/         the `CachedShadow` that scheduled backups keep between their runs
 //! .waiting/NAME/         files of a project for a volume that no task has created yet
 //! .removed.json          the names of the latest volumes that users have removed
-//! .trash/                removed volumes whose files still exist
+//! .kept/RANDOM/          an entry of the trash: the directory of a volume, with `entry.json`
+//! .kept/clock.json       the time for which the daemon has run, from which entries get their age
+//! .trash/                discarded files, which are being deleted
 //! ```
 //!
 //! A volume appears and disappears by renaming its directory, so a crash leaves it complete or
@@ -32,8 +35,10 @@ mod plugin;
 mod plugin_users;
 mod project;
 mod reservation;
+mod room;
 mod shadow;
 mod store;
+mod trash;
 mod volume;
 
 pub use archives::{Export, IfNotEmpty, Import};
@@ -45,5 +50,5 @@ pub use plugin::{ManagedPlugin, PluginOptions, PluginState};
 pub use project_files::{Comparison, Error as ProjectFilesError, Owner};
 pub use shadow::Shadow;
 pub use shadow::cache::CachedShadow;
-pub use store::VolumeStore;
+pub use store::{Removed, VolumeStore};
 pub use volume::{NewVolume, Volume, VolumeSummary};

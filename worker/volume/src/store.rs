@@ -22,11 +22,14 @@ use types::volume::{ANONYMOUS_LABEL, DriverConfig};
 use types::volume_move::MoveReport;
 use types::{Event, EventKind, Labels, TaskId, Timestamp};
 
+pub use self::removal::Removed;
 use crate::collector::Collector;
 use crate::directory::{self, Directory};
 use crate::plugin::{PluginOptions, Plugins};
 use crate::reservation::Purpose;
+use crate::room::Room;
 use crate::shadow::cache::Cache;
+use crate::trash::Trash;
 use crate::volume::{NewVolume, Volume, VolumeSummary};
 use crate::{Error, local};
 
@@ -45,6 +48,8 @@ pub(crate) struct Shared {
     pub(crate) directory: Directory,
     pub(crate) plugins: Plugins,
     pub(crate) shadows: Cache,
+    pub(crate) trash: Trash,
+    pub(crate) room: Room,
     pub(crate) collector: Collector,
     state: Mutex<State>,
     /// Held while files are changed. Lock it before `state`, which is never held for long.
@@ -250,6 +255,8 @@ impl VolumeStore {
         Ok(Self {
             shared: Arc::new(Shared {
                 plugins: Plugins::new(plugins, state_dir),
+                trash: Trash::open(&directory)?,
+                room: Room::default(),
                 directory,
                 shadows: Cache::default(),
                 collector: Collector::default(),
@@ -495,6 +502,6 @@ pub(crate) fn name_for_task(task: TaskId, target: &str) -> String {
     hexadecimal(&Sha256::digest(format!("{task}{target}")))
 }
 
-fn hexadecimal(bytes: &[u8]) -> String {
+pub(crate) fn hexadecimal(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

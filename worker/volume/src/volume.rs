@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use types::volume::{DriverConfig, LOCAL_DRIVER, is_valid_volume_name, plugin_name};
 use types::volume_owner::Ownership;
+use types::volume_trash::TrashEntry;
 use types::{FormatVersion, Labels, TaskId, Timestamp};
 
 use crate::Error;
@@ -51,6 +52,9 @@ pub struct Volume {
     /// Time at which it was restored from an archive, in nanoseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) imported_at: Option<u64>,
+    /// Whether the stack that has created it has since declared it as external.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_external: bool,
     /// Tasks for which the plugin has mounted it.
     #[serde(default)]
     pub(crate) mounted_for: BTreeSet<TaskId>,
@@ -63,6 +67,9 @@ pub struct Volume {
     /// It has its own file too, which earlier releases leave alone.
     #[serde(skip)]
     pub(crate) owners: OwnerRecord,
+    /// The entry of the trash that it was, until a container mounts it. It has its own file.
+    #[serde(skip)]
+    pub(crate) restored: Option<Box<TrashEntry>>,
 }
 
 /// While a volume moves between nodes, both have a copy. A fence forbids containers to use a copy
@@ -86,10 +93,12 @@ impl Volume {
             created_at: Timestamp::now().0,
             is_shared: false,
             imported_at: None,
+            is_external: false,
             mounted_for: BTreeSet::new(),
             task: None,
             fence: None,
             owners: OwnerRecord::NONE,
+            restored: None,
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod archives;
 mod project;
+mod trash;
 
 use proto::daemon as wire;
 use proto::daemon::volumes_server::Volumes as Rpc;
@@ -12,6 +13,7 @@ use types::volume_owner::Ownership;
 use worker_api::volumes::{NewVolume, VolumeSummary, Volumes};
 
 use self::project::{compare_files, stage_files};
+use self::trash::{empty_trash, list_trash, restore_from_trash};
 use crate::service::{Reply, service};
 use crate::status;
 
@@ -29,11 +31,14 @@ service! {
         update(wire::UpdateVolumeRequest) -> wire::UpdateVolumeResponse;
         remove(wire::RemoveVolumeRequest) -> wire::RemoveVolumeResponse;
         prune(wire::PruneVolumesRequest) -> wire::PruneVolumesResponse;
+        empty_trash(wire::EmptyTrashRequest) -> wire::EmptyTrashResponse;
     }
     requests with metadata {
         compare_files(Streaming<wire::ProjectFilesRequest>) -> wire::CompareFilesResponse;
         stage_files(Streaming<wire::ProjectFilesRequest>) -> wire::StageFilesResponse;
         remove_of_stack(wire::RemoveStackVolumesRequest) -> wire::RemoveStackVolumesResponse;
+        list_trash(wire::ListTrashRequest) -> wire::ListTrashResponse;
+        restore_from_trash(wire::RestoreFromTrashRequest) -> wire::RestoreFromTrashResponse;
     }
 }
 
@@ -53,8 +58,8 @@ async fn import(
     api: &Volumes,
     messages: Streaming<wire::ImportVolumeRequest>,
 ) -> Reply<wire::ImportVolumeResponse> {
-    archives::import(api, messages).await?;
-    Ok(wire::ImportVolumeResponse {})
+    let replaced = archives::import(api, messages).await?;
+    Ok(wire::ImportVolumeResponse { replaced: Some(replaced.into()) })
 }
 
 async fn create(
@@ -81,7 +86,8 @@ async fn list(
         .map(|(summary, size_bytes)| wire::Volume { size_bytes, ..volume_message(summary) })
         .collect();
     let backup_copy_bytes = if request.with_sizes { api.backup_copy_sizes().await } else { vec![] };
-    Ok(wire::ListVolumesResponse { volumes, backup_copy_bytes })
+    let trash_bytes = if request.with_sizes { api.trash_sizes().await } else { vec![] };
+    Ok(wire::ListVolumesResponse { volumes, backup_copy_bytes, trash_bytes })
 }
 
 async fn inspect(
@@ -108,8 +114,9 @@ async fn remove(
     api: &Volumes,
     request: wire::RemoveVolumeRequest,
 ) -> Reply<wire::RemoveVolumeResponse> {
-    let warning = api.remove(&request.name).await.map_err(status::of)?;
-    Ok(wire::RemoveVolumeResponse { warnings: Vec::from_iter(warning) })
+    let removed = api.remove(&request.name).await.map_err(status::of)?;
+    let warnings = Vec::from_iter(removed.warning());
+    Ok(wire::RemoveVolumeResponse { warnings, disposal: Some(removed.disposal.into()) })
 }
 
 async fn remove_of_stack(
@@ -120,7 +127,10 @@ async fn remove_of_stack(
     let mut response = wire::RemoveStackVolumesResponse::default();
     for result in api.remove_of_stack(&request.get_ref().stack, deployer).await {
         match result {
-            Ok(name) => response.removed.push(name),
+            Ok(volume) => {
+                response.disposals.insert(volume.name.clone(), volume.disposal.into());
+                response.removed.push(volume.name);
+            }
             Err(error) => response.errors.push(error.to_string()),
         }
     }
@@ -131,8 +141,11 @@ async fn prune(
     api: &Volumes,
     request: wire::PruneVolumesRequest,
 ) -> Reply<wire::PruneVolumesResponse> {
-    let (removed, reclaimed_bytes) = api.prune(request.names).await.map_err(status::of)?;
-    Ok(wire::PruneVolumesResponse { removed, reclaimed_bytes })
+    let (volumes, reclaimed_bytes) = api.prune(request.names).await.map_err(status::of)?;
+    let removed = volumes.iter().map(|volume| volume.name.clone()).collect();
+    let disposals =
+        volumes.into_iter().map(|volume| (volume.name, volume.disposal.into())).collect();
+    Ok(wire::PruneVolumesResponse { removed, reclaimed_bytes, disposals })
 }
 
 fn volume_message(summary: VolumeSummary) -> wire::Volume {

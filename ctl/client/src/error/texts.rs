@@ -9,6 +9,11 @@ pub(super) fn is_denied_to_role(status: &Status) -> bool {
     prefixes.iter().any(|prefix| status.message().starts_with(prefix))
 }
 
+/// Whether the request was denied because the client may only read.
+pub fn is_denied_to_reader(status: &Status) -> bool {
+    status.message().starts_with("a remote reader may not call ")
+}
+
 /// Whether the request was denied because no remote client may make it.
 pub(super) fn is_denied_to_operator(status: &Status) -> bool {
     status.message().starts_with("a remote operator may not call ")

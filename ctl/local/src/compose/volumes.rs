@@ -174,6 +174,7 @@ pub(super) async fn remove(
 ) -> Result<(), Error> {
     let used = project.map(Project::local_volumes).unwrap_or_default();
     let mut errors = vec![];
+    let mut disposals = vec![];
     for volume in list(connection).await? {
         let is_own = is_of_project(project_name, volume.labels.get(PROJECT_LABEL));
         let should_remove = match used.iter().find(|(name, _)| *name == volume.name) {
@@ -207,9 +208,13 @@ pub(super) async fn remove(
         }
         let request = RemoveVolumeRequest { name: volume.name.clone() };
         match connection.volumes()?.remove(request).await {
-            Ok(_) => output::note(format_args!("Volume {} removed", volume.name)),
+            Ok(removed) => {
+                output::note(format_args!("Volume {} removed", volume.name));
+                disposals.extend(removed.disposal.map(|disposal| (volume.name, disposal)));
+            }
             Err(status) => errors.push(status.into()),
         }
     }
+    crate::volume::trash::note_removed(disposals);
     Error::join(errors)
 }

@@ -22,7 +22,7 @@ pub struct Rm {
     /// Remove a link, given as CONTAINER/ALIAS, instead of a container
     #[arg(short, long, conflicts_with_all = ["force", "volumes"])]
     link: bool,
-    /// Remove the unnamed volumes of the container too
+    /// Remove the unnamed volumes of the container too; after their first hour, they go to the trash
     #[arg(short, long)]
     volumes: bool,
 }

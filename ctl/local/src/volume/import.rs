@@ -33,7 +33,7 @@ pub struct Import {
     /// Archive file, or - for standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Replace the files of an existing volume
+    /// Replace the files of an existing volume, which go to the trash
     #[arg(long)]
     replace: bool,
 }
@@ -57,9 +57,11 @@ impl Import {
                 ImportVolumeRequest { chunk: chunk.into(), ..ImportVolumeRequest::default() }
             }
         };
-        upload.run(to_request, async |requests| volumes.import(requests).await).await?;
+        let imported =
+            upload.run(to_request, async |requests| volumes.import(requests).await).await?;
         // Erases the progress line before other output follows.
         drop(progress);
+        super::trash::note_replaced(&self.name, &imported.replaced.unwrap_or_default().into());
         // An import also works on a worker, without a swarm and without a leader. The nodes cannot
         // be listed then, so a failure only skips the warning.
         let others = tokio::time::timeout(NODE_LIST_TIMEOUT, other_nodes(&connection)).await;

@@ -33,7 +33,7 @@ impl Prune {
         let value_for_all = true;
         let all = selects_all(self.all, &filters, "all", value_for_all)?;
         let warning = if all {
-            "This will remove all local volumes that no container or service uses, with their data."
+            "This will remove all local volumes that no container or service uses."
         } else {
             "This will remove all local volumes without a name that no container or service uses."
         };
@@ -50,6 +50,7 @@ impl Prune {
         for name in pruned.removed {
             output::line(format!("Deleted: {name}"))?;
         }
+        super::trash::note_removed(pruned.disposals);
         print_reclaimed(pruned.reclaimed_bytes)
     }
 }

@@ -6,11 +6,13 @@ use ctl_client::error::Error;
 use ctl_client::output;
 use proto::daemon::RemoveVolumeRequest;
 
-/// Remove one or more volumes, with their data
+/// Remove one or more volumes, and keep their data in the trash
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl volume rm db
-  swarmctl volume rm --force db cache")]
+  swarmctl volume rm --force db cache
+
+For seven days, `swarmctl volume restore` brings a volume back. A plugin deletes its data at once.")]
 pub struct Rm {
     /// Volume name
     #[arg(required = true, value_name = "VOLUME")]
@@ -24,6 +26,7 @@ impl Rm {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let volumes = host.connect().await?.volumes()?;
         let mut errors = vec![];
+        let mut disposals = vec![];
         for name in self.volumes {
             let request = RemoveVolumeRequest { name: name.clone() };
             match volumes.remove(request).await {
@@ -31,12 +34,14 @@ impl Rm {
                     for warning in removed.warnings {
                         output::note(format_args!("warning: {warning}"));
                     }
-                    output::line(name)?;
+                    output::line(&name)?;
+                    disposals.extend(removed.disposal.map(|disposal| (name, disposal)));
                 }
                 Err(status) if self.force && status.code() == tonic::Code::NotFound => {}
                 Err(status) => errors.push(status.into()),
             }
         }
+        super::trash::note_removed(disposals);
         Error::join(errors)
     }
 }

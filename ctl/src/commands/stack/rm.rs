@@ -24,7 +24,7 @@ pub(crate) struct Rm {
     /// Stack name
     #[arg(required = true, value_name = "STACK")]
     names: Vec<String>,
-    /// Also delete its volumes with their data, on all nodes; implies --wait
+    /// Also move its volumes to the trash, on all nodes; implies --wait
     #[arg(long)]
     volumes: bool,
     #[command(flatten)]
@@ -110,6 +110,7 @@ async fn remove_volumes(connection: &Connection, stack: &str) -> Result<(), Erro
     let requests = futures::stream::iter(&nodes).map(|node| Box::pin(remove_on(node)));
     let results: Vec<_> = requests.buffered(CONCURRENT_NODES_MAX).collect().await;
     let mut problems = vec![];
+    let mut disposals = vec![];
     for (node, result) in nodes.iter().zip(results) {
         let hostname = node.hostname();
         match result {
@@ -117,6 +118,7 @@ async fn remove_volumes(connection: &Connection, stack: &str) -> Result<(), Erro
                 for name in response.removed {
                     output::line(format!("Removing volume {name} on node {hostname}"))?;
                 }
+                disposals.extend(response.disposals);
                 let errors = response.errors.iter();
                 problems.extend(errors.map(|error| format!("node {hostname}: {error}")));
             }
@@ -126,5 +128,6 @@ async fn remove_volumes(connection: &Connection, stack: &str) -> Result<(), Erro
             )),
         }
     }
+    ctl_local::volume::trash::note_removed(disposals);
     Error::join(problems.into_iter().map(Error::Failed).collect())
 }

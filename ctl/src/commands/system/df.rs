@@ -67,6 +67,7 @@ struct Objects {
     containers: Vec<Container>,
     volumes: Vec<Volume>,
     backup_copy_bytes: Vec<u64>,
+    trash_bytes: Vec<u64>,
     cache: GetUsageResponse,
 }
 
@@ -75,14 +76,14 @@ impl Objects {
         let image_list = connection.images()?.list(ListImagesRequest {}).await?;
         let request = ListRequest { all: true, with_size: true, with_details: false };
         let containers = connection.local_containers()?.list(request).await?.containers;
-        let ListVolumesResponse { volumes, backup_copy_bytes } =
+        let ListVolumesResponse { volumes, backup_copy_bytes, trash_bytes } =
             connection.volumes()?.list(ListVolumesRequest { with_sizes: true }).await?;
         let cache = connection.build_cache()?.get_usage(GetUsageRequest {}).await?;
-        Ok(Self { image_list, containers, volumes, backup_copy_bytes, cache })
+        Ok(Self { image_list, containers, volumes, backup_copy_bytes, trash_bytes, cache })
     }
 
     fn rows(&self) -> Vec<Row> {
-        let Self { image_list, containers, volumes, backup_copy_bytes, cache } = self;
+        let Self { image_list, containers, volumes, backup_copy_bytes, trash_bytes, cache } = self;
         let (running, stopped): (Vec<_>, Vec<_>) =
             containers.iter().partition(|container| is_running(container));
         let layer_bytes = |containers: &[&Container]| -> u64 {
@@ -120,6 +121,10 @@ impl Objects {
             // No prune removes them: the node does that by itself when it needs the space.
             let bytes = backup_copy_bytes.iter().sum();
             rows.push(usage("Backup Copies", [backup_copy_bytes.len(); 2], [bytes, 0]));
+        }
+        if !trash_bytes.is_empty() {
+            let bytes = trash_bytes.iter().sum();
+            rows.push(usage("Volume Trash", [trash_bytes.len(), 0], [bytes, bytes]));
         }
         rows
     }

@@ -68,7 +68,12 @@ impl Prune {
             let unused = Unused::select(&self, &selection, &objects);
             let Some(text) = unused.describe(self.node.key()) else { return print_reclaimed(0) };
             output::note_text(text);
-            if !output::confirm("This cannot be undone.").await? {
+            let warning = if self.volumes {
+                "Only volumes can be restored."
+            } else {
+                "This cannot be undone."
+            };
+            if !output::confirm(warning).await? {
                 return Ok(());
             }
         }
@@ -85,6 +90,7 @@ impl Prune {
             let names = prunable_names(&connection, with_named, selection.filters()).await?;
             let volumes = connection.volumes()?.prune(PruneVolumesRequest { names }).await?;
             print_deleted("Volumes", &volumes.removed)?;
+            ctl_local::volume::trash::note_removed(volumes.disposals);
             reclaimed_bytes += volumes.reclaimed_bytes;
         }
         // The build cache is removed before the images, because it keeps their layers.

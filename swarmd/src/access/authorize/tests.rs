@@ -91,7 +91,7 @@ fn deployers_call_only_rpcs_that_confine_them() {
         ListServices ListTasks LoadAs Promote RemoveOfStack RemoveService RemoveStack \
         RollbackStack RunCommand RunJob ServiceLogs StageFiles UpdateService Wait \
         WatchService WatchStack \
-        ListBackups ListSnapshots RunBackup RollbackStackData";
+        ListBackups ListSnapshots RunBackup RollbackStackData ListTrash RestoreFromTrash";
     assert_eq!(methods, expected.split(' ').collect());
 }
 

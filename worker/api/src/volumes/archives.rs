@@ -3,6 +3,7 @@
 use std::io::{Read, Write};
 
 use background::{blocking, on_thread};
+use types::volume_trash::Disposal;
 use volume::IfNotEmpty;
 
 use super::{Volumes, pause};
@@ -31,30 +32,29 @@ impl Volumes {
     }
 
     /// Creates a volume atomically from an archive, which may be compressed. If the volume exists
-    /// and has files, this fails unless `replace` is set.
+    /// and has files, this fails unless `replace` is set. Returns what has become of those files.
     pub async fn import<R: Read + Send + 'static>(
         &self,
         name: String,
         replace: bool,
         archive: R,
-    ) -> Result<(), Error> {
+    ) -> Result<Disposal, Error> {
         self.note_stopped_containers().await?;
         let store = self.store.clone();
         let if_not_empty = if replace { IfNotEmpty::Replace } else { IfNotEmpty::Fail };
         let import = blocking(move || store.begin_import(&name, if_not_empty)).await?;
-        on_thread(move || -> Result<(), Error> {
+        on_thread(move || -> Result<Disposal, Error> {
             let archive = image::decompress(archive).map_err(|error| {
                 ErrorKind::Invalid.error(format!("could not read the archive: {error}"))
             })?;
-            import.read(archive)?;
-            Ok(())
+            Ok(import.read(archive)?)
         })
         .await
     }
 
     /// After a restart of the daemon, the volume store knows which containers have a volume, but
     /// not whether they still run and can write to it. This reports those that do not run.
-    async fn note_stopped_containers(&self) -> Result<(), Error> {
+    pub(super) async fn note_stopped_containers(&self) -> Result<(), Error> {
         match &self.parts {
             Some(parts) => parts.executor.note_idle_volume_users().await.map_err(conflict),
             None => Ok(()),

@@ -7,6 +7,7 @@ use background::blocking;
 use executor::Error;
 use runtime::volume::VolumeMount;
 use runtime::{Container, LayerMount, RuntimeSpec, Step};
+use types::stack::STACK_LABEL;
 use types::volume::allows_many_writers;
 use types::volume_owner::VolumeOwner;
 use types::{Task, TaskId};
@@ -133,8 +134,15 @@ async fn add_owner(store: &VolumeStore, task: &Task, requests: &[VolumeRequest])
             allows_many_writers: allows_many_writers(&request.options.labels),
         };
         let store = store.clone();
-        let name = request.name.clone();
-        blocking(move || store.add_owner(&name, &owner)).await;
+        let request = request.clone();
+        let stack = task.spec.container.labels.get(STACK_LABEL).cloned();
+        blocking(move || {
+            store.add_owner(&request.name, &owner);
+            if let Some(stack) = stack {
+                store.note_declaration(&stack, &request);
+            }
+        })
+        .await;
     }
 }
 

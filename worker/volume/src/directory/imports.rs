@@ -1,5 +1,5 @@
 //! Directories of volumes that are being imported from archives: `begin_import`, extraction,
-//! `sync_import`, `commit_import`, `sync_root`, and always `end_import`. All functions block.
+//! `sync_import`, `commit_volume`, `sync_root`, and always `end_import`. All functions block.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use super::{
 use crate::volume::Volume;
 
 impl Directory {
-    fn import_dir(&self, name: &str) -> PathBuf {
+    pub(crate) fn import_dir(&self, name: &str) -> PathBuf {
         self.root.join(IMPORTS).join(name)
     }
 
@@ -81,16 +81,20 @@ impl Directory {
         sync_file_system(&dir).map_err(failed_to("sync", &dir))
     }
 
-    /// Turns an import into a volume in one step. If the volume `exists`, the two directories
-    /// are swapped, so that [`Self::end_import`] then removes the old files.
-    pub(crate) fn commit_import(&self, volume: &Volume, exists: bool) -> Result<(), FileError> {
-        let dir = self.import_dir(&volume.name);
+    /// Turns `dir` into a volume in one step. If the volume `exists`, the two directories are
+    /// swapped, so that `dir` then has the old files.
+    pub(crate) fn commit_volume(
+        &self,
+        dir: &Path,
+        volume: &Volume,
+        exists: bool,
+    ) -> Result<(), FileError> {
         let volume_dir = self.root.join(&volume.name);
         let flags = if exists { RenameFlags::EXCHANGE } else { RenameFlags::empty() };
         let commit = || -> io::Result<()> {
             files::replace(&dir.join(METADATA), &serde_json::to_vec(volume)?)?;
-            super::owners::write(&dir, &volume.owners)?;
-            Ok(rustix::fs::renameat_with(CWD, &dir, CWD, &volume_dir, flags)?)
+            super::owners::write(dir, &volume.owners)?;
+            Ok(rustix::fs::renameat_with(CWD, dir, CWD, &volume_dir, flags)?)
         };
         commit().map_err(failed_to("create", &volume_dir))
     }
@@ -100,7 +104,7 @@ impl Directory {
         files::sync_dir(&self.root).map_err(failed_to("sync", &self.root))
     }
 
-    /// Removes the files of a failed import, or the old files of the volume, in the background.
+    /// Removes the files of a failed import, or the empty volume that it has replaced, in the background.
     pub(crate) fn end_import(&self, name: &str) -> Result<(), FileError> {
         self.discard(&self.import_dir(name))?;
         self.empty_trash();

@@ -16,20 +16,18 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::Mirror;
 use super::space::{Space, Usage};
+use crate::room::poll;
 use crate::{Error, Volume, VolumeStore};
 
 /// The time in which a backup must return a recalled shadow.
 const RECALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// XFS and Btrfs free the blocks of removed files in the background.
-const FREEING_TIMEOUT: Duration = Duration::from_secs(1);
-const POLL_PERIOD: Duration = Duration::from_millis(20);
 
 /// The shadows, by the names of their directories. These only appear and go under its lock.
 #[derive(Default)]
@@ -38,6 +36,12 @@ pub(crate) struct Cache(Mutex<BTreeMap<String, Entry>>);
 impl std::fmt::Debug for Cache {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("Cache").finish_non_exhaustive()
+    }
+}
+
+impl Cache {
+    fn promised_bytes(&self) -> u64 {
+        self.0.lock().values().map(|entry| entry.promised_bytes).sum()
     }
 }
 
@@ -107,6 +111,13 @@ impl CachedShadow {
         if directory.space()?.spare_bytes() <= growth {
             // The shadow of an earlier daemon may still be there.
             directory.empty_trash_now();
+        }
+        let wanted_bytes = growth + store.shared.shadows.promised_bytes();
+        let spare_bytes = directory.space()?.spare_bytes();
+        if spare_bytes <= wanted_bytes
+            && spare_bytes + store.trash_sizes().iter().sum::<u64>() > wanted_bytes
+        {
+            store.free_trash_for(wanted_bytes)?;
         }
         let spare_bytes = directory.space()?.spare_bytes();
         let mut entries = store.shared.shadows.0.lock();
@@ -182,6 +193,7 @@ impl VolumeStore {
         }
         let entry = entries.entry(name.clone()).or_default();
         entry.recall = recall.clone();
+        self.shared.room.wake();
         (Loan { store: self.clone(), name, is_returned: false }, entry.idle.take())
     }
 
@@ -204,8 +216,10 @@ impl VolumeStore {
         Ok(self.shared.directory.space()?.spare_bytes())
     }
 
-    /// Removes shadows until the containers have their reserve. Returns the space beyond it. Blocks.
+    /// Removes entries of the trash, and then shadows, until the containers have their reserve.
+    /// Returns the space beyond it. Blocks.
     pub fn keep_reserve(&self) -> Result<u64, Error> {
+        self.free_trash_for(0)?;
         Ok(self.give_way(|space| space.spare_bytes() > 0)?.spare_bytes())
     }
 
@@ -214,13 +228,17 @@ impl VolumeStore {
         self.give_way(|_space| is_enough()).map(drop)
     }
 
-    /// Removes shadows until this much is free. If they are not enough, asks the collector. Blocks.
+    /// Removes entries of the trash and shadows until this much is free. If they are not enough,
+    /// asks the collector. Blocks.
     pub(crate) fn make_room(&self, needed_bytes: u64) -> Result<(), Error> {
         const MIB: u64 = 1 << 20;
         let cached: u64 =
             self.shared.shadows.0.lock().values().map(|entry| entry.volume_bytes).sum();
         let mut free_bytes = self.shared.directory.space()?.free_bytes;
-        if free_bytes.saturating_add(cached) >= needed_bytes {
+        let could_fit =
+            |free: u64| free + cached + self.trash_sizes().iter().sum::<u64>() >= needed_bytes;
+        if free_bytes < needed_bytes && could_fit(free_bytes) {
+            self.free_trash_for(needed_bytes)?;
             free_bytes = self.give_way(|space| space.free_bytes >= needed_bytes)?.free_bytes;
         }
         if free_bytes < needed_bytes {
@@ -244,12 +262,7 @@ impl VolumeStore {
                 break;
             }
             self.remove_one_shadow()?;
-            directory.empty_trash_now();
-            if !has_ended() {
-                // Btrfs only frees blocks when it commits a transaction.
-                directory.sync_all()?;
-                poll(FREEING_TIMEOUT, has_ended);
-            }
+            self.complete_removals(&is_enough)?;
         }
         Ok(directory.space()?)
     }
@@ -275,13 +288,5 @@ impl VolumeStore {
             self.shared.directory.discard_shadow(&name)?;
         }
         Ok(())
-    }
-}
-
-/// Waits until a condition is met, or the time has passed.
-fn poll(timeout: Duration, is_met: impl Fn() -> bool) {
-    let start = Instant::now();
-    while !is_met() && start.elapsed() < timeout {
-        std::thread::sleep(POLL_PERIOD);
     }
 }

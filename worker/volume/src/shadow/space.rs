@@ -25,10 +25,26 @@ pub(crate) struct Space {
 impl Space {
     /// The free space beyond the reserve for the containers.
     pub(crate) fn spare_bytes(self) -> u64 {
-        if self.free_inodes < (self.inodes / 10).min(RESERVE_INODES_MAX) {
+        if self.missing_inodes() > 0 {
             return 0;
         }
-        self.free_bytes.saturating_sub((self.bytes / 10).min(RESERVE_BYTES_MAX))
+        self.free_bytes.saturating_sub(self.reserve_bytes())
+    }
+
+    /// The space that must become free, so that some is spare after this much was written. Missing
+    /// inodes count as small files.
+    pub(crate) fn missing_bytes(self, wanted_bytes: u64) -> u64 {
+        const SMALL_FILE_BYTES: u64 = 4096;
+        let needed_bytes = wanted_bytes.saturating_add(self.reserve_bytes() + 1);
+        needed_bytes.saturating_sub(self.free_bytes).max(self.missing_inodes() * SMALL_FILE_BYTES)
+    }
+
+    fn reserve_bytes(self) -> u64 {
+        (self.bytes / 10).min(RESERVE_BYTES_MAX)
+    }
+
+    fn missing_inodes(self) -> u64 {
+        (self.inodes / 10).min(RESERVE_INODES_MAX).saturating_sub(self.free_inodes)
     }
 }
 

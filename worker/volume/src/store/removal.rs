@@ -1,21 +1,43 @@
-//! Removes volumes. Only a request that names a volume removes the data of a service.
+//! Removes volumes into the trash. Only a request that names a volume removes the data of a service.
 
 use std::time::Duration;
 
 use background::blocking;
 use types::deployer::Confinement;
 use types::stack::STACK_LABEL;
+use types::volume_trash::Disposal;
 use types::{Event, EventKind, Timestamp};
 
 use super::{Activity, State, VolumeStore};
 use crate::reservation::{Purpose, Reservation};
-use crate::{Error, Volume};
+use crate::{Error, Volume, VolumeRequest};
 
 /// How long a removal waits for the node to delete the containers of tasks that have ended.
 const RELEASE_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How long the removal of a stack's volumes waits for the leader to report that they have no owner.
 const OWNERS_WAIT_MAX: Duration = Duration::from_secs(15);
 const RELEASE_POLL: Duration = Duration::from_millis(20);
+
+/// A volume that was removed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Removed {
+    pub name: String,
+    /// Its last owners, such as `service shop_db`.
+    holder: Option<String>,
+    pub disposal: Disposal,
+}
+
+impl Removed {
+    /// A warning if a service has owned the volume.
+    #[must_use]
+    pub fn warning(&self) -> Option<String> {
+        let name = &self.name;
+        let holder = self.holder.as_ref()?;
+        Some(format!(
+            "the removed volume {name} belonged to {holder}; any copies on other nodes stay"
+        ))
+    }
+}
 
 impl State {
     /// Fails if a container needs a volume. The ended tasks of a slot that has moved to another
@@ -38,11 +60,11 @@ impl State {
 
 impl VolumeStore {
     /// Removes those of the volumes that have no user, no owner, and their files in this store.
-    /// Returns their names, and the number of bytes that became free.
+    /// Returns them, and the number of bytes that are free once they are needed.
     ///
     /// Volumes of plugins and those with options stay, as in Docker: other machines may use their
     /// data.
-    pub async fn prune(&self, names: Vec<String>) -> Result<(Vec<String>, u64), Error> {
+    pub async fn prune(&self, names: Vec<String>) -> Result<(Vec<Removed>, u64), Error> {
         let mut removed = vec![];
         let mut reclaimed_bytes = 0;
         for name in names {
@@ -56,8 +78,8 @@ impl VolumeStore {
             });
             let Some(size) = measuring.await else { continue };
             match self.remove_unowned(&name).await {
-                Ok(()) => {
-                    removed.push(name);
+                Ok(volume) => {
+                    removed.push(volume);
                     reclaimed_bytes += size;
                 }
                 // A task or a service needs it, or another request has removed it.
@@ -82,15 +104,17 @@ impl VolumeStore {
         }
     }
 
-    /// Removes the volumes with the label of a removed stack. Returns the name of each, or the reason
-    /// why it stays. A deployer only removes plain directories, as it can create no other volumes.
+    /// Removes the volumes with the label of a removed stack, unless it has declared them as
+    /// external. Returns each, or the reason why it stays. A deployer only removes plain
+    /// directories, as it can create no other volumes.
     pub async fn remove_of_stack(
         &self,
         stack: &str,
         deployer: Option<&Confinement>,
-    ) -> Vec<Result<String, Error>> {
+    ) -> Vec<Result<Removed, Error>> {
         let is_selected = |volume: &Volume| {
             volume.task.is_none()
+                && !volume.is_external
                 && volume.labels.get(STACK_LABEL).is_some_and(|own| own == stack)
                 && deployer
                     .is_none_or(|deployer| deployer.has_stack(stack) && volume.has_directory())
@@ -108,25 +132,46 @@ impl VolumeStore {
                 removed = self.remove_unowned(&name).await;
             }
             results.push(match removed {
-                Ok(()) | Err(Error::Unknown(_)) => Ok(name),
+                Err(Error::Unknown(_)) => {
+                    Ok(Removed { name, holder: None, disposal: Disposal::NothingKept })
+                }
                 // A deployer must not learn the names of other stacks' tasks.
                 Err(Error::InUse { .. }) if deployer.is_some() => Err(Error::Kept(name)),
-                Err(error) => Err(error),
+                result => result,
             });
         }
         results
     }
 
-    /// Removes a volume that the user has not named, unless it may have the data of a service.
-    pub async fn remove_unowned(&self, name: &str) -> Result<(), Error> {
-        self.remove_unless(name, Volume::is_kept).await.map(drop)
+    /// Notes whether a task of `stack` mounts a volume as an external one, which then outlives the
+    /// stack. Other users of the volume do not decide that. Blocks.
+    pub fn note_declaration(&self, stack: &str, request: &VolumeRequest) {
+        let is_external = !request.options.labels.contains_key(STACK_LABEL);
+        let _writing = self.shared.begin_write();
+        let mut state = self.shared.lock();
+        let Some(volume) = state.volumes.get_mut(&request.name) else { return };
+        let is_own = volume.labels.get(STACK_LABEL).is_some_and(|own| own == stack);
+        if !is_own || volume.is_external == is_external {
+            return;
+        }
+        volume.is_external = is_external;
+        let volume = volume.clone();
+        drop(state);
+        if let Err(error) = self.shared.directory.save(&volume) {
+            tracing::warn!(volume = volume.name, %error, "failed to record an external volume");
+        }
     }
 
-    /// Removes a volume with its data, also if a service owns it. Returns the removed volume.
+    /// Removes a volume that the user has not named, unless it may have the data of a service.
+    pub async fn remove_unowned(&self, name: &str) -> Result<Removed, Error> {
+        self.remove_unless(name, Volume::is_kept).await
+    }
+
+    /// Removes a volume, also if a service owns it.
     ///
     /// # Errors
     /// If there is none with this name, a task uses it, or it cannot be removed.
-    pub async fn remove(&self, name: &str) -> Result<Volume, Error> {
+    pub async fn remove(&self, name: &str) -> Result<Removed, Error> {
         self.remove_unless(name, |_volume| false).await
     }
 
@@ -134,7 +179,7 @@ impl VolumeStore {
         &self,
         name: &str,
         is_kept: fn(&Volume) -> bool,
-    ) -> Result<Volume, Error> {
+    ) -> Result<Removed, Error> {
         let (volume, removal) = {
             let mut state = self.shared.lock();
             let volume = state.find(name)?.clone();
@@ -156,12 +201,15 @@ impl VolumeStore {
         blocking(move || {
             let shared = &removal.shared; // The closure owns the reservation until the end.
             let _writing = shared.begin_write();
-            shared.directory.remove(&volume)?;
+            let disposal = store.keep(&volume, None)?;
+            if !matches!(disposal, Disposal::InTrash(_)) {
+                shared.directory.remove(&volume)?;
+            }
             shared.lock().forget(&volume);
             shared.save_removed();
             shared.notify();
             store.report("destroy", &volume);
-            Ok(volume)
+            Ok(Removed { holder: volume.holder(), name: volume.name, disposal })
         })
         .await
     }

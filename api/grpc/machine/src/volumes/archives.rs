@@ -10,6 +10,7 @@ use proto::rpc::{Responses, Streaming};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
+use types::volume_trash::Disposal;
 use worker_api::images::chunk_channel;
 use worker_api::volumes::Volumes;
 
@@ -46,7 +47,7 @@ pub(super) fn export(
 pub(super) async fn import(
     volumes: &Volumes,
     mut messages: Streaming<ImportVolumeRequest>,
-) -> Result<(), Status> {
+) -> Result<Disposal, Status> {
     let missing =
         || Status::invalid_argument("the first message of an import must contain its name");
     let ImportVolumeRequest { name, replace, chunk: first_chunk } =

@@ -1,5 +1,4 @@
-//! Copies the volumes of a task to their *shadows*, so that restic can take its time, and makes
-//! these give way when the disk fills up.
+//! Copies the volumes of a task to their *shadows*, so that restic can take its time.
 
 use std::collections::BTreeSet;
 use std::mem::ManuallyDrop;
@@ -19,13 +18,11 @@ use crate::restic::{self, Restic};
 
 /// The number of passes that may exceed the pause.
 const PAUSES_MAX: usize = 3;
-/// The disk is checked again before a task with this speed could have reached the reserve.
-const WRITTEN_BYTES_PER_MS: u64 = 2 << 20;
-const CHECK_PERIOD_MIN: Duration = Duration::from_millis(100);
-const CHECK_PERIOD_MAX: Duration = Duration::from_secs(30);
+/// A lent shadow that no order needs is removed at most this long after its return.
+const CHECK_PERIOD: Duration = Duration::from_secs(30);
 
 impl Copies {
-    /// Removes the shadows that no order needs, or whose space the containers need. Never ends.
+    /// Removes the shadows that no order needs. Never ends.
     pub(in crate::backups) async fn run(&self) {
         let mut notices = self.notices.clone();
         loop {
@@ -39,7 +36,7 @@ impl Copies {
             let volumes = self.containers.executor.volumes().clone();
             let delay = blocking(move || check(&volumes, &needed)).await.unwrap_or_else(|error| {
                 tracing::warn!(error = chain(&error), "failed to remove the copies of volumes");
-                Some(CHECK_PERIOD_MAX)
+                Some(CHECK_PERIOD)
             });
             tokio::select! {
                 () = changed(&mut notices) => {}
@@ -122,10 +119,8 @@ fn check(
     if volumes.shadow_sizes().is_empty() {
         return Ok(None);
     }
-    let spare_bytes = volumes.keep_reserve()?;
     volumes.retain_shadows(|name| needed.contains(name))?;
-    let time = Duration::from_millis(spare_bytes / WRITTEN_BYTES_PER_MS);
-    Ok(Some(time.clamp(CHECK_PERIOD_MIN, CHECK_PERIOD_MAX)))
+    Ok(Some(CHECK_PERIOD))
 }
 
 async fn pass(

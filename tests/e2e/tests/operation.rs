@@ -30,5 +30,6 @@ mod stacks;
 mod teams;
 mod terminal;
 mod traces;
+mod trash;
 mod waiting;
 mod yesterday;

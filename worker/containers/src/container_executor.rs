@@ -255,7 +255,8 @@ impl Executor for ContainerExecutor {
                 shared.resources.counts(),
             )?;
             description.disk = disk;
-            description.is_disk_filling = shared.disk.is_filling();
+            let trash_bytes = shared.volumes.known_trash_bytes(shared.disk.dir());
+            description.is_disk_filling = shared.disk.is_filling(trash_bytes);
             description.images = node_images(&shared.images);
             description.volume_moves = shared.volumes.describe_moves();
             description.volumes = shared.volumes.describe();

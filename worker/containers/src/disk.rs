@@ -67,10 +67,11 @@ impl Disk {
         }
     }
 
-    /// Measures whether it will soon be nearly full. Blocks.
-    pub(crate) fn is_filling(&self) -> bool {
+    /// Measures whether it will soon be nearly full, if the trash of volumes gives way. Blocks.
+    pub(crate) fn is_filling(&self, trash_bytes: u64) -> bool {
         let before = self.is_filling.load(Relaxed);
-        let is_filling = Space::of(&self.dir).is_ok_and(|space| space.is_filling(before));
+        let is_filling = Space::of(&self.dir)
+            .is_ok_and(|space| space.after_freeing(trash_bytes).is_filling(before));
         self.is_filling.store(is_filling, Relaxed);
         is_filling
     }

@@ -82,8 +82,7 @@ pub(super) fn without_trash(
     if space.used_percent() < STOP_PERCENT || !space.has_room_for(wanted_bytes) {
         return space;
     }
-    let bytes = trash_bytes().min(space.used_bytes);
-    Space { used_bytes: space.used_bytes - bytes, free_bytes: space.free_bytes + bytes, ..space }
+    space.after_freeing(trash_bytes())
 }
 
 /// An image that no container uses, and that no service needs on this node.

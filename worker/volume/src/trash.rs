@@ -17,6 +17,7 @@
 mod policy;
 mod restore;
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -178,6 +179,17 @@ impl VolumeStore {
     pub fn trash_sizes(&self) -> Vec<u64> {
         let records = self.shared.trash.records();
         records.iter().filter_map(|record| self.entry_size(&record.entry.id)).collect()
+    }
+
+    /// The bytes of the entries that were already measured, if they are on the disk of `dir`. It
+    /// reads no directory of an entry. Blocks.
+    #[must_use]
+    pub fn known_trash_bytes(&self, dir: &Path) -> u64 {
+        let device = |dir: &Path| dir.metadata().ok().map(|metadata| metadata.dev());
+        if device(dir) != device(self.root()) {
+            return 0;
+        }
+        self.shared.trash.entries.lock().iter().filter_map(|kept| kept.size_bytes).sum()
     }
 
     /// `None` if the entry has gone. Blocks.
@@ -344,5 +356,36 @@ impl VolumeStore {
             tracing::warn!(%error, "failed to complete an entry of the trash");
         }
         self.shared.room.wake();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::TaskId;
+    use types::volume_trash::RestoreMode;
+
+    use super::*;
+    use crate::{PluginOptions, VolumeRequest};
+
+    #[tokio::test]
+    async fn volume_of_a_task_is_kept_after_its_first_hour() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = VolumeStore::open(dir.path(), PluginOptions::default()).unwrap();
+        let requests = [VolumeRequest { target: "/data".to_owned(), ..VolumeRequest::default() }];
+        for (number, created_at) in [(1, Timestamp::now().0), (2, 1)] {
+            let task = TaskId::from_number(number);
+            store.attach(task, &format!("db.{number}"), &requests).await.unwrap();
+            let name = requests[0].volume_name(task);
+            std::fs::write(store.get(&name).unwrap().mountpoint.unwrap().join("rows"), "1")
+                .unwrap();
+            store.shared.lock().volumes.get_mut(&name).unwrap().created_at = created_at;
+            store.release(task).unwrap();
+        }
+        let store = VolumeStore::open(dir.path(), PluginOptions::default()).unwrap();
+        let entries = store.list_trash(None).entries;
+        let reasons: Vec<_> = entries.iter().map(TrashEntry::describe_reason).collect();
+        assert_eq!(reasons, ["removed with db.2"]);
+        store.restore_entry(&entries[0].id, RestoreMode::Fail, Some("db"), None).unwrap();
+        assert!(store.get("db").unwrap().mountpoint.unwrap().join("rows").exists());
     }
 }

@@ -9,3 +9,4 @@ mod owners;
 mod project;
 mod shadows;
 mod store;
+mod trash;

@@ -219,7 +219,7 @@ async fn pruning_keeps_volumes_that_other_machines_may_use() {
     }
     store.restore(TaskId::from_number(1), "db.1".into(), vec!["used".into()], HasRun::Possibly);
     let (removed, _bytes) = store.prune(names(&store)).await.unwrap();
-    assert_eq!(removed, ["idle"]);
+    assert_eq!(Vec::from_iter(removed.iter().map(|volume| &volume.name)), ["idle"]);
     assert_eq!(names(&store), ["bind", "nfs", "of-plugin", "used"]);
     let requests = requests.lock();
     assert!(!requests.iter().any(|method| method.ends_with("Remove")));

@@ -58,6 +58,13 @@ impl Space {
         of_inodes >= percent || (self.used_percent() >= percent && self.free_bytes < bytes)
     }
 
+    /// The space once files of this size have been deleted.
+    #[must_use]
+    pub fn after_freeing(self, bytes: u64) -> Self {
+        let bytes = bytes.min(self.used_bytes);
+        Self { used_bytes: self.used_bytes - bytes, free_bytes: self.free_bytes + bytes, ..self }
+    }
+
     /// Whether it is not nearly full after a write of `bytes`.
     #[must_use]
     pub fn has_room_for(self, bytes: u64) -> bool {

@@ -18,6 +18,7 @@ mod message;
 mod network;
 mod node;
 mod route;
+mod saving;
 mod service;
 mod stack;
 mod status;

@@ -23,6 +23,7 @@ use types::id::OsRandom;
 use types::network::MANAGER_PORT_DEFAULT;
 use types::{Labels, LogDriver, NodeId};
 use volume::VolumeStore;
+use worker_api::volumes::schedules::Schedules;
 use worker_api::{ContainerParts, MachineApi};
 
 use crate::collector::Collector;
@@ -147,7 +148,14 @@ impl Engine {
         Ok(Self {
             executor: Arc::new(executor.clone()),
             networks: networks.clone(),
-            containers: Some(ContainerParts { executor, local, builder, plugins, networks }),
+            containers: Some(ContainerParts {
+                executor,
+                local,
+                builder,
+                plugins,
+                networks,
+                schedules: Schedules::default(),
+            }),
             restic: Some(Restic::new(tools.clone())),
             tools: Some(tools),
         })

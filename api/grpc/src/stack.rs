@@ -40,6 +40,8 @@ pub(crate) async fn deploy(
         credentials: request.credentials,
         store_credentials: request.store_credentials,
         changes_rules: request.changes_rules,
+        stops_for_saving: request.stops_for_saving,
+        kept_images: request.kept_images.into_iter().collect(),
         volume_nodes: volume_nodes.collect::<Result<_, Invalid>>()?,
         accepted_risks: accepted_risks.transpose().map_err(malformed)?,
         notes: request.notes.unwrap_or_default().try_into().map_err(malformed)?,
@@ -72,6 +74,7 @@ pub(crate) async fn rules(
     Ok(wire::GetStackRulesResponse {
         rules: stack.rules.map(|rules| proto::objects::Rules::from(rules).into()),
         directory_volumes: Vec::from_iter(stack.directory_volumes),
+        plans_saving: true,
         reusable_builds: builds.iter().map(Into::into).collect(),
         notes: Some((&stack.notes).into()),
     })

@@ -17,13 +17,14 @@ mod staging;
 mod tasks;
 mod write;
 
+use std::fs::Metadata;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use oci::Digest;
 
-use crate::Listing;
+use crate::{FilePath, Listing};
 pub use dir::Owner;
 use dir::{Dir, optional};
 pub use record::Mounter;
@@ -57,6 +58,15 @@ impl FileStore {
         // This fails for a link, which would let a container mount any directory of the node.
         let files = optional(Dir::open(&self.volume)?.child(FILES.as_bytes()))?;
         Ok(files.map(|_| self.volume.join(FILES)))
+    }
+
+    /// Whether containers have neither added nor changed a file, so that the volume has no data.
+    pub fn has_only_received(&self) -> io::Result<bool> {
+        let (Some(top), Some(state)) = (self.top()?, self.state()?) else { return Ok(false) };
+        let is_data = |path: &FilePath, metadata: &Metadata| {
+            !metadata.is_dir() && !plan::is_as_received(&top, &state.record, path)
+        };
+        Ok(!top.contains(&FilePath::default(), &is_data)?)
     }
 
     /// The files that containers see, or will see. `None` if there are none yet.

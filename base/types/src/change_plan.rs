@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use crate::NodeId;
 use crate::risk::Risk;
+use crate::stack::saving::SavePlan;
 
 /// Fields with a duration in nanoseconds.
 const DURATION_FIELDS: &[&str] = &[
@@ -44,6 +45,9 @@ pub struct ChangePlan {
     /// In a deployment, the node that has or gets the volume of each path beside the file.
     #[serde(skip)]
     pub volume_nodes: BTreeMap<String, NodeId>,
+    /// In a deployment that is not stored yet, the data to save before it.
+    #[serde(skip)]
+    pub saving: SavePlan,
 }
 
 impl ChangePlan {

@@ -24,6 +24,7 @@ mod report;
 mod request;
 mod rm;
 mod rollback;
+mod saving;
 mod services;
 mod stored;
 mod transfer;

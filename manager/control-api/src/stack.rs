@@ -20,6 +20,7 @@ mod inputs;
 mod previous;
 mod restore;
 mod rules;
+mod saving;
 mod sequence;
 mod sources;
 mod target;
@@ -74,6 +75,10 @@ pub struct DeployStack {
     pub commit: Option<Commit>,
     /// Stored for the next deployment, even if nothing else changes.
     pub notes: FileNotes,
+    /// Change nothing if [`ChangePlan::saving`] has data, which the client saves first.
+    pub stops_for_saving: bool,
+    /// The services that are deployed as with [`ResolveImages::Changed`].
+    pub kept_images: BTreeSet<String>,
 }
 
 /// Which images are pinned to the digest that their tag has now.
@@ -102,6 +107,7 @@ impl ControlApi {
         let takeover = self.confine_request(&mut request.spec)?;
         let name = request.spec.name.clone();
         let dry_run = request.dry_run;
+        let plans_saving = dry_run || request.stops_for_saving;
         let accepted_risks = request.accepted_risks.take();
         let mut notes = std::mem::take(&mut request.notes);
         notes.warnings = notes.warnings.into_iter().take(FileNotes::WARNINGS_MAX).collect();
@@ -121,7 +127,11 @@ impl ControlApi {
             draft.accepted_risks.clone_from(&accepted_risks);
             draft.notes.clone_from(&notes);
             draft.new_builds.clone_from(&builds);
-            deploy::plan(draft, &inputs)
+            deploy::plan(draft, &inputs)?;
+            if plans_saving {
+                draft.changes.saving = saving::plan(draft);
+            }
+            Ok(())
         };
         let api = Self { commit, ..self.clone() };
         let (plan, _ids) =
@@ -214,7 +224,7 @@ impl ControlApi {
                     result => return Ok((result?, vec![])),
                 }
             }
-            if actions.is_empty() {
+            if actions.is_empty() || !changes.saving.data.is_empty() {
                 return Ok(changes.into_plan());
             }
             self.raise_level_for_actions(&actions).await?;

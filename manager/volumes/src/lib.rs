@@ -30,6 +30,7 @@ mod slots;
 mod stacks;
 mod table;
 mod views;
+mod written;
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeSet, HashMap};

@@ -34,7 +34,7 @@ impl Field<i32> for RiskKind {
 
 // Absent messages decode as their `default` value. `volume_nodes` is sent beside the plan.
 messages! {
-    default ChangePlan = control::ChangePlan { objects, tasks, kept_tasks, warnings, risks, target }
+    default ChangePlan = control::ChangePlan { objects, tasks, kept_tasks, warnings, risks, target, saving }
         + volume_nodes: BTreeMap {}
     required Risk = control::Risk { kind, service, subject, nodes, problem, remedy }
     default ObjectPlan = control::ObjectPlan { kind, name, effect, fields }

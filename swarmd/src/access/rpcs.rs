@@ -257,6 +257,7 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         named(volumes::EXPORT, ANY_NODE, Volume, |request| request.name),
         named(volumes::IMPORT, ANY_NODE, Volume, |request| request.name),
         // The node limits a deployer to the volumes of its stacks.
+        named(volumes::SAVE, RUN_IN_STACK, Volume, |request| request.names.join(" ")),
         unrecorded(volumes::COMPARE_FILES, RUN_IN_STACK),
         named(volumes::STAGE_FILES, RUN_IN_STACK, Volume, |request| request.volume),
         named(volumes::REMOVE_OF_STACK, RUN_IN_STACK, Volume, |request| request.stack),

@@ -37,6 +37,7 @@ const COMPARE_FILES: &str = "Volumes/CompareFiles";
 const LIST_TRASH: &str = "Volumes/ListTrash";
 const RESTORE_FROM_TRASH: &str = "Volumes/RestoreFromTrash";
 const REMOVE_OF_STACK: &str = "Volumes/RemoveOfStack";
+const SAVE_VOLUMES: &str = "Volumes/Save";
 const STAGE_FILES: &str = "Volumes/StageFiles";
 
 /// Serves a request of a user on this node, or forwards it to another. Clones share all state.
@@ -142,6 +143,9 @@ impl ContainerRouter {
             }
             ("Build" | LOAD_AS, None) => confined.find_build_node(header_text(headers, NODE_KEY)?),
             (REMOVE_OF_STACK | LIST_TRASH | RESTORE_FROM_TRASH, None) => {
+                confined.find_node(header_text(headers, NODE_KEY)?.unwrap_or("self"))
+            }
+            (SAVE_VOLUMES, None) => {
                 confined.find_node(header_text(headers, NODE_KEY)?.unwrap_or("self"))
             }
             (COMPARE_FILES | STAGE_FILES, None) => {

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | commit of a container | when the image exists, even if the client disconnects |
 //! | export of a volume | when its containers are unpaused, even if the client disconnects |
+//! | save before a deployment | when its copies are in the trash, which can be after the response |
 
 pub mod builds;
 pub mod containers;
@@ -65,6 +66,7 @@ pub struct ContainerParts {
     pub builder: Builder,
     pub plugins: plugin::Plugins,
     pub networks: Arc<network_services::Networks>,
+    pub schedules: volumes::schedules::Schedules,
 }
 
 impl MachineApi {

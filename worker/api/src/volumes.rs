@@ -4,6 +4,8 @@ mod archives;
 pub mod pause;
 mod project;
 mod trash;
+pub mod saving;
+pub mod schedules;
 
 use background::blocking;
 use selection::volume::Candidate;
@@ -26,7 +28,11 @@ pub struct Volumes {
     /// Running exports, which unpause their containers even if the client disconnects.
     exports: TaskTracker,
     turns: project::Turns,
+    deliveries: Deliveries,
 }
+
+/// It has a receiver for each save whose copies are on their way into the trash.
+type Deliveries = tokio::sync::watch::Sender<()>;
 
 impl Volumes {
     pub(crate) fn new(parts: &Parts) -> Self {
@@ -35,6 +41,7 @@ impl Volumes {
             parts: parts.containers.clone(),
             exports: TaskTracker::new(),
             turns: project::Turns::default(),
+            deliveries: Deliveries::default(),
         }
     }
 

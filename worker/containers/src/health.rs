@@ -172,13 +172,15 @@ impl Probe {
     }
 
     /// A held container is paused by the daemon, such as for a volume export, and cannot respond. A
-    /// check during which the pause began has no result either.
+    /// check that a pause has interrupted has less time, so its failure is no result either.
     async fn run_unless_held(&self, target: CheckTarget<'_>) -> Option<CheckResult> {
         if target.container.is_held() {
             return None;
         }
+        let start = std::time::Instant::now();
         let result = self.run(target).await;
-        (!target.container.is_held()).then_some(result)
+        let was_held = target.container.is_held() || target.container.was_held_since(start);
+        (result == CheckResult::Passed || !was_held).then_some(result)
     }
 
     /// Counts a result, and shows its effect to users.

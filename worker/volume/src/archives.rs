@@ -27,8 +27,8 @@ const ARCHIVE: &str = "the archive";
 /// A volume that cannot be removed or replaced while its archive is written.
 #[derive(Debug)]
 pub struct Export {
-    store: VolumeStore,
-    volume: Volume,
+    pub(crate) store: VolumeStore,
+    pub(crate) volume: Volume,
     _reservation: Reservation,
 }
 

@@ -10,6 +10,7 @@
 //! NAME/moving            exists while a move to another node forbids containers to use the volume
 //! .tasks/TASK/NAME/      volumes that are removed with their task
 //! .imports/NAME/         temporary: files from an archive, or the `Shadow` (copy) for an export
+//! .imports/.copy-N/      temporary: the `TrashCopy` that a deployment makes
 //! .shadows/NAME/         the `CachedShadow` that scheduled backups keep between their runs
 //! .waiting/NAME/         files of a project for a volume that no task has created yet
 //! .removed.json          the names of the latest volumes that users have removed
@@ -36,6 +37,7 @@ mod plugin_users;
 mod project;
 mod reservation;
 mod room;
+mod saving;
 mod shadow;
 mod store;
 mod trash;
@@ -48,6 +50,7 @@ pub use error::Error;
 pub use moves::{Incoming, Outgoing};
 pub use plugin::{ManagedPlugin, PluginOptions, PluginState};
 pub use project_files::{Comparison, Error as ProjectFilesError, Owner};
+pub use saving::{Cost, Measurement, TrashCopy};
 pub use shadow::Shadow;
 pub use shadow::cache::CachedShadow;
 pub use store::{Removed, VolumeStore};

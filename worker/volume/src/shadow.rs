@@ -81,7 +81,7 @@ impl Shadow {
 }
 
 /// Both ends of the transfer from a volume to its shadow. A pass fails when `stop` is canceled.
-struct Mirror {
+pub(crate) struct Mirror {
     source: PathBuf,
     /// The directory of the copy.
     path: PathBuf,
@@ -91,7 +91,7 @@ struct Mirror {
 }
 
 impl Mirror {
-    fn new(
+    pub(crate) fn new(
         volume: &str,
         source: PathBuf,
         (path, replaced_dirs): (PathBuf, PathBuf),
@@ -114,7 +114,7 @@ impl Mirror {
         if self.has_clones { usage.small_file_bytes } else { usage.bytes }
     }
 
-    fn catch_up(&mut self, stop: &CancellationToken) -> Result<(), Error> {
+    pub(crate) fn catch_up(&mut self, stop: &CancellationToken) -> Result<(), Error> {
         let quick_pass = if self.has_clones { QUICK_CLONING_PASS } else { QUICK_PASS };
         let mut previous_time = Duration::MAX;
         for _ in 0..PASSES_MAX {
@@ -130,7 +130,7 @@ impl Mirror {
         Ok(())
     }
 
-    fn finish(&mut self, stop: &CancellationToken) -> Result<(), Error> {
+    pub(crate) fn finish(&mut self, stop: &CancellationToken) -> Result<(), Error> {
         self.pass(None, stop)?;
         Ok(self.receiver.finish()?)
     }

@@ -3,6 +3,7 @@
 mod archives;
 mod project;
 mod trash;
+mod saving;
 
 use proto::daemon as wire;
 use proto::daemon::volumes_server::Volumes as Rpc;
@@ -14,6 +15,7 @@ use worker_api::volumes::{NewVolume, VolumeSummary, Volumes};
 
 use self::project::{compare_files, stage_files};
 use self::trash::{empty_trash, list_trash, restore_from_trash};
+use self::saving::save;
 use crate::service::{Reply, service};
 use crate::status;
 
@@ -34,6 +36,7 @@ service! {
         empty_trash(wire::EmptyTrashRequest) -> wire::EmptyTrashResponse;
     }
     requests with metadata {
+        save(wire::SaveVolumesRequest) -> wire::SaveVolumesResponse;
         compare_files(Streaming<wire::ProjectFilesRequest>) -> wire::CompareFilesResponse;
         stage_files(Streaming<wire::ProjectFilesRequest>) -> wire::StageFilesResponse;
         remove_of_stack(wire::RemoveStackVolumesRequest) -> wire::RemoveStackVolumesResponse;

@@ -166,6 +166,13 @@ fn keep_data(
     Ok(())
 }
 
+/// False also if the path cannot be read.
+pub(super) fn is_as_received(top: &Dir, record: &Record, path: &FilePath) -> bool {
+    record.received.get(path).is_some_and(|received| {
+        matches!(examine(top, record, path, None), Ok(Found::Entry(found)) if found.is_like(received))
+    })
+}
+
 fn examine(
     top: &Dir,
     record: &Record,

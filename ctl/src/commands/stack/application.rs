@@ -19,6 +19,7 @@ use super::files::StackName;
 use super::progress::WaitFlags;
 use super::read_ahead::Unchanged;
 use super::request::DeployFlags;
+use super::saving::{self, SaveData};
 use super::stored::{Choice, RulesName, Stored};
 use super::{addresses, failure, plan, report};
 use crate::commands::service::Operation;
@@ -43,6 +44,9 @@ pub(crate) struct DeployApplication {
     rules: Option<RulesName>,
     #[command(flatten)]
     plan: PlanFlags,
+    /// Save volumes of any size before a new image or a migration, or none [default: up to 2 GiB on each node]
+    #[arg(long, value_enum, value_name = "WHICH")]
+    save_data: Option<SaveData>,
     /// Do not ask if the deployment has a risk
     #[arg(short, long)]
     yes: bool,
@@ -54,6 +58,7 @@ impl DeployApplication {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let choice = Choice::new(self.rules, Rules::Compose);
         let mut deployment = Deployment::read(host, &self.deploy, choice).await?;
+        deployment.saving.scope = self.save_data.unwrap_or(SaveData::Usual);
         let name = deployment.project.name.clone();
         if self.rules.is_none() && deployment.rules == Rules::Docker {
             output::note(format!(
@@ -76,7 +81,9 @@ impl DeployApplication {
         let question = if self.yes { Question::Never } else { Question::AboutRisks };
         let changes = Box::pin(deployment.apply(question)).await?;
         let Some(flags) = self.waiting.flags(&name) else { return Ok(()) };
-        deployment.wait(flags, &changes).await?;
+        if let Err(error) = deployment.wait(flags, &changes).await {
+            return Err(saving::with_way_back(error, &deployment.connection, &name).await);
+        }
         let result = report::has_changes(&changes).then_some("deployed");
         let known = deployment.unchanged.fresh();
         print_result(&deployment.connection, &name, result, &deployment.leftovers(), known).await

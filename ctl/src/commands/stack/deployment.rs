@@ -5,10 +5,12 @@
 //!    paths. These nodes tell which files differ.
 //! 3. Ask the user about the risks.
 //! 4. Send the files, which wait beside their volumes.
-//! 5. Let the managers store the deployment. Only this step changes the stack. They refuse it if a
+//! 5. Save the stack's data, if the deployment changes an image or runs a migration.
+//! 6. Let the managers store the deployment. Only this step changes the stack. They refuse it if a
 //!    risk has arisen since step 2.
 //!
-//! Steps 2 to 4 are skipped if there is nothing to ask or to send.
+//! Steps 2 to 4 are skipped if there is nothing to ask or to send. Without a recent preview, the
+//! managers answer the request of step 6 with the data for step 5, and the client then repeats it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal as _;
@@ -32,6 +34,7 @@ use super::notes::Notes;
 use super::progress::WaitFlags;
 use super::read_ahead::{ForRequest, ReadAhead, Unchanged};
 use super::request::{DeployFlags, plan_or_problems};
+use super::saving::{SaveData, Saving};
 use super::stored::{Choice, Stored};
 use super::transfer::{FileVerdict, IfChanged, Transfer, specs};
 use super::{commit, off_thread, predecessors, report};
@@ -72,6 +75,7 @@ pub(super) struct Deployment<'f> {
     volume_nodes: BTreeMap<String, String>,
     for_request: ReadAhead<ForRequest>,
     pub(super) unchanged: ReadAhead<Unchanged>,
+    pub(super) saving: Saving,
 }
 
 impl<'f> Deployment<'f> {
@@ -108,6 +112,7 @@ impl<'f> Deployment<'f> {
         }
         let changes_rules = stored.rules.is_some_and(|present| present != rules);
         let deployed = stored.deployed.services.clone();
+        let saving = Saving { scope: SaveData::None, has_old_manager: !stored.plans_saving };
         let earlier_notes = stored.notes.clone();
         let reusable_builds = stored.reusable_builds.clone();
         let mut project = files.load(stored)?;
@@ -143,6 +148,7 @@ impl<'f> Deployment<'f> {
             volume_nodes: BTreeMap::new(),
             for_request,
             unchanged: ReadAhead::NONE,
+            saving,
         })
     }
 
@@ -162,6 +168,7 @@ impl<'f> Deployment<'f> {
             return Ok(changes);
         }
         let (plan, transfer) = Box::pin(self.preview()).await?;
+        let previewed = ReadAhead::new(Some(&plan));
         let writers = Box::pin(self.local_writers(&plan)).await?;
         for warning in plan.warnings.iter().chain(&writers) {
             output::note(format!("warning: {warning}"));
@@ -184,7 +191,8 @@ impl<'f> Deployment<'f> {
             // The preview has just found the stored digests in the registries.
             request.set_resolve_images(ResolveImages::Changed);
         }
-        let mut changes = self.store(request).await?;
+        let mut changes =
+            Box::pin(self.save_and_store(request, previewed.fresh().copied())).await?;
         if report::has_changes(&changes) {
             for line in transfer.summary() {
                 output::line(line)?;
@@ -211,7 +219,7 @@ impl<'f> Deployment<'f> {
         }
         let mut request = self.request().await?;
         request.accepted_risks = asks_about_plan.then(AcceptedRisks::default);
-        match self.store(request).await {
+        match Box::pin(self.save_and_store(request, None)).await {
             Err(Error::Refused(status))
                 if asks_about_plan && status.code() == tonic::Code::FailedPrecondition =>
             {
@@ -278,6 +286,33 @@ impl<'f> Deployment<'f> {
     /// A first deployment can only harm data that exists already, such as that of another stack.
     fn needs_consent(&self, risk: &Risk) -> bool {
         !self.is_first() || !matches!(risk.kind, RiskKind::UnkeptData | RiskKind::SplitVolume)
+    }
+
+    async fn save_and_store(
+        &mut self,
+        mut request: DeployStackRequest,
+        preview: Option<&ChangePlan>,
+    ) -> Result<ChangePlan, Error> {
+        let unsaved = self.saving.check_manager(&self.deployed)?;
+        let plan = match preview.filter(|plan| !plan.saving.data.is_empty()) {
+            Some(plan) if self.saving.is_planned() => plan.clone(),
+            Some(_) | None => {
+                let stops_for_saving = self.saving.is_planned();
+                self.store(DeployStackRequest { stops_for_saving, ..request.clone() }).await?
+            }
+        };
+        if plan.saving.data.is_empty() {
+            unsaved.filter(|_| report::has_changes(&plan)).map(output::line).transpose()?;
+            return Ok(plan);
+        }
+        self.saving.save(&self.connection, &self.project.name, &plan.saving).await?;
+        request.kept_images = plan.saving.kept_images;
+        let mut changes = self.store(request).await?;
+        // The kept images were not looked up again, so only the first plan has warnings about them.
+        let mut earlier = plan.warnings;
+        earlier.retain(|warning| !changes.warnings.contains(warning));
+        changes.warnings.splice(..0, earlier);
+        Ok(changes)
     }
 
     async fn store(&mut self, request: DeployStackRequest) -> Result<ChangePlan, Error> {

@@ -19,6 +19,7 @@ use super::builds::Unbuilt;
 use super::deployment::Deployment;
 use super::is_service;
 use super::request::DeployFlags;
+use super::saving::Tense;
 use super::stored::Choice;
 
 const FILES_SHOWN_MAX: usize = 50;
@@ -54,9 +55,12 @@ pub(super) async fn print(mut deployment: Deployment<'_>, flags: &PlanFlags) -> 
     let (mut plan, transfer) = Box::pin(deployment.preview()).await?;
     show_builds(&mut plan, &deployment.builds.unbuilt);
     let files = transfer.changes();
+    let Deployment { saving, connection, project, .. } = &deployment;
+    let saved = Box::pin(saving.preview(connection, &project.name, &plan.saving)).await;
     if flags.format.is_some() {
         let mut object = json(flags.visible(plan));
         object["Files"] = json(&files);
+        object["SavedVolumes"] = json(saved.saved());
         return print_objects(&[object], flags.format.as_ref());
     }
     for file in files.iter().take(FILES_SHOWN_MAX) {
@@ -67,6 +71,7 @@ pub(super) async fn print(mut deployment: Deployment<'_>, flags: &PlanFlags) -> 
         output::line(format!("... and {more} more files: use --format json"))?;
     }
     transfer.omitted().try_for_each(output::line)?;
+    saved.line(Tense::Planned).map(output::line).transpose()?;
     flags.print(&plan)
 }
 

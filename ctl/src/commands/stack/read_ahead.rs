@@ -24,7 +24,7 @@ pub(super) struct ReadAhead<T>(Option<(Instant, T)>);
 impl<T> ReadAhead<T> {
     pub(super) const NONE: Self = Self(None);
 
-    fn new(value: Option<T>) -> Self {
+    pub(super) fn new(value: Option<T>) -> Self {
         Self(value.map(|read| (Instant::now(), read)))
     }
 

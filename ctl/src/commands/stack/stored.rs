@@ -58,6 +58,8 @@ pub(super) struct Stored {
     pub(super) notes: FileNotes,
     /// Whether the manager predates Compose's rules, and would drop them from a request.
     pub(super) has_old_manager: bool,
+    /// Whether the manager tells which data a deployment saves.
+    pub(super) plans_saving: bool,
 }
 
 impl Stored {
@@ -75,6 +77,7 @@ impl Stored {
         match answer {
             Ok(response) => {
                 stored.rules = response.rules.map(|number| decode(stack, number)).transpose()?;
+                stored.plans_saving = response.plans_saving;
                 stored.deployed.volumes.extend(response.directory_volumes);
                 let builds = response.reusable_builds.into_iter().map(BuildRecord::try_from);
                 stored.reusable_builds = builds.collect::<Result<_, _>>()?;

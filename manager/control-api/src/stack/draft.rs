@@ -11,6 +11,7 @@ use types::feature_level::ROUTE_EXCHANGE_LEVEL;
 use types::risk::Risk;
 use types::secret::ContentId;
 use types::stack::builds::BuildRecord;
+use types::stack::saving::SavePlan;
 use types::stack::{FileNotes, STACK_LABEL, Stack};
 use types::update::FailureAction;
 use types::{
@@ -45,6 +46,8 @@ pub(super) struct Changes {
     pub(super) target: Option<String>,
     /// The nodes that a deployment has selected for paths and bind mounts, by their sources.
     pub(super) source_nodes: BTreeMap<String, NodeId>,
+    /// While this has data, the changes are not written.
+    pub(super) saving: SavePlan,
 }
 
 impl Changes {
@@ -69,6 +72,7 @@ impl Changes {
             warnings,
             volume_nodes,
             target: self.target,
+            saving: self.saving,
             ..ChangePlan::default()
         };
         (plan.with_risks(self.risks), ids)

@@ -72,8 +72,9 @@ impl ControlApi {
         // A build that the stack already runs needs no lookup, even if another user has made it.
         let with_build = |spec: &ServiceSpec| service_with_build(&state, &request.spec.name, spec);
         let is_kept = |spec: &ServiceSpec| {
-            (request.images != ResolveImages::Always && is_unchanged(spec))
-                || with_build(spec).is_some()
+            let needs_lookup = request.images == ResolveImages::Always
+                && !request.kept_images.contains(&spec.name);
+            (!needs_lookup && is_unchanged(spec)) || with_build(spec).is_some()
         };
         let unresolved: BTreeMap<_, _> = services
             .iter()

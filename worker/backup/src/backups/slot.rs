@@ -3,10 +3,13 @@
 use std::time::Duration;
 
 use failure::chain;
+use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use types::Timestamp;
 use types::backup::{BackupOrder, BackupResult, BackupSettings, Release, SlotResult, Snapshot};
+use worker_api::volumes::schedules::Upload;
 
+use super::copy::Saved;
 use super::{Backups, Key, RETRY_PAUSE, changed};
 use crate::care::{Job, Next, Occasion};
 use crate::restic::{self, Listing};
@@ -36,6 +39,9 @@ pub(super) struct Slot<'a> {
     next: Next,
     /// No care is due before this time, because no manager has responded.
     cut_off_until: Instant,
+    /// While the last snapshots are those of deployments, which run no command: the time of the
+    /// one before them. The schedule then counts from there.
+    commanded_at: Option<Timestamp>,
 }
 
 impl<'a> Slot<'a> {
@@ -45,7 +51,15 @@ impl<'a> Slot<'a> {
             result.health.checked_at = result.pruned_at;
             result.health.care_due_at = result.pruned_at.plus(types::backup::DAY);
         }
-        Self { node, order, result, retry: None, next: Next::Wait, cut_off_until: Instant::now() }
+        Self {
+            node,
+            order,
+            result,
+            retry: None,
+            next: Next::Wait,
+            cut_off_until: Instant::now(),
+            commanded_at: None,
+        }
     }
 
     /// Runs until the order has ended, and its current job with it.
@@ -53,17 +67,51 @@ impl<'a> Slot<'a> {
         let node = self.node;
         let key = Key::of(&self.order);
         let mut notices = node.parts.notices.clone();
+        let mut uploads = self.accept_uploads();
         while let Some(order) = node.order(&mut notices, key) {
             self.order = order;
             self.result.health.merge(&self.order.record.result.health);
             self.result.health.suspect(self.order.unreadable_at);
-            match (self.time_until_backup(), self.time_until_care()) {
-                (Duration::ZERO, _) => node.in_turn(Box::pin(self.back_up())).await,
-                (_, Duration::ZERO) => node.in_turn(Box::pin(self.care(Occasion::Schedule))).await,
-                (backup, care) => {
-                    drop(timeout(backup.min(care).min(SLEEP_MAX), changed(&mut notices)).await)
-                }
+            if let Ok(upload) = uploads.try_recv() {
+                self.upload(upload).await;
+                continue;
             }
+            match (self.time_until_backup(), self.time_until_care()) {
+                (Duration::ZERO, _) => node.in_turn(Box::pin(self.back_up(None))).await,
+                (_, Duration::ZERO) => node.in_turn(Box::pin(self.care(Occasion::Schedule))).await,
+                (backup, care) => tokio::select! {
+                    _ = timeout(backup.min(care).min(SLEEP_MAX), changed(&mut notices)) => {}
+                    Some(upload) = uploads.recv() => self.upload(upload).await,
+                },
+            }
+        }
+        // The deployment that has made a copy can replace the task before the upload begins.
+        uploads.close();
+        while let Some(upload) = uploads.recv().await {
+            self.upload(upload).await;
+        }
+    }
+
+    /// Lets deployments copy the volumes of this slot in their own pause.
+    fn accept_uploads(&self) -> mpsc::Receiver<Upload> {
+        let key = Key::of(&self.order);
+        let notices = self.node.parts.notices.clone();
+        self.node.parts.containers.schedules.add(move || {
+            notices.borrow().as_ref()?.backups.iter().find(|order| Key::of(order) == key).cloned()
+        })
+    }
+
+    async fn upload(&mut self, upload: Upload) {
+        let node = self.node;
+        let last_saved_at = self.result.saved_at;
+        let is_outdated = upload.made_at < last_saved_at;
+        if !self.order.command.trim().is_empty() {
+            self.commanded_at.get_or_insert(last_saved_at);
+        }
+        node.in_turn(Box::pin(self.back_up(Some(upload)))).await;
+        // The snapshot with the highest counter must not stay behind one that has overtaken it.
+        if is_outdated {
+            self.next = Next::Save;
         }
     }
 
@@ -82,7 +130,8 @@ impl<'a> Slot<'a> {
                 Duration::MAX
             }
             None => {
-                time_until_next(result.saved_at, order.settings.every, self.node.parts.system.now())
+                let saved_at = self.commanded_at.unwrap_or(result.saved_at);
+                time_until_next(saved_at, order.settings.every, self.node.parts.system.now())
             }
         }
     }
@@ -113,11 +162,14 @@ impl<'a> Slot<'a> {
         self.node.report(|reports| drop(reports.slots.insert(subject, report)))
     }
 
-    /// Makes one attempt, and publishes its result.
-    async fn back_up(&mut self) {
+    /// Makes one attempt, with the copy of a deployment or else a new one, and publishes its result.
+    async fn back_up(&mut self, upload: Option<Upload>) {
         let may_be_remedied = self.is_requested() || self.retry.is_some();
-        self.next = Next::Wait;
-        self.result.served_requests = self.order.record.requests;
+        if upload.is_none() {
+            self.next = Next::Wait;
+            self.commanded_at = None;
+            self.result.served_requests = self.order.record.requests;
+        }
         let listed = match self.job().snapshots().await {
             Err(restic::Error::Missing(_))
                 if self.order.may_create && self.result.snapshot.is_empty() =>
@@ -130,7 +182,7 @@ impl<'a> Slot<'a> {
             Err(error) => return self.fail(&error.into()),
             Ok(listing) => Some(listing),
         };
-        match Box::pin(self.save(listed)).await {
+        match Box::pin(self.save(listed, upload)).await {
             Ok(result) => {
                 let task = &self.order.record.name;
                 tracing::info!(task, snapshot = result.snapshot, pause = ?result.pause, "backup saved");
@@ -191,20 +243,42 @@ impl<'a> Slot<'a> {
     }
 
     /// `listing` is `None` if the repository must be created.
-    async fn save(&self, listing: Option<Listing>) -> Result<BackupResult, Error> {
-        let Self { node, order, .. } = self;
-        self.run_command().await?;
+    async fn save(
+        &self,
+        listing: Option<Listing>,
+        upload: Option<Upload>,
+    ) -> Result<BackupResult, Error> {
+        let node = self.node;
+        let (order, copied) = match upload {
+            Some(Upload { order, shadows, recall, made_at, pause }) => {
+                (order, Some((shadows, recall, Saved { made_at, pause, ..Saved::default() })))
+            }
+            None => (self.order.clone(), None),
+        };
+        let order = &order;
+        let is_of_deployment = copied.is_some();
+        if !is_of_deployment {
+            self.run_command().await?;
+        }
+        let prepare = async {
+            match copied {
+                Some((lent, recall, saved)) => {
+                    node.copies.prepared(order, lent, recall, saved).await
+                }
+                None => node.copies.prepare(order).await,
+            }
+        };
         // restic needs seconds to derive the key of a new repository, while the copy waits for the disk.
         let is_missing = listing.is_none();
         let create = async {
             if is_missing { node.parts.restic.create(&order.repository).await } else { Ok(()) }
         };
-        let (created, copy) = tokio::join!(Box::pin(create), Box::pin(node.copies.prepare(order)));
+        let (created, copy) = tokio::join!(Box::pin(create), Box::pin(prepare));
         created?;
         let tags = Snapshot {
             generation: order.generation,
             swarm: node.parts.swarm.to_string(),
-            release: self.present_release(),
+            release: if is_of_deployment { order.release } else { self.present_release() },
             ..Snapshot::default()
         };
         let new = self.job().next_snapshot(

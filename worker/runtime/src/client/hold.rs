@@ -12,7 +12,7 @@
 //! ```
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use files::failed_to;
 
@@ -22,10 +22,14 @@ use super::shared::Shared;
 use crate::cgroup::FreezerState;
 use crate::state::HELD_FILE;
 
+/// How long [`Container::was_held_since`] knows of a hold.
+const REMEMBERED_TIME: Duration = Duration::from_hours(1);
+
 impl Container {
     /// Pauses the container until [`Self::release`], as long as the caller repeats
     /// [`Self::extend_hold`]. With a `limit`, it must not do that, and the shim ends the pause then.
     pub async fn hold(&self, limit: Option<Duration>) -> Result<(), Error> {
+        self.note_hold();
         // The marker is not synced, because no container survives a crash of the machine.
         let marker = marker_path(self.shared(), self.id());
         let content = limit.map(|time| time.as_millis().to_string()).unwrap_or_default();
@@ -62,6 +66,17 @@ impl Container {
     /// Whether the container is paused by [`Self::hold`].
     pub fn is_held(&self) -> bool {
         is_held(self.shared(), self.id())
+    }
+
+    /// Whether a hold has begun since this time, even if it has ended.
+    pub fn was_held_since(&self, time: Instant) -> bool {
+        self.shared().held_at.lock().get(self.id()).is_some_and(|start| *start >= time)
+    }
+
+    fn note_hold(&self) {
+        let mut held_at = self.shared().held_at.lock();
+        held_at.retain(|_, start| start.elapsed() < REMEMBERED_TIME);
+        held_at.insert(self.id().to_owned(), Instant::now());
     }
 }
 

@@ -99,6 +99,7 @@ impl Runtime {
                 state_dir,
                 default_cgroup_parent: cgroup_parent,
                 custom_cgroup_parents: Mutex::default(),
+                held_at: Mutex::default(),
                 ids: userns_remap,
                 selinux: if selinux_enabled { selinux::load_policy() } else { None },
                 hierarchies,

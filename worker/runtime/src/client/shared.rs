@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Instant;
 
 use parking_lot::Mutex;
 
@@ -29,6 +30,8 @@ pub(super) struct Shared {
     /// `None` if containers have no SELinux labels.
     pub(super) selinux: Option<Policy>,
     pub(super) hierarchies: Hierarchies,
+    /// The start of each container's latest hold, if that was recent.
+    pub(super) held_at: Mutex<BTreeMap<String, Instant>>,
 }
 
 impl Shared {

@@ -1,5 +1,6 @@
 //! The space that a volume occupies, and the part of the disk that its copy may take.
 
+use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
@@ -60,15 +61,17 @@ impl Usage {
     /// Blocks.
     pub(crate) fn of(dir: &Path) -> Self {
         let mut usage = Self::default();
-        directory::visit(dir, |metadata| {
-            let names = if metadata.is_dir() { 1 } else { metadata.nlink().max(1) };
-            let bytes = directory::occupied_bytes(metadata) / names;
-            usage.bytes += bytes;
-            if !metadata.is_file() || metadata.len() < Clones::FILE_BYTES_MIN {
-                usage.small_file_bytes += bytes;
-            }
-        });
+        directory::visit(dir, |metadata| usage.count(metadata));
         usage
+    }
+
+    pub(crate) fn count(&mut self, metadata: &Metadata) {
+        let names = if metadata.is_dir() { 1 } else { metadata.nlink().max(1) };
+        let bytes = directory::occupied_bytes(metadata) / names;
+        self.bytes += bytes;
+        if !metadata.is_file() || metadata.len() < Clones::FILE_BYTES_MIN {
+            self.small_file_bytes += bytes;
+        }
     }
 }
 

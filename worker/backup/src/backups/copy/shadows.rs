@@ -54,7 +54,7 @@ impl Copies {
         let recall = CancellationToken::new();
         // The passes run on a thread, which would otherwise continue if this future is dropped.
         let stop = recall.clone().drop_guard();
-        let (lent, mut saved) =
+        let (lent, saved) =
             match self.passes(Arc::new(exports), order.settings.pause, &recall).await {
                 Err(Error::Volume(error)) if recall.is_cancelled() || error.is_disk_full() => {
                     return Err(Error::NoRoom);
@@ -62,6 +62,17 @@ impl Copies {
                 copied => copied?,
             };
         stop.disarm();
+        self.prepared(order, lent, recall, saved).await
+    }
+
+    /// Takes over finished shadows, which have the order of the volumes.
+    pub(in crate::backups) async fn prepared<'a>(
+        &'a self,
+        order: &'a BackupOrder,
+        lent: Vec<CachedShadow>,
+        recall: CancellationToken,
+        mut saved: Saved,
+    ) -> Result<Prepared<'a>, Error> {
         let volumes = self.containers.executor.volumes().clone();
         let spare_bytes = blocking(move || volumes.spare_bytes()).await?;
         saved.disk_bytes = lent.iter().map(CachedShadow::volume_bytes).sum();

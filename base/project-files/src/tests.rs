@@ -203,6 +203,19 @@ fn files_follow_the_task_that_survives_an_update() {
 }
 
 #[test]
+fn volume_has_data_once_a_container_adds_or_changes_a_file() {
+    for (name, text, has_data) in
+        [("dir/conf", "1", false), ("dir/conf", "2", true), ("new", "", true)]
+    {
+        let mut world = World::new(&[""]);
+        world.write("laptop/dir/conf", "1");
+        world.deploy();
+        world.write(&format!("node/files/{name}"), text);
+        assert_eq!(world.store.has_only_received().unwrap(), !has_data, "{name} {text}");
+    }
+}
+
+#[test]
 fn conflict_is_only_overwritten_on_request() {
     let mut world = World::new(&[""]);
     world.write("laptop/conf", "1");

@@ -43,6 +43,7 @@ mod results;
 mod rounds;
 mod routes;
 mod run;
+mod saving;
 mod scale;
 mod scrape;
 mod sessions;
@@ -86,6 +87,7 @@ const MEASUREMENTS: &[Measurement] = &[
     Measurement { name: "run", peer: None, run: run::measure_containers },
     Measurement { name: "stacks", peer: None, run: stacks::config_and_deploy },
     Measurement { name: "edit", peer: None, run: edit::measure },
+    Measurement { name: "saving", peer: None, run: saving::measure },
     Measurement { name: "exec", peer: None, run: exec::measure_exec },
     Measurement { name: "volumes", peer: None, run: volumes::moves },
     Measurement { name: "releases", peer: None, run: releases::measure },

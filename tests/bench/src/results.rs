@@ -77,6 +77,7 @@ const TARGETS: &[Target] = &[
     target("stack100.unchanged", 100.0),
     target("edit.served", 2.5).with_reference("edit.floor"),
     target("edit.failed", 0.0),
+    target("saving.release.difference", 0.5).with_reference("saving.none"),
     target("run.start100.overhead", 20.0).with_reference("start.containers100"),
     target("run.ps1000", 50.0),
     target("run.memory.difference", 0.0).with_reference("run.memory_of_task"),

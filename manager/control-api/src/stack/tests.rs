@@ -8,6 +8,7 @@ mod prune;
 mod removal;
 mod rollback;
 mod rules;
+mod saving;
 mod sequence;
 
 use std::sync::Arc;

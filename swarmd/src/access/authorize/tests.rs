@@ -89,7 +89,7 @@ fn deployers_call_only_rpcs_that_confine_them() {
     let expected = "Attach Build CompareFiles DeployStack Exec Forward GetSealKey GetService \
         GetStackRules GetTask ListDeployments ListNodes ListProcesses ListRoutes \
         ListServices ListTasks LoadAs Promote RemoveOfStack RemoveService RemoveStack \
-        RollbackStack RunCommand RunJob ServiceLogs StageFiles UpdateService Wait \
+        RollbackStack RunCommand RunJob Save ServiceLogs StageFiles UpdateService Wait \
         WatchService WatchStack \
         ListBackups ListSnapshots RunBackup RollbackStackData ListTrash RestoreFromTrash";
     assert_eq!(methods, expected.split(' ').collect());

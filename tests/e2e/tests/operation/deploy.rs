@@ -2,6 +2,7 @@
 
 mod private;
 mod questions;
+mod saving;
 mod slow;
 mod sources;
 mod updates;

@@ -36,15 +36,15 @@ async fn describe(fixture: &Fixture, name: &str, edit: impl FnOnce(&mut NodeDesc
     fixture.commit(Action::Update(node.into())).await;
 }
 
-async fn add_volume(fixture: &Fixture, node: &str, name: &str) {
+pub(super) async fn add_volume(fixture: &Fixture, node: &str, name: &str) {
     let slots = vec![SlotName { slot: 1, service: "s_1".to_owned() }];
     let volume = NodeVolume { name: name.to_owned(), slots, ..NodeVolume::default() };
     describe(fixture, node, |node| node.volumes.push(volume)).await;
 }
 
 /// The stack `s` with the services `s_1`, `s_2` and so on. The words of a service are mounts as
-/// `SOURCE=TARGET`, `@NODE` for a constraint, `global`, `twice`, `apart`, `many`, `typo` or an image.
-fn request(rules: Rules, services: &[&str]) -> DeployStack {
+/// `SOURCE=TARGET`, `@NODE` for a constraint, `global`, `twice`, `job`, `ro`, `apart`, `many`, `typo` or an image.
+pub(super) fn request(rules: Rules, services: &[&str]) -> DeployStack {
     let specs = (1..).zip(services).map(|(number, words)| {
         let mut spec = service_named(&format!("s_{number}"));
         Arc::make_mut(&mut spec.task).compose = (rules == Compose).then(ComposeOptions::default);
@@ -70,6 +70,10 @@ fn add_setting(spec: &mut ServiceSpec, word: &str) {
         match word {
             "global" => spec.mode = ServiceMode::Global {},
             "twice" => spec.mode = ServiceMode::Replicated { replicas: 2 },
+            "job" => {
+                spec.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 }
+            }
+            "ro" => task.container.mounts[0].read_only = true,
             "apart" => task.placement.max_replicas = 1,
             "typo" => task.placement.constraints.push("node.name!=a".into()),
             "many" => {
@@ -81,7 +85,7 @@ fn add_setting(spec: &mut ServiceSpec, word: &str) {
     }
 }
 
-async fn accept(fixture: &Fixture, request: DeployStack) -> ChangePlan {
+pub(super) async fn accept(fixture: &Fixture, request: DeployStack) -> ChangePlan {
     Box::pin(fixture.api.deploy_stack(request)).await.unwrap()
 }
 

@@ -1,0 +1,42 @@
+//! The data that a deployment lets its client save first.
+
+use types::stack::Rules::Docker;
+use types::stack::saving::{Place, images_hash};
+
+use super::rules::{accept, add_volume, request, swarm};
+use super::*;
+
+#[tokio::test]
+async fn only_new_images_and_migrations_stop_for_the_written_data() {
+    for (old, new, expected) in [
+        (&["d=/d", ""][..], &["d=/d", ""][..], ""),
+        (&["d=/d", ""], &["d=/d", "twice"], ""),
+        (&["d=/d", ""], &["d=/d", "db:1"], "d on n2"),
+        (&["d=/d"], &["d=/d", ""], "d on n2"),
+        (&["d=/d", "job"], &["d=/d", "job"], ""),
+        (&["d=/d", "job"], &["d=/d", "job /proc=/p"], "d on n2"),
+        (&["d=/d ro", ""], &["d=/d ro", "db:1"], ""),
+        (&["new=/d", ""], &["new=/d", "db:1"], ""),
+        (&["/srv=/d", ""], &["/srv=/d", "db:1"], "/srv"),
+        (&[], &["d=/d /srv=/e"], "d on n2"),
+    ] {
+        let fixture = swarm().await;
+        add_volume(&fixture, "n2", "d").await;
+        accept(&fixture, request(Docker, old)).await;
+        let before = fixture.store.state();
+        let stopping = DeployStack { stops_for_saving: true, ..request(Docker, new) };
+        let saving = accept(&fixture, stopping).await.saving;
+        let names = saving.data.iter().map(|data| match data.place {
+            Place::Node(_) => format!("{} on {}", data.name, data.hostname),
+            Place::Shared | Place::Bind | Place::Missing => data.name.clone(),
+        });
+        assert_eq!(Vec::from_iter(names).join(", "), expected, "{old:?} to {new:?}");
+        let is_stored = fixture.store.state().version() != before.version();
+        assert_eq!(is_stored, expected.is_empty() && old != new, "{old:?} to {new:?}");
+        if !expected.is_empty() {
+            let specs = before.services_of_stack("s").map(|service| &service.spec);
+            assert_eq!(saving.saved.images, images_hash(specs));
+            assert_eq!(saving.saved.deployment, u64::from(!old.is_empty()));
+        }
+    }
+}

@@ -142,10 +142,7 @@ impl ContainerRouter {
                 confined.find_own_container(key)
             }
             ("Build" | LOAD_AS, None) => confined.find_build_node(header_text(headers, NODE_KEY)?),
-            (REMOVE_OF_STACK | LIST_TRASH | RESTORE_FROM_TRASH, None) => {
-                confined.find_node(header_text(headers, NODE_KEY)?.unwrap_or("self"))
-            }
-            (SAVE_VOLUMES, None) => {
+            (REMOVE_OF_STACK | LIST_TRASH | RESTORE_FROM_TRASH | SAVE_VOLUMES, None) => {
                 confined.find_node(header_text(headers, NODE_KEY)?.unwrap_or("self"))
             }
             (COMPARE_FILES | STAGE_FILES, None) => {

@@ -16,6 +16,8 @@ use types::{NodeId, ServiceSpec};
 const CONCURRENT_NODES_MAX: usize = 16;
 /// A node gives up after 30 s, and then still makes its pause.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The wait for a deployment may have failed because the manager does not respond.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 // The variants have `//` comments, because clap would show doc comments in the help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -235,8 +237,9 @@ fn size(bytes: u64) -> String {
 /// Adds the way back to the error of a failed deployment, if the trash has data for it. A plain
 /// rollback comes first, because it loses no writes.
 pub(super) async fn with_way_back(error: Error, connection: &Connection, stack: &str) -> Error {
+    let has_data = Box::pin(super::data::has_saved_data(connection, stack));
     if !matches!(error, Error::Failed(_) | Error::Several(_))
-        || !Box::pin(super::data::has_saved_data(connection, stack)).await
+        || tokio::time::timeout(LOOKUP_TIMEOUT, has_data).await != Ok(true)
     {
         return error;
     }

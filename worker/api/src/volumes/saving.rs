@@ -148,7 +148,7 @@ impl Volumes {
     }
 
     /// Waits until the copies of which callers have been told are in the trash.
-    pub async fn until_saved(&self) {
+    pub(super) async fn until_saved(&self) {
         self.deliveries.closed().await;
     }
 }

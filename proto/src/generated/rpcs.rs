@@ -86,6 +86,7 @@ pub mod control {
     pub const SERVICE_LOGS: Rpc<swarm::control::v1::ServiceLogsRequest> = Rpc::new("/swarm.control.v1.Control/ServiceLogs");
     pub const DEPLOY_STACK: Rpc<swarm::control::v1::DeployStackRequest> = Rpc::new("/swarm.control.v1.Control/DeployStack");
     pub const ROLLBACK_STACK: Rpc<swarm::control::v1::RollbackStackRequest> = Rpc::new("/swarm.control.v1.Control/RollbackStack");
+    pub const ROLLBACK_STACK_DATA: Rpc<swarm::control::v1::RollbackStackDataRequest> = Rpc::new("/swarm.control.v1.Control/RollbackStackData");
     pub const REMOVE_STACK: Rpc<swarm::control::v1::RemoveStackRequest> = Rpc::new("/swarm.control.v1.Control/RemoveStack");
     pub const WATCH_STACK: Rpc<swarm::control::v1::WatchStackRequest> = Rpc::new("/swarm.control.v1.Control/WatchStack");
     pub const GET_STACK_RULES: Rpc<swarm::control::v1::GetStackRulesRequest> = Rpc::new("/swarm.control.v1.Control/GetStackRules");
@@ -159,9 +160,13 @@ pub mod volumes {
     pub const PRUNE: Rpc<swarm::daemon::v1::PruneVolumesRequest> = Rpc::new("/swarm.daemon.v1.Volumes/Prune");
     pub const EXPORT: Rpc<swarm::daemon::v1::ExportVolumeRequest> = Rpc::new("/swarm.daemon.v1.Volumes/Export");
     pub const IMPORT: Rpc<swarm::daemon::v1::ImportVolumeRequest> = Rpc::new("/swarm.daemon.v1.Volumes/Import");
+    pub const SAVE: Rpc<swarm::daemon::v1::SaveVolumesRequest> = Rpc::new("/swarm.daemon.v1.Volumes/Save");
     pub const COMPARE_FILES: Rpc<swarm::daemon::v1::ProjectFilesRequest> = Rpc::new("/swarm.daemon.v1.Volumes/CompareFiles");
     pub const STAGE_FILES: Rpc<swarm::daemon::v1::ProjectFilesRequest> = Rpc::new("/swarm.daemon.v1.Volumes/StageFiles");
     pub const REMOVE_OF_STACK: Rpc<swarm::daemon::v1::RemoveStackVolumesRequest> = Rpc::new("/swarm.daemon.v1.Volumes/RemoveOfStack");
+    pub const LIST_TRASH: Rpc<swarm::daemon::v1::ListTrashRequest> = Rpc::new("/swarm.daemon.v1.Volumes/ListTrash");
+    pub const RESTORE_FROM_TRASH: Rpc<swarm::daemon::v1::RestoreFromTrashRequest> = Rpc::new("/swarm.daemon.v1.Volumes/RestoreFromTrash");
+    pub const EMPTY_TRASH: Rpc<swarm::daemon::v1::EmptyTrashRequest> = Rpc::new("/swarm.daemon.v1.Volumes/EmptyTrash");
 }
 pub mod plugins {
     use crate::{packages::*, rpc::Rpc};

@@ -55,6 +55,8 @@ pub struct Snapshot {
     pub is_incomplete: bool,
     #[prost(bool, tag = "12")]
     pub is_foreign: bool,
+    #[prost(message, optional, tag = "13")]
+    pub release: ::core::option::Option<super::super::objects::v1::BackupRelease>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FetchSwarmRequest {

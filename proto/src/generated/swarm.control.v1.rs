@@ -406,7 +406,7 @@ pub struct GetVolumeMoveResponse {
 pub struct ListBackupsRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListBackupsResponse {
-    /// The address of the repositories; empty before `backup setup`.
+    /// The address of the repositories; empty before `backup setup`, and "(hidden)" for a deployer.
     #[prost(string, tag = "1")]
     pub address: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "2")]
@@ -473,6 +473,9 @@ pub struct RestoreServiceRequest {
     /// What `snapshot` contains. Without it, the snapshot must have all volumes of the service.
     #[prost(message, optional, tag = "7")]
     pub origin: ::core::option::Option<super::super::objects::v1::RestoreOrigin>,
+    /// Run the migrations again that the present program has needed since the snapshot.
+    #[prost(bool, tag = "8")]
+    pub repeats_migrations: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoreServiceResponse {
@@ -793,6 +796,9 @@ pub struct ChangePlan {
     /// In the rollback of a stack, a sentence that names its target.
     #[prost(string, optional, tag = "6")]
     pub target: ::core::option::Option<::prost::alloc::string::String>,
+    /// Only in the dry run of a deployment, and in one that has stopped for saving.
+    #[prost(message, optional, tag = "30")]
+    pub saving: ::core::option::Option<SavePlan>,
 }
 /// Harm that a valid change can do. The warnings of the same response repeat it as a text.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -808,6 +814,9 @@ pub struct Risk {
     pub problem: ::prost::alloc::string::String,
     #[prost(string, tag = "5")]
     pub remedy: ::prost::alloc::string::String,
+    /// The hostnames of the nodes whose copies of the subject are at risk, if it concerns certain copies.
+    #[prost(string, repeated, tag = "6")]
+    pub nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ObjectPlan {
@@ -852,8 +861,7 @@ pub struct RemoveServiceRequest {
 pub struct RemoveServiceResponse {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
-    /// The local volumes that lose their last owner, so that a prune can remove them, and the sources
-    /// of writable bind mounts, which start with a slash.
+    /// Only managers before 0.5.0 fill it, with the volumes that a prune can now remove.
     #[prost(string, repeated, tag = "2")]
     pub released_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "3")]
@@ -987,6 +995,89 @@ pub struct DeployStackRequest {
     /// Stored for the next deployment, even if nothing else changes.
     #[prost(message, optional, tag = "20")]
     pub notes: ::core::option::Option<super::super::objects::v1::FileNotes>,
+    /// Change nothing if the plan has data to save. The client saves it, and repeats the request without this.
+    #[prost(bool, tag = "30")]
+    pub stops_for_saving: bool,
+    /// The services that are deployed as with RESOLVE_IMAGES_CHANGED.
+    #[prost(string, repeated, tag = "31")]
+    pub kept_images: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The data to save before a deployment that changes an image or runs a migration.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SavePlan {
+    #[prost(message, repeated, tag = "1")]
+    pub data: ::prost::alloc::vec::Vec<WrittenData>,
+    /// For the next DeployStackRequest.
+    #[prost(string, repeated, tag = "2")]
+    pub kept_images: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The fields of swarm.daemon.v1.SavedCopy.
+    #[prost(uint64, tag = "3")]
+    pub deployment: u64,
+    #[prost(uint64, tag = "4")]
+    pub deployed_at: u64,
+    #[prost(string, tag = "5")]
+    pub images: ::prost::alloc::string::String,
+    #[prost(bool, tag = "6")]
+    pub is_retry: bool,
+    #[prost(bool, tag = "7")]
+    pub is_rollback: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WrittenData {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(enumeration = "written_data::Place", tag = "2")]
+    pub place: i32,
+    /// These two are only set for NODE.
+    #[prost(string, tag = "3")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub hostname: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `WrittenData`.
+pub mod written_data {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Place {
+        Missing = 0,
+        Node = 1,
+        Shared = 2,
+        Bind = 3,
+    }
+    impl Place {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Missing => "MISSING",
+                Self::Node => "NODE",
+                Self::Shared => "SHARED",
+                Self::Bind => "BIND",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "MISSING" => Some(Self::Missing),
+                "NODE" => Some(Self::Node),
+                "SHARED" => Some(Self::Shared),
+                "BIND" => Some(Self::Bind),
+                _ => None,
+            }
+        }
+    }
 }
 /// The risks of a dry run. Their texts are ignored.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1029,6 +1120,9 @@ pub struct GetStackRulesResponse {
     /// Those of the last deployment.
     #[prost(message, optional, tag = "20")]
     pub notes: ::core::option::Option<super::super::objects::v1::FileNotes>,
+    /// Whether the manager knows `stops_for_saving`.
+    #[prost(bool, tag = "30")]
+    pub plans_saving: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RollbackStackRequest {
@@ -1048,6 +1142,44 @@ pub struct RollbackStackResponse {
     #[prost(message, optional, tag = "1")]
     pub plan: ::core::option::Option<ChangePlan>,
 }
+/// Each step can be repeated. Between the stop and the start, the client lets the nodes return the volumes.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RollbackStackDataRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub dry_run: bool,
+    #[prost(uint64, optional, tag = "3")]
+    pub to: ::core::option::Option<u64>,
+    /// The `present` of the last response. A step that changes the stack is refused after another deployment.
+    #[prost(uint64, tag = "4")]
+    pub present: u64,
+    /// The volumes that return. Only a dry run may have none.
+    #[prost(message, repeated, tag = "5")]
+    pub volumes: ::prost::alloc::vec::Vec<super::super::objects::v1::ReturnedVolume>,
+    /// Start the stopped services. Otherwise they stop, and the response follows the end of their tasks.
+    #[prost(bool, tag = "6")]
+    pub starts: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RollbackStackDataResponse {
+    #[prost(message, optional, tag = "1")]
+    pub plan: ::core::option::Option<ChangePlan>,
+    #[prost(enumeration = "DataProgress", tag = "2")]
+    pub progress: i32,
+    /// The number of the present deployment.
+    #[prost(uint64, tag = "3")]
+    pub present: u64,
+    /// The target, and the volumes that are stored with the deployment or were requested.
+    #[prost(message, optional, tag = "4")]
+    pub data: ::core::option::Option<super::super::objects::v1::DataReturn>,
+    /// The creation times of the target, and of those following deployments whose data suits it too.
+    #[prost(uint64, repeated, tag = "5")]
+    pub suitable: ::prost::alloc::vec::Vec<u64>,
+    /// The volumes that the services use now, or after the rollback.
+    #[prost(message, repeated, tag = "6")]
+    pub volumes: ::prost::alloc::vec::Vec<VolumeView>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveStackRequest {
     #[prost(string, tag = "1")]
@@ -1060,8 +1192,7 @@ pub struct RemoveStackRequest {
 pub struct RemoveStackResponse {
     #[prost(message, optional, tag = "1")]
     pub plan: ::core::option::Option<ChangePlan>,
-    /// The local volumes that lose their last owner, so that a prune can remove them, and the sources
-    /// of writable bind mounts, which start with a slash.
+    /// Only managers before 0.5.0 fill it, with the volumes that a prune can now remove.
     #[prost(string, repeated, tag = "2")]
     pub released_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -1114,6 +1245,9 @@ pub struct DeploymentView {
     /// For a rollback, that of the deployment to which it returns.
     #[prost(message, optional, tag = "10")]
     pub commit: ::core::option::Option<super::super::objects::v1::Commit>,
+    /// Whether it is a rollback that has also returned data.
+    #[prost(bool, tag = "11")]
+    pub returns_data: bool,
 }
 /// The reason why an object was rejected.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1869,6 +2003,35 @@ impl ResolveImages {
         }
     }
 }
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum DataProgress {
+    Planned = 0,
+    Stopped = 1,
+    Started = 2,
+}
+impl DataProgress {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Planned => "DATA_PROGRESS_PLANNED",
+            Self::Stopped => "DATA_PROGRESS_STOPPED",
+            Self::Started => "DATA_PROGRESS_STARTED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "DATA_PROGRESS_PLANNED" => Some(Self::Planned),
+            "DATA_PROGRESS_STOPPED" => Some(Self::Stopped),
+            "DATA_PROGRESS_STARTED" => Some(Self::Started),
+            _ => None,
+        }
+    }
+}
 pub mod control_client {
     use super::*;
     use crate::rpc::*;
@@ -2270,6 +2433,16 @@ pub mod control_client {
             self.0
                 .call(
                     "/swarm.control.v1.Control/RollbackStack",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn rollback_stack_data(
+            &self,
+            request: RollbackStackDataRequest,
+        ) -> Call<RollbackStackDataResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RollbackStackData",
                     Requests::single(Box::new(request)),
                 )
         }
@@ -2741,6 +2914,11 @@ pub mod control_server {
             &self,
             request: Request<RollbackStackRequest>,
         ) -> Result<Response<RollbackStackResponse>, Status>;
+        /// Plans a rollback that also returns data, stores it with stopped services, or starts them again.
+        async fn rollback_stack_data(
+            &self,
+            request: Request<RollbackStackDataRequest>,
+        ) -> Result<Response<RollbackStackDataResponse>, Status>;
         async fn remove_stack(
             &self,
             request: Request<RemoveStackRequest>,
@@ -2997,6 +3175,9 @@ pub mod control_server {
                 }
                 "/swarm.control.v1.Control/RollbackStack" => {
                     call.single(self, Self::rollback_stack, one)
+                }
+                "/swarm.control.v1.Control/RollbackStackData" => {
+                    call.single(self, Self::rollback_stack_data, one)
                 }
                 "/swarm.control.v1.Control/RemoveStack" => {
                     call.single(self, Self::remove_stack, one)

@@ -785,6 +785,9 @@ pub struct ListVolumesResponse {
     /// With sizes: the bytes of each second copy that the node keeps for backups.
     #[prost(uint64, repeated, tag = "2")]
     pub backup_copy_bytes: ::prost::alloc::vec::Vec<u64>,
+    /// With sizes: the bytes of each entry of the trash.
+    #[prost(uint64, repeated, tag = "3")]
+    pub trash_bytes: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InspectVolumeRequest {
@@ -823,6 +826,214 @@ pub struct RemoveVolumeRequest {
 pub struct RemoveVolumeResponse {
     #[prost(string, repeated, tag = "1")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "2")]
+    pub disposal: ::core::option::Option<VolumeDisposal>,
+}
+/// What has become of the files of a removed or replaced volume. Without any field, it had none to keep.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeDisposal {
+    /// The ID of their entry in the trash.
+    #[prost(string, tag = "1")]
+    pub entry: ::prost::alloc::string::String,
+    /// They were deleted, because the disk is nearly full.
+    #[prost(bool, tag = "2")]
+    pub had_no_room: bool,
+}
+/// The data of one volume in the trash of a node.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrashEntry {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub volume: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "3")]
+    pub stack: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(enumeration = "trash_entry::Reason", tag = "4")]
+    pub reason: i32,
+    /// The task that had this volume without a name.
+    #[prost(string, optional, tag = "5")]
+    pub task: ::core::option::Option<::prost::alloc::string::String>,
+    /// Set for a copy from before a deployment.
+    #[prost(message, optional, tag = "6")]
+    pub saved: ::core::option::Option<SavedCopy>,
+    /// The moment of the data, by the clock of the node.
+    #[prost(uint64, tag = "7")]
+    pub created_at: u64,
+    /// The time for which the daemon has run since.
+    #[prost(uint64, tag = "8")]
+    pub age_nanos: u64,
+    #[prost(uint64, tag = "9")]
+    pub size_bytes: u64,
+}
+/// Nested message and enum types in `TrashEntry`.
+pub mod trash_entry {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Reason {
+        Unknown = 0,
+        Removed = 1,
+        ReplacedByImport = 2,
+        ReplacedByRestore = 3,
+        ReplacedByRollback = 4,
+        Saved = 5,
+    }
+    impl Reason {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unknown => "UNKNOWN",
+                Self::Removed => "REMOVED",
+                Self::ReplacedByImport => "REPLACED_BY_IMPORT",
+                Self::ReplacedByRestore => "REPLACED_BY_RESTORE",
+                Self::ReplacedByRollback => "REPLACED_BY_ROLLBACK",
+                Self::Saved => "SAVED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "UNKNOWN" => Some(Self::Unknown),
+                "REMOVED" => Some(Self::Removed),
+                "REPLACED_BY_IMPORT" => Some(Self::ReplacedByImport),
+                "REPLACED_BY_RESTORE" => Some(Self::ReplacedByRestore),
+                "REPLACED_BY_ROLLBACK" => Some(Self::ReplacedByRollback),
+                "SAVED" => Some(Self::Saved),
+                _ => None,
+            }
+        }
+    }
+}
+/// The deployment that a stack had when its volume was copied.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SavedCopy {
+    #[prost(uint64, tag = "1")]
+    pub deployment: u64,
+    #[prost(uint64, tag = "2")]
+    pub deployed_at: u64,
+    /// A hash of its images.
+    #[prost(string, tag = "3")]
+    pub images: ::prost::alloc::string::String,
+    /// The deployment has not succeeded, so it may have changed the data.
+    #[prost(bool, tag = "4")]
+    pub is_retry: bool,
+    /// The deployment is a rollback.
+    #[prost(bool, tag = "5")]
+    pub is_rollback: bool,
+}
+/// A volume with its files on the node, which an entry could replace.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PresentVolume {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "2")]
+    pub stack: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "3")]
+    pub created_at: u64,
+    #[prost(bool, tag = "4")]
+    pub is_in_use: bool,
+    #[prost(bool, tag = "5")]
+    pub has_local_user: bool,
+    /// The entry from which it was restored, until a container mounts it.
+    #[prost(message, optional, tag = "6")]
+    pub restored: ::core::option::Option<TrashEntry>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListTrashRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListTrashResponse {
+    /// The oldest entry comes first.
+    #[prost(message, repeated, tag = "1")]
+    pub entries: ::prost::alloc::vec::Vec<TrashEntry>,
+    #[prost(message, repeated, tag = "2")]
+    pub volumes: ::prost::alloc::vec::Vec<PresentVolume>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoreFromTrashRequest {
+    /// The complete ID.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(enumeration = "restore_from_trash_request::Mode", tag = "2")]
+    pub mode: i32,
+    /// Another name than the one that the volume had.
+    #[prost(string, optional, tag = "3")]
+    pub name: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// Nested message and enum types in `RestoreFromTrashRequest`.
+pub mod restore_from_trash_request {
+    /// What happens if the volume exists and has files. Replaced files become an entry.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Mode {
+        Fail = 0,
+        Replace = 1,
+        Rollback = 2,
+    }
+    impl Mode {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Fail => "FAIL",
+                Self::Replace => "REPLACE",
+                Self::Rollback => "ROLLBACK",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "FAIL" => Some(Self::Fail),
+                "REPLACE" => Some(Self::Replace),
+                "ROLLBACK" => Some(Self::Rollback),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoreFromTrashResponse {
+    #[prost(string, tag = "1")]
+    pub volume: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub replaced: ::core::option::Option<VolumeDisposal>,
+    /// The managers have yet to learn of the volume.
+    #[prost(bool, tag = "3")]
+    pub is_unreported: bool,
+}
+/// Complete IDs. Entries that no longer exist are skipped.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EmptyTrashRequest {
+    #[prost(string, repeated, tag = "1")]
+    pub ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EmptyTrashResponse {
+    #[prost(string, repeated, tag = "1")]
+    pub deleted: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExportVolumeRequest {
@@ -848,8 +1059,11 @@ pub struct ImportVolumeRequest {
     #[prost(bytes = "vec", tag = "3")]
     pub chunk: ::prost::alloc::vec::Vec<u8>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ImportVolumeResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImportVolumeResponse {
+    #[prost(message, optional, tag = "1")]
+    pub replaced: ::core::option::Option<VolumeDisposal>,
+}
 /// The chunks form an offer, which for `StageFiles` is followed by the contents of files. The crate
 /// `base/project-files` defines these documents, because specs name them by their digests.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -869,29 +1083,79 @@ pub struct CompareFilesResponse {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StageFilesResponse {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SaveVolumesRequest {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "2")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Ignore the limits for size and time, allow a longer pause, and only respond when the copies are on the disk.
+    #[prost(bool, tag = "3")]
+    pub is_unlimited: bool,
+    /// Only measure the volumes.
+    #[prost(bool, tag = "4")]
+    pub dry_run: bool,
+    #[prost(message, optional, tag = "5")]
+    pub saved: ::core::option::Option<SavedCopy>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SaveVolumesResponse {
+    /// Volumes that only have the files of the project are left out.
+    #[prost(message, repeated, tag = "1")]
+    pub volumes: ::prost::alloc::vec::Vec<SaveResult>,
+    /// The slots with scheduled backups of these volumes. Their uploads follow the response.
+    #[prost(message, repeated, tag = "2")]
+    pub backups: ::prost::alloc::vec::Vec<SaveResult>,
+    /// 0 if no container was running.
+    #[prost(uint64, tag = "3")]
+    pub pause_nanos: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SaveResult {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub size_bytes: u64,
+    /// The reason why it was not saved.
+    #[prost(string, optional, tag = "3")]
+    pub omission: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveStackVolumesRequest {
     #[prost(string, tag = "1")]
     pub stack: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RemoveStackVolumesResponse {
     #[prost(string, repeated, tag = "1")]
     pub removed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// An error for each volume that stays.
     #[prost(string, repeated, tag = "2")]
     pub errors: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// By the name of the volume.
+    #[prost(btree_map = "string, message", tag = "3")]
+    pub disposals: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        VolumeDisposal,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PruneVolumesRequest {
     #[prost(string, repeated, tag = "1")]
     pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PruneVolumesResponse {
     #[prost(string, repeated, tag = "1")]
     pub removed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Includes the space that the trash frees once it is needed.
     #[prost(uint64, tag = "2")]
     pub reclaimed_bytes: u64,
+    /// By the name of the volume.
+    #[prost(btree_map = "string, message", tag = "3")]
+    pub disposals: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        VolumeDisposal,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PluginPrivilege {
@@ -1517,6 +1781,13 @@ pub mod volumes_client {
         ) -> Call<ImportVolumeResponse> {
             self.0.call("/swarm.daemon.v1.Volumes/Import", Requests::stream(requests))
         }
+        pub fn save(&self, request: SaveVolumesRequest) -> Call<SaveVolumesResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Volumes/Save",
+                    Requests::single(Box::new(request)),
+                )
+        }
         pub fn compare_files(
             &self,
             requests: impl Stream<Item = ProjectFilesRequest> + Send + 'static,
@@ -1541,6 +1812,33 @@ pub mod volumes_client {
             self.0
                 .call(
                     "/swarm.daemon.v1.Volumes/RemoveOfStack",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn list_trash(&self, request: ListTrashRequest) -> Call<ListTrashResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Volumes/ListTrash",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn restore_from_trash(
+            &self,
+            request: RestoreFromTrashRequest,
+        ) -> Call<RestoreFromTrashResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Volumes/RestoreFromTrash",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn empty_trash(
+            &self,
+            request: EmptyTrashRequest,
+        ) -> Call<EmptyTrashResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Volumes/EmptyTrash",
                     Requests::single(Box::new(request)),
                 )
         }
@@ -1591,6 +1889,11 @@ pub mod volumes_server {
             &self,
             request: Request<Streaming<ImportVolumeRequest>>,
         ) -> Result<Response<ImportVolumeResponse>, Status>;
+        /// Copies volumes of a stack into the trash, with one pause of their containers.
+        async fn save(
+            &self,
+            request: Request<SaveVolumesRequest>,
+        ) -> Result<Response<SaveVolumesResponse>, Status>;
         /// Tells what the files of a project would change in the volume of a mounted path.
         async fn compare_files(
             &self,
@@ -1606,6 +1909,21 @@ pub mod volumes_server {
             &self,
             request: Request<RemoveStackVolumesRequest>,
         ) -> Result<Response<RemoveStackVolumesResponse>, Status>;
+        /// Lists the trash of the node. A deployer only sees the entries and volumes of its stacks.
+        async fn list_trash(
+            &self,
+            request: Request<ListTrashRequest>,
+        ) -> Result<Response<ListTrashResponse>, Status>;
+        /// Turns an entry of the trash into a volume. Repeating it succeeds until a container mounts the volume.
+        async fn restore_from_trash(
+            &self,
+            request: Request<RestoreFromTrashRequest>,
+        ) -> Result<Response<RestoreFromTrashResponse>, Status>;
+        /// Deletes entries of the trash for good.
+        async fn empty_trash(
+            &self,
+            request: Request<EmptyTrashRequest>,
+        ) -> Result<Response<EmptyTrashResponse>, Status>;
     }
     pub type VolumesServer = Server<dyn Volumes>;
     impl VolumesServer {
@@ -1629,6 +1947,7 @@ pub mod volumes_server {
                     call.single(self, Self::export, many)
                 }
                 "/swarm.daemon.v1.Volumes/Import" => call.stream(self, Self::import, one),
+                "/swarm.daemon.v1.Volumes/Save" => call.single(self, Self::save, one),
                 "/swarm.daemon.v1.Volumes/CompareFiles" => {
                     call.stream(self, Self::compare_files, one)
                 }
@@ -1637,6 +1956,15 @@ pub mod volumes_server {
                 }
                 "/swarm.daemon.v1.Volumes/RemoveOfStack" => {
                     call.single(self, Self::remove_of_stack, one)
+                }
+                "/swarm.daemon.v1.Volumes/ListTrash" => {
+                    call.single(self, Self::list_trash, one)
+                }
+                "/swarm.daemon.v1.Volumes/RestoreFromTrash" => {
+                    call.single(self, Self::restore_from_trash, one)
+                }
+                "/swarm.daemon.v1.Volumes/EmptyTrash" => {
+                    call.single(self, Self::empty_trash, one)
                 }
                 _ => Incoming::unimplemented(),
             }

@@ -767,6 +767,8 @@ pub struct BackupOrder {
     pub may_create: bool,
     #[prost(uint64, tag = "11")]
     pub unreadable_at: u64,
+    #[prost(message, optional, tag = "12")]
+    pub release: ::core::option::Option<super::super::objects::v1::BackupRelease>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoreTestOrder {

@@ -54,6 +54,9 @@ pub struct Service {
     pub rebalancing: ::core::option::Option<Rebalancing>,
     #[prost(message, optional, tag = "290")]
     pub rollout: ::core::option::Option<Rollout>,
+    /// Whether it runs no tasks, because the data of its stack is returning to an earlier moment.
+    #[prost(bool, tag = "291")]
+    pub is_stopped: bool,
 }
 /// The state of the present deployment of a service.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -148,7 +151,7 @@ pub struct TaskMove {
     pub started_at: u64,
 }
 /// The change that has led to the present settings of a service or stack.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Deployment {
     #[prost(uint64, tag = "1")]
     pub number: u64,
@@ -177,6 +180,34 @@ pub struct Deployment {
     /// Absent unless the files were in a Git checkout.
     #[prost(message, optional, tag = "10")]
     pub commit: ::core::option::Option<Commit>,
+    /// Present for the rollback of a stack that also returns its data.
+    #[prost(message, optional, tag = "11")]
+    pub data: ::core::option::Option<DataReturn>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DataReturn {
+    /// The number of the deployment during which the data was saved.
+    #[prost(uint64, tag = "1")]
+    pub target: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub volumes: ::prost::alloc::vec::Vec<ReturnedVolume>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReturnedVolume {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub saved_at: u64,
+    /// The ID of an entry in the trash of the node, or of a snapshot.
+    #[prost(string, tag = "4")]
+    pub source: ::prost::alloc::string::String,
+    /// For a snapshot, the service and the slot that it belongs to. The name is empty for an entry.
+    #[prost(string, tag = "5")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "6")]
+    pub slot: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Commit {
@@ -2323,6 +2354,18 @@ pub struct Restore {
     pub kind: i32,
     #[prost(message, optional, tag = "6")]
     pub origin: ::core::option::Option<RestoreOrigin>,
+    #[prost(bool, tag = "7")]
+    pub repeats_migrations: bool,
+    #[prost(string, repeated, tag = "8")]
+    pub migrations: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// It mirrors the type in `base/types/src/backup/snapshot.rs`, which describes its fields.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupRelease {
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    #[prost(uint64, tag = "2")]
+    pub created_at: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RestoreOrigin {

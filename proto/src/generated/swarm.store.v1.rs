@@ -265,7 +265,7 @@ pub struct History {
     #[prost(message, repeated, tag = "3")]
     pub deployments: ::prost::alloc::vec::Vec<EarlierDeployment>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct EarlierDeployment {
     #[prost(message, optional, tag = "1")]
     pub deployment: ::core::option::Option<super::super::objects::v1::Deployment>,

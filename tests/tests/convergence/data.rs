@@ -1,8 +1,8 @@
 //! Random mistakes and failures around a database, against the real control API and all leader
 //! loops in virtual time.
 //!
-//! The rule: confirmed data stays reachable by its service, with one writer, unless a command has
-//! named that risk or the user has given the data up.
+//! The rule: confirmed data stays reachable by its service, with one writer, or it is in the `trash`.
+//! The exceptions are the `excuses`, such as a risk that a command has named. The test counts them.
 //!
 //! The `operator` issues each `command`. The `site` has the machines, each with a `disk`, on which
 //! they carry out the `orders` of the leader. Every running task writes numbered rows to its
@@ -11,18 +11,31 @@
 
 mod command;
 mod disk;
+mod excuses;
 mod ledger;
 mod operator;
 mod orders;
 mod regressions;
+mod releases;
 mod site;
 mod stack;
+mod trash;
 
-use test_machine::short_or_long;
+use std::cell::RefCell;
+
+use test_machine::{number_from_env, short_or_long};
 
 use self::command::Command;
+use self::excuses::Tally;
 use self::operator::Operator;
 use crate::convergence::search::{Search, Verdict};
+
+/// The share of the default sequences that need no excuse. A further excuse must not lower it.
+const CHECKED_PERCENT_MIN: u64 = 50;
+
+thread_local! {
+    static TALLY: RefCell<Tally> = RefCell::default();
+}
 
 /// Issues the commands, then repairs the nodes and checks that the services have their data.
 fn run(commands: &[Command]) -> Verdict {
@@ -30,10 +43,19 @@ fn run(commands: &[Command]) -> Verdict {
     let verdict = commands.iter().try_for_each(|command| operator.issue(*command));
     verdict
         .and_then(|()| operator.heal())
-        .map_err(|(rule, problem)| (rule, problem + &operator.summary()))
+        .map_err(|(rule, problem)| (rule, problem + &operator.summary()))?;
+    TALLY.with_borrow_mut(|tally| tally.add(&operator.site.ledger.excuses));
+    Ok(())
 }
 
 #[test]
 fn no_sequence_of_mistakes_and_failures_loses_confirmed_data() {
+    TALLY.take();
     Search { generate: command::sequence, run }.assert_rules_hold(short_or_long(140, 1500));
+    let tally = TALLY.take();
+    eprintln!("{tally}");
+    let selects_seeds = ["SEED", "FIRST_SEED", "RUN_SECONDS"]
+        .iter()
+        .any(|name| number_from_env::<u64>(name).is_some());
+    assert!(selects_seeds || tally.checked_percent() >= CHECKED_PERCENT_MIN, "{tally}");
 }

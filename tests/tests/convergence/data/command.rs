@@ -13,10 +13,12 @@ pub(super) enum NodeChoice {
     Node(u128),
 }
 
-/// A change of the compose file. All but `Version` and `Backup` are undone by their repetition.
+/// A change of the compose file. The switches among them are undone by their repetition.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Edit {
     Version,
+    /// A version whose migration destroys a row when it starts.
+    DestructiveVersion,
     RenameVolume,
     RenameDatabase,
     /// Puts the slot into the name of the volume.
@@ -49,6 +51,8 @@ pub(super) enum Command {
     Deploy,
     RemoveStack,
     StackRollback,
+    /// `rollback --data`
+    DataRollback,
     /// This command and the next two change the database.
     Rollback,
     Force,
@@ -58,6 +62,8 @@ pub(super) enum Command {
     /// `volume prune --all` on every node, also on those without contact to the managers.
     Prune,
     RemoveVolume(NodeChoice),
+    /// Brings the volume back from the trash.
+    RestoreVolume,
     Move(NodeChoice),
     CancelMove,
     RunBackup,
@@ -122,7 +128,7 @@ fn choice(random: &mut Random) -> NodeChoice {
 fn episode(random: &mut Random) -> Vec<Command> {
     use Command::{Deploy, Fail, Move, RemoveStack, Restore, Scale, Wait};
     let pause = wait(random);
-    match random.roll(16) {
+    match random.roll(if std::env::var("BASELINE").is_ok() { 16 } else { 20 }) {
         0..=2 => {
             vec![Move(node(random)), Wait(random.one_of([0, 1, 2, 2, 3, 3, 4])), incident(random)]
         }
@@ -137,6 +143,27 @@ fn episode(random: &mut Random) -> Vec<Command> {
             vec![begin, pause, incident(random), wait(random), end]
         }
         9..=11 => vec![Command::Edit(edit(random)), Deploy],
+        16 | 17 => {
+            let back = random.one_of([
+                Command::DataRollback,
+                Command::DataRollback,
+                Command::StackRollback,
+            ]);
+            let mut commands = vec![Command::Edit(Edit::DestructiveVersion), Deploy, Wait(8)];
+            commands.extend(random.one_in(2).then(|| incident(random)));
+            commands.extend([pause, back]);
+            // The data can also follow the program later.
+            commands.extend(random.one_in(4).then_some(Command::DataRollback));
+            commands
+        }
+        18 | 19 => {
+            let (begin, end) = random.one_of([(Scale(0), Scale(1)), (RemoveStack, Deploy)]);
+            let removal = random.one_of([Command::Prune, Command::RemoveVolume(NodeChoice::Data)]);
+            let mut commands = vec![begin, Wait(4), removal, pause];
+            commands.extend(random.one_in(2).then(|| incident(random)));
+            commands.extend([Command::RestoreVolume, end]);
+            commands
+        }
         _ => vec![incident(random)],
     }
 }

@@ -8,6 +8,7 @@ use types::volume_move::{MoveOrder, MovePhase};
 use types::{NodeId, Timestamp};
 
 use super::ledger::Rows;
+use super::trash::Entry;
 
 /// Forbids containers to use a copy until the managers have decided the move with this ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +34,7 @@ pub(super) struct Volume {
 #[derive(Debug, Default)]
 pub(super) struct Disk {
     pub(super) volumes: BTreeMap<String, Volume>,
+    pub(super) trash: Vec<Entry>,
 }
 
 impl Disk {

@@ -12,6 +12,7 @@ use types::risk::{Risk, RiskKind};
 use types::update::UpdateOrder;
 use types::{NodeId, Service, Task};
 
+use super::excuses::Excuse;
 use super::stack::{Role, database, first_volume, names, source_of, volume_of};
 use crate::convergence::search::{Verdict, ensure};
 
@@ -51,16 +52,54 @@ pub(super) struct Ledger {
     /// The volumes whose valid copy the managers cannot recognize. They get no new claim.
     doubtful: BTreeSet<String>,
     pub(super) last_row: Row,
+    /// The confirmed rows that have left their volume, and must be in a trash.
+    pub(super) trashed: Rows,
+    /// The row that the first task with an image destroys, and whether a deployment has saved it.
+    pub(super) damages: BTreeMap<String, (Row, bool)>,
+    pub(super) excuses: BTreeSet<Excuse>,
 }
 
 impl Ledger {
-    pub(super) fn give_up(&mut self, volume: &str) {
-        self.claims.remove(volume);
+    pub(super) fn give_up(&mut self, volume: &str, excuse: Excuse) {
+        self.excuses.extend(self.claims.remove(volume).map(|_| excuse));
     }
 
-    pub(super) fn mark_doubtful(&mut self, volume: &str) {
-        self.give_up(volume);
+    pub(super) fn mark_doubtful(&mut self, volume: &str, excuse: Excuse) {
+        self.give_up(volume, excuse);
         self.doubtful.insert(volume.to_owned());
+    }
+
+    /// A copy goes to the trash. Returns whether it was the valid one.
+    pub(super) fn note_removal(&mut self, volume: &str, rows: &Rows) -> bool {
+        let is_valid = self.is_valid_copy(volume, rows);
+        if is_valid {
+            if std::env::var("BASELINE").is_ok() {
+                self.excuses.insert(Excuse::Unsaved);
+            }
+            self.trashed.extend(self.claims.remove(volume).map(|claim| claim.row));
+        }
+        is_valid
+    }
+
+    /// The user has selected a copy from the trash, so tasks must find its rows.
+    pub(super) fn bring_back(&mut self, volume: &str, rows: &Rows, node: NodeId) {
+        self.trashed.retain(|row| !rows.contains(row));
+        if let Some(&row) = rows.last().filter(|_| !self.doubtful.contains(volume)) {
+            // The entry does not show which replica has written it.
+            let is_replicated = self.replicated.contains(volume);
+            let kind = if is_replicated { CopyKind::Additional } else { CopyKind::Original };
+            self.claims.insert(volume.to_owned(), Claim { row, node, saved_row: None, kind });
+        }
+    }
+
+    /// Runs the destructive migration of an image, on the copy with the confirmed rows.
+    fn migrate(&mut self, task: &Task, rows: &mut Rows) {
+        let image = task.spec.container.image.to_string();
+        match self.damages.remove(&image).filter(|(row, _)| rows.remove(row)) {
+            Some((row, true)) => _ = self.trashed.insert(row),
+            Some((_, false)) => _ = self.excuses.insert(Excuse::Unsaved),
+            None => {}
+        }
     }
 
     /// Whether a volume has confirmed rows, and this copy has all of them.
@@ -95,14 +134,19 @@ impl Ledger {
             Some(claim)
                 if may_have_own_copy
                     && claim.node != node
-                    && (previous_row != Some(claim.row) || !is_wanted(state, task)) => {}
+                    && (previous_row != Some(claim.row) || !is_wanted(state, task)) =>
+            {
+                self.excuses.insert(Excuse::OwnCopy);
+            }
             Some(claim) if rows.contains(&claim.row) => {
                 let kept = if is_first { kind } else { claim.kind };
                 *claim = Claim { row, node, kind: kept, ..*claim };
+                self.migrate(task, rows);
             }
-            _ if may_have_own_copy => {}
+            _ if may_have_own_copy => _ = self.excuses.insert(Excuse::OwnCopy),
             Some(claim) if claim.kind == CopyKind::Named => {
                 *claim = Claim { row, node, saved_row: None, kind };
+                self.excuses.insert(Excuse::SpareCopyWarning);
             }
             Some(claim) => {
                 let problem = format!(
@@ -133,20 +177,28 @@ impl Ledger {
     }
 
     /// Checks the tasks whose programs run on one node.
-    pub(super) fn check_writers(&self, state: &State, tasks: &[&Task]) -> Verdict {
+    pub(super) fn check_writers(&mut self, state: &State, tasks: &[&Task]) -> Verdict {
         for (index, first) in tasks.iter().enumerate() {
             for second in &tasks[index + 1..] {
                 let roles = [first, second].map(|task| Role::of(&task.service_name));
                 let volume = volume_of(first);
+                if volume != volume_of(second)
+                    || (roles.contains(&Role::Database) && roles.contains(&Role::Sharer))
+                {
+                    continue;
+                }
                 // A node only relates a task that the managers have forgotten to its own slot.
                 let is_forgotten = !is_known(state, first) || !is_known(state, second);
-                let is_allowed = volume != volume_of(second)
-                    || (is_forgotten && first.name() != second.name())
-                    || (roles.contains(&Role::Database) && roles.contains(&Role::Sharer))
-                    || self.was_named(RiskKind::SecondWriter, &volume);
-                ensure(is_allowed, "a volume has one writer", || {
-                    format!("{} and {} write to {volume}", first.name(), second.name())
-                })?;
+                if is_forgotten && first.name() != second.name() {
+                    self.excuses.insert(Excuse::ForgottenTask);
+                    continue;
+                }
+                ensure(
+                    self.was_named(RiskKind::SecondWriter, &volume),
+                    "a volume has one writer",
+                    || format!("{} and {} write to {volume}", first.name(), second.name()),
+                )?;
+                self.excuses.insert(Excuse::SecondWriterWarning);
             }
         }
         Ok(())
@@ -189,11 +241,12 @@ impl Ledger {
                 risks.iter().any(|risk| {
                     risk.kind == kind
                         && Role::of(&risk.service) == Role::Database
-                        && risk.problem.contains(&format!("volume {volume} on node {node}"))
+                        && names(&risk.subject, &volume)
+                        && risk.nodes.contains(&node)
                 })
             };
             if names_copy(RiskKind::SplitVolume) {
-                self.mark_doubtful(&volume);
+                self.mark_doubtful(&volume, Excuse::SplitWarning);
             } else if names_copy(RiskKind::LeftData)
                 && claim.kind == CopyKind::Additional
                 && self.replicated.contains(&volume)
@@ -254,11 +307,12 @@ impl Ledger {
         row: Row,
         node: NodeId,
     ) {
+        self.excuses.insert(Excuse::Snapshot);
         // The replicas may have shared one copy, and none of their restored ones is the original.
         if (has_replicas(state) && self.replicated.contains(volume))
             || self.doubtful.contains(volume)
         {
-            self.give_up(volume);
+            self.give_up(volume, Excuse::Snapshot);
         } else {
             // The database can have got another name, and thus another repository, during the restore.
             let saved_row = state.service_by_name(&restore.service_name).map(|_| row);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use manager::control_api::{
-    BackupSetup, ControlApi, DeployStack, Error, RestoreService, Restoring, UpdateService, UpdateTo,
+    BackupSetup, ControlApi, Error, RestoreService, Restoring, UpdateService, UpdateTo,
 };
 use store::State;
 use tokio::runtime::Runtime;
@@ -17,6 +17,7 @@ use types::volume_move::VolumeMove;
 use types::{NodeId, NodeSpec, Service, ServiceSpec, TaskState};
 
 use super::command::{Command, Fault, NodeChoice};
+use super::excuses::Excuse;
 use super::ledger::Row;
 use super::site::{Machine, Site};
 use super::stack::{self, ComposeFile, STACK, STRANGER, is_mounted, volume_of};
@@ -31,11 +32,11 @@ const IDLE_SECS: u64 = 10;
 const ABSENT: Error = Error::NotReady;
 
 pub(super) struct Operator {
-    runtime: Runtime,
-    manager: Arc<Manager>,
-    api: ControlApi,
-    site: Site,
-    file: ComposeFile,
+    pub(super) runtime: Runtime,
+    pub(super) manager: Arc<Manager>,
+    pub(super) api: ControlApi,
+    pub(super) site: Site,
+    pub(super) file: ComposeFile,
     /// The backup of the managers, with the named risks and the last row of that time.
     saved: Option<(Arc<State>, Vec<Risk>, Row)>,
     has_restored_managers: bool,
@@ -69,6 +70,11 @@ impl Operator {
         match command {
             Command::Wait(seconds) => return self.wait(seconds),
             Command::Edit(edit) => self.file.edit(edit),
+            Command::Deploy => self.deploy()?,
+            Command::DataRollback => self.roll_back_data()?,
+            Command::RestoreVolume => {
+                self.site.restore_volume(&self.manager.world(), &self.file.volume())
+            }
             Command::Prune => self.site.prune(&self.manager.world())?,
             Command::RemoveVolume(choice) => {
                 let node = self.node(choice);
@@ -95,11 +101,17 @@ impl Operator {
     }
 
     /// Repairs the nodes, and returns to one replica. Each service must then run. It may only wait
-    /// if the user has to decide about its data, and then has to name the volume.
+    /// if the user has to decide about its data, and then has to give a reason.
     pub(super) fn heal(&mut self) -> Verdict {
-        for command in [Command::NodesUp, Command::Deploy, Command::Scale(1), Command::Wait(30)] {
+        self.issue(Command::NodesUp)?;
+        // This starts a stack whose return of data was interrupted.
+        if self.manager.publish().services().any(|service| service.is_stopped) {
+            self.issue(Command::StackRollback)?;
+        }
+        for command in [Command::Deploy, Command::Scale(1), Command::Wait(30)] {
             self.issue(command)?;
         }
+        self.site.check_trash()?;
         let state = self.manager.publish();
         for service in state.services() {
             const RULE: &str = "a service reaches its data";
@@ -114,12 +126,15 @@ impl Operator {
                 || self.site.holders(&volume).next().is_none();
             // A node explains by itself that the managers have forgotten the move of a volume.
             let machine = task.node_id.and_then(|node| self.site.machines.get(&node));
-            let is_explained = task.status.err.contains(&volume)
+            let placement = volumes::Volumes::new(&state).placement(task).unwrap_or_default();
+            let awaits_volume = placement.obstacle.is_some() || !placement.lost.is_empty();
+            let is_explained = (awaits_volume && !task.status.err.is_empty())
                 || machine.is_some_and(|machine| machine.disk.fence(&volume).is_some());
             let runs = task.status.state == TaskState::Running;
             ensure(runs || (needs_decision && is_explained), RULE, || {
                 format!("{name} is {}: {}", task.status.state, task.status.err)
             })?;
+            self.site.ledger.excuses.extend((!runs).then_some(Excuse::Undecided));
         }
         Ok(())
     }
@@ -128,7 +143,7 @@ impl Operator {
         self.site.summary(&self.manager.publish())
     }
 
-    fn wait(&mut self, seconds: u64) -> Verdict {
+    pub(super) fn wait(&mut self, seconds: u64) -> Verdict {
         self.advance(Duration::ZERO)?;
         let mut remaining = seconds;
         while remaining > 0 {
@@ -198,11 +213,6 @@ impl Operator {
         let waits = false;
         let any_source = "";
         match command {
-            Command::Deploy => {
-                let request =
-                    DeployStack { spec: self.file.stack(), prune: true, ..DeployStack::default() };
-                return Ok(self.call(api.deploy_stack(request))?.risks);
-            }
             Command::StackRollback => {
                 return Ok(self.call(api.roll_back_stack(STACK, None, dry_run))?.risks);
             }
@@ -237,7 +247,10 @@ impl Operator {
         Ok(vec![])
     }
 
-    fn call<T>(&self, request: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    pub(super) fn call<T>(
+        &self,
+        request: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
         self.manager.publish();
         self.runtime.block_on(request)
     }
@@ -321,6 +334,7 @@ impl Operator {
             return;
         }
         self.fail(node, Fault::PowerOff);
+        self.site.lose_trash(node);
         self.site.machines.remove(&node);
         self.manager.world().workers_mut().remove(node);
         let force = false;
@@ -336,7 +350,7 @@ impl Operator {
                 })
             };
             if !is_mounted(&state, volume) && self.site.holders(volume).all(stays_locked) {
-                self.site.ledger.give_up(volume);
+                self.site.ledger.give_up(volume, Excuse::RemovedNode);
             }
         }
     }
@@ -351,7 +365,7 @@ impl Operator {
                 // The managers refuse this if a restore has already replaced the volume.
                 let request = self.api.abandon_volumes(node.as_str(), std::slice::from_ref(&name));
                 if self.call(request).is_ok() {
-                    self.site.ledger.give_up(&name);
+                    self.site.ledger.give_up(&name, Excuse::Abandoned);
                 }
             }
         }
@@ -415,7 +429,7 @@ impl Operator {
                     "a restore names the volumes at risk",
                     || format!("{volume} is not among {named:?}"),
                 )?;
-                self.site.ledger.mark_doubtful(&volume);
+                self.site.ledger.mark_doubtful(&volume, Excuse::RestoredManagers);
             }
         }
         self.site.ledger.risks.extend(risks);

@@ -4,10 +4,13 @@ use super::command::Command::{
     self, Abandon, Deploy, Drain, Edit, Fail, Move, Prune, RemoveNode, RemoveStack, RemoveVolume,
     Restore, RestoreManagers, Rollback, SaveManagers, Scale, StackRollback, ToggleStranger, Wait,
 };
-use super::command::Edit::{Backup, RenameDatabase, RenameVolume, Share, VolumePerSlot};
+use super::command::Edit::{
+    Backup, DestructiveVersion, RenameDatabase, RenameVolume, Share, VolumePerSlot,
+};
 use super::command::Fault::{CutOff, LoseDisk, PowerOff, Reboot, StopDaemon};
 use super::command::NodeChoice::{Data, Node};
 use super::command::{BACKUP, FAILOVER};
+use super::operator::Operator;
 
 #[rustfmt::skip]
 const SEQUENCES: &[&[Command]] = &[
@@ -131,5 +134,30 @@ const SEQUENCES: &[&[Command]] = &[
 fn rare_sequences_of_longer_runs_keep_the_data() {
     for commands in SEQUENCES {
         assert_eq!(super::run(commands), Ok(()), "{commands:?}");
+    }
+}
+
+#[test]
+fn each_way_back_returns_the_confirmed_rows() {
+    use Command::{DataRollback, RestoreVolume};
+
+    #[rustfmt::skip]
+    let sequences: [(&[Command], &[Command]); 5] = [
+        (&[Edit(DestructiveVersion), Deploy, Wait(30)], &[DataRollback]),
+        (&[Edit(DestructiveVersion), Deploy, Wait(30), StackRollback, Wait(30)], &[DataRollback]),
+        (&[Scale(0), Wait(4), RemoveVolume(Data)], &[RestoreVolume]),
+        (&[RemoveStack, Wait(4), Prune], &[RestoreVolume]),
+        (&[RemoveStack, Wait(4), Prune], &[RestoreVolume, Drain(Data), Deploy, Wait(4)]),
+    ];
+    for (harm, way_back) in sequences {
+        let mut operator = Operator::start();
+        for command in [Deploy, Wait(30)].iter().chain(harm) {
+            operator.issue(*command).unwrap();
+        }
+        let row = *operator.site.ledger.trashed.first().expect("a row has left its volume");
+        way_back.iter().try_for_each(|command| operator.issue(*command)).unwrap();
+        assert!(!operator.site.ledger.trashed.contains(&row), "{harm:?}");
+        assert_eq!(operator.heal(), Ok(()), "{harm:?}");
+        assert_eq!(operator.site.ledger.excuses, [].into(), "{harm:?}");
     }
 }

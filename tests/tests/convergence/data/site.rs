@@ -13,9 +13,10 @@ use volumes::Occasion;
 
 use super::command::Fault;
 use super::disk::Disk;
-use super::ledger::{Ledger, is_wanted};
+use super::ledger::{Ledger, Rows, is_wanted};
 use super::orders::Repositories;
 use super::stack::{is_mounted, volume_of};
+use super::trash::Entry;
 use crate::convergence::search::{Verdict, ensure};
 
 /// The state that a daemon loses when it restarts.
@@ -51,6 +52,8 @@ pub(super) struct Site {
     pub(super) ledger: Ledger,
     /// The volumes of which a move or a restore has made another copy valid.
     pub(super) switched: BTreeSet<String>,
+    /// The rows in the trash of the disks that were lost.
+    pub(super) lost_rows: Rows,
 }
 
 /// The volumes that the containers of a node have mounted.
@@ -125,12 +128,15 @@ impl Machine {
     fn remove_volume(&mut self, name: &str, ledger: &mut Ledger) {
         let Some(removed) = self.disk.volumes.remove(name) else { return };
         self.daemon.removed_volumes.push(name.to_owned());
-        if ledger.is_valid_copy(name, &removed.rows) {
-            ledger.give_up(name);
-        }
+        ledger.note_removal(name, &removed.rows);
+        self.disk.trash.push(Entry {
+            volume: name.to_owned(),
+            rows: removed.rows,
+            saved_from: None,
+        });
     }
 
-    fn is_moving(&self, name: &str) -> bool {
+    pub(super) fn is_moving(&self, name: &str) -> bool {
         self.daemon.moves.iter().any(|order| {
             let is_fenced = self.disk.fence(name).is_some_and(|fence| fence.move_id() == order.id);
             is_fenced || (self.daemon.sending.contains(&order.id) && order.volumes.contains(name))
@@ -184,6 +190,9 @@ impl Site {
     }
 
     pub(super) fn fail(&mut self, world: &mut World, node: NodeId, fault: Fault) {
+        if matches!(fault, Fault::LoseDisk) {
+            self.lose_trash(node);
+        }
         let Some(machine) = self.machines.get_mut(&node) else { return };
         if !matches!(fault, Fault::CutOff) {
             machine.daemon = Daemon::default();
@@ -202,7 +211,7 @@ impl Site {
         }
     }
 
-    /// Removes a volume as `volume rm` does, which gives its data up.
+    /// Removes a volume as `volume rm` does.
     pub(super) fn remove_volume(&mut self, world: &World, node: NodeId, name: &str) {
         if let Some(machine) = self.machines.get_mut(&node)
             && machine.is_connected

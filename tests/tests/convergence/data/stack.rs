@@ -39,6 +39,8 @@ impl Role {
 #[derive(Default)]
 pub(super) struct ComposeFile {
     version: u64,
+    /// Whether this version destroys a row, and has not been deployed yet.
+    is_destructive: bool,
     is_volume_renamed: bool,
     is_database_renamed: bool,
     has_volume_per_slot: bool,
@@ -50,7 +52,10 @@ pub(super) struct ComposeFile {
 impl ComposeFile {
     pub(super) fn edit(&mut self, edit: Edit) {
         match edit {
-            Edit::Version => self.version += 1,
+            Edit::Version | Edit::DestructiveVersion => {
+                self.version += 1;
+                self.is_destructive = matches!(edit, Edit::DestructiveVersion);
+            }
             Edit::RenameVolume => self.is_volume_renamed ^= true,
             Edit::RenameDatabase => self.is_database_renamed ^= true,
             Edit::VolumePerSlot => self.has_volume_per_slot ^= true,
@@ -58,6 +63,14 @@ impl ComposeFile {
             Edit::StartFirst => self.starts_first ^= true,
             Edit::Backup(settings) => self.backup = settings,
         }
+    }
+
+    fn image(&self) -> String {
+        format!("db:{}", self.version)
+    }
+
+    pub(super) fn take_destructive_image(&mut self) -> Option<String> {
+        std::mem::take(&mut self.is_destructive).then(|| self.image())
     }
 
     fn source(&self) -> String {
@@ -73,7 +86,7 @@ impl ComposeFile {
     pub(super) fn stack(&self) -> StackSpec {
         let name = if self.is_database_renamed { "s_pg" } else { "s_db" };
         let mut database = service(name, self.source());
-        Arc::make_mut(&mut database.task).container.image = format!("db:{}", self.version).into();
+        Arc::make_mut(&mut database.task).container.image = self.image().into();
         if self.starts_first {
             database.update_config.order = UpdateOrder::StartFirst;
         }

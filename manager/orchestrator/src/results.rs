@@ -180,7 +180,9 @@ fn result(state: &State, service: &Arc<Service>, now: Timestamp) -> (Rollout, Op
             let end = progress.monitor_ends_at(now);
             let has_passed_monitor = end <= now;
             let due = if has_passed_monitor { review_at } else { Some(end) };
-            (Rollout { has_taken_over: true, has_passed_monitor, ..rollout }, due)
+            // Tasks that have only passed an early health check prove too little for that.
+            let has_taken_over = review_at.is_none_or(|at| at <= end);
+            (Rollout { has_taken_over, has_passed_monitor, ..rollout }, due)
         }
         _ => (rollout, review_at),
     }

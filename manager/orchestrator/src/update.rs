@@ -147,7 +147,7 @@ fn monitor(
     plan: &mut ServicePlan<'_>,
 ) {
     let stored = context.service.rollout();
-    let has_taken_over = stored.has_taken_over || is_taking_over(context.service, progress);
+    let has_taken_over = stored.has_taken_over || is_taking_over(context, progress);
     let has_passed_monitor = end.monitored_at <= context.now;
     let rollout = Rollout { has_taken_over, has_passed_monitor, ..stored };
     if rollout != stored {
@@ -306,9 +306,12 @@ fn only_restarts_remain(context: &ServiceContext<'_>, filled: &Slots<'_>) -> boo
 }
 
 /// Whether a version that is not yet known to work has run, and replaced all tasks without failure.
-fn is_taking_over(service: &Service, progress: &UpdateProgress<'_>) -> bool {
+/// An early health check is too little for that, because the next rollback would return to it.
+fn is_taking_over(context: &ServiceContext<'_>, progress: &UpdateProgress<'_>) -> bool {
+    let service = context.service;
     let rollout = service.rollout();
     rollout.working == Working::Previous
+        && progress.longer_watch_ends_at <= context.now
         && !service.is_migration()
         && progress.failed_slots == 0
         && (progress.has_working_task || rollout.has_taken_over)
@@ -336,7 +339,7 @@ fn store_completion(
     if is_proven && phase_permits_success {
         service.rollout = Some(service.rollout().succeeded());
     } else {
-        let has_taken_over = is_taking_over(context.service, progress);
+        let has_taken_over = is_taking_over(context, progress);
         service.rollout = Some(Rollout { has_taken_over, ..service.rollout() });
     }
     plan.service = Some(service);

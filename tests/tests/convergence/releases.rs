@@ -85,7 +85,7 @@ fn everyday_releases_with_migrations_keep_the_rules() {
 #[test]
 fn longer_watch_catches_a_late_crash_and_delays_only_the_command() {
     use command::Command::{Deploy, Edit, NewPassword, Settle, Wait};
-    use command::Release::{Good, WebCrashesLate};
+    use command::Release::{Good, WebCrashes, WebCrashesLate};
     use types::deployment::verdict::{Cause, Verdict as Judged};
 
     let deploy = Deploy(command::User::Operator);
@@ -99,6 +99,9 @@ fn longer_watch_catches_a_late_crash_and_delays_only_the_command() {
         (&[Wait(20)], 2, Some(Judged::Succeeded)),
         (&[Edit(WebCrashesLate), deploy, Wait(15)], 3, None),
         (&[Settle], 2, Some(Judged::Failed(Cause::RolledBack))),
+        // A version that is replaced during its watch is no target of a rollback.
+        (&[Edit(WebCrashesLate), deploy, Wait(15)], 4, None),
+        (&[Edit(WebCrashes), deploy, Settle], 2, Some(Judged::Failed(Cause::RolledBack))),
     ] {
         assert_eq!(commands.iter().try_for_each(|command| team.issue(*command)), Ok(()));
         let found = (team.versions_of_web(), team.last_result());

@@ -202,12 +202,13 @@ impl Controller for ContainerController {
         // The task was reported as running, so its container counts as healthy until a check fails.
         let Readiness { probe, ports } = self.inner.readiness().await;
         let target = self.inner.check_target(&container);
+        let watched_for = self.inner.observed.lock().regular_check_after.unwrap_or_default();
         // An empty `match` marks a future that never ends.
         let unhealthy = async {
             match probe {
                 // As in Docker, only services replace unhealthy containers.
                 Some(probe) if self.inner.local.is_some() => match probe.watch(target).await {},
-                Some(probe) => probe.until_unhealthy(target).await,
+                Some(probe) => probe.until_unhealthy(target, watched_for).await,
                 None => match ports.watch(container.pid(), target.problem).await {},
             }
         };

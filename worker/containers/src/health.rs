@@ -142,13 +142,23 @@ impl Probe {
     }
 
     /// Waits until a healthy container becomes unhealthy, and returns the reason.
-    pub(crate) async fn until_unhealthy(&self, target: CheckTarget<'_>) -> String {
+    ///
+    /// `watched_for` is the result of [`Self::until_healthy`]. An update watches the task for that
+    /// time, so the first check comes a little sooner, and its failure still reaches the update.
+    pub(crate) async fn until_unhealthy(
+        &self,
+        target: CheckTarget<'_>,
+        watched_for: Duration,
+    ) -> String {
         let mut history = CheckHistory { was_healthy: true, ..CheckHistory::start_now() };
         target.log.mark_healthy();
+        let mut delay = self.next_delay(&history).saturating_sub(watched_for / 5);
         loop {
-            if let Verdict::Unhealthy(why) = self.next_check(&mut history, target).await {
+            sleep(delay).await;
+            if let Verdict::Unhealthy(why) = self.check(&mut history, target).await {
                 return why;
             }
+            delay = self.next_delay(&history);
         }
     }
 
@@ -156,14 +166,9 @@ impl Probe {
     pub(crate) async fn watch(&self, target: CheckTarget<'_>) -> Infallible {
         let mut history = CheckHistory::start_now();
         loop {
-            self.next_check(&mut history, target).await;
+            sleep(self.next_delay(&history)).await;
+            self.check(&mut history, target).await;
         }
-    }
-
-    /// Waits for the time of the next check, and runs it.
-    async fn next_check(&self, history: &mut CheckHistory, target: CheckTarget<'_>) -> Verdict {
-        sleep(self.next_delay(history)).await;
-        self.check(history, target).await
     }
 
     async fn check(&self, history: &mut CheckHistory, target: CheckTarget<'_>) -> Verdict {

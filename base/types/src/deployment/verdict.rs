@@ -175,6 +175,8 @@ fn settled(
     let is_proven = rollout.outcome == Outcome::Succeeded && rollout.working == Working::Spec;
     let is_new = |slot: &Slot| match goal {
         Goal::Unchanged => start(slot) > since,
+        // A restart for a dependency leaves the spec proven, and its update may ignore failures.
+        Goal::Update if start(slot) > since => true,
         // An update that has ended has monitored its tasks.
         Goal::Update | Goal::OtherChange => state.is_none() && start(slot) >= changed_at,
     };

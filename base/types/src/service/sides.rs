@@ -13,12 +13,15 @@ use super::{Service, ServiceSpec};
 use crate::deployment::{Event, Outcome, Phase, Rollout, Stage, Working};
 use crate::network::{PublishMode, PublishedPort};
 use crate::route::Route;
+use crate::task::TaskCause;
 use crate::trial::TrialState;
 use crate::update::UpdateState;
-use crate::{Task, TaskSpec};
+use crate::{Task, TaskSpec, TaskState};
 
 /// The limit of [`Service::longer_watch`]: the default interval of a health check.
 const LONGER_WATCH_MAX: Duration = Duration::from_secs(30);
+/// The same while the checks of the task fail, so that they have time to end it.
+const FAILING_WATCH: Duration = Duration::from_mins(5);
 
 impl Service {
     /// The state of its deployment. Older daemons do not store it, so for their services it is
@@ -79,7 +82,8 @@ impl Service {
     }
 
     /// The shortest monitor period of a task. An early health check lets a new version replace the
-    /// one that works within seconds, so a crash counts until its first regular check.
+    /// one that works within seconds, so a crash counts until its first regular check. If that check
+    /// fails, the watch continues until the task has recovered or ended.
     #[must_use]
     pub fn longer_watch(&self, task: &Task) -> Duration {
         let is_returning = matches!(
@@ -88,7 +92,15 @@ impl Service {
         );
         match &task.status.container_status {
             Some(container) if self.fallback().is_some() && !is_returning => {
-                container.regular_check_after.min(LONGER_WATCH_MAX)
+                let is_failing = match task.status.state {
+                    TaskState::Running => !task.status.err.is_empty(),
+                    _ => task.status.cause == Some(TaskCause::Unhealthy),
+                };
+                if is_failing && !container.regular_check_after.is_zero() {
+                    FAILING_WATCH
+                } else {
+                    container.regular_check_after.min(LONGER_WATCH_MAX)
+                }
             }
             Some(_) | None => Duration::ZERO,
         }

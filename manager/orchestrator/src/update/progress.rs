@@ -53,7 +53,7 @@ pub(super) struct UpdateProgress<'s> {
     /// Time at which the last new task arrived.
     last_arrival: Option<Timestamp>,
     /// Time at which the [longer watch](types::Service::longer_watch) of the last new task ends.
-    longer_watch_ends_at: Timestamp,
+    pub(super) longer_watch_ends_at: Timestamp,
     pub(super) failed_slots: usize,
     first_failed: Option<&'s Task>,
     /// A new task that cannot continue, for the status message.

@@ -142,6 +142,14 @@ fn goal_decides_about_rollbacks_and_the_monitoring_of_a_proven_spec() {
 }
 
 #[test]
+fn task_that_a_deployment_restarts_is_monitored_although_its_spec_is_proven() {
+    let rollout = Some(Rollout::default().succeeded());
+    let restarted = Service { rollout, ..service(1, Rules::Compose, Some(Completed)) };
+    let progress = progress(restarted, &[TaskProgress { changed_at: at(3), ..running(1) }]);
+    assert_eq!([7, 8].map(|secs| alone(&progress, Goal::Update, secs)), [Monitored, Succeeded]);
+}
+
+#[test]
 fn update_that_ignores_failures_is_monitored_until_the_longer_watch_ends() {
     let rollout = Some(Rollout::default());
     let updated = Service { rollout, ..service(1, Rules::Compose, Some(Completed)) };

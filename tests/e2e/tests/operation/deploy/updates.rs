@@ -91,6 +91,41 @@ fn update_awaits_no_interval_loses_no_request_and_notices_a_crash() {
     assert!(laptop.run("stack history shop").contains("failed"));
 }
 
+mod slow {
+    use super::*;
+
+    /// The check is that of the image. It only passes while the program keeps `/tmp/good`.
+    fn write_image(laptop: &Laptop, program: &str) {
+        let text = format!(
+            "FROM busybox:1\nSTOPSIGNAL SIGKILL\n\
+             HEALTHCHECK --interval=8s --retries=2 CMD [\"busybox\", \"cat\", \"/tmp/good\"]\n\
+             ENTRYPOINT [\"busybox\", \"sh\", \"-c\", \"touch /tmp/good; {program}\"]"
+        );
+        laptop.write("Dockerfile", &text);
+    }
+
+    #[test]
+    fn version_that_only_passes_its_early_check_is_rolled_back() {
+        if !harness::has_containers() {
+            return;
+        }
+        let Some(mut lab) = harness::lab() else { return };
+        lab.form_swarm(1, 0).unwrap();
+        lab.load_image(&ImageRecipe::busybox()).unwrap();
+        let laptop = Laptop::of_operator(&lab, "shop");
+        let settings = "update_config: {failure_action: rollback, monitor: 1ms}, \
+                        rollback_config: {monitor: 1ms}";
+        let web = format!("services: {{web: {{build: ., deploy: {{{settings}}}}}}}");
+        laptop.write("compose.yaml", &web);
+        write_image(&laptop, "sleep 1000");
+        laptop.run(DEPLOY);
+        for program in ["sleep 3; exit 3", "sleep 3; rm /tmp/good; sleep 1000"] {
+            write_image(&laptop, program);
+            laptop.refuses(DEPLOY, "rolled back");
+        }
+    }
+}
+
 #[test]
 fn worker_with_the_image_of_a_server_awaits_no_port() {
     if !harness::has_containers() {

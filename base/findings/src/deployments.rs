@@ -36,7 +36,7 @@ pub(crate) fn automatic_rollback(service: &Service, tasks: &[Task]) -> Option<Fi
         Some(task) => remedy(service, task),
         None => format!("see `swarmctl service history {}`", service.spec.name),
     };
-    let remedy = format!("{first_step}; the next deployment ends this warning");
+    let remedy = format!("{first_step}; the next change of the service ends this warning");
     Some(Finding::warning(Check::Deployment, problem, remedy))
 }
 

@@ -226,7 +226,7 @@ pub(crate) fn kept_protections(earlier: &ServiceSpec, exposure: &Exposure) -> Ve
     let stricter = kept.iter().filter(is_stricter).map(|route| {
         format!(
             "route {} keeps its protection ({}), because a rollback opens nothing: to open it, \
-             deploy the route with other options",
+             deploy the files of the restored release with other options for the route",
             route.name(),
             route.protection().join(", ")
         )
@@ -241,7 +241,15 @@ pub(crate) fn kept_protections(earlier: &ServiceSpec, exposure: &Exposure) -> Ve
             route.name()
         )
     });
-    stricter.chain(omitted).chain(kept_removals(earlier, exposure)).collect()
+    let closed = exposure.closed_routes.iter().map(|route| {
+        format!(
+            "route {} gets its earlier protection again ({}), and refuses all other visitors: to \
+             open it, deploy the files of the restored release without that protection",
+            route.name(),
+            route.protection().join(", ")
+        )
+    });
+    stricter.chain(omitted).chain(closed).chain(kept_removals(earlier, exposure)).collect()
 }
 
 /// Names the routes and ports of the `earlier` spec that stay removed or bound to an address.

@@ -18,6 +18,8 @@ use crate::State;
 pub struct Exposure {
     pub routes: Vec<Route>,
     pub ports: Vec<PublishedPort>,
+    /// Those of `routes` that are open to all now, and get their earlier protection again.
+    pub closed_routes: Vec<Route>,
     /// The earlier routes that stay removed.
     pub removed_routes: Vec<Route>,
     /// The earlier ports that stay removed.
@@ -61,7 +63,12 @@ impl State {
         }
         for route in keep_protections(&returning, &versions.present_routes) {
             if let Some(cover) = serving(returning.iter(), &route.host, &route.path) {
-                exposures[owners[&cover.name()]].routes.push(route);
+                let exposure = &mut exposures[owners[&cover.name()]];
+                let now = serving(versions.present_routes.iter(), &route.host, &route.path);
+                if route.is_protected() && now.is_some_and(|now| !now.refuses_visitors()) {
+                    exposure.closed_routes.push(route.clone());
+                }
+                exposure.routes.push(route);
             }
         }
         exposures

@@ -70,7 +70,9 @@ impl Logs {
     pub(super) async fn run(self, connection: &Connection) -> Result<(), Error> {
         let host = match &self.name {
             Some(name) if name.contains('/') => {
-                return Err(Error::Usage(format!("invalid host {name:?}: omit the path")));
+                return Err(Error::Usage(format!(
+                    "invalid host {name:?}: omit the path and the scheme"
+                )));
             }
             Some(name) => host_and_path(name).map_err(Error::Usage)?.0,
             None => String::new(),

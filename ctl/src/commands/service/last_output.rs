@@ -28,9 +28,7 @@ pub(crate) async fn print(
 
 /// The error of a command whose update was rolled back: the cause, and what runs now.
 pub(super) async fn rolled_back(connection: &Connection, service: &Service) -> Error {
-    // Without the tasks, the message of the update still has the ID of the failed one.
-    let listed = tokio::time::timeout(TIMEOUT, tasks_of(connection, service)).await;
-    let tasks = listed.ok().and_then(Result::ok).unwrap_or_default();
+    let tasks = tasks_for_message(connection, service).await;
     let status = service.update_status.clone().unwrap_or_default();
     let result = match report::tasks::update_failure(&status, &tasks) {
         Some(failure) => format!("rollback completed after {failure}"),
@@ -47,6 +45,18 @@ pub(super) async fn rolled_back(connection: &Connection, service: &Service) -> E
     Error::Failed(format!(
         "service rolled back: {result}; {version} runs again, with image {image}"
     ))
+}
+
+/// The message of an update, with the name and the error of its failed task.
+pub(super) async fn update_message(connection: &Connection, service: &Service) -> String {
+    let status = service.update_status.clone().unwrap_or_default();
+    report::tasks::update_message(&status, &tasks_for_message(connection, service).await)
+}
+
+/// Errors are ignored: without the tasks, a message still has the ID of the failed one.
+async fn tasks_for_message(connection: &Connection, service: &Service) -> Vec<Task> {
+    let listed = tokio::time::timeout(TIMEOUT, tasks_of(connection, service)).await;
+    listed.ok().and_then(Result::ok).unwrap_or_default()
 }
 
 async fn tasks_of(connection: &Connection, service: &Service) -> Result<Vec<Task>, Error> {

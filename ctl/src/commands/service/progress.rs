@@ -45,6 +45,8 @@ pub(crate) struct Watch<'c> {
     source: Source<'c>,
     /// The versions that the command has written or read.
     versions: Vec<Version>,
+    /// The numbers of the deployments that the user expects the result of.
+    deployments: Vec<u64>,
     reports: Reports,
 }
 
@@ -73,6 +75,7 @@ impl<'c> Watch<'c> {
         Ok(Self {
             source,
             versions: services.iter().map(|(service, _)| service.meta.version).collect(),
+            deployments: services.iter().map(|(own, _)| own.present_deployment().number).collect(),
             reports: Reports { services: vec![None; services.len()], ..Reports::default() },
         })
     }
@@ -92,8 +95,26 @@ impl<'c> Watch<'c> {
             if reports.all(|(report, version)| {
                 report.as_ref().is_none_or(|own| own.progress.service.meta.version >= *version)
             }) {
+                self.warn_of_later_deployments();
                 return Ok(&self.reports);
             }
+        }
+    }
+
+    /// The result of a wait is that of the latest deployment, which can be that of a colleague.
+    fn warn_of_later_deployments(&mut self) {
+        for (report, known) in self.reports.services.iter().zip(&mut self.deployments) {
+            let Some(service) = report.as_ref().map(|own| &own.progress.service) else { continue };
+            let present = service.present_deployment();
+            if present.number > *known && !present.is_automatic {
+                let change = if present.restores.is_some() { "rolled back" } else { "changed" };
+                ctl_client::output::note(format_args!(
+                    "warning: another command has {change} service {}, so this one now waits for \
+                     the result of that change",
+                    service.spec.name
+                ));
+            }
+            *known = present.number.max(*known);
         }
     }
 }

@@ -247,7 +247,12 @@ pub(crate) async fn failure(
     warn_of_silent_nodes(report);
     let progress = &report.progress;
     let name = &progress.service.spec.name;
-    let message = report.update_message();
+    // Scripts for Docker may read its message, which has the ID of the failed task.
+    let message = if cause == Cause::Paused && progress.service.spec.application().is_some() {
+        last_output::update_message(connection, &progress.service).await
+    } else {
+        report.update_message().to_owned()
+    };
     Error::Failed(match cause {
         Cause::RolledBack => return last_output::rolled_back(connection, &progress.service).await,
         Cause::Removed => format!("service {name} was removed"),

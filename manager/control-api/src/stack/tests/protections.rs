@@ -137,6 +137,16 @@ async fn protections_outlast_further_rollbacks_and_other_services() {
 }
 
 #[tokio::test]
+async fn rollback_names_the_protection_that_it_brings_back() {
+    for (steps, is_named) in [("v1,allow=::1 v2", true), ("v1,allow=::1 v2,allow=::1", false)] {
+        let fixture = with_routes().await;
+        let warnings = run(&fixture, &format!("{steps} back")).await.concat();
+        assert_eq!(served(&fixture), "v1, only ::1");
+        assert_eq!(warnings.contains("earlier protection again (only ::1)"), is_named, "{steps}");
+    }
+}
+
+#[tokio::test]
 async fn removed_route_stays_removed_and_the_rollback_says_so() {
     for rollback in ["back", "other", "previous", "to/1"] {
         let fixture = with_routes().await;

@@ -18,6 +18,7 @@ mod message;
 mod network;
 mod node;
 mod route;
+mod saving;
 mod service;
 mod stack;
 mod status;
@@ -26,6 +27,7 @@ mod usage;
 mod view;
 mod volume_move;
 mod volume_owner;
+mod volume_trash;
 mod volume_view;
 
 pub use event::{decode_event, encode_event};

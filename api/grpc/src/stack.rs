@@ -1,7 +1,7 @@
 //! RPCs for stacks, and for the histories of deployments.
 
 use control_api::{
-    ControlApi, DeployStack, Error, Invalid, ObjectProblem, ResolveImages, RollbackGoal,
+    ControlApi, DeployStack, Error, Invalid, ObjectProblem, ResolveImages, ReturnData, RollbackGoal,
 };
 use proto::control as wire;
 use proto::control::list_deployments_request::Of;
@@ -40,6 +40,8 @@ pub(crate) async fn deploy(
         credentials: request.credentials,
         store_credentials: request.store_credentials,
         changes_rules: request.changes_rules,
+        stops_for_saving: request.stops_for_saving,
+        kept_images: request.kept_images.into_iter().collect(),
         volume_nodes: volume_nodes.collect::<Result<_, Invalid>>()?,
         accepted_risks: accepted_risks.transpose().map_err(malformed)?,
         notes: request.notes.unwrap_or_default().try_into().map_err(malformed)?,
@@ -73,6 +75,7 @@ pub(crate) async fn rules(
         knows_fixed_addresses: true,
         rules: stack.rules.map(|rules| proto::objects::Rules::from(rules).into()),
         directory_volumes: Vec::from_iter(stack.directory_volumes),
+        plans_saving: true,
         reusable_builds: builds.iter().map(Into::into).collect(),
         notes: Some((&stack.notes).into()),
     })
@@ -88,6 +91,21 @@ pub(crate) async fn roll_back(
     };
     let plan = api.roll_back_stack(&request.name, goal, request.dry_run).await?;
     Ok(wire::RollbackStackResponse { plan: Some((&plan).into()) })
+}
+
+pub(crate) async fn roll_back_data(
+    api: &ControlApi,
+    request: wire::RollbackStackDataRequest,
+) -> Result<wire::RollbackStackDataResponse, Error> {
+    let wire::RollbackStackDataRequest { name, dry_run, to, present, volumes, starts } = request;
+    let rollback = if starts && !dry_run {
+        api.start_after_data(&name, present).await?
+    } else {
+        let volumes = volumes.into_iter().map(TryInto::try_into).collect::<Result<_, _>>();
+        let volumes = volumes.map_err(malformed)?;
+        api.stop_for_data(ReturnData { stack: name, to, dry_run, present, volumes }).await?
+    };
+    Ok((&rollback).into())
 }
 
 pub(crate) async fn remove(

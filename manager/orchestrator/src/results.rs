@@ -80,7 +80,10 @@ impl Results {
         let has_result = rollout.outcome == Outcome::Succeeded
             && (rollout.working == Working::Spec || service.job_status.is_some());
         // While a service changes, its rolling update or trial determines the result.
-        let needs_checks = !has_result && !service.is_changing() && !rollout.stage.is_held();
+        let needs_checks = !has_result
+            && !service.is_changing()
+            && !service.is_stopped
+            && !rollout.stage.is_held();
         let check = self.unfinished.get(&service.id).copied().unwrap_or_default();
         self.set(service.id, needs_checks.then_some(Check { has_changed: true, ..check }));
     }
@@ -177,7 +180,9 @@ fn result(state: &State, service: &Arc<Service>, now: Timestamp) -> (Rollout, Op
             let end = progress.monitor_ends_at(now);
             let has_passed_monitor = end <= now;
             let due = if has_passed_monitor { review_at } else { Some(end) };
-            (Rollout { has_taken_over: true, has_passed_monitor, ..rollout }, due)
+            // Tasks that have only passed an early health check prove too little for that.
+            let has_taken_over = review_at.is_none_or(|at| at <= end);
+            (Rollout { has_taken_over, has_passed_monitor, ..rollout }, due)
         }
         _ => (rollout, review_at),
     }

@@ -130,6 +130,7 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         unrecorded(control::SERVICE_LOGS, READ_IN_STACK),
         in_raft_log(control::DEPLOY_STACK, WRITE_STACK),
         in_raft_log(control::ROLLBACK_STACK, WRITE_STACK),
+        in_raft_log(control::ROLLBACK_STACK_DATA, WRITE_STACK),
         in_raft_log(control::REMOVE_STACK, WRITE_STACK),
         unrecorded(control::GET_STACK_RULES, READ_STACK),
         unrecorded(control::LIST_DEPLOYMENTS, READ_STACK),
@@ -257,9 +258,13 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         named(volumes::EXPORT, ANY_NODE, Volume, |request| request.name),
         named(volumes::IMPORT, ANY_NODE, Volume, |request| request.name),
         // The node limits a deployer to the volumes of its stacks.
+        named(volumes::SAVE, RUN_IN_STACK, Volume, |request| request.names.join(" ")),
         unrecorded(volumes::COMPARE_FILES, RUN_IN_STACK),
         named(volumes::STAGE_FILES, RUN_IN_STACK, Volume, |request| request.volume),
         named(volumes::REMOVE_OF_STACK, RUN_IN_STACK, Volume, |request| request.stack),
+        unrecorded(volumes::LIST_TRASH, RUN_IN_STACK),
+        named(volumes::RESTORE_FROM_TRASH, RUN_IN_STACK, Volume, |request| request.id),
+        named(volumes::EMPTY_TRASH, ANY_NODE, Volume, |request| request.ids.join(" ")),
         // Operators may manage plugins: a plugin can be root on its node, but so can their
         // services. Settings of plugins can be passwords, so only names are recorded.
         unrecorded(plugins::GET_PRIVILEGES, ANY_NODE),

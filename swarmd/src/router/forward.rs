@@ -34,7 +34,10 @@ use crate::peers::{CONTAINER_REQUESTS_MAX, Peers};
 const LOAD_AS: &str = "Images/LoadAs";
 const SAVE: &str = "Images/Save";
 const COMPARE_FILES: &str = "Volumes/CompareFiles";
+const LIST_TRASH: &str = "Volumes/ListTrash";
+const RESTORE_FROM_TRASH: &str = "Volumes/RestoreFromTrash";
 const REMOVE_OF_STACK: &str = "Volumes/RemoveOfStack";
+const SAVE_VOLUMES: &str = "Volumes/Save";
 const STAGE_FILES: &str = "Volumes/StageFiles";
 
 /// Serves a request of a user on this node, or forwards it to another. Clones share all state.
@@ -139,7 +142,7 @@ impl ContainerRouter {
                 confined.find_own_container(key)
             }
             ("Build" | LOAD_AS, None) => confined.find_build_node(header_text(headers, NODE_KEY)?),
-            (REMOVE_OF_STACK, None) => {
+            (REMOVE_OF_STACK | LIST_TRASH | RESTORE_FROM_TRASH | SAVE_VOLUMES, None) => {
                 confined.find_node(header_text(headers, NODE_KEY)?.unwrap_or("self"))
             }
             (COMPARE_FILES | STAGE_FILES, None) => {

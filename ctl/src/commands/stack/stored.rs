@@ -60,6 +60,8 @@ pub(super) struct Stored {
     pub(super) has_old_manager: bool,
     /// False if the manager would drop fixed addresses from a request.
     pub(super) knows_fixed_addresses: bool,
+    /// Whether the manager tells which data a deployment saves.
+    pub(super) plans_saving: bool,
 }
 
 impl Stored {
@@ -78,6 +80,7 @@ impl Stored {
             Ok(response) => {
                 stored.rules = response.rules.map(|number| decode(stack, number)).transpose()?;
                 stored.knows_fixed_addresses = response.knows_fixed_addresses;
+                stored.plans_saving = response.plans_saving;
                 stored.deployed.volumes.extend(response.directory_volumes);
                 let builds = response.reusable_builds.into_iter().map(BuildRecord::try_from);
                 stored.reusable_builds = builds.collect::<Result<_, _>>()?;

@@ -6,10 +6,12 @@ use std::sync::Arc;
 use store::{Action, Kind, Object, ObjectId, ProposeError, State, Transaction};
 use types::change_plan::{ChangePlan, ObjectEffect, ObjectPlan};
 use types::deployment::Phase;
+use types::deployment::data::DataReturn;
 use types::feature_level::ROUTE_EXCHANGE_LEVEL;
 use types::risk::Risk;
 use types::secret::ContentId;
 use types::stack::builds::BuildRecord;
+use types::stack::saving::SavePlan;
 use types::stack::{FileNotes, STACK_LABEL, Stack};
 use types::update::FailureAction;
 use types::{
@@ -44,6 +46,8 @@ pub(super) struct Changes {
     pub(super) target: Option<String>,
     /// The nodes that a deployment has selected for paths and bind mounts, by their sources.
     pub(super) source_nodes: BTreeMap<String, NodeId>,
+    /// While this has data, the changes are not written.
+    pub(super) saving: SavePlan,
 }
 
 impl Changes {
@@ -68,6 +72,7 @@ impl Changes {
             warnings,
             volume_nodes,
             target: self.target,
+            saving: self.saving,
             ..ChangePlan::default()
         };
         (plan.with_risks(self.risks), ids)
@@ -103,6 +108,8 @@ pub(super) struct Draft<'a> {
     pub(super) leaving_networks: Vec<NetworkId>,
     /// The number of the deployment to which this change returns.
     pub(super) restored_deployment: Option<u64>,
+    /// Present if this change is a rollback that stops the services, so that their data can return.
+    pub(super) data_return: Option<DataReturn>,
     /// Whether the stack's record keeps what a rollback needs. False if the stack is removed.
     pub(super) keeps_rollback_data: bool,
     /// The stage at which the grants of a deployer are compared with the result.
@@ -125,6 +132,7 @@ impl<'a> Draft<'a> {
             replaced_services: BTreeSet::new(),
             leaving_networks: stored.map_or_else(Vec::new, |stored| stored.leaving.clone()),
             restored_deployment: None,
+            data_return: None,
             keeps_rollback_data: true,
             stage: Stage::Planned,
             accepted_risks: None,

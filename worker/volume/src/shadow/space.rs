@@ -1,5 +1,6 @@
 //! The space that a volume occupies, and the part of the disk that its copy may take.
 
+use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
@@ -25,10 +26,26 @@ pub(crate) struct Space {
 impl Space {
     /// The free space beyond the reserve for the containers.
     pub(crate) fn spare_bytes(self) -> u64 {
-        if self.free_inodes < (self.inodes / 10).min(RESERVE_INODES_MAX) {
+        if self.missing_inodes() > 0 {
             return 0;
         }
-        self.free_bytes.saturating_sub((self.bytes / 10).min(RESERVE_BYTES_MAX))
+        self.free_bytes.saturating_sub(self.reserve_bytes())
+    }
+
+    /// The space that must become free, so that some is spare after this much was written. Missing
+    /// inodes count as small files.
+    pub(crate) fn missing_bytes(self, wanted_bytes: u64) -> u64 {
+        const SMALL_FILE_BYTES: u64 = 4096;
+        let needed_bytes = wanted_bytes.saturating_add(self.reserve_bytes() + 1);
+        needed_bytes.saturating_sub(self.free_bytes).max(self.missing_inodes() * SMALL_FILE_BYTES)
+    }
+
+    fn reserve_bytes(self) -> u64 {
+        (self.bytes / 10).min(RESERVE_BYTES_MAX)
+    }
+
+    fn missing_inodes(self) -> u64 {
+        (self.inodes / 10).min(RESERVE_INODES_MAX).saturating_sub(self.free_inodes)
     }
 }
 
@@ -44,15 +61,17 @@ impl Usage {
     /// Blocks.
     pub(crate) fn of(dir: &Path) -> Self {
         let mut usage = Self::default();
-        directory::visit(dir, |metadata| {
-            let names = if metadata.is_dir() { 1 } else { metadata.nlink().max(1) };
-            let bytes = directory::occupied_bytes(metadata) / names;
-            usage.bytes += bytes;
-            if !metadata.is_file() || metadata.len() < Clones::FILE_BYTES_MIN {
-                usage.small_file_bytes += bytes;
-            }
-        });
+        directory::visit(dir, |metadata| usage.count(metadata));
         usage
+    }
+
+    pub(crate) fn count(&mut self, metadata: &Metadata) {
+        let names = if metadata.is_dir() { 1 } else { metadata.nlink().max(1) };
+        let bytes = directory::occupied_bytes(metadata) / names;
+        self.bytes += bytes;
+        if !metadata.is_file() || metadata.len() < Clones::FILE_BYTES_MIN {
+            self.small_file_bytes += bytes;
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use clap::Args;
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::flags::wait_timeout::WaitTimeout;
+use ctl_client::objections::StopAnyway;
 use ctl_client::output;
 use ctl_client::output::change_plan::PlanFlags;
 use proto::control::RollbackStackRequest;
@@ -51,6 +52,8 @@ pub(crate) struct DeployApplication {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
+    objections: StopAnyway,
+    #[command(flatten)]
     waiting: Waiting,
 }
 
@@ -80,6 +83,7 @@ impl DeployApplication {
         }
         let question = if self.yes { Question::Never } else { Question::AboutRisks };
         let changes = Box::pin(deployment.apply(question)).await?;
+        self.objections.apply(&deployment.connection, changes.services()).await?;
         let Some(flags) = self.waiting.flags(&name) else { return Ok(()) };
         if let Err(error) = deployment.wait(flags, &changes).await {
             return Err(saving::with_way_back(error, &deployment.connection, &name).await);
@@ -119,6 +123,8 @@ pub(crate) struct RollBackApplication {
     #[command(flatten)]
     plan: PlanFlags,
     #[command(flatten)]
+    objections: StopAnyway,
+    #[command(flatten)]
     waiting: Waiting,
 }
 
@@ -145,6 +151,7 @@ impl RollBackApplication {
             return self.plan.print(&changes);
         }
         report::print_changes(&connection, &name, &changes).await?;
+        self.objections.apply(&connection, changes.services()).await?;
         self.wait(&connection, &name, &changes).await
     }
 

@@ -102,6 +102,15 @@ pub(crate) async fn list_clients(
     Ok(wire::ListClientsResponse { clients })
 }
 
+pub(crate) async fn update_client(
+    api: &ControlApi,
+    request: wire::UpdateClientRequest,
+) -> Result<wire::UpdateClientResponse, Error> {
+    let (released_services, warnings) =
+        api.change_grants(&request.key, &request.added_grants, &request.removed_grants).await?;
+    Ok(wire::UpdateClientResponse { released_services, warnings })
+}
+
 pub(crate) async fn remove_client(
     api: &ControlApi,
     request: wire::RemoveClientRequest,

@@ -169,6 +169,7 @@ control_service! {
         create_client(CreateClientRequest) -> CreateClientResponse = access::create_client;
         renew_client(RenewClientRequest) -> CreateClientResponse = access::renew_client;
         list_clients(ListClientsRequest) -> ListClientsResponse = access::list_clients;
+        update_client(UpdateClientRequest) -> UpdateClientResponse = access::update_client;
         remove_client(RemoveClientRequest) -> RemoveClientResponse = access::remove_client;
         login_registry(LoginRegistryRequest) -> LoginRegistryResponse = access::login_registry;
         logout_registry(LogoutRegistryRequest) -> LogoutRegistryResponse = access::logout_registry;

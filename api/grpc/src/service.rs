@@ -266,6 +266,7 @@ fn view_to_wire(view: &ServiceView) -> wire::ServiceView {
             overdue_since: job.overdue_since.map(|time| time.0),
         }),
         crashes: view.crashes,
+        needs_managers: view.needs_managers.clone(),
     }
 }
 

@@ -236,6 +236,7 @@ mod tests {
             completed_tasks: 0,
             job: None,
             crashes: 0,
+            needs_managers: None,
         };
         let [_, (_, in_stack)] = findings(&list, &[member], &[], now).try_into().unwrap();
         assert!(unsaved.remedy.contains("--backup") && in_stack.remedy.contains("deploy.labels"));

@@ -1,7 +1,9 @@
-//! Deployers and their stacks whose containers reach nodes or link-local addresses without a grant.
+//! Deployers and their stacks whose containers reach nodes or link-local addresses without a grant,
+//! and services that need a grant for their next start.
 
 use std::collections::BTreeMap;
 
+use proto::convert::ServiceView;
 use types::access::Client;
 use types::blocked::{BLOCKED_LABEL, Blocked};
 use types::finding::{Check, Finding};
@@ -53,6 +55,23 @@ pub fn of_client(client: &Client) -> Option<Finding> {
             "after the upgrade, run `swarmctl client rm {name}` and create it again, with `--allow \
              nodes` or `--allow link-local` if it needs them"
         );
+        Finding::warning(Check::Deployers, problem, remedy)
+    })
+}
+
+/// A promotion does not stop the task of a deployer, but its successor cannot start on a manager.
+pub(crate) fn lacks_managers(view: &ServiceView) -> Option<Finding> {
+    let client = view.needs_managers.as_ref()?;
+    let problem = "a deployer's tasks only start on workers, so its next start on a manager needs the grant managers";
+    let remedy = if client.is_empty() {
+        "its deployer was removed: deploy the stack again, with a key that has `--allow managers` or as an operator".to_owned()
+    } else {
+        format!("run `swarmctl client update --allow managers {client}`")
+    };
+    let is_waiting = view.job.is_none() && view.running_tasks < view.desired_tasks;
+    Some(if is_waiting {
+        Finding::error(Check::Deployers, problem, remedy)
+    } else {
         Finding::warning(Check::Deployers, problem, remedy)
     })
 }

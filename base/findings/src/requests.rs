@@ -219,6 +219,7 @@ mod tests {
             completed_tasks: 0,
             job: None,
             crashes: 0,
+            needs_managers: None,
         }
     }
 
@@ -317,6 +318,7 @@ mod tests {
                 completed_tasks: 0,
                 job,
                 crashes: 0,
+                needs_managers: None,
             }
         };
         let error = RequestFailure::Status(500);

@@ -18,7 +18,7 @@ use types::volume::can_name;
 use types::{Node, NodeId, Service, Task, TaskState, TaskStatus, Timestamp};
 
 use crate::tasks::{failure, memory_limit, remedy, repeated_ending, restarting};
-use crate::{NamedFinding, Subject, crashes, deployments, images, jobs};
+use crate::{NamedFinding, Subject, crashes, deployers, deployments, images, jobs};
 
 const UPDATE_PAUSED: &str = "the update is paused: ";
 
@@ -73,6 +73,7 @@ pub(crate) fn findings(
         };
         let service_findings = of_tasks
             .into_iter()
+            .chain(deployers::lacks_managers(view))
             .chain(view.job.and_then(|job| jobs::finding(service, &job, &tasks, now)))
             .chain(paused_update(service, &tasks, views))
             .chain(deployments::rolled_back(service, &tasks, now))
@@ -122,6 +123,16 @@ fn missing_tasks(service: &Service, running: u64, desired: u64, tasks: &[Task]) 
     let name = &service.spec.name;
     let summary = format!("{running} of {desired} tasks run");
     let ps_remedy = format!("see `swarmctl service ps {name}`");
+    if let Some(task) = tasks.iter().find(|task| task.is_runnable() && task.status.is_unhealthy()) {
+        let problem = format!(
+            "{running} of {desired} tasks are healthy: {} gets no requests, and keeps running as the member of a set: {}",
+            task.name(),
+            task.status.err
+        );
+        let remedy =
+            format!("see `swarmctl service logs --tail 20 {name}`, and check the other members");
+        return Finding::error(Check::Tasks, problem, remedy);
+    }
     let slots = slots_without_running_task(tasks);
     // While a task waits for its restart, the error is in its predecessor, so the last two tasks of
     // a slot count. The errors of older tasks may have been solved long ago.
@@ -202,9 +213,7 @@ fn slots_without_running_task(tasks: &[Task]) -> Vec<Vec<&Task>> {
         tasks_by_slot.entry((task.slot, node)).or_default().push(task);
     }
     let mut slots: Vec<Vec<&Task>> = tasks_by_slot.into_values().collect();
-    slots.retain(|slot| {
-        !slot.iter().any(|task| task.is_runnable() && task.status.state == TaskState::Running)
-    });
+    slots.retain(|slot| !slot.iter().any(|task| task.is_runnable() && task.is_healthy()));
     for slot in &mut slots {
         slot.sort_by_key(|task| task.meta.creation());
     }

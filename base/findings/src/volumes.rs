@@ -216,6 +216,7 @@ mod tests {
             completed_tasks: 0,
             job: None,
             crashes: 0,
+            needs_managers: None,
         }];
         for (first, second, expected) in [
             ("used", "", ""),

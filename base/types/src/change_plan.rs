@@ -42,6 +42,9 @@ pub struct ChangePlan {
     /// The reasons why tasks that the change stops should keep running.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub objections: Vec<Objection>,
+    /// In a deployment, a sentence about the nodes of each set that gets new members.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub new_sets: Vec<String>,
     /// In the rollback of a stack, a sentence that names its target.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,

@@ -15,6 +15,12 @@ pub const CONFINED_LABEL: &str = "swarm.confined";
 /// A container label with which `swarmctl stack plan` stands in for an image that is not built yet.
 pub const PENDING_BUILD_LABEL: &str = "swarm-pending-build";
 
+/// The constraint that the managers add to the services of a deployer without the grant [`MANAGERS`].
+/// It selects the nodes of new tasks, and never stops one that runs.
+pub const WORKERS_ONLY: &str = "node.role==worker";
+/// The grant that lets tasks and builds run on managers.
+pub const MANAGERS: &str = "managers";
+
 /// The registry in the names of built images, as in `localhost/shop/web`.
 const BUILT_DOMAIN: &str = "localhost";
 
@@ -66,6 +72,27 @@ impl Confinement {
         self.grants.iter().try_for_each(|grant| {
             check_grant(grant).map_err(|advice| format!("invalid grant {grant:?}: {advice}"))
         })
+    }
+
+    /// Adds and removes grants. A new limit, such as `memory=8g`, replaces the earlier one.
+    pub fn change_grants(&mut self, added: &[String], removed: &[String]) -> Result<(), String> {
+        for grant in removed {
+            if added.contains(grant) {
+                return Err(format!("the grant {grant:?} cannot be both added and removed"));
+            } else if !self.has(grant) {
+                let present =
+                    if self.grants.is_empty() { "none".to_owned() } else { self.grants.join(", ") };
+                return Err(format!("the client has no grant {grant:?}: it has {present}"));
+            }
+        }
+        self.grants.retain(|grant| !removed.contains(grant));
+        for grant in added {
+            let limits = ["memory=", "cpus=", "max-networks="];
+            let limit = limits.into_iter().find(|key| grant.starts_with(key));
+            self.grants.retain(|old| old != grant && limit.is_none_or(|key| !old.starts_with(key)));
+            self.grants.push(grant.clone());
+        }
+        self.check()
     }
 
     #[must_use]
@@ -175,7 +202,7 @@ fn check_grant(grant: &str) -> Result<(), String> {
     let require = |is_valid: bool, advice: &str| is_valid.then_some(()).ok_or(advice.to_owned());
     let is_word = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
     match grant.split_once('=') {
-        None if matches!(grant, "exec" | "managers" | NODES | LINK_LOCAL) => Ok(()),
+        None if matches!(grant, "exec" | MANAGERS | NODES | LINK_LOCAL) => Ok(()),
         Some(("route", text)) => {
             let (host, _path) = crate::route::host_and_path(text)?;
             require(host == text, "use a host in lower case, without a path")

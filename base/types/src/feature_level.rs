@@ -18,7 +18,7 @@
 //! * Stack: `deployment`, its history, `is_firewalled`, `notes`, and `credentials` and `removed`
 //!   of its previous objects.
 //! * Task: `routes`, `listen_timeout`, `ignores_exposed_ports`, `quick_failures`, `is_stand_in`, and
-//!   `regular_check_after` of its container.
+//!   `regular_check_after` and `is_unhealthy` of its container.
 //! * The `created_version` of all objects, and `scheduled_since` and `other_series` of a job.
 //! * The `disk` and the `missing_controllers` of a node.
 //! * The `slots` of the volumes of a node, and its `unlisted_volumes`.

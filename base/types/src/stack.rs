@@ -2,6 +2,7 @@
 
 pub mod builds;
 pub mod saving;
+pub mod sets;
 pub mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -78,6 +79,10 @@ properties! {
     keeps_sharers_together: bool = false, true;
     /// All services of the stack prefer the same node.
     prefers_one_node: bool = false, true;
+    /// The members of a [set](sets) prefer different nodes, and not that of their stack.
+    spreads_sets: bool = false, true;
+    /// A member of a set keeps running while it fails its health check, whose cause is often a peer.
+    keeps_unhealthy_members: bool = false, true;
 
     /// A deployment expects crashes while the other services of the stack start. Many published
     /// files give their database no health check, so it runs while it still creates its files.

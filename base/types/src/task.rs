@@ -78,6 +78,10 @@ pub struct Task {
     /// The start period of its health check is at least this long. Zero under Docker's rules.
     #[serde(skip)]
     pub start_period_min: Duration,
+    /// Whether it keeps running while it fails its health check, as the member of a set does. This
+    /// is not stored: the dispatcher sets it whenever it sends the task to its node.
+    #[serde(skip)]
+    pub may_be_unhealthy: bool,
     /// Whether its `/etc/hosts` has the names of its service: under Compose's rules, for the only
     /// replica.
     #[serde(skip)]
@@ -123,6 +127,7 @@ impl Task {
             routes: vec![],
             listen_timeout: None,
             start_period_min: Duration::ZERO,
+            may_be_unhealthy: false,
             has_service_names: false,
             ignores_exposed_ports: false,
             quick_failures: 0,
@@ -153,6 +158,11 @@ impl Task {
     /// True if the orchestrator wants it to run now or later.
     pub fn is_runnable(&self) -> bool {
         self.desired_state <= TaskState::Running
+    }
+
+    /// True if it runs and is not [unhealthy](TaskStatus::is_unhealthy).
+    pub fn is_healthy(&self) -> bool {
+        self.status.state == TaskState::Running && !self.status.is_unhealthy()
     }
 
     /// True if it belongs to a job and has not been stopped or failed. Docker gives such a task the
@@ -197,6 +207,14 @@ pub struct TaskStatus {
     pub applied_at: Timestamp,
 }
 
+impl TaskStatus {
+    /// True if the task keeps running, or starting, although it fails its health check.
+    pub fn is_unhealthy(&self) -> bool {
+        !self.state.is_terminal()
+            && self.container_status.as_ref().is_some_and(|container| container.is_unhealthy)
+    }
+}
+
 /// State of a container as reported by its node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -217,6 +235,9 @@ pub struct ContainerStatus {
     /// If an early health check has made the task run, the time from then to the first regular one.
     #[serde(skip)]
     pub regular_check_after: Duration,
+    /// Whether it has failed its health check too often, and was not stopped for that.
+    #[serde(skip)]
+    pub is_unhealthy: bool,
 }
 
 /// Template for the tasks of a service.

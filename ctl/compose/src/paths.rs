@@ -5,13 +5,15 @@
 //! the file `./app.conf`, the first two share the volume of `./data`, and the file is in the
 //! volume for single files.
 
+mod members;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use types::container_spec::{Mount, MountKind};
 use types::secret::SECRETS_DIR;
-use types::stack::volumes::{ProjectPath, files_volume};
+use types::stack::volumes::{ProjectPath, files_volume, member_volume};
 
 use crate::context::Context;
 use crate::project::Project;
@@ -23,11 +25,12 @@ impl Project {
         &self.paths
     }
 
-    /// The path that a mount shows, unless it is a volume or a path of the node.
-    pub(crate) fn mounted_path(&self, mount: &Mount) -> Option<&MountedPath> {
+    /// The path that a mount of a service shows, unless it is a volume or a path of the node.
+    pub(crate) fn mounted_path(&self, service: &str, mount: &Mount) -> Option<&MountedPath> {
         let path = path_of(mount)?;
-        let index = self.paths.binary_search_by(|mounted| mounted.path.cmp(&path)).ok()?;
-        Some(&self.paths[index])
+        let first = self.paths.partition_point(|mounted| mounted.path < path);
+        let mut same = self.paths[first..].iter().take_while(|mounted| mounted.path == path);
+        same.find(|mounted| mounted.services.contains(service))
     }
 }
 
@@ -74,6 +77,7 @@ pub(crate) fn assign_volumes(context: &Context, project: &mut Project) {
             services: services.clone(),
         });
     }
+    members::copy_settings(context, project);
 }
 
 /// Where the paths of a stack are, on the user's machine and in volumes.
@@ -90,12 +94,17 @@ impl<'a> Layout<'a> {
     fn new(context: &'a Context<'a>, stack: &'a str) -> Self {
         let volume = files_volume(stack);
         let services = context.input.deployed.services.iter();
-        let mounts = services.flat_map(|spec| &spec.task.container.mounts);
-        let in_use = mounts.clone().map(|mount| mount.source.as_str()).collect();
-        let deployed_files = mounts
-            .filter(|mount| mount.source == volume)
-            .map(|mount| mount.volume.subpath.as_str())
-            .collect();
+        let mut in_use = BTreeSet::new();
+        let mut deployed_files = BTreeSet::new();
+        for spec in services {
+            let copy = member_volume(stack, &spec.name, &volume);
+            for mount in &spec.task.container.mounts {
+                in_use.insert(mount.source.as_str());
+                if mount.source == volume || mount.source == copy {
+                    deployed_files.insert(mount.volume.subpath.as_str());
+                }
+            }
+        }
         Self { context, stack, deployed_files, in_use }
     }
 

@@ -151,7 +151,7 @@ impl Project {
     }
 
     /// The lists of the spec are sorted, so that another order in the files is not a change.
-    fn service_spec(&self, service: &Service) -> ServiceSpec {
+    pub(crate) fn service_spec(&self, service: &Service) -> ServiceSpec {
         let mut spec = service.spec.clone();
         spec.name = self.service_name(&service.name);
         spec.labels = self.with_stack_label(&spec.labels);
@@ -167,7 +167,7 @@ impl Project {
         container.labels = self.with_stack_label(&container.labels);
         for mount in &mut container.mounts {
             self.resolve_volume(mount, |labels| self.with_stack_label(labels));
-            if let Some(path) = self.mounted_path(mount) {
+            if let Some(path) = self.mounted_path(&spec.name, mount) {
                 mount.kind = MountKind::Volume;
                 mount.source.clone_from(&path.volume);
                 // A volume needs no SELinux label, because all containers can access it.

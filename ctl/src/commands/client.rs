@@ -14,7 +14,7 @@ use ctl_client::output::human;
 use identity::PrivateKey;
 use proto::control::{
     CreateClientRequest, CreateClientResponse, ListClientsRequest, RemoveClientRequest,
-    RenewClientRequest,
+    RenewClientRequest, UpdateClientRequest,
 };
 use proto::objects;
 use serde_json::Value;
@@ -34,6 +34,7 @@ pub(crate) enum Command {
     Ls(Ls),
     Renew(Renew),
     Rm(Rm),
+    Update(Update),
 }
 
 impl Command {
@@ -43,6 +44,7 @@ impl Command {
             Self::Ls(command) => command.run(host).await,
             Self::Renew(command) => command.run(host).await,
             Self::Rm(command) => command.run(host).await,
+            Self::Update(command) => command.run(host).await,
         }
     }
 }
@@ -201,6 +203,51 @@ impl Renew {
         let request = RenewClientRequest { key: self.name.clone(), expires_in, csr_pem };
         let response = control.renew_client(request).await?;
         self.key.save(&self.name, &private_key, response)
+    }
+}
+
+/// Change the grants of a deployer, without a new key
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl client update --allow managers ci
+  swarmctl client update --allow route=www.example.com --disallow route=shop.example.com ci
+
+The change applies to the next request of the deployer, and stops no task. The grant managers also
+lets the tasks of its stacks start on managers at once.")]
+pub(crate) struct Update {
+    /// Name, ID or unique ID prefix
+    #[arg(value_name = "CLIENT")]
+    client: String,
+    /// Grant to add, as for `swarmctl client create`; repeatable
+    #[arg(long = "allow", value_name = "GRANT", required_unless_present = "removed")]
+    added: Vec<String>,
+    /// Grant to remove; repeatable
+    #[arg(long = "disallow", value_name = "GRANT")]
+    removed: Vec<String>,
+}
+
+impl Update {
+    async fn run(self, host: &Host) -> Result<(), Error> {
+        let request = UpdateClientRequest {
+            key: self.client.clone(),
+            added_grants: self.added,
+            removed_grants: self.removed,
+        };
+        let response = match host.connect().await?.control().update_client(request).await {
+            Err(status) if status.code() == tonic::Code::Unimplemented => {
+                let problem = "the manager is too old to change grants: run `swarmctl upgrade`, or remove the client and create it again";
+                return Err(Error::Failed(problem.to_owned()));
+            }
+            result => result?,
+        };
+        for warning in &response.warnings {
+            output::note(format!("warning: {warning}"));
+        }
+        if !response.released_services.is_empty() {
+            let names = response.released_services.join(", ");
+            output::note(format!("These services may now run on managers: {names}"));
+        }
+        output::line(self.client)
     }
 }
 

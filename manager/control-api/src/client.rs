@@ -211,7 +211,12 @@ fn extend_client(
     let revoked = || Error::Unknown { what: KIND, key: client.name.clone() };
     let stored = cluster.access.clients.get_mut(&id).ok_or_else(revoked)?;
     let valid_until = if stored.is_locked_out { now } else { stored.expires_at };
-    *stored = Client { expires_at: valid_until.max(client.expires_at), ..client.clone() };
+    let mut renewed = Client { expires_at: valid_until.max(client.expires_at), ..client.clone() };
+    // The grants may have changed since the client was read.
+    if let (Some(new), Some(present)) = (&mut renewed.confinement, &stored.confinement) {
+        new.grants.clone_from(&present.grants);
+    }
+    *stored = renewed;
     Ok(())
 }
 
@@ -249,7 +254,7 @@ fn signer(cluster: &Cluster) -> Result<RootCa, Error> {
         .map_err(|error| Error::Token(error.to_string()))
 }
 
-fn find_client(cluster: &Cluster, key: &str) -> Result<ClientId, Error> {
+pub(crate) fn find_client(cluster: &Cluster, key: &str) -> Result<ClientId, Error> {
     let clients = &cluster.access.clients;
     let by_id = clients.iter().find(|(id, _)| id.as_str() == key);
     let by_name = || clients.iter().find(|(_, client)| client.name == key);

@@ -13,6 +13,7 @@ mod additions;
 mod allow_list;
 mod exec;
 mod firewall;
+mod grants;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use std::sync::Arc;
 use oci::Digest;
 use store::{Kind, State};
 use types::blocked::BLOCKED_LABEL;
-use types::deployer::Confinement;
+use types::deployer::{Confinement, MANAGERS};
 use types::feature_level::{DEPLOYER_LEVEL, FIREWALL_LEVEL, supports};
 use types::image::{ImageName, Reference};
 use types::node::{Availability, NodeImage, NodeState};
@@ -33,6 +34,7 @@ pub(crate) use self::additions::restart_warning;
 use self::allow_list::AllowList;
 pub(crate) use self::allow_list::Stage;
 pub(crate) use self::firewall::is_firewalled;
+pub(crate) use self::grants::needs_managers;
 use crate::service::stack_services;
 use crate::{ContainerTarget, ControlApi, Error};
 
@@ -105,6 +107,7 @@ impl ControlApi {
 
     /// Confines a spec to which a deployer returns, and which an operator may have deployed.
     pub(crate) fn confine_earlier(&self, state: &State, stack: &str, spec: &mut ServiceSpec) {
+        grants::release_earlier(state, spec);
         let Some(deployer) = &self.deployer else { return };
         let task = Arc::make_mut(&mut spec.task);
         additions::add_to_earlier(state, stack, task);
@@ -176,7 +179,7 @@ impl ControlApi {
         let level = if deployer.blocked().is_any() { FIREWALL_LEVEL } else { DEPLOYER_LEVEL };
         let is_eligible = |node: &&Arc<Node>| {
             let is_worker = node.spec.role == NodeRole::Worker && node.manager_status.is_none();
-            (is_worker || deployer.has("managers"))
+            (is_worker || deployer.has(MANAGERS))
                 && supports(node, level)
                 && node.status.state == NodeState::Ready
                 && node.spec.availability == Availability::Active
@@ -201,7 +204,7 @@ impl ControlApi {
         let is_worker = state.node(target.node).is_some_and(|node| {
             node.spec.role == NodeRole::Worker && node.manager_status.is_none()
         });
-        if is_worker || self.deployer.as_ref().is_some_and(|deployer| deployer.has("managers")) {
+        if is_worker || self.deployer.as_ref().is_some_and(|deployer| deployer.has(MANAGERS)) {
             return Ok(target);
         }
         let problem = "a deployer needs the grant managers to send files to a manager";

@@ -52,6 +52,9 @@ pub struct ServiceView {
     pub job: Option<JobView>,
     /// The stored tasks that have crashed within the last hour; 0 in the reports of a watch.
     pub crashes: u64,
+    /// Present if a deployer's task is on a manager or needs one, where it cannot start: the name of
+    /// the client that lacks the grant, or empty if there is none.
+    pub needs_managers: Option<String>,
 }
 
 /// Result of a service creation or update.
@@ -275,6 +278,7 @@ impl ServiceView {
             completed_tasks,
             job: None,
             crashes: 0,
+            needs_managers: None,
         }
     }
 
@@ -283,14 +287,21 @@ impl ServiceView {
         let tasks = state.tasks_of_service(service.id);
         let crashes =
             tasks.filter(|task| findings::crashes::is_recent(service, task, now)).count() as u64;
-        Self { job: JobView::new(state, service, now), crashes, ..Self::new(state, service) }
+        let needs_managers = crate::deployer::needs_managers(state, service);
+        Self {
+            job: JobView::new(state, service, now),
+            crashes,
+            needs_managers,
+            ..Self::new(state, service)
+        }
     }
 }
 
-/// True if the task counts as running. A task on a node that is down or unreachable does not.
+/// True if the task counts as running. An unhealthy one does not, nor one on a node that is down or
+/// unreachable.
 fn is_running(state: &State, task: &Task) -> bool {
     let Some(node) = task.node_id.and_then(|id| state.node(id)) else { return false };
-    if task.status.state != TaskState::Running || node.status.is_unreachable {
+    if !task.is_healthy() || node.status.is_unreachable {
         return false;
     }
     match node.status.state {

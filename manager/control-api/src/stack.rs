@@ -22,6 +22,7 @@ mod restore;
 mod rules;
 mod saving;
 mod sequence;
+mod sets;
 mod sources;
 mod target;
 mod unnamed;

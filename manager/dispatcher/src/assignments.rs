@@ -49,7 +49,7 @@ impl Assignments {
         self.sent = tasks.map(|task| (task.id, task.clone())).collect();
         self.sent.extend(held.into_iter().map(|task| (task.id, Arc::new(task))));
         let mut changes = contents.updates;
-        changes.extend(self.sent.values().map(|task| update_of(task)));
+        changes.extend(self.sent.values().map(|task| update_of(state, task)));
         self.next_set(Kind::Complete, state, changes)
     }
 
@@ -75,7 +75,7 @@ impl Assignments {
                     self.sent.insert(*id, current.clone());
                 }
                 (Some(current), _) => {
-                    changes.push(update_of(current));
+                    changes.push(update_of(state, current));
                     self.sent.insert(*id, current.clone());
                 }
                 (None, Some(_)) => {
@@ -148,8 +148,12 @@ fn is_same_assignment(old: &Task, new: &Task) -> bool {
         && (old.status.state == TaskState::Orphaned) == (new.status.state == TaskState::Orphaned)
 }
 
-fn update_of(task: &Task) -> wire::AssignmentChange {
-    wire::AssignmentChange { change: Some(Change::UpdateTask(Box::new(task.into()))) }
+/// Whether a task is a member is decided here, so that it also holds for those of an earlier release.
+fn update_of(state: &State, task: &Task) -> wire::AssignmentChange {
+    let mut message = proto::objects::Task::from(task);
+    message.may_be_unhealthy = task.spec.rules().keeps_unhealthy_members()
+        && state.service(task.service_id).is_some_and(|service| !state.set_of(service).is_empty());
+    wire::AssignmentChange { change: Some(Change::UpdateTask(Box::new(message))) }
 }
 
 fn removal_of(task: TaskId) -> wire::AssignmentChange {

@@ -280,6 +280,7 @@ fn new_task(node: NodeId, container: &ConnectedContainer) -> Task {
         spec_version: Version::default(),
         routes: vec![],
         listen_timeout: None,
+        may_be_unhealthy: false,
         start_period_min: std::time::Duration::ZERO,
         has_service_names: false,
         ignores_exposed_ports: false,

@@ -83,7 +83,7 @@ fn ineligible_tasks<'s>(state: &State, node: &Node, mut tasks: Vec<&'s Task>) ->
 
 /// Whether the node meets the constraints of the service, or of the task if the service is gone.
 fn meets_constraints(state: &State, task: &Task, node: &Node) -> bool {
-    let placement = match state.service(task.service_id) {
+    let spec = match state.service(task.service_id) {
         // The orchestrator moves tasks of global services itself. A rejection would count as a
         // failure.
         Some(service) if service.spec.mode.is_global() => return true,
@@ -92,13 +92,13 @@ fn meets_constraints(state: &State, task: &Task, node: &Node) -> bool {
         Some(service) if service.side(task) == Side::Stable => {
             let is_old = task.spec != service.spec.task;
             let working_spec = if is_old { service.fallback() } else { None };
-            &working_spec.unwrap_or(service.stable_spec()).task.placement
+            &working_spec.unwrap_or(service.stable_spec()).task
         }
         // The new tasks of a trial have the constraints of the current spec.
-        Some(service) => &service.spec.task.placement,
-        None => &task.spec.placement,
+        Some(service) => &service.spec.task,
+        None => &task.spec,
     };
-    all_match(&placement.constraints, node)
+    all_match(&spec.placement.constraints, node) || state.outlasts_promotion(task, spec, node)
 }
 
 fn rejection(task: &Task, now: Timestamp) -> Action {

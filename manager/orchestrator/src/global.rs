@@ -75,9 +75,16 @@ pub(crate) fn eligibility(context: &ServiceContext<'_>, node: &Node) -> Eligibil
 
 /// Stops the tasks of a slot whose node must not run one.
 pub(crate) fn stop(context: &ServiceContext<'_>, slot: &Slot<'_>, plan: &mut ServicePlan<'_>) {
-    let (staying, leaving): (Vec<_>, Vec<_>) =
+    let (staying, mut leaving): (Vec<_>, Vec<_>) =
         slot.live().partition(|task| context.outlasts_drain(task));
     plan.awaits_task |= !staying.is_empty();
+    // No update reaches this slot, so the task of a deployer only stays while it is up to date.
+    leaving.retain(|task| {
+        let spec = &context.service.spec.task;
+        let node = context.node_of(task).filter(|node| can_keep_tasks(node));
+        context.is_outdated(task)
+            || !node.is_some_and(|node| context.state.outlasts_promotion(task, spec, node))
+    });
     plan.add(leaving.into_iter().map(|task| context.cancel(slot, task)).collect());
 }
 

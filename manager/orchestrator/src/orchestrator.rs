@@ -327,7 +327,8 @@ impl Orchestrator {
         let ended = !before.is_terminal() && after.is_terminal();
         // A task is misplaced if the scheduler refuses the node that the rebalancer has selected.
         let is_rebalanced = self.rebalancing.contains(&new.service_id) || is_misplaced(new);
-        if ended || is_rebalanced || old.desired_state != new.desired_state {
+        let has_other_health = old.status.is_unhealthy() != new.status.is_unhealthy();
+        if ended || has_other_health || is_rebalanced || old.desired_state != new.desired_state {
             self.queue.mark_slot(new.service_id, key);
         } else if old.status.err != new.status.err {
             self.progressed_slots.insert((new.service_id, key));

@@ -21,7 +21,8 @@ pub fn task_progress(state: &State, service: &Service) -> Vec<TaskProgress> {
         id: task.id,
         slot: task.slot,
         node_id: task.node_id,
-        state: task.status.state,
+        // An unhealthy member counts like one that still waits for its first successful check.
+        state: if task.status.is_unhealthy() { TaskState::Starting } else { task.status.state },
         desired_state: task.desired_state,
         message: task.status.message.clone(),
         err: task.status.err.clone(),

@@ -102,7 +102,7 @@ enum Worth {
 fn worth_of(context: &ServiceContext<'_>, task: &Task) -> Worth {
     // If the current spec is proven or being restored, an outdated task has a failed one.
     let is_spec_trusted = context.is_rolling_back() || context.is_spec_proven();
-    if task.status.state != TaskState::Running {
+    if !task.is_healthy() {
         Worth::NotRunning
     } else if is_spec_trusted && context.is_outdated(task) {
         Worth::RunningFailedSpec

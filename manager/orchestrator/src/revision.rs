@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use types::constraint::{Constraint, all_match};
+use types::deployer::WORKERS_ONLY;
 use types::network::{NetworkAttachment, PublishMode, PublishedPort};
 use types::{Node, Service, Task, TaskSpec, TaskState, Version};
 
@@ -98,15 +99,20 @@ impl SpecComparison {
             Some(SpecDiff::Same) => self.has_other_ports(task),
             // A task that also meets the new placement settings can remain on its node.
             Some(SpecDiff::OtherPlacement) => {
-                self.has_other_ports(task) || !node().is_some_and(|node| self.fits(node))
+                self.has_other_ports(task) || !node().is_some_and(|node| self.fits(task, node))
             }
             Some(SpecDiff::Different) | None => true,
         }
     }
 
-    /// True if `node` meets the service's constraints.
-    fn fits(&self, node: &Node) -> bool {
-        all_match(&self.constraints, node)
+    /// True if `node` meets the service's constraints. If the task already had the constraint of
+    /// deployers, the enforcer decides whether a promotion of its node stops it.
+    fn fits(&self, task: &Task, node: &Node) -> bool {
+        self.constraints.iter().all(|constraint| {
+            all_match(std::slice::from_ref(constraint), node)
+                || (**constraint == *WORKERS_ONLY
+                    && task.spec.placement.constraints.contains(constraint))
+        })
     }
 }
 

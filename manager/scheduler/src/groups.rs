@@ -148,6 +148,14 @@ impl<'s> Groups<'s> {
         Some(position)
     }
 
+    /// The services that must run on the node of a task, including its own.
+    pub(crate) fn companions(&mut self, volumes: &Volumes<'s>, task: &Task) -> Vec<&'s Service> {
+        match self.find(volumes, task, Bond::Volumes) {
+            Some(position) => self.known[position].0.members.clone(),
+            None => self.state.service(task.service_id).map(AsRef::as_ref).into_iter().collect(),
+        }
+    }
+
     pub(crate) fn demand(
         &mut self,
         volumes: &Volumes<'s>,

@@ -25,6 +25,7 @@ pub mod restore_tests;
 mod returns;
 mod rollback;
 mod scheduler;
+mod sets;
 mod sources;
 mod spread;
 mod stops;
@@ -44,6 +45,7 @@ pub use moves::{
 pub use rebalance::{Rebalancer, expected_moves, rebalancing_obstacle};
 pub use rollback::rollback_obstacle;
 pub use scheduler::Scheduler;
+pub use sets::{SetSpread, expected_spread};
 pub use sources::{NoNode, nodes_of_sources};
 pub use stops::{Stops, awaits_migration};
 pub use successors::Successors;

@@ -17,6 +17,7 @@ use crate::memory::Memory;
 use crate::order::Orders;
 use crate::queue::{Batch, BatchKey};
 use crate::returns::returns_to_full_node;
+use crate::sets::Occupancy;
 use crate::spread::{SelectionInputs, Spread};
 use crate::waiting;
 
@@ -280,7 +281,20 @@ impl<'a> Pass<'a> {
         let is_bound = task.spec.rules().keeps_sharers_together()
             && self.groups.find(&self.volumes, task, Bond::Volumes).is_some();
         let mut selected: Option<BTreeSet<NodeId>> = None;
+        let occupancy = self.occupancy(task);
         for bond in [Bond::Volumes, Bond::Stack] {
+            if let (Bond::Stack, Some(occupancy)) = (bond, &occupancy) {
+                let all = || self.state.nodes().map(|node| node.id).collect();
+                let mut nodes = selected.unwrap_or_else(all);
+                // A node that keeps rejecting the member is worse than one with another member.
+                nodes.retain(|id| {
+                    self.is_suitable(*id, requirements)
+                        && (is_bound
+                            || self.failures.penalty(*id, task.service_id, task.spec_version) == 0)
+                });
+                occupancy.keep_emptiest(&mut nodes);
+                return Ok((!nodes.is_empty()).then_some(nodes));
+            }
             let preferences = match self.groups.demand(&self.volumes, self.loads, task, bond) {
                 Demand::Wait(awaited) => return Err(Box::new(awaited)),
                 Demand::Prefer(preferences) => preferences,
@@ -300,6 +314,23 @@ impl<'a> Pass<'a> {
             }
         }
         Ok(selected)
+    }
+
+    /// Where the members are, if the task or a service of its group belongs to a set. The slots of a
+    /// service whose set has no other service are spread like all replicas.
+    fn occupancy(&mut self, task: &Task) -> Option<Occupancy> {
+        if !task.spec.rules().spreads_sets() {
+            return None;
+        }
+        let group = self.groups.companions(&self.volumes, task);
+        if matches!(group[..], [only] if self.state.set_of(only).len() <= 1) {
+            return None;
+        }
+        let planned = |service| {
+            let own = self.assignments.iter().filter(|(_, task)| task.service_id == service);
+            own.map(|(node, _)| *node).collect()
+        };
+        Occupancy::around(self.state, &self.volumes, &group, planned)
     }
 
     /// Assigns as many tasks of a batch as fit and as the budget allows. If one does not fit,

@@ -14,6 +14,7 @@ use volumes::{Bond, Group, Placement, Volumes, runs_on_one_node, written_binds};
 use crate::filter::{Requirements, is_ready, trusted_keys};
 use crate::groups::Survey;
 use crate::load::Loads;
+use crate::sets::Occupancy;
 
 /// The reason why the services of a source have no common node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,7 +34,7 @@ pub fn nodes_of_sources(
     requested: &BTreeMap<String, NodeId>,
 ) -> BTreeMap<String, Result<NodeId, NoNode>> {
     let services = state.services_of_stack(stack).map(|service| &**service);
-    let members: Vec<&Service> = services
+    let mut members: Vec<&Service> = services
         .filter(|service| service.spec.task.rules().sends_paths())
         .filter(|service| runs_on_one_node(&service.spec))
         .collect();
@@ -55,6 +56,7 @@ pub fn nodes_of_sources(
         of_stack: vec![],
         selected: HashMap::new(),
     };
+    state.remove_spread_sets(&mut members);
     selection.of_stack = selection.preferences(members, Bond::Stack);
     let record = state.stack_by_name(stack);
     let nodes = users.into_iter().map(|(source, services)| {
@@ -112,12 +114,19 @@ impl<'s> Selection<'s> {
         preferences.push(ready.map(|node| node.id).collect());
         preferences.push(usable.map(|node| node.id).collect());
         preferences.push(wish.into_iter().collect());
-        preferences.extend(self.of_stack.iter().cloned());
-        preferences.push(self.selected.values().copied().collect());
+        let planned = |service| self.selected.get(&service).copied().into_iter().collect();
+        let occupancy = Occupancy::around(self.state, &self.volumes, &members, planned);
+        if occupancy.is_none() {
+            preferences.extend(self.of_stack.iter().cloned());
+            preferences.push(self.selected.values().copied().collect());
+        }
         for preferred in preferences {
             if !nodes.is_disjoint(&preferred) {
                 nodes.retain(|id| preferred.contains(id));
             }
+        }
+        if let Some(occupancy) = occupancy {
+            occupancy.keep_emptiest(&mut nodes);
         }
         let best = nodes.into_iter().min_by_key(|id| (self.loads.active_tasks(*id), *id));
         let node = best.ok_or_else(|| common.map_or(NoNode::Constraints, NoNode::Data))?;

@@ -107,7 +107,7 @@ impl<'s> Stops<'s> {
         let is_present =
             matches!(status.state, NodeState::Ready | NodeState::Unknown) && !status.is_unreachable;
         // The error of a running task says that its latest health check has failed.
-        let runs = task.status.state == TaskState::Running
+        let runs = task.is_healthy()
             && task.status.err.is_empty()
             && task.is_runnable()
             && !self.decided.contains(&task.id)

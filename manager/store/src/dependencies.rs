@@ -91,8 +91,9 @@ impl State {
             }
             let (is_met, goal) = match dependency.condition {
                 DependencyCondition::Started => (self.is_up(needed, has_started), "to start"),
-                // A task only becomes RUNNING after its health check has succeeded.
-                DependencyCondition::Healthy => (self.is_up(needed, is_running), "to be healthy"),
+                DependencyCondition::Healthy => {
+                    (self.is_up(needed, Task::is_healthy), "to be healthy")
+                }
                 DependencyCondition::Completed => (self.has_completed(needed), "to complete"),
             };
             (!is_met).then(|| format!("waiting for {name} {goal}"))
@@ -117,7 +118,8 @@ impl State {
             let ends = [TaskState::Complete, TaskState::Failed, TaskState::Rejected];
             // The result outlasts the failed tasks, which a short history does not keep.
             service.rollout().outcome == Outcome::Failed
-                || tasks().any(|task| ends.contains(&task.status.state))
+                || tasks()
+                    .any(|task| ends.contains(&task.status.state) || task.status.is_unhealthy())
         };
         lacks_node || has_failed || is_halted(service)
     }
@@ -304,11 +306,8 @@ fn is_current(service: &Service, task: &Task) -> bool {
 fn has_started(task: &Task) -> bool {
     let container = task.status.container_status.as_ref();
     let has_process = container.is_some_and(|container| container.pid != 0);
-    is_running(task) || (task.status.state == TaskState::Starting && has_process)
-}
-
-fn is_running(task: &Task) -> bool {
     task.status.state == TaskState::Running
+        || (task.status.state == TaskState::Starting && has_process)
 }
 
 #[cfg(test)]

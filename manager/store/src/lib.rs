@@ -14,6 +14,7 @@ pub mod codec;
 mod conflict;
 mod cores;
 mod dependencies;
+mod deployers;
 mod earlier;
 mod exposure;
 mod history;

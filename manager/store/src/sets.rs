@@ -1,116 +1,45 @@
-//! Sets: the servers of a program that replicates itself, such as etcd or Galera.
-//!
-//! A *set* is three or more slots of a stack with one image and one program, each with a volume of
-//! its own. These *members* can be services with one replica each, or the replicas of one service.
-//! Sets follow from the specs alone, and no rule knows a particular program:
-//!
-//! ```text
-//! etcd1, etcd2, etcd3   image db, command `etcd --name …`, a volume each   a set
-//! pg1, pg2, pg3         image db, no command, a volume each                another set
-//! proxy                 image db, command `haproxy`                        in no set
-//! ```
+//! The [sets](types::stack::sets) among the stored services.
 
-use types::container_spec::{ContainerSpec, Mount, MountKind};
-use types::service::ServiceMode;
-use types::stack::STACK_LABEL;
-use types::volume_layout::is_data_path;
-use types::{Service, ServiceSpec};
+use std::collections::BTreeSet;
+
+use types::Service;
+use types::stack::{STACK_LABEL, sets};
 
 use crate::State;
 
-/// Two servers have no majority without each other, so no order of stops helps them.
-const MEMBERS_MIN: u64 = 3;
-
 impl State {
     /// The services whose slots form a set with those of `service`, including itself, ordered by
-    /// name. It is empty if the service is in no set.
+    /// name. It is empty if the service is in no set. A migration ends, and so is in none.
     pub fn set_of<'s>(&'s self, service: &Service) -> Vec<&'s Service> {
-        let stack = service.spec.labels.get(STACK_LABEL);
-        let Some(stack) = stack.filter(|_| data_mounts(&service.spec).next().is_some()) else {
-            return vec![];
-        };
-        let services = self.services_of_stack(stack).map(|other| &**other);
-        let alike = Vec::from_iter(
-            services
-                .filter(|other| slots(other) > 0 && is_same_program(&other.spec, &service.spec)),
-        );
-        let mut set = alike.clone();
-        set.retain(|member| has_own_volume(member, &alike));
-        let count = set.iter().map(|member| slots(member)).fold(0, u64::saturating_add);
-        if count < MEMBERS_MIN || set.iter().all(|member| member.id != service.id) {
-            return vec![];
-        }
-        set.sort_unstable_by_key(|member| &member.spec.name);
-        set
+        let Some(stack) = service.spec.labels.get(STACK_LABEL) else { return vec![] };
+        let servers = self.services_of_stack(stack).filter(|other| !other.is_migration());
+        let set = sets::set_of(&service.spec, servers.map(|other| &other.spec));
+        set.into_iter().filter_map(|spec| Some(&**self.service_by_name(&spec.name)?)).collect()
     }
-}
 
-/// The number of slots that can be members. Jobs and migrations end, and global services are agents
-/// of their nodes.
-fn slots(service: &Service) -> u64 {
-    match service.spec.mode {
-        ServiceMode::Replicated { replicas } if !service.is_migration() => replicas,
-        _ => 0,
+    /// Like [`Self::set_of`], but empty unless the rules of the service spread its set.
+    pub fn spread_set_of<'s>(&'s self, service: &Service) -> Vec<&'s Service> {
+        if service.spec.task.rules().spreads_sets() { self.set_of(service) } else { vec![] }
     }
-}
 
-/// Tags do not count, because members keep their set while they are upgraded one by one. Services
-/// that build the same files get different names for the same image.
-fn is_same_program(left: &ServiceSpec, right: &ServiceSpec) -> bool {
-    let [left, right] = [left, right].map(|spec| &spec.task.container);
-    let references = [left, right].map(|container| container.image.reference());
-    let is_same_image = match references {
-        [Some(one), Some(other)] => {
-            one.is_same_repository(other)
-                || (one.digest().is_some() && one.digest() == other.digest())
-        }
-        _ => left.image == right.image,
-    };
-    is_same_image && program(left) == program(right)
-}
-
-/// The file name of the program; `None` for that of the image, which may get options.
-fn program(container: &ContainerSpec) -> Option<&str> {
-    let first = container.command.first().or(container.args.first())?;
-    first.rsplit('/').next().filter(|_| !first.starts_with('-'))
-}
-
-/// The writable mounts whose data outlasts a task.
-fn data_mounts(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
-    spec.task.container.mounts.iter().filter(|mount| {
-        let source = &mount.source;
-        let is_lasting = if mount.kind == MountKind::Volume {
-            !source.is_empty() && !source.contains(".Task.ID") && !source.contains(".Task.Name")
-        } else {
-            mount.kind == MountKind::Bind && is_data_path(source)
-        };
-        is_lasting && !mount.read_only
-    })
-}
-
-/// Whether each slot of a service writes data that neither its other slots nor the services in
-/// `alike` write. The same name means different data on different nodes.
-fn has_own_volume(service: &Service, alike: &[&Service]) -> bool {
-    let placement = &service.spec.task.placement;
-    data_mounts(&service.spec).any(|mount| {
-        let is_per_node = mount.volume.driver_config.binds_to_node() == Some(true);
-        let is_shared_with = |other: &&Service| {
-            other.id != service.id
-                && data_mounts(&other.spec).any(|theirs| theirs.source == mount.source)
-                && !mount.source.contains(".Service.")
-                && (!is_per_node || other.spec.task.placement.constraints == placement.constraints)
-        };
-        let differs_by_slot = slots(service) == 1
-            || mount.source.contains(".Task.Slot")
-            || (is_per_node && placement.max_replicas == 1);
-        differs_by_slot && !alike.iter().any(is_shared_with)
-    })
+    /// Removes the services whose set is spread from a list. Each set is only derived once.
+    pub fn remove_spread_sets(&self, services: &mut Vec<&Service>) {
+        let mut members = BTreeSet::new();
+        services.retain(|service| {
+            if !members.contains(&service.id) {
+                members.extend(self.spread_set_of(service).iter().map(|member| member.id));
+            }
+            !members.contains(&service.id)
+        });
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
+    use types::container_spec::{Mount, MountKind};
+    use types::service::ServiceMode;
     use types::{ServiceId, Timestamp, Version};
 
     use super::*;

@@ -24,7 +24,7 @@ pub enum Bond {
     /// Something local, for whose node the members wait.
     Volumes,
     /// A stack whose services prefer one node: it has Compose's rules, or a service looks for the
-    /// other containers through `docker.sock`.
+    /// other containers through `docker.sock`. The sets that are spread do not belong to it.
     Stack,
 }
 
@@ -84,7 +84,10 @@ impl<'s> Volumes<'s> {
                 }
                 let stack = self.state.services_of_stack(service.spec.labels.get(STACK_LABEL)?);
                 let singles = stack.filter(|member| runs_on_one_node(&member.spec));
-                Group { members: singles.map(AsRef::as_ref).collect(), volumes: BTreeSet::new() }
+                let mut members: Vec<&Service> = singles.map(AsRef::as_ref).collect();
+                self.state.remove_spread_sets(&mut members);
+                members.iter().find(|member| member.id == service.id)?;
+                Group { members, volumes: BTreeSet::new() }
             }
         };
         (group.members.len() > 1 || !is_single(&service.spec)).then_some(group)

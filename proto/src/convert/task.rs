@@ -27,9 +27,10 @@ messages! {
         id, meta, service_id, service_name, slot, node_id, spec, spec_version, status,
         desired_state, attachments, host_ports, service_labels, job_iteration, routes, listen_timeout,
         start_period_min, has_service_names, ignores_exposed_ports, quick_failures, is_stand_in,
+        may_be_unhealthy,
     }
     default ContainerStatus = objects::ContainerStatus {
-        container_id, pid, exit_code, oom_killed, ports, regular_check_after,
+        container_id, pid, exit_code, oom_killed, ports, regular_check_after, is_unhealthy,
     }
     required TaskSpec = objects::TaskSpec {
         container, restart_policy, placement, networks, force_update, log_driver, compose,
@@ -72,4 +73,5 @@ without_spec! {
     id, meta, service_id, service_name, slot, node_id, spec_version, status, desired_state,
     attachments, host_ports, service_labels, job_iteration, routes, listen_timeout,
     start_period_min, has_service_names, ignores_exposed_ports, quick_failures, is_stand_in,
+    may_be_unhealthy,
 }

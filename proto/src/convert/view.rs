@@ -40,6 +40,9 @@ pub struct ServiceView {
     pub job: Option<control::JobView>,
     /// The number of stored tasks that have crashed within the last hour.
     pub crashes: u64,
+    /// Present if a deployer's task is on a manager or needs one, where it cannot start: the name of
+    /// the client that lacks the grant, or empty if there is none.
+    pub needs_managers: Option<String>,
 }
 
 impl TryFrom<control::ServiceView> for ServiceView {
@@ -53,6 +56,7 @@ impl TryFrom<control::ServiceView> for ServiceView {
             completed_tasks: view.completed_tasks,
             job: view.job,
             crashes: view.crashes,
+            needs_managers: view.needs_managers,
         })
     }
 }

@@ -290,6 +290,7 @@ fn task_roundtrips() {
             slot: 4,
             routes: service_spec().routes(),
             listen_timeout: Some(Duration::from_secs(7)),
+            may_be_unhealthy: true,
             start_period_min: Duration::from_secs(8),
             has_service_names: true,
             ignores_exposed_ports: true,
@@ -310,6 +311,7 @@ fn task_roundtrips() {
                     pid: 2,
                     exit_code: Some(0),
                     oom_killed: true,
+                    is_unhealthy: true,
                     regular_check_after: Duration::from_secs(9),
                     ports: vec![PublishedPort {
                         target_port: 80,

@@ -91,6 +91,7 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         in_raft_log(control::CREATE_CLIENT, LOCAL),
         in_raft_log(control::RENEW_CLIENT, LOCAL),
         unrecorded(control::LIST_CLIENTS, READ),
+        in_raft_log(control::UPDATE_CLIENT, WRITE),
         in_raft_log(control::REMOVE_CLIENT, WRITE),
         unrecorded(control::LIST_NODES, READ_STACK),
         unrecorded(control::GET_NODE, READ),

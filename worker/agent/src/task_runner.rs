@@ -90,8 +90,9 @@ impl TaskRunner {
             trace,
         };
         runner.stop_if_unassigned();
-        if runner.task.status.state == TaskState::Running {
+        if runner.task.is_healthy() {
             // A problem from before a restart is cleared. The controller repeats it if it remains.
+            // An unhealthy task keeps its problem until it passes a check.
             runner.report_problem(String::new());
         }
         runner
@@ -208,7 +209,10 @@ impl TaskRunner {
     /// Reports a problem without a change of state. An empty `err` reports that the last problem is
     /// solved.
     fn report_problem(&mut self, err: String) {
-        if self.task.status.err != err {
+        let is_unhealthy = self.controller.status().map(|container| container.is_unhealthy);
+        let has_other_health =
+            is_unhealthy.is_some_and(|now| now != self.task.status.is_unhealthy());
+        if self.task.status.err != err || has_other_health {
             if err.is_empty() {
                 tracing::info!(task = %self.task.id, "problem of task is solved");
             } else {
@@ -217,6 +221,9 @@ impl TaskRunner {
             }
             let status = self.task.status.clone();
             self.report(status.state, status.message, err);
+            if has_other_health {
+                self.save();
+            }
         }
     }
 

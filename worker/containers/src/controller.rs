@@ -7,7 +7,7 @@
 //! ```text
 //! prepare    downloads images, acquires the resources, creates and connects the container
 //! start      executes the program, and waits until the container is healthy or listens
-//! wait       returns at the exit; stops the container of a service if it becomes unhealthy
+//! wait       returns at the exit; stops an unhealthy task, unless it is the member of a set
 //! shutdown   sends the stop signal, and kills the container after the grace period
 //! terminate  kills the container at once, instead of `shutdown`
 //! remove     removes the container, and releases its resources
@@ -118,12 +118,12 @@ impl ContainerController {
             shared,
             resources,
             id: task.id,
+            problem: Problem::new(task.status.is_unhealthy()),
             task: watch::Sender::new(task),
             local,
             creation: tokio::sync::Mutex::default(),
             stopping: CancellationToken::new(),
             observed: Mutex::default(),
-            problem: Problem::default(),
         });
         // Lets a later task with the same volumes wait until this one has stopped.
         inner.shared.volume_tasks.add(&inner.task);
@@ -282,6 +282,7 @@ impl Controller for ContainerController {
             exit_code: exit.map(|exit| exit.code),
             oom_killed: exit.is_some_and(|exit| exit.oom_killed),
             ports: self.inner.ports(&observed),
+            is_unhealthy: exit.is_none() && self.inner.problem.is_unhealthy(),
             regular_check_after: observed.regular_check_after.unwrap_or_else(|| {
                 let reported = self.inner.task().status.container_status.clone();
                 reported.map_or(Duration::ZERO, |container| container.regular_check_after)
@@ -335,9 +336,15 @@ impl Inner {
             }
             let task = inner.task();
             let check = task.spec.container.healthcheck.as_ref();
+            // A member may need long to catch up with its peers, also in an update.
+            let start_period_min = if task.may_be_unhealthy {
+                task.spec.rules().start_period_min()
+            } else {
+                task.start_period_min
+            };
             Readiness {
                 probe: Probe::new(check, &config)
-                    .map(|probe| probe.with_start_period_min(task.start_period_min)),
+                    .map(|probe| probe.with_start_period_min(start_period_min)),
                 ports: Ports::new(&task, &inner.shared.networks.endpoints(), &config.exposed_ports),
             }
         })
@@ -369,7 +376,8 @@ impl Inner {
     }
 
     fn check_target<'a>(&'a self, container: &'a Container) -> CheckTarget<'a> {
-        CheckTarget { container, log: &self.health, problem: &self.problem }
+        let may_be_unhealthy = self.task().may_be_unhealthy;
+        CheckTarget { container, log: &self.health, problem: &self.problem, may_be_unhealthy }
     }
 
     fn task(&self) -> Arc<Task> {

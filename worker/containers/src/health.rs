@@ -34,6 +34,8 @@ pub(crate) struct CheckTarget<'a> {
     pub(crate) log: &'a HealthLog,
     /// Shows a failing check to users, next to the state of the task.
     pub(crate) problem: &'a Problem,
+    /// Whether the checks continue after the container has become unhealthy.
+    pub(crate) may_be_unhealthy: bool,
 }
 
 /// The settings of a health check with defaults applied. It runs the individual checks.
@@ -115,7 +117,7 @@ impl Probe {
         rules.probes_once_listening() && !self.has_start_interval
     }
 
-    /// Waits until the container is healthy. Returns the reason if it becomes unhealthy. The end of
+    /// Waits until the container is healthy. Returns the reason if it must stop. The end of
     /// `early_start` begins the [`EarlyChecks`]. If one of them has passed, the result is the time
     /// until the first regular check, and otherwise zero.
     pub(crate) async fn until_healthy(
@@ -135,13 +137,13 @@ impl Probe {
             }
             match self.check(&mut history, target).await {
                 Verdict::Healthy => return Ok(Duration::ZERO),
-                Verdict::Unhealthy(why) => return Err(why),
-                Verdict::Unchanged => {}
+                Verdict::Unhealthy(why) if !target.may_be_unhealthy => return Err(why),
+                Verdict::Unhealthy(_) | Verdict::Unchanged => {}
             }
         }
     }
 
-    /// Waits until a healthy container becomes unhealthy, and returns the reason.
+    /// Waits until a healthy container becomes unhealthy and must stop, and returns the reason.
     ///
     /// `watched_for` is the result of [`Self::until_healthy`]. An update watches the task for that
     /// time, so the first check comes a little sooner, and its failure still reaches the update.
@@ -151,11 +153,15 @@ impl Probe {
         watched_for: Duration,
     ) -> String {
         let mut history = CheckHistory { was_healthy: true, ..CheckHistory::start_now() };
-        target.log.mark_healthy();
+        if !target.problem.is_unhealthy() {
+            target.log.mark_healthy();
+        }
         let mut delay = self.next_delay(&history).saturating_sub(watched_for / 5);
         loop {
             sleep(delay).await;
-            if let Verdict::Unhealthy(why) = self.check(&mut history, target).await {
+            if let Verdict::Unhealthy(why) = self.check(&mut history, target).await
+                && !target.may_be_unhealthy
+            {
                 return why;
             }
             delay = self.next_delay(&history);
@@ -195,11 +201,20 @@ impl Probe {
         history: &mut CheckHistory,
         target: CheckTarget<'_>,
     ) -> Verdict {
-        match &result {
-            CheckResult::Passed => target.problem.clear(),
-            CheckResult::Failed(why) => target.problem.set(format!("health check failed: {why}")),
-        }
+        let problem = match &result {
+            CheckResult::Passed => None,
+            CheckResult::Failed(why) => Some(format!("health check failed: {why}")),
+        };
         let verdict = history.add(self, history.started.elapsed(), result);
+        if let Some(text) = problem {
+            if target.may_be_unhealthy && matches!(verdict, Verdict::Unhealthy(_)) {
+                target.problem.set_unhealthy(true, text.clone());
+            }
+            target.problem.set(text);
+        } else {
+            target.problem.set_unhealthy(false, String::new());
+            target.problem.clear();
+        }
         let new_status = match &verdict {
             Verdict::Healthy => Some(HealthStatus::Healthy),
             Verdict::Unhealthy(_) => Some(HealthStatus::Unhealthy),

@@ -1,5 +1,6 @@
 //! The problem of a starting or running container, which users see next to the state of its task.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -15,9 +16,28 @@ const CHANGE_PAUSE: Duration = Duration::from_secs(10);
 pub(crate) struct Problem {
     text: watch::Sender<String>,
     changed_at: Mutex<Option<Instant>>,
+    is_unhealthy: AtomicBool,
 }
 
 impl Problem {
+    /// Continues with what an earlier daemon has found.
+    pub(crate) fn new(is_unhealthy: bool) -> Self {
+        Self { is_unhealthy: is_unhealthy.into(), ..Self::default() }
+    }
+
+    /// Whether the container is unhealthy, and keeps running.
+    pub(crate) fn is_unhealthy(&self) -> bool {
+        self.is_unhealthy.load(Ordering::Relaxed)
+    }
+
+    /// Notes a change of the health, with the problem that follows from it. It decides about the
+    /// traffic, so subscribers learn of it without a pause.
+    pub(crate) fn set_unhealthy(&self, is_unhealthy: bool, text: String) {
+        if self.is_unhealthy.swap(is_unhealthy, Ordering::Relaxed) != is_unhealthy {
+            self.text.send_replace(text);
+        }
+    }
+
     pub(crate) fn subscribe(&self) -> watch::Receiver<String> {
         self.text.subscribe()
     }

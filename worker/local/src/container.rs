@@ -283,6 +283,7 @@ impl LocalContainer {
             spec_version: types::Version::default(),
             routes: vec![],
             listen_timeout: None,
+            may_be_unhealthy: false,
             start_period_min: Duration::ZERO,
             has_service_names: false,
             ignores_exposed_ports: false,

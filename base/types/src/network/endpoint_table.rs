@@ -59,11 +59,11 @@ pub struct TaskEndpoint {
     pub may_have_rival: bool,
 }
 
-/// The clients that reach a task through the virtual IP of its service before the task is healthy.
+/// The clients that reach a task through the virtual IP of its service while it is not healthy.
 /// Routes and published ports never do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum EarlyClients {
-    /// The task has finished its start, or is about to stop.
+    /// The task is healthy, or is about to stop.
     #[default]
     None,
     /// The task itself, whose health check may call the name of the service.

@@ -6,6 +6,7 @@
 //! | the directory `../media` | `shop.up1.media` |
 //! | the directory `~/photos` | `shop.home.photos` |
 //! | the file `./nginx.conf` | `shop.files`, with the subpath `dir/nginx.conf` |
+//! | the same file, for the member `db1` of a set | `shop.dir.for--db1.files` |
 //! | `/var/lib/mysql` of the service `db`, without a name | `shop.own.db.mysql--HASH.SLOT` |
 //!
 //! Declared volumes start with `shop_`, so they cannot have these names. The names lead to users'
@@ -20,6 +21,9 @@ pub const FROM_IMAGE_LABEL: &str = "swarm.from-image";
 
 /// Start of the container labels that have the digest of the files in the volume after it.
 pub const FILES_LABEL_PREFIX: &str = "swarm.files.";
+
+/// The start of the name of a [`member_volume`], after the stack.
+const MEMBER_PREFIX: &str = "dir.for--";
 
 /// A longer name of a directory's volume is shortened, which leaves room for the suffix of a copy.
 const NAME_BYTES_MAX: usize = 200;
@@ -94,11 +98,7 @@ impl ProjectPath {
     pub fn volume(&self, stack: &str) -> String {
         let start = [stack.to_owned(), self.base.word()].into_iter();
         let words: Vec<_> = start.chain(self.parts.iter().map(|part| word(part))).collect();
-        let name = words.join(".");
-        if name.len() <= NAME_BYTES_MAX {
-            return name;
-        }
-        format!("{}--{}", &name[..name.floor_char_boundary(NAME_BYTES_MAX)], hash(&name))
+        shortened(words.join("."))
     }
 
     /// The path of this file in the [`files_volume`].
@@ -126,6 +126,29 @@ impl fmt::Display for ProjectPath {
 #[must_use]
 pub fn files_volume(stack: &str) -> String {
     format!("{stack}.files")
+}
+
+/// The volume in which a member of a set has its own copy of the settings in `volume`, so that they
+/// do not tie it to the node of the others. `service` is the full name, such as `shop_db1`. Earlier
+/// releases take it for the volume of a directory, but no path has this name.
+#[must_use]
+pub fn member_volume(stack: &str, service: &str, volume: &str) -> String {
+    let service = word(service.strip_prefix(&format!("{stack}_")).unwrap_or(service));
+    let rest = volume.split_once('.').map_or(volume, |(_, rest)| rest);
+    shortened(format!("{stack}.{MEMBER_PREFIX}{service}.{rest}"))
+}
+
+/// Whether a name is that of a [`member_volume`].
+#[must_use]
+pub fn is_member_volume(volume: &str) -> bool {
+    volume.split_once('.').is_some_and(|(_, rest)| rest.starts_with(MEMBER_PREFIX))
+}
+
+fn shortened(name: String) -> String {
+    if name.len() <= NAME_BYTES_MAX {
+        return name;
+    }
+    format!("{}--{}", &name[..name.floor_char_boundary(NAME_BYTES_MAX)], hash(&name))
 }
 
 /// The source for a volume that has no name. `service` is the full name, such as `shop_db`.

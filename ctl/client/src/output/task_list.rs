@@ -126,6 +126,9 @@ impl TaskListOptions {
         // The age is empty if the time is not set.
         let mut state =
             format!("{} {age}", capital(task.status.state.as_str())).trim_end().to_owned();
+        if task.status.is_unhealthy() {
+            state += " (unhealthy)";
+        }
         state += nodes.stale_state_remark(task);
         // On a terminal, the name shows the side of a trial.
         state.extend(trial_remark(task, trials).filter(|_| !is_for_people));

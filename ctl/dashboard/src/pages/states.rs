@@ -16,6 +16,9 @@ pub(super) fn task(swarm: &Snapshot, task: &Task) -> (Tone, String) {
     if task.status.state == TaskState::Running && task.desired_state >= TaskState::Shutdown {
         return (Tone::Quiet, "stopping".to_owned());
     }
+    if task.status.is_unhealthy() {
+        return (Tone::Bad, "unhealthy".to_owned());
+    }
     if swarm.restarting.contains(&task.id) {
         return (Tone::Warning, "restarting".to_owned());
     }

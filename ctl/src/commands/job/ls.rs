@@ -137,6 +137,7 @@ mod tests {
             completed_tasks: 2,
             job: Some(job),
             crashes: 0,
+            needs_managers: None,
         }
     }
 

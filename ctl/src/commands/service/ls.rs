@@ -162,6 +162,7 @@ mod tests {
             completed_tasks,
             job: None,
             crashes: 0,
+            needs_managers: None,
         }
     }
 

@@ -11,7 +11,7 @@
 use store::State;
 use types::blocked::BLOCKED_LABEL;
 use types::container_spec::{Mount, MountKind};
-use types::deployer::{CONFINED_LABEL, Confinement};
+use types::deployer::{CONFINED_LABEL, Confinement, MANAGERS, WORKERS_ONLY};
 use types::risk::{Risk, RiskKind};
 use types::stack::STACK_LABEL;
 use types::volume::can_name;
@@ -20,7 +20,6 @@ use volumes::{Volumes, named_volumes};
 
 /// The limit of each container for which a deployer sets none.
 pub(super) const MEMORY_BYTES_DEFAULT: u64 = 512 << 20;
-pub(super) const WORKERS_ONLY: &str = "node.role==worker";
 
 /// Adds a memory limit, keeps the tasks off the managers, and marks the volumes.
 pub(super) fn add(deployer: &Confinement, stack: &str, task: &mut TaskSpec) {
@@ -102,12 +101,7 @@ pub(super) fn placement_problem(
     if !lacks_constraint(deployer, &stored.spec.task) {
         return None;
     }
-    let on_manager = Volumes::new(state).views_of(stored).into_iter().find_map(|view| {
-        let node = state.node(view.node?).filter(|node| node.role == NodeRole::Manager)?;
-        let is_needed = named_volumes(task).any(|mount| can_name(&mount.source, &view.name));
-        (is_needed && !view.is_shared).then(|| (view.name, node.hostname()))
-    });
-    if let Some((volume, node)) = on_manager {
+    if let Some((volume, node)) = volume_on_manager(state, stored, task) {
         return Some(format!(
             "a deployer's tasks run on workers, but volume {volume} is on manager {node}: an \
              operator can run `swarmctl volume move {volume} --to WORKER`, or the grant managers \
@@ -123,6 +117,19 @@ pub(super) fn placement_problem(
         "a deployer's tasks run on workers, but no active worker suits this service: the grant \
          managers would allow it"
             .to_owned()
+    })
+}
+
+/// A local volume that `task` needs and that is on a manager, with the name of that node.
+pub(super) fn volume_on_manager(
+    state: &State,
+    stored: &Service,
+    task: &TaskSpec,
+) -> Option<(String, String)> {
+    Volumes::new(state).views_of(stored).into_iter().find_map(|view| {
+        let node = state.node(view.node?).filter(|node| node.role == NodeRole::Manager)?;
+        let is_needed = named_volumes(task).any(|mount| can_name(&mount.source, &view.name));
+        (is_needed && !view.is_shared).then(|| (view.name, node.hostname()))
     })
 }
 
@@ -154,7 +161,7 @@ pub(crate) fn restart_warning(stored: &Service) -> Option<String> {
 }
 
 fn lacks_constraint(deployer: &Confinement, task: &TaskSpec) -> bool {
-    !deployer.has("managers") && !task.placement.constraints.contains(&WORKERS_ONLY.into())
+    !deployer.has(MANAGERS) && !task.placement.constraints.contains(&WORKERS_ONLY.into())
 }
 
 fn volume_mounts(task: &mut TaskSpec) -> impl Iterator<Item = &mut Mount> {

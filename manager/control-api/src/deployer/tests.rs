@@ -16,7 +16,7 @@ use types::secret::ContentSpec;
 use types::stack::{ComposeOptions, StackContent};
 use types::{ChangePlan, ContainerSpec, NetworkSpec, SecretBytes, TaskSpec, TaskState};
 
-use super::additions::{MEMORY_BYTES_DEFAULT, WORKERS_ONLY};
+use super::additions::MEMORY_BYTES_DEFAULT;
 use super::*;
 use crate::testing::{Fixture, node_id, service_named};
 use crate::{DeployStack, ResolveImages};
@@ -139,7 +139,7 @@ async fn deployments_get_limits_and_stay_the_same_when_repeated() {
     deploy(&api, spec.clone()).await.unwrap();
     let stored = api.get_service("shop_web").unwrap().service.spec.task.clone();
     assert_eq!(stored.resources.limits.memory_bytes, MEMORY_BYTES_DEFAULT);
-    assert_eq!(stored.placement.constraints, [WORKERS_ONLY]);
+    assert_eq!(stored.placement.constraints, [types::deployer::WORKERS_ONLY]);
     assert_eq!(stored.container.mounts[0].volume.labels.len(), 2);
     let alias_counts: Vec<_> =
         stored.networks.iter().map(|network| network.aliases.len()).collect();

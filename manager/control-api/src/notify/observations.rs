@@ -56,6 +56,7 @@ impl ControlApi {
                     overdue_since: job.overdue_since.map(|time| time.0),
                 }),
                 crashes: view.crashes,
+                needs_managers: view.needs_managers.clone(),
             }
         });
         let services: Vec<_> = views.collect();

@@ -12,7 +12,7 @@ use types::deployment::{Outcome, Rollout, Stage, Working};
 use types::feature_level::required_level;
 use types::service::ServiceMode::Replicated;
 use types::service::labels::{AUTOSCALE, BACKUP};
-use types::{Service, ServiceId, ServiceSpec, Task, TaskState, Timestamp, Version};
+use types::{Service, ServiceId, ServiceSpec, Task, Timestamp, Version};
 
 use super::{ServiceChanged, dependencies, settings};
 use crate::{ControlApi, Error, ImageOptions, history, key, migration, validate};
@@ -297,7 +297,7 @@ fn with_proven_spec_marked(
         state.tasks_of_service(stored.id).any(|task| {
             let has_run_long_enough =
                 task.status.applied_at.unless_ahead(now).plus(duration) <= now;
-            task.status.state == TaskState::Running && runs_spec(task) && has_run_long_enough
+            task.is_healthy() && runs_spec(task) && has_run_long_enough
         })
     };
     let mut service = stored.clone();

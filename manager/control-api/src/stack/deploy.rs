@@ -45,6 +45,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, inputs: &Inputs) -> Result<(), Error> 
     }
     rules::check_conversions(draft);
     sources::plan(draft, &inputs.volume_nodes);
+    super::sets::describe_new(draft);
     sequence::queue(draft);
     draft.sort_changes(&inputs.positions);
     Ok(())

@@ -42,6 +42,8 @@ pub(super) struct Changes {
     /// Warnings about valid but unusual settings.
     pub(super) warnings: Vec<String>,
     pub(super) risks: Vec<Risk>,
+    /// See [`ChangePlan::new_sets`].
+    pub(super) new_sets: Vec<String>,
     /// See [`ChangePlan::target`].
     pub(super) target: Option<String>,
     /// The nodes that a deployment has selected for paths and bind mounts, by their sources.
@@ -71,6 +73,7 @@ impl Changes {
             objects,
             warnings,
             volume_nodes,
+            new_sets: self.new_sets,
             target: self.target,
             saving: self.saving,
             ..ChangePlan::default()

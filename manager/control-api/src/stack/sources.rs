@@ -8,7 +8,7 @@ use types::constraint::all_match;
 use types::container_spec::Mount;
 use types::feature_level::{COMPOSE_LEVEL, supports};
 use types::stack::STACK_LABEL;
-use types::stack::volumes::Derived;
+use types::stack::volumes::{Derived, is_member_volume};
 use types::volume::allows_many_writers;
 use types::{NodeId, Service, ServiceSpec};
 use volumes::{Obstacle, Volumes, hostname, named_volumes, runs_on_one_node};
@@ -166,6 +166,7 @@ impl Paths<'_> {
         }
         let contains = |outer: &str, inner: &str| {
             inner.strip_prefix(outer).is_some_and(|rest| rest.starts_with('.'))
+                && !is_member_volume(inner)
         };
         let old = self.directories.iter().find(|old| contains(new, old) || contains(old, new))?;
         Some(format!(

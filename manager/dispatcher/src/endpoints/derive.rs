@@ -54,20 +54,22 @@ pub(super) fn is_attached(task: &Task) -> bool {
         && !task.status.state.is_terminal()
 }
 
-/// Whether a task receives new connections: it is running, should continue, and its node is not
+/// Whether a task receives new connections: it is healthy, should continue, and its node is not
 /// absent. A node in an unknown state, as after a change of leader, keeps serving.
 pub(super) fn is_serving(task: &Task, node: Option<&Node>) -> bool {
-    task.status.state == TaskState::Running && task.is_runnable() && is_up(node)
+    task.is_healthy() && task.is_runnable() && is_up(node)
 }
 
 fn is_up(node: Option<&Node>) -> bool {
     node.is_some_and(|node| !node.status.is_absent())
 }
 
-/// The clients that may reach a task before it is healthy, regardless of its node and of a trial.
+/// The clients that may reach a task that is not healthy, regardless of its node and of a trial.
 /// The task itself may do so from its assignment, so that its program need not wait for a record.
 pub(super) fn early_clients(task: &Task) -> EarlyClients {
-    if task.status.state >= TaskState::Running || !task.is_runnable() {
+    if task.is_runnable() && task.status.is_unhealthy() {
+        EarlyClients::All
+    } else if task.status.state >= TaskState::Running || !task.is_runnable() {
         EarlyClients::None
     } else if task.status.state == TaskState::Starting
         && task.spec.rules().is_reachable_while_starting()

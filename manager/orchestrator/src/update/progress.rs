@@ -154,8 +154,9 @@ impl<'s> UpdateProgress<'s> {
             self.first_failed.get_or_insert(failed);
         }
         let is_done = |task: &Task| has_ended_on_its_own(task) && !has_ended_badly(task);
-        self.has_working_task |= new.live.is_some_and(|task| context.runs(task))
-            || slot.newest().is_some_and(|task| is_done(task) && !context.is_outdated(task));
+        self.has_working_task |=
+            new.live.is_some_and(|task| context.runs(task) && task.is_healthy())
+                || slot.newest().is_some_and(|task| is_done(task) && !context.is_outdated(task));
         // Tasks of the version that works are only monitored if this update has created them.
         if new.is_in_update || context.working != Working::Spec {
             self.last_arrival = self.last_arrival.max(new.arrival);
@@ -308,7 +309,8 @@ fn arrived_at(task: &Task, running_since: &RunningSince, now: Timestamp) -> Opti
     Some(time.unless_ahead(now))
 }
 
-/// True if a task of the update ended before it was running, or during its monitoring period.
+/// True if a task of the update ended before it was running, or during its monitoring period. A
+/// member of a set fails in the same way by becoming unhealthy, although it does not end.
 ///
 /// The store does not contain how long an ended task was running. Only the leader that observed its
 /// start knows it. A new leader assumes a failure, which at worst pauses or rolls back an update.
@@ -321,5 +323,6 @@ pub(crate) fn has_failed(
         task.status.applied_at.since(since.unless_ahead(task.status.applied_at))
             <= monitor_time_of(context, task)
     };
-    has_ended_badly(task) && running_since.get(&task.id).is_none_or(is_early)
+    (has_ended_badly(task) || (task.is_runnable() && task.status.is_unhealthy()))
+        && running_since.get(&task.id).is_none_or(is_early)
 }

@@ -4,6 +4,7 @@ use store::Kind;
 use types::backup::BackupSettings;
 use types::container_spec::MountKind;
 use types::dependency::{Dependency, DependencyCondition};
+use types::deployer::{MANAGERS, WORKERS_ONLY};
 use types::network::{
     Affinity, EndpointMode, EndpointSpec, NetworkAttachmentSpec, NetworkTarget, Protocol,
     PublishMode, PublishedPort,
@@ -21,7 +22,6 @@ use types::update::UpdateConfig;
 use types::{ContainerSpec, LogDriver, Schedule, ServiceSpec, TaskSpec};
 
 use super::{AllowList, Stage};
-use crate::deployer::additions::WORKERS_ONLY;
 
 /// The others select memory of the node, or patterns that its daemon evaluates.
 const LOG_OPTIONS: [&str; 7] = ["max-size", "max-file", "compress", "mode", "tag", "labels", "env"];
@@ -217,7 +217,7 @@ impl AllowList<'_> {
         }
         self.check_container(container, task.rules());
         self.check_resources(resources);
-        let is_placed = self.deployer.has("managers") || constraints.contains(&WORKERS_ONLY.into());
+        let is_placed = self.deployer.has(MANAGERS) || constraints.contains(&WORKERS_ONLY.into());
         let what = "managers: the grant managers would allow it";
         self.require(is_placed || !self.needs_limit_and_constraint(), "Placement", what);
         self.require(!networks.is_empty(), "Networks", "the default bridge of a node");

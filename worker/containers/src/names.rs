@@ -14,8 +14,8 @@ use types::network::NetworkTarget;
 use types::{Task, Text};
 
 /// Lines of `/etc/hosts`: those of the spec, then the container's hostname with `own_addresses`,
-/// then the names of its service. `sandbox` has the container's interfaces; it is `None` on the
-/// networks `host` and `none`.
+/// and the names of its service, in one line for each address. `sandbox` has the container's
+/// interfaces; it is `None` on the networks `host` and `none`.
 pub(crate) fn hosts(
     task: &Task,
     hostname: &str,
@@ -31,9 +31,14 @@ pub(crate) fn hosts(
         let names = vec![alias.name.clone()];
         Some(HostEntry { address, names })
     });
-    let own = hostname_entries(task, hostname, own_addresses);
-    let of_service = service_entries(task, &own);
-    extra_hosts.chain(own).chain(of_service).collect()
+    let mut own = hostname_entries(task, hostname, own_addresses);
+    for entry in service_entries(task, &own) {
+        match own.iter_mut().find(|line| line.address == entry.address) {
+            Some(line) => line.names.extend(entry.names),
+            None => own.push(entry),
+        }
+    }
+    extra_hosts.chain(own).collect()
 }
 
 /// The names of the service with the task's own addresses, so that its program can listen on them.

@@ -185,4 +185,6 @@ fn only_replica_has_the_names_of_its_service() {
     assert_eq!(lines(&hosts(&task, "", vec![], None)), ["10.9.9.9 taken"]);
     task.has_service_names = true;
     assert_eq!(lines(&hosts(&task, "", vec![], None)), ["10.9.9.9 taken", "10.0.1.5 kafka"]);
+    let own = vec!["10.0.1.5".parse().unwrap()];
+    assert_eq!(lines(&hosts(&task, "kafka", own, None)), ["10.9.9.9 taken", "10.0.1.5 kafka"]);
 }

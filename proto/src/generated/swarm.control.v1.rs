@@ -401,9 +401,6 @@ pub struct MoveVolumeRequest {
 pub struct MoveVolumeResponse {
     #[prost(message, repeated, tag = "10")]
     pub objections: ::prost::alloc::vec::Vec<Objection>,
-    /// In a deployment, a sentence about the nodes of each set that gets new members.
-    #[prost(string, repeated, tag = "11")]
-    pub new_sets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(uint64, tag = "1")]
     pub id: u64,
     #[prost(string, repeated, tag = "2")]
@@ -833,6 +830,9 @@ pub struct ChangePlan {
     pub target: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(message, repeated, tag = "10")]
     pub objections: ::prost::alloc::vec::Vec<Objection>,
+    /// In a deployment, a sentence about the nodes of each set that gets new members.
+    #[prost(string, repeated, tag = "11")]
+    pub new_sets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Only in the dry run of a deployment, and in one that has stopped for saving.
     #[prost(message, optional, tag = "30")]
     pub saving: ::core::option::Option<SavePlan>,

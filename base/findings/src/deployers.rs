@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use proto::convert::ServiceView;
 use types::access::Client;
 use types::blocked::{BLOCKED_LABEL, Blocked};
+use types::deployer::WORKERS_ONLY;
 use types::finding::{Check, Finding};
 use types::stack::STACK_LABEL;
 use types::{ServiceSpec, Timestamp};
@@ -66,7 +67,9 @@ pub(crate) fn lacks_managers(view: &ServiceView) -> Option<Finding> {
     let remedy = if client.is_empty() {
         "its deployer was removed: deploy the stack again, with a key that has `--allow managers` or as an operator".to_owned()
     } else {
-        format!("run `swarmctl client update --allow managers {client}`")
+        format!(
+            "run `swarmctl client update --allow managers {client}`, and remove {WORKERS_ONLY} from the Compose file if it is there"
+        )
     };
     let is_waiting = view.job.is_none() && view.running_tasks < view.desired_tasks;
     Some(if is_waiting {

@@ -26,6 +26,7 @@ mod other_hosts;
 mod other_nodes;
 mod problems;
 mod refusals;
+mod sets;
 mod stacks;
 mod teams;
 mod terminal;

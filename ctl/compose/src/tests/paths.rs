@@ -152,3 +152,50 @@ fn files_of_overridden_secrets_and_of_includes_are_known() {
     let values = IncludedValues(vec!["4711".to_owned()]);
     assert_eq!(found, [("/app/dev", &secret), ("/app/shared", &values), ("/app/prod", &secret)]);
 }
+
+/// The members `a` to `c` each have a directory with data, and mount `shared`, as `proxy` does.
+fn set_mounting(shared: &str, image: &str) -> FakeSource {
+    let members = ["a", "b", "c"]
+        .map(|name| format!("{name}: {{{image}, volumes: ['./{name}:/data', '{shared}']}}"));
+    let proxy = format!("proxy: {{image: proxy, volumes: ['{shared}']}}");
+    FakeSource::new(&format!("services: {{{}, {proxy}}}", members.join(", ")))
+        .with_file("conf/a.conf", "")
+}
+
+#[test]
+fn members_get_their_own_copies_of_paths_that_nobody_writes() {
+    for (shared, image, member, proxy) in [
+        (
+            "./conf/a.conf:/c:ro",
+            "image: x",
+            "app.dir.for--b.files:dir/conf/a.conf",
+            "app.files:dir/conf/a.conf",
+        ),
+        ("./conf:/c:ro", "image: x", "app.dir.for--b.dir.conf", "app.dir.conf"),
+        ("./conf:/c:ro", "build: .", "app.dir.for--b.dir.conf", "app.dir.conf"),
+        ("./conf:/c", "image: x", "app.dir.conf", "app.dir.conf"),
+        ("./conf/a.conf:/c", "image: x", "app.files:dir/conf/a.conf", "app.files:dir/conf/a.conf"),
+    ] {
+        let services = set_mounting(shared, image).load(COMPOSE_STACK).unwrap().stack().services;
+        assert_eq!(sources(&services[1]), format!("app.dir.b {member}"), "{shared}");
+        assert_eq!(sources(&services[3]), proxy, "{shared}");
+    }
+}
+
+#[test]
+fn deployed_members_keep_their_volumes() {
+    let load_after = |earlier: &str, files: &FakeSource| {
+        let services =
+            set_mounting(earlier, "image: x").load(COMPOSE_STACK).unwrap().stack().services;
+        let deployed = Deployed { services, ..Deployed::default() };
+        let input = Input { deployed, ..default_input(COMPOSE_STACK) };
+        sources(&load(&input, files).unwrap().stack().services[0])
+    };
+    let read_only = "./conf/a.conf:/c:ro";
+    let unchanged = load_after("./conf/a.conf:/c", &set_mounting(read_only, "image: x"));
+    assert_eq!(unchanged, "app.dir.a app.files:dir/conf/a.conf");
+    // The set is gone, and this checkout lacks the file.
+    let alone =
+        FakeSource::new(&format!("services: {{a: {{image: x, volumes: ['{read_only}']}}}}"));
+    assert_eq!(load_after(read_only, &alone), "app.dir.for--a.files:dir/conf/a.conf");
+}

@@ -4,6 +4,7 @@
 mod exec;
 mod fields;
 mod firewall;
+mod grants;
 mod takeover;
 
 use store::Action;

@@ -10,6 +10,7 @@ mod rollback;
 mod rules;
 mod saving;
 mod sequence;
+mod sets;
 
 use std::sync::Arc;
 

@@ -355,6 +355,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn unhealthy_member_only_serves_containers_that_have_no_other_task() {
+        let mut task = types::testing::task(1);
+        task.status.state = Running;
+        task.status.container_status =
+            Some(types::task::ContainerStatus { is_unhealthy: true, ..Default::default() });
+        assert!(!is_serving(&task, Some(&types::testing::node(1))));
+        assert_eq!(early_clients(&task), EarlyClients::All);
+    }
+
+    #[test]
     fn only_tasks_of_compose_serve_others_while_they_start() {
         for (rules, state, desired_state, expected) in [
             (Rules::Docker, Starting, Running, EarlyClients::Itself),

@@ -43,6 +43,29 @@ fn current_service_constraints_are_enforced() {
 }
 
 #[test]
+fn promotion_only_spares_the_started_tasks_of_a_deployer() {
+    use types::blocked::Blocked;
+    use types::deployer::WORKERS_ONLY;
+
+    for (blocked, constraints, state, is_rejected) in [
+        (Blocked::ALL, &[WORKERS_ONLY][..], TaskState::Running, false),
+        (Blocked::ALL, &[WORKERS_ONLY], TaskState::Ready, true),
+        (Blocked::ALL, &[WORKERS_ONLY, ON_SSD], TaskState::Running, true),
+        (Blocked::default(), &[WORKERS_ONLY], TaskState::Running, true),
+    ] {
+        let fixture = Fixture::replicated(1, 1)
+            .service(|service| {
+                let task = Arc::make_mut(&mut service.spec.task);
+                task.placement.constraints = constraints.iter().map(|&text| text.into()).collect();
+                blocked.add_to(&mut task.container.labels);
+            })
+            .task(slot(1).is(state))
+            .node(1, |node| node.role = types::NodeRole::Manager);
+        assert_eq!(rejections(&fixture).len(), usize::from(is_rejected), "{constraints:?} {state}");
+    }
+}
+
+#[test]
 fn no_node_meets_an_invalid_constraint() {
     let fixture = constrained(Fixture::replicated(1, 1).task(slot(1)), "node.role~=worker");
     assert_eq!(rejections(&fixture), ["1 is rejected"]);

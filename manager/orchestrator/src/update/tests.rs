@@ -173,6 +173,22 @@ fn only_the_cause_of_a_task_excuses_its_failure() {
 }
 
 #[test]
+fn unhealthy_member_fails_the_update_and_keeps_running() {
+    for state in [TaskState::Starting, TaskState::Running] {
+        let mut fixture =
+            updating(2, |_| {}).tasks([replaced(1), new(1).is(state), old(2)]).now(12);
+        let task = Fixture::task_id(2);
+        let container = types::task::ContainerStatus { is_unhealthy: true, ..Default::default() };
+        let status = types::TaskStatus {
+            container_status: Some(container),
+            ..fixture.state.task(task).unwrap().status.clone()
+        };
+        fixture.apply(at(12), vec![store::Action::TaskStatus { task, status }]);
+        assert_eq!(fixture.actions(), [PAUSED], "{state}");
+    }
+}
+
+#[test]
 fn completed_task_is_no_failure_if_it_is_not_restarted() {
     let fixture = |condition| {
         let service = updating(2, |_| {}).restart_condition(condition).restart_delay_secs(0);

@@ -247,7 +247,7 @@ impl Update {
             let names = response.released_services.join(", ");
             output::note(format!("These services may now run on managers: {names}"));
         }
-        output::line(self.client)
+        Ok(output::line(self.client)?)
     }
 }
 

@@ -124,7 +124,7 @@ pub(crate) struct RollBackApplication {
 
 impl RollBackApplication {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let name = self.stack.resolve_as_deploy()?;
+        let name = self.stack.clone().resolve_as_deploy()?;
         let connection = host.connect().await?;
         if self.data {
             return Box::pin(self.run_with_data(&connection, &name)).await;

@@ -314,8 +314,9 @@ fn describe(fate: &Fate) -> String {
     }
 }
 
+/// A volume is also in use while a backup copies it, or while a removed service stops.
 fn is_transient(error: &Error) -> bool {
-    error.has_code(Code::Unavailable)
+    error.has_code(Code::Unavailable) || error.reason() == Some(proto::Reason::VolumeInUse)
 }
 
 /// Repeats a step while the swarm is unavailable, because the stack is stopped meanwhile.

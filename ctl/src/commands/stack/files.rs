@@ -108,7 +108,7 @@ impl Files {
 }
 
 /// The stack of a command that reads no compose files.
-#[derive(Args, Debug)]
+#[derive(Args, Clone, Debug)]
 pub(super) struct StackName {
     /// Stack name [default: that of compose.yaml in this directory]
     #[arg(value_name = "STACK")]

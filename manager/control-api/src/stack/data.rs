@@ -285,20 +285,12 @@ fn suitable_deployments(state: &State, name: &str, target: u64) -> Vec<Timestamp
     std::iter::once(first).chain(following).map(|entry| entry.deployment.created_at).collect()
 }
 
-/// The volumes of a stack that can have a copy in the trash or in a backup, once for each service.
+/// The existing volumes to which a stack writes, once for each of their services.
 fn volumes_of(state: &State, name: &str) -> Vec<VolumeView> {
     let volumes = Volumes::new(state);
-    let mut views = vec![];
-    for service in stack_services(state, name) {
-        let mounts = &service.spec.task.container.mounts;
-        let is_only_read = |view: &VolumeView| {
-            let mut own = mounts.iter().filter(|mount| mount.source == view.name).peekable();
-            own.peek().is_some() && own.all(|mount| mount.read_only)
-        };
-        let used = volumes.views_of(service).into_iter();
-        views.extend(used.filter(|view| !view.is_tmpfs && !is_only_read(view)));
-    }
-    views
+    let written = volumes.written_by_stack(name);
+    let views = stack_services(state, name).flat_map(|service| volumes.views_of(service));
+    views.filter(|view| written.iter().any(|data| data.name == view.name)).collect()
 }
 
 fn may_run(task: &Task) -> bool {

@@ -9,7 +9,7 @@ use types::backup::Snapshot;
 use types::deployment::data::{DataRollback, ReturnedVolume};
 use types::stack::volumes::Derived;
 use types::volume_trash::TrashEntry;
-use types::volume_view::{VolumeState, VolumeView};
+use types::volume_view::VolumeView;
 use types::{NodeId, Timestamp};
 
 use crate::commands::service::last_snapshots_of;
@@ -85,10 +85,9 @@ pub(super) fn of_trash(
     rollback: &DataRollback,
     trash: &Trash,
 ) -> Result<Vec<Choice>, Error> {
-    let views =
-        Vec::from_iter(rollback.volumes.iter().filter(|view| view.state != VolumeState::New));
+    let views = &rollback.volumes;
     let mut fates = BTreeMap::new();
-    for view in &views {
+    for view in views {
         check_listed(trash, &view.name, view.node)?;
         fates.insert((view.name.as_str(), view.node), Fate::NotSaved);
     }
@@ -229,4 +228,43 @@ fn from_backup(
         service: service.to_owned(),
         slot: snapshot.slot,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use types::volume_trash::{PresentVolume, SavedCopy};
+
+    use super::*;
+
+    /// A copy of the volume `db`, from the deployment that was created at this time.
+    fn copy(id: &str, deployed_at: u64) -> TrashEntry {
+        TrashEntry {
+            id: id.to_owned(),
+            volume: "db".to_owned(),
+            saved: Some(SavedCopy { deployed_at: Timestamp(deployed_at), ..SavedCopy::default() }),
+            ..TrashEntry::default()
+        }
+    }
+
+    #[test]
+    fn last_copy_of_the_first_suitable_deployment_returns() {
+        let restored = |name: &str| PresentVolume {
+            name: name.to_owned(),
+            restored: Some(copy("restored", 5)),
+            ..PresentVolume::default()
+        };
+        // The clock was set back between the two suitable deployments.
+        let suitable = [Timestamp(5), Timestamp(2)];
+        for (entries, volumes, expected) in [
+            (vec![copy("other", 1), copy("migrated", 7)], vec![], None),
+            (vec![copy("abandoned", 5), copy("last", 5), copy("later", 2)], vec![], Some("last")),
+            (vec![copy("later", 2), copy("migrated", 7)], vec![], Some("later")),
+            (vec![copy("later", 2)], vec![restored("db")], Some("restored")),
+            (vec![], vec![restored("under_another_name")], None),
+        ] {
+            let node = NodeTrash { node: None, hostname: String::new(), entries, volumes };
+            let best = best_entries(&node, &suitable);
+            assert_eq!(best.get("db").map(|entry| &*entry.id), expected);
+        }
+    }
 }

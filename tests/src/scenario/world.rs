@@ -377,7 +377,10 @@ impl World {
         let state = self.state.clone();
         self.change_service(id, |service, now| {
             let previous = service.previous_spec.as_ref()?;
-            Some(state.rolled_back(service, previous, &previous.routes(), now))
+            let ports = previous.endpoint.ports.clone();
+            let exposure =
+                store::Exposure { routes: previous.routes(), ports, ..Default::default() };
+            Some(state.rolled_back(service, previous, &exposure, now))
         })
     }
 

@@ -128,7 +128,7 @@ fn choice(random: &mut Random) -> NodeChoice {
 fn episode(random: &mut Random) -> Vec<Command> {
     use Command::{Deploy, Fail, Move, RemoveStack, Restore, Scale, Wait};
     let pause = wait(random);
-    match random.roll(if std::env::var("BASELINE").is_ok() { 16 } else { 20 }) {
+    match random.roll(20) {
         0..=2 => {
             vec![Move(node(random)), Wait(random.one_of([0, 1, 2, 2, 3, 3, 4])), incident(random)]
         }

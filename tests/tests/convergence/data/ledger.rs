@@ -73,9 +73,6 @@ impl Ledger {
     pub(super) fn note_removal(&mut self, volume: &str, rows: &Rows) -> bool {
         let is_valid = self.is_valid_copy(volume, rows);
         if is_valid {
-            if std::env::var("BASELINE").is_ok() {
-                self.excuses.insert(Excuse::Unsaved);
-            }
             self.trashed.extend(self.claims.remove(volume).map(|claim| claim.row));
         }
         is_valid

@@ -127,7 +127,9 @@ impl Operator {
             // A node explains by itself that the managers have forgotten the move of a volume.
             let machine = task.node_id.and_then(|node| self.site.machines.get(&node));
             let placement = volumes::Volumes::new(&state).placement(task).unwrap_or_default();
-            let awaits_volume = placement.obstacle.is_some() || !placement.lost.is_empty();
+            let awaits_volume = placement.obstacle.is_some()
+                || (placement.volumes.contains(&volume)
+                    && !placement.nodes.iter().any(|node| self.site.is_connected(*node)));
             let is_explained = (awaits_volume && !task.status.err.is_empty())
                 || machine.is_some_and(|machine| machine.disk.fence(&volume).is_some());
             let runs = task.status.state == TaskState::Running;

@@ -39,7 +39,7 @@ impl Site {
                 && machine.is_available(&data.name)
             {
                 let rows = machine.disk.volumes[&data.name].rows.clone();
-                let saved_from = Some(Timestamp(plan.release.deployed_at));
+                let saved_from = Some(plan.saved.deployed_at);
                 machine.disk.trash.push(Entry { volume: data.name.clone(), rows, saved_from });
             }
         }

@@ -8,6 +8,7 @@ use ctl_client::error::Error;
 use proto::local::{Container, ListRequest};
 use types::container_spec::clean_path;
 use types::local::PROJECT_LABEL;
+use types::risk::{Risk, RiskKind};
 use types::volume_layout::data_binds;
 use types::{StackSpec, TaskSpec};
 
@@ -25,12 +26,13 @@ pub fn written_paths<'s>(specs: impl Iterator<Item = &'s TaskSpec>) -> BTreeSet<
     written.map(|mount| clean_path(&mount.source)).collect()
 }
 
-/// A sentence for each of the paths that a running container of the rival mounts on this node.
+/// A risk for each of the paths that a running container of the rival mounts on this node. It names no
+/// service.
 pub async fn second_writers(
     connection: &Connection,
     rival: Rival<'_>,
     paths: &BTreeSet<String>,
-) -> Result<Vec<String>, Error> {
+) -> Result<Vec<Risk>, Error> {
     if paths.is_empty() {
         return Ok(vec![]);
     }
@@ -41,7 +43,7 @@ pub async fn second_writers(
     }
 }
 
-fn describe(containers: &[Container], rival: Rival<'_>, paths: &BTreeSet<String>) -> Vec<String> {
+fn describe(containers: &[Container], rival: Rival<'_>, paths: &BTreeSet<String>) -> Vec<Risk> {
     let is_rival = |container: &Container| match rival {
         Rival::Tasks => container.is_task,
         Rival::LocalCopy(stack) => {
@@ -56,18 +58,24 @@ fn describe(containers: &[Container], rival: Rival<'_>, paths: &BTreeSet<String>
         Rival::Tasks => "scale its service to 0",
         Rival::LocalCopy(_) => "remove that container, as `swarmctl compose down` does",
     };
-    let sentences = paths.iter().filter_map(|path| {
+    let risks = paths.iter().filter_map(|path| {
         let user = containers.iter().find(|container| {
             is_rival(container)
                 && container.mounts.iter().any(|source| source.starts_with('/') && clean_path(source) == *path)
         })?;
-        Some(format!(
-            "container {} already uses bind mount {path}, and a second writer can corrupt its data: \
-             use another path, or first {remedy}",
-            user.name
-        ))
+        Some(Risk {
+            kind: RiskKind::SecondWriter,
+            service: String::new(),
+            subject: path.clone(),
+            nodes: vec![],
+            problem: format!(
+                "container {} already uses bind mount {path}, and a second writer can corrupt its data",
+                user.name
+            ),
+            remedy: format!("use another path, or first {remedy}"),
+        })
     });
-    sentences.collect()
+    risks.collect()
 }
 
 #[cfg(test)]

@@ -67,8 +67,8 @@ pub(super) struct Deployment<'f> {
     /// Whether the managers refuse each risk that a request does not accept. Those without
     /// Compose's rules may be too old, and some risks of a deployer only appear in a preview.
     can_refuse_risks: bool,
-    /// Warnings about the containers that `compose up` has created for the same application.
-    predecessors: Vec<String>,
+    /// The risks of the containers that `compose up` has created for the same application.
+    predecessors: Vec<Risk>,
     /// The services that the stack had when the files were read.
     deployed: Vec<ServiceSpec>,
     /// The ID of the node for each volume with mounted paths, as the preview has selected it.
@@ -169,13 +169,8 @@ impl<'f> Deployment<'f> {
         }
         let (plan, transfer) = Box::pin(self.preview()).await?;
         let previewed = ReadAhead::new(Some(&plan));
-        let writers = Box::pin(self.local_writers(&plan)).await?;
-        for warning in plan.warnings.iter().chain(&writers) {
-            output::note(format!("warning: {warning}"));
-        }
-        let has_risk = plan.risks.iter().any(|risk| self.needs_consent(risk))
-            || !writers.is_empty()
-            || !self.predecessors.is_empty();
+        output::warnings(&plan.warnings);
+        let has_risk = plan.risks.iter().any(|risk| self.needs_consent(risk));
         if (asks_about_plan && has_risk)
             || (question != Question::Never && !transfer.risks().is_empty())
         {
@@ -252,8 +247,8 @@ impl<'f> Deployment<'f> {
         &new - &old
     }
 
-    /// Describes the local containers that use these paths on the nodes of the planned tasks.
-    async fn local_writers(&self, plan: &ChangePlan) -> Result<Vec<String>, Error> {
+    /// The risks of the local containers that use these paths on the nodes of the planned tasks.
+    async fn local_writers(&self, plan: &ChangePlan) -> Result<Vec<Risk>, Error> {
         let paths = self.new_paths();
         if paths.is_empty() {
             return Ok(vec![]);
@@ -268,9 +263,11 @@ impl<'f> Deployment<'f> {
             let hostname = node.hostname();
             let connection = self.connection.on_node(node.id.as_str());
             match second_writers(&connection, Rival::LocalCopy(&self.spec), &paths).await {
-                Ok(texts) => {
-                    found.extend(texts.iter().map(|text| format!("on node {hostname}, {text}")))
-                }
+                Ok(risks) => found.extend(risks.into_iter().map(|risk| Risk {
+                    nodes: vec![hostname.clone()],
+                    problem: format!("on node {hostname}, {}", risk.problem),
+                    ..risk
+                })),
                 Err(error) => output::note(format!(
                     "warning: cannot check the bind mounts of node {hostname} for other writers: {error}"
                 )),
@@ -360,7 +357,11 @@ impl<'f> Deployment<'f> {
             plan = self.dry_run().await?;
         }
         transfer.in_specs = self.verdicts_about_specs(Some(&plan));
-        plan.warnings.extend_from_slice(&self.predecessors);
+        // The managers do not know the mounts of local containers.
+        let local =
+            [self.predecessors.clone(), Box::pin(self.local_writers(&plan)).await?].concat();
+        plan.warnings.extend(local.iter().map(Risk::to_string));
+        plan.risks.extend(local);
         plan.warnings.extend(transfer.warnings(&mut self.notes));
         plan.warnings.extend(transfer.risks());
         Ok((plan, transfer))

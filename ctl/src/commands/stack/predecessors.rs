@@ -12,6 +12,7 @@ use futures::StreamExt as _;
 use proto::local::{Container, ListRequest, State};
 use types::local::PROJECT_LABEL;
 use types::node::NodeState;
+use types::risk::{Risk, RiskKind};
 use types::{Node, ServiceSpec, StackSpec};
 
 use super::failure::list;
@@ -20,13 +21,13 @@ use crate::commands::service::local_ports::{self, fixed_ports};
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 const CONCURRENT_NODES_MAX: usize = 32;
 
-/// The warnings about the projects with the name of a new stack. Prints which of the added ports are
+/// The risks of the projects with the name of a new stack. Prints which of the added ports are
 /// taken, and which nodes cannot tell.
 pub(super) async fn find(
     connection: &Connection,
     spec: &StackSpec,
     deployed: &[ServiceSpec],
-) -> Result<Vec<String>, Error> {
+) -> Result<Vec<Risk>, Error> {
     let stack = &spec.name;
     let known = BTreeSet::from_iter(
         deployed.iter().flat_map(fixed_ports).map(|port| (port.protocol, port.published_port)),
@@ -42,12 +43,11 @@ pub(super) async fn find(
         (node.hostname(), tokio::time::timeout(NODE_TIMEOUT, containers_of(connection, node)).await)
     });
     let mut answers = futures::stream::iter(requests).buffered(CONCURRENT_NODES_MAX);
-    let mut warnings = vec![];
+    let mut risks = vec![];
     let mut silent = BTreeSet::new();
     while let Some((hostname, answer)) = answers.next().await {
         if let Ok(Ok(containers)) = answer {
-            warnings
-                .extend(describe(stack, &hostname, &containers).filter(|_| deployed.is_empty()));
+            risks.extend(describe(stack, &hostname, &containers).filter(|_| deployed.is_empty()));
             let node = format!("node {hostname}");
             local_ports::warnings(&ports, &containers, &node).iter().for_each(output::note);
         } else {
@@ -58,7 +58,7 @@ pub(super) async fn find(
         let names = list(&silent.iter().map(String::as_str).collect());
         output::note(format!("warning: cannot check the local containers of {names}"));
     }
-    Ok(warnings)
+    Ok(risks)
 }
 
 async fn containers_of(connection: &Connection, node: &Node) -> Result<Vec<Container>, Error> {
@@ -71,7 +71,7 @@ async fn containers_of(connection: &Connection, node: &Node) -> Result<Vec<Conta
     }
 }
 
-fn describe(stack: &str, hostname: &str, containers: &[Container]) -> Option<String> {
+fn describe(stack: &str, hostname: &str, containers: &[Container]) -> Option<Risk> {
     let own = containers.iter().filter(|container| {
         let project = container.labels.get(PROJECT_LABEL);
         !container.is_task && project.is_some_and(|name| name.eq_ignore_ascii_case(stack))
@@ -89,12 +89,16 @@ fn describe(stack: &str, hostname: &str, containers: &[Container]) -> Option<Str
     } else {
         "the stack does not get their unnamed volumes"
     };
-    (!names.is_empty()).then(|| {
-        format!(
-            "node {hostname} has containers of the Compose project {stack}: {}; {effect}: copy such \
-             data to a named volume, and run `swarmctl compose down` there before you deploy",
+    (!names.is_empty()).then(|| Risk {
+        kind: RiskKind::LeftData,
+        service: String::new(),
+        subject: stack.to_owned(),
+        nodes: vec![hostname.to_owned()],
+        problem: format!(
+            "node {hostname} has containers of the Compose project {stack}: {}; {effect}",
             names.join(", ")
-        )
+        ),
+        remedy: "copy such data to a named volume, and run `swarmctl compose down` there before you deploy".to_owned(),
     })
 }
 
@@ -112,7 +116,7 @@ mod tests {
                 state: state.into(),
                 ..Container::default()
             }];
-            let text = describe("shop", "n1", &containers).unwrap();
+            let text = describe("shop", "n1", &containers).unwrap().to_string();
             assert!(text.contains("shop-db-1 (with /shop/data)"), "{text}");
             assert_eq!(text.contains("ports"), has_ports, "{text}");
             assert_eq!(describe("blog", "n1", &containers), None);

@@ -84,12 +84,12 @@ async fn invalid_or_conflicting_routes_and_labels_without_a_route_are_refused() 
     ] {
         assert_refused(api.create_service(spec).await, problem);
     }
-    // After `web` has released its route to `next`, it cannot roll back to that route.
+    // After `web` has released its route to `next`, its rollback does not take that route back.
     let without_route = UpdateService::to(web.id, web.meta.version, service_named("web"));
     let web = api.update_service(without_route).await.unwrap().service;
     api.create_service(labeled("next", ROUTE, "a.test,tls=off")).await.unwrap();
     let rollback = UpdateService::rollback(web.id, web.meta.version);
-    assert_refused(api.update_service(rollback).await, "belongs to service next");
+    assert_eq!(api.update_service(rollback).await.unwrap().service.spec.routes(), []);
 }
 
 #[tokio::test]

@@ -76,6 +76,15 @@ pub(super) fn plan(draft: &mut Draft<'_>, goal: RollbackGoal) -> Result<(), Erro
         draft.changes.warnings.extend(added.map(|error| error.to_string()));
     }
     sequence::skip(draft);
+    // A rollback without changes is not recorded, so a second one would not go further back.
+    let has_removals = |own: &Exposure| own.removed_routes.len() + own.removed_ports.len() > 0;
+    if draft.actions.is_empty() && exposures.values().any(has_removals) {
+        draft.changes.warnings.push(format!(
+            "no other setting differs, so no service changes: to go further back, select a \
+             deployment of `swarmctl stack history {}` with --to",
+            draft.stack
+        ));
+    }
     draft.sort_changes(&positions);
     Ok(())
 }

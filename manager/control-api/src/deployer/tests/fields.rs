@@ -277,7 +277,13 @@ async fn what_an_operator_has_added_closes_the_stack_and_its_history() {
 
         deploy(&fixture.api, stack("shop")).await.unwrap();
         let version = api.state_version();
-        assert_refused(api.roll_back_stack("shop", Some(1), NO_DRY_RUN).await, expected);
+        let rollback = api.roll_back_stack("shop", Some(1), NO_DRY_RUN).await;
+        // No rollback restores a removed route, so it needs no grant.
+        if changed(change).services.iter().any(types::ServiceSpec::has_routes) {
+            assert!(api.state().routes().next().is_none(), "{expected}");
+            continue;
+        }
+        assert_refused(rollback, expected);
         assert_eq!(api.state_version(), version, "{expected}");
     }
     assert!(deployed_count > 30, "{deployed_count}");

@@ -160,6 +160,8 @@ async fn removed_route_stays_removed_and_the_rollback_says_so() {
         assert_eq!((spec.task.container.hostname.as_str(), spec.routes()), ("v1", vec![]));
         assert!(warnings.contains("--route-add 'a.test,tls=off' web"), "{rollback}: {warnings}");
         assert!(!warnings.contains("another service"), "{rollback}: {warnings}");
+        let repeated = run(&fixture, "to/1").await.concat();
+        assert!(repeated.contains("no service changes"), "{rollback}: {repeated}");
     }
 }
 

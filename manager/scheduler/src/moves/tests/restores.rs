@@ -101,7 +101,7 @@ fn restore_is_only_offered_if_the_data_may_be_lost() {
         (NodeState::Ready, Drain, Some("node update --availability active n1")),
         (NodeState::Ready, Pause, Some("node update --availability active n1")),
         (NodeState::Disconnected, Active, None),
-        (NodeState::Down, Drain, Some("service restore web")),
+        (NodeState::Down, Drain, Some("service restore s1")),
     ] {
         let mut world = World::with_backup();
         world.edit_node(1, |node| {
@@ -311,7 +311,12 @@ fn rollback_keeps_the_schedule() {
     let service = world.state.service(ServiceId::from_number(1)).unwrap();
     let mut earlier = service.spec.clone();
     earlier.labels.remove(BACKUP);
-    let changed = world.state.rolled_back(service, &earlier, &[], Timestamp::from_secs(NOW_SECS));
+    let changed = world.state.rolled_back(
+        service,
+        &earlier,
+        &store::Exposure::default(),
+        Timestamp::from_secs(NOW_SECS),
+    );
     assert_eq!(changed.spec.backup(), service.spec.backup());
 }
 

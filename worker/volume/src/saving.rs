@@ -121,11 +121,12 @@ impl Drop for Staging {
 
 impl Export {
     /// Creates an empty copy, or `None` if its `cost` would take from the reserve of the containers.
-    /// Only older copies of the same volume give way. Blocks.
+    /// Only older copies of the same volume give way, and only if that helps. Blocks.
     pub fn trash_copy(&self, cost: Cost) -> Result<Option<TrashCopy>, Error> {
         let Self { store, volume, .. } = self;
         while store.spare_bytes()? <= cost.bytes {
-            if !store.remove_older_copy(&volume.name)? {
+            let attainable_bytes = store.spare_bytes()? + store.older_copies_bytes(&volume.name);
+            if attainable_bytes <= cost.bytes || !store.remove_older_copy(&volume.name)? {
                 return Ok(None);
             }
         }

@@ -329,6 +329,13 @@ impl VolumeStore {
         Ok(entry)
     }
 
+    /// The most that [`Self::remove_older_copy`] can free. Blocks.
+    pub(crate) fn older_copies_bytes(&self, volume: &str) -> u64 {
+        let records = self.shared.trash.records();
+        let displaceable = policy::displaceable_copies(&records, volume, 1);
+        displaceable.iter().filter_map(|record| self.entry_size(&record.entry.id)).sum()
+    }
+
     /// Deletes the oldest saved copy of a volume that a further one may displace, and waits for its
     /// space. Returns whether there was one. Blocks.
     pub(crate) fn remove_older_copy(&self, volume: &str) -> Result<bool, Error> {

@@ -14,8 +14,8 @@ use types::stack::saving::{Place, SavePlan, WrittenData};
 use types::{NodeId, ServiceSpec};
 
 const CONCURRENT_NODES_MAX: usize = 16;
-/// A node gives up after 30 s, and then still makes its pause.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// A node gives up after 30 s, and then still makes a trial of its pause, and the pause.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(70);
 /// The wait for a deployment may have failed because the manager does not respond.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -147,8 +147,8 @@ async fn ask_node(
         {
             format!("node {hostname} is too old: run `swarmctl upgrade`")
         }
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => format!("node {hostname} does not respond"),
+        Ok(Err(error)) if !error.has_code(tonic::Code::Unavailable) => error.to_string(),
+        Ok(Err(_)) | Err(_) => format!("node {hostname} does not respond"),
     };
     let volumes = names.iter().map(|name| omitted(name, &reason)).collect();
     SaveVolumesResponse { volumes, ..SaveVolumesResponse::default() }

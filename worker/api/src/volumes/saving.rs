@@ -14,7 +14,7 @@
 mod job;
 mod selection;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -245,19 +245,19 @@ impl Save {
 
     /// Leaves out the jobs whose last passes would exceed the pause.
     async fn fit_into_pause(&mut self, jobs: Vec<Job>) -> Vec<Job> {
-        let limit = self.limits.pause;
-        if jobs.iter().map(|job| job.pass_time).sum::<Duration>() <= limit {
+        if jobs.iter().map(|job| job.pass_time).sum::<Duration>() <= self.limits.pause {
             return jobs;
         }
         // A first pass copies everything. Only a trial of the last one shows how long that takes.
-        let mut left = limit;
+        let mut pause = Duration::ZERO;
         let mut fitting = vec![];
         for job in jobs {
             let subject = job.subject.clone();
-            let deadline = self.deadline.max(Instant::now()) + limit;
+            let limit = job.pause_limit(self.limits.pause);
+            let deadline = self.deadline + limit;
             match self.pass(job, deadline, Omission::LongPause(limit), Job::finish).await {
-                Ok(job) if job.pass_time <= left => {
-                    left = left.saturating_sub(job.pass_time);
+                Ok(job) if pause + job.pass_time <= limit => {
+                    pause += job.pass_time;
                     fitting.push(job);
                 }
                 Ok(_) => self.omit(subject, Omission::LongPause(limit)),
@@ -269,8 +269,9 @@ impl Save {
 
     /// Makes the last passes in one pause. Returns the jobs that it has covered, and its moment.
     async fn finish(&mut self, jobs: Vec<Job>, exports: Vec<Export>) -> (Vec<Job>, Timestamp) {
-        let limit = self.limits.pause;
-        let (held, start) = match self.hold(&exports).await {
+        let usual = self.limits.pause;
+        let longest = jobs.iter().map(|job| job.pause_limit(usual)).fold(usual, Duration::max);
+        let (mut held, start) = match self.hold(&exports, longest).await {
             Ok(paused) => paused,
             Err(error) => {
                 for job in jobs {
@@ -281,34 +282,43 @@ impl Save {
         };
         let moment = Timestamp::now();
         let mut finished = vec![];
-        for job in jobs {
+        let mut open = VecDeque::from(jobs);
+        while let Some(job) = open.pop_front() {
             let subject = job.subject.clone();
-            // At the limit, the shims end the pause by themselves.
+            let limit = job.pause_limit(usual);
             match self.pass(job, start + limit, Omission::LongPause(limit), Job::finish).await {
+                // The shims end the pause by themselves at its limit.
                 Ok(job) if held.iter().all(Container::is_held) => finished.push(job),
                 Ok(_) => self.omit(subject, Omission::LongPause(limit)),
                 Err(omission) => self.omit(subject, omission),
             }
-        }
-        if let Err(error) = pause::release(&exports, &held).await {
-            tracing::warn!(%error, "failed to end the pause of a deployment");
-        }
-        if !held.is_empty() {
-            self.report.pause = start.elapsed().min(limit);
+            // A container continues as soon as its own volumes are copied.
+            let done: Vec<_>;
+            (held, done) = held.into_iter().partition(|own| is_needed(own, &open, &exports));
+            if let Err(error) = pause::release(&[], &done).await {
+                tracing::warn!(%error, "failed to end the pause of a deployment");
+            }
+            if !done.is_empty() {
+                self.report.pause = start.elapsed().min(longest);
+            }
         }
         (finished, moment)
     }
 
     /// Pauses the containers, and returns them with the start of the pause. One that is just
     /// starting, as in a crash loop, cannot be paused yet.
-    async fn hold(&self, exports: &[Export]) -> Result<(Vec<Container>, Instant), Error> {
+    async fn hold(
+        &self,
+        exports: &[Export],
+        limit: Duration,
+    ) -> Result<(Vec<Container>, Instant), Error> {
         let busy_until = Instant::now() + BUSY_WAIT_MAX;
         loop {
             if self.caller_left.is_cancelled() {
                 return Err(ErrorKind::Interrupted.error("the client has disconnected"));
             }
             let start = Instant::now();
-            match pause::hold(&self.parts, exports, Some(self.limits.pause)).await {
+            match pause::hold(&self.parts, exports, Some(limit)).await {
                 Err(_) if Instant::now() < busy_until => sleep(BUSY_POLL).await,
                 held => return Ok((held?, start)),
             }
@@ -356,4 +366,11 @@ impl Save {
             }
         }
     }
+}
+
+/// Whether a container mounts a volume of these jobs.
+fn is_needed(container: &Container, jobs: &VecDeque<Job>, exports: &[Export]) -> bool {
+    let Ok(task) = container.id().parse() else { return !jobs.is_empty() };
+    let mut mounted = exports.iter().filter(|export| export.is_mounted_by(task));
+    mounted.any(|export| jobs.iter().any(|job| job.volumes.contains(export.name())))
 }

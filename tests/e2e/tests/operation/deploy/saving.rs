@@ -121,5 +121,6 @@ fn check_retries(shop: &Shop) {
     let id = first.split(' ').next().unwrap();
     let worker = shop.lab.node(1);
     worker.run(&format!("volume restore --as first {id}"));
-    assert_eq!(worker.run("run --rm -v first:/d busybox:1 cat /d/index.html"), "first\n");
+    let read = "run --rm -v first:/d --entrypoint busybox busybox:1 cat /d/index.html";
+    assert_eq!(worker.run(read), "first\n");
 }

@@ -14,6 +14,8 @@ use volume::{CachedShadow, Cost, Export, TrashCopy};
 use super::{Omission, Subject};
 use crate::volumes::schedules::Upload;
 
+const BACKUP_PAUSE_MAX: Duration = Duration::from_secs(10);
+
 /// All of its passes block.
 pub(super) struct Job {
     pub(super) subject: Subject,
@@ -46,6 +48,14 @@ impl Job {
 
     fn new(subject: Subject, volumes: BTreeSet<String>, target: Target) -> Self {
         Self { subject, volumes, stop: CancellationToken::new(), pass_time: Duration::ZERO, target }
+    }
+
+    /// A large volume can need more than the `usual` pause, and its schedule already allows that.
+    pub(super) fn pause_limit(&self, usual: Duration) -> Duration {
+        match &self.target {
+            Target::Trash { .. } => usual,
+            Target::Backup { order, .. } => order.settings.pause.min(BACKUP_PAUSE_MAX).max(usual),
+        }
     }
 
     /// Copies the volumes while their containers run.

@@ -34,7 +34,7 @@ pub(crate) use self::additions::restart_warning;
 use self::allow_list::AllowList;
 pub(crate) use self::allow_list::Stage;
 pub(crate) use self::firewall::is_firewalled;
-pub(crate) use self::grants::needs_managers;
+pub(crate) use self::grants::{needs_managers, release_earlier};
 use crate::service::stack_services;
 use crate::{ContainerTarget, ControlApi, Error};
 
@@ -107,7 +107,6 @@ impl ControlApi {
 
     /// Confines a spec to which a deployer returns, and which an operator may have deployed.
     pub(crate) fn confine_earlier(&self, state: &State, stack: &str, spec: &mut ServiceSpec) {
-        grants::release_earlier(state, spec);
         let Some(deployer) = &self.deployer else { return };
         let task = Arc::make_mut(&mut spec.task);
         additions::add_to_earlier(state, stack, task);

@@ -172,7 +172,8 @@ pub(crate) fn rolled_back(
     now: Timestamp,
 ) -> Result<(Service, Vec<String>), Error> {
     let had_backup = earlier.backup().is_some();
-    let changed = state.rolled_back(stored, earlier, exposure, now);
+    let mut changed = state.rolled_back(stored, earlier, exposure, now);
+    crate::deployer::release_earlier(state, stored, &mut changed.spec);
     let name = &stored.spec.name;
     // A rollback to a spec that has not passed its trial repeats that trial.
     if changed.open_trial().is_some() {

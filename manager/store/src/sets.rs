@@ -50,6 +50,7 @@ mod tests {
         let services = (1..).zip(texts).map(|(number, text)| {
             let words = Vec::from_iter(text.split(' '));
             let mut service = types::testing::service(number);
+            service.spec.name = format!("s_{number}");
             service.spec.labels.insert(STACK_LABEL.to_owned(), "s".to_owned());
             service.spec.mode = ServiceMode::Replicated { replicas: words[0].parse().unwrap() };
             let container = &mut Arc::make_mut(&mut service.spec.task).container;
@@ -60,7 +61,7 @@ mod tests {
                 kind: if source.starts_with('/') { MountKind::Bind } else { MountKind::Volume },
                 read_only: words[2].ends_with(":ro"),
                 source,
-                target: "/data".to_owned(),
+                target: "/data".into(),
                 ..Mount::default()
             }];
             Action::Create(service.into())

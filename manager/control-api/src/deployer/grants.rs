@@ -86,9 +86,8 @@ fn has_grant(client: &Client) -> bool {
 }
 
 /// Lets a rollback return to a version from before the grant, if that could run nowhere.
-pub(super) fn release_earlier(state: &State, earlier: &mut ServiceSpec) {
-    if let Some(stored) = state.service_by_name(&earlier.name)
-        && state.deployers_of(stored).any(has_grant)
+pub(crate) fn release_earlier(state: &State, stored: &Service, earlier: &mut ServiceSpec) {
+    if state.deployers_of(stored).any(has_grant)
         && !state.is_kept_off_managers(stored)
         && lacks_worker(state, stored, &earlier.task)
     {

@@ -74,7 +74,7 @@ pub enum Error {
     #[error("the task has no address on network {0:?}")]
     NoAddress(String),
     /// The managers pass on the addresses of the slot when the task that has them has stopped.
-    #[error("waiting for its address on network {0}, which another task still has")]
+    #[error("waiting for its address on network {0:?}, which another task still has")]
     AddressInUse(String),
     /// All default subnets are in use on the node.
     #[error("no subnet is free for a network of this node: use --subnet")]

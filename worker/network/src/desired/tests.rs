@@ -159,6 +159,18 @@ fn shared_address_belongs_to_the_serving_task() {
 }
 
 #[test]
+fn kept_address_belongs_to_the_task_in_the_table_and_not_to_a_superseded_local_one() {
+    let holder = TaskEndpoint { may_have_rival: true, ..task(2, 2, "10.0.1.5/24") };
+    let inputs = node_inputs(NetworkSpec::default(), &[holder]);
+    let encryption = EncryptionState::default();
+    let superseded = container(1, "10.0.1.5/24");
+    let context = NodeContext { sandboxes: &[&superseded], ..context(&inputs, &encryption) };
+    let state = desired(context, &KernelState::default());
+    let ports: Vec<_> = state.port_macs.iter().map(|(port, _)| port.clone()).collect();
+    assert_eq!(ports, [LinkName::vxlan_v4(VNIS[0])]);
+}
+
+#[test]
 fn encrypted_network_has_no_plaintext_tunnel() {
     let inputs =
         node_inputs(NetworkSpec { encrypted: true, ..ingress() }, &[task(1, 2, "10.0.1.5/24")]);

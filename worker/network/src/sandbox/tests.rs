@@ -101,7 +101,7 @@ fn invalid_attachments_are_reported() {
     let macvlan = network(3, NetworkDriver::Macvlan, &[]);
     // The networks of the test have empty names.
     for (network, expected_error) in [
-        (&overlay, "the task has no address on network \"\""),
+        (&overlay, "waiting for its address on network \"\", which another task still has"),
         (&host, "network \"\" of driver host has no interfaces"),
         (&macvlan, "network \"\" has no parent interface: create it with --opt parent=INTERFACE"),
     ] {

@@ -111,10 +111,9 @@ impl State {
 
     /// Whether an update has replaced all tasks of the service, and their monitor period lasts.
     pub fn is_monitored(&self, service: &Service) -> bool {
-        matches!(service.update_state(), Some(UpdateState::Updating | UpdateState::RollbackStarted))
+        service.update_status.is_some()
             && !service.stage().is_held()
-            && service.trial.is_none()
-            && !service.rollout().has_passed_monitor
+            && self.is_being_deployed(service)
             && !self.is_being_updated(service)
     }
 

@@ -188,10 +188,11 @@ impl Report {
             .then_some(", watched until their first regular health check")
     }
 
-    /// For what a rolling update waits.
+    /// For what a rolling update waits before it replaces a running task.
     pub(crate) fn update_remark(&self) -> Option<&str> {
         let service = &self.progress.service;
-        service.update_status.as_ref().filter(|_| !service.is_paused())?.remark()
+        let is_waiting = !service.is_paused() && self.progress.running_old() > 0;
+        service.update_status.as_ref().filter(|_| is_waiting)?.remark()
     }
 
     pub(crate) fn update_message(&self) -> &str {

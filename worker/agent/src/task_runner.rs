@@ -296,6 +296,8 @@ async fn interrupted(mut desired: watch::Receiver<DesiredTask>, task: &Task) {
     let cancels_step = |desired: &DesiredTask| match action(task.status.state, task.desired_state) {
         // Waiting can be repeated, so every change of the assignment interrupts it.
         Action::Wait => true,
+        // A task waits in its preparation for the addresses that its predecessor had.
+        Action::Prepare if desired.task.attachments != task.attachments => true,
         Action::Prepare | Action::Start => {
             desired.is_unassigned || desired.task.desired_state >= TaskState::Shutdown
         }

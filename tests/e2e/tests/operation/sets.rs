@@ -24,18 +24,21 @@ fn deploy(lab: &Lab) -> String {
         let ports = if name == "db1" { format!("'{PORT}:{WEB_PORT}'") } else { String::new() };
         format!(
             "  {name}:
-    image: checked:1
+    image: web:1
     environment: [READY_FILE=/ready/{name}]
     volumes: ['./{name}:/data', './db.conf:/db.conf:ro', '{}:/ready:ro']
     ports: [{ports}]
-    healthcheck: {{interval: 200ms, retries: 2}}
+    healthcheck: {{test: [CMD, /bin/web, check], interval: 200ms, retries: 2}}
     deploy: {{update_config: {{monitor: 1ms}}}}\n",
             ready.display()
         )
     });
     let file = project.join("compose.yaml");
     std::fs::write(&file, format!("services:\n{}", services.concat())).unwrap();
-    lab.node(0).run(&format!("deploy --yes --resolve-image never -f {} shop", file.display()))
+    lab.node(0).run(&format!(
+        "deploy --yes --wait-timeout 2m --resolve-image never -f {} shop",
+        file.display()
+    ))
 }
 
 #[test]

@@ -12,7 +12,7 @@ use crate::lab::{ANY_ADDRESS, Lab, Underlay, eventually};
 const SECTION: &str = "\n## Firewall\n";
 
 /// Directories with the tests that the section names.
-const TEST_DIRS: [&str; 2] = ["tests/nodes", "nft/tests/kernel"];
+const TEST_DIRS: [&str; 3] = ["tests/nodes", "nft/tests/kernel", "../../tests/e2e/tests/network"];
 
 /// A table and one of its chains.
 type Chain = (String, String);

@@ -117,9 +117,7 @@ impl<'f> Deployment<'f> {
         let reusable_builds = stored.reusable_builds.clone();
         let knows_fixed_addresses = stored.knows_fixed_addresses;
         let mut project = files.load(stored)?;
-        if !knows_fixed_addresses {
-            super::stored::refuse_fixed_addresses(&project.stack())?;
-        }
+        super::stored::check_fixed_addresses(&project, knows_fixed_addresses)?;
         let builds = StackBuilds::new(&project, &deployed, reusable_builds);
         let notes = Notes::of(&project, earlier_notes).await;
         let mistake =

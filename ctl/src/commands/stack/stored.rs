@@ -1,13 +1,13 @@
 //! The stored state of a stack, which decides how its files are read.
 
 use clap::ValueEnum;
-use compose::Deployed;
+use compose::{Deployed, Project};
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use proto::control::GetStackRulesRequest;
 use types::deployment::Outcome;
 use types::stack::builds::BuildRecord;
-use types::stack::{FileNotes, Rules, StackSpec};
+use types::stack::{FileNotes, Rules};
 
 use super::all_services;
 
@@ -101,8 +101,11 @@ impl Stored {
 }
 
 /// Fails if a service has a fixed address, which a manager of an earlier release would ignore.
-pub(super) fn refuse_fixed_addresses(stack: &StackSpec) -> Result<(), Error> {
-    match stack.services.iter().find(|service| service.task.has_fixed_address()) {
+pub(super) fn check_fixed_addresses(project: &Project, manager_knows: bool) -> Result<(), Error> {
+    if manager_knows {
+        return Ok(());
+    }
+    match project.stack().services.iter().find(|service| service.task.has_fixed_address()) {
         None => Ok(()),
         Some(service) => Err(Error::Failed(format!(
             "the manager is too old for the fixed address of service {}: run `swarmctl upgrade`",

@@ -1,4 +1,4 @@
-//! Gives each member of a set its own copy of the paths that nobody writes.
+//! Gives each member of a set its own copy of the paths that no service writes.
 //!
 //! The services that mount a volume run on its node, and all single files of a stack are in one
 //! volume. Without copies, `./patroni.yml:/etc/patroni.yml:ro` would keep a whole set on one node. A

@@ -10,6 +10,7 @@ pub(super) fn summary(view: &DeploymentView, is_service: bool) -> String {
     let objects = &view.changes.objects;
     match (view.restores, objects.first()) {
         _ if view.is_automatic => "automatic rollback".to_owned(),
+        (Some(number), _) if view.returns_data => format!("rollback to {number} with data"),
         (Some(number), _) => format!("rollback to {number}"),
         (None, Some(service)) if is_service => {
             // If the previous spec is unknown, all fields look new, so only the image is named.

@@ -143,24 +143,25 @@ impl<'c> DataReturn<'c> {
             report(&format!("Stopping stack {}", self.stack));
         }
         let stop = RollbackStackDataRequest { dry_run: false, ..self.dry_run() };
-        let stopped = match persist(async || self.call(stop.clone()).await).await {
-            Ok(stopped) => stopped,
-            Err(error) if is_transient(&error) || error.is_lost_connection() => {
-                return Err(Error::Several(vec![error, Error::Advice(self.advice("may be"))]));
+        let stopped = self.change(&stop).await?;
+        // Another client may have begun this return, so the recorded volumes count.
+        if stopped.progress == DataProgress::Stopped {
+            let returned = Box::pin(self.return_volumes(&stopped.data.volumes, report)).await;
+            returned.map_err(|error| self.left_stopped(error))?;
+        }
+        report(&format!("Starting stack {}", self.stack));
+        let start = RollbackStackDataRequest { starts: true, present: stopped.present, ..stop };
+        Ok(self.change(&start).await?.plan)
+    }
+
+    /// Stops or starts the stack. Unless the managers have refused that, an error hides the result.
+    async fn change(&self, request: &RollbackStackDataRequest) -> Result<DataRollback, Error> {
+        persist(async || self.call(request.clone()).await).await.map_err(|error| {
+            if error.has_code(Code::FailedPrecondition) || error.has_code(Code::InvalidArgument) {
+                return error;
             }
-            Err(error) => return Err(error),
-        };
-        let rest = async {
-            // Another client may have begun this return, so the recorded volumes count.
-            if stopped.progress == DataProgress::Stopped {
-                Box::pin(self.return_volumes(&stopped.data.volumes, report)).await?;
-            }
-            report(&format!("Starting stack {}", self.stack));
-            let start =
-                RollbackStackDataRequest { starts: true, present: stopped.present, ..stop.clone() };
-            persist(async || self.call(start.clone()).await).await
-        };
-        Ok(rest.await.map_err(|error| self.left_stopped(error))?.plan)
+            Error::Several(vec![error, Error::Advice(self.advice("may be"))])
+        })
     }
 
     async fn return_volumes(

@@ -31,5 +31,6 @@ mod teams;
 mod terminal;
 mod traces;
 mod trash;
+mod undo;
 mod waiting;
 mod yesterday;

@@ -2,6 +2,7 @@
 //! `+` created, `~` updated, `=` unchanged, `-` removed.
 
 mod builds;
+mod data;
 mod history;
 mod protections;
 mod prune;

@@ -50,7 +50,7 @@ async fn rollback_skips_any_number_of_failed_deployments() {
 }
 
 /// Runs one word of a history on the database, whose host name stands for its version.
-async fn run_step(fixture: &Fixture, step: &str) -> Result<(), Error> {
+pub(super) async fn run_step(fixture: &Fixture, step: &str) -> Result<(), Error> {
     let by_hand = async |change: &dyn Fn(&mut ServiceSpec)| {
         let Service { id, meta, mut spec, .. } = stored_service(fixture, "shop_db");
         change(&mut spec);

@@ -124,17 +124,17 @@ impl Operator {
             let needs_decision = self.has_restored_managers
                 || self.site.ledger.replicated.contains(&volume)
                 || self.site.holders(&volume).next().is_none();
-            // A node explains by itself that the managers have forgotten the move of a volume.
-            let machine = task.node_id.and_then(|node| self.site.machines.get(&node));
+            // A move that the managers have forgotten locks its copies until the user decides.
+            let mut machines = self.site.machines.values();
+            let is_locked = machines.any(|machine| machine.disk.fence(&volume).is_some());
             let placement = volumes::Volumes::new(&state).placement(task).unwrap_or_default();
             let awaits_volume = placement.obstacle.is_some()
                 || (placement.volumes.contains(&volume)
                     && !placement.nodes.iter().any(|node| self.site.is_connected(*node)));
-            let is_explained = (awaits_volume && !task.status.err.is_empty())
-                || machine.is_some_and(|machine| machine.disk.fence(&volume).is_some());
+            let is_explained = is_locked || (awaits_volume && !task.status.err.is_empty());
             let runs = task.status.state == TaskState::Running;
             ensure(runs || (needs_decision && is_explained), RULE, || {
-                format!("{name} is {}: {}", task.status.state, task.status.err)
+                format!("{name} is {} with {placement:?}: {}", task.status.state, task.status.err)
             })?;
             self.site.ledger.excuses.extend((!runs).then_some(Excuse::Undecided));
         }

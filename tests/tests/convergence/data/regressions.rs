@@ -8,7 +8,7 @@ use super::command::Edit::{
     Backup, DestructiveVersion, RenameDatabase, RenameVolume, Share, VolumePerSlot,
 };
 use super::command::Fault::{CutOff, LoseDisk, PowerOff, Reboot, StopDaemon};
-use super::command::NodeChoice::{Data, Node};
+use super::command::NodeChoice::{Data, Node, Target};
 use super::command::{BACKUP, FAILOVER};
 use super::operator::Operator;
 
@@ -128,6 +128,9 @@ const SEQUENCES: &[&[Command]] = &[
     // The replicas have swapped their nodes since the backup of the managers, so the restore must warn.
     &[Deploy, Scale(2), Wait(4), SaveManagers, Scale(0), Wait(2), RemoveVolume(Node(1)), Wait(8), Scale(1), Wait(4), Scale(2),
         Wait(2), RestoreManagers(Node(1))],
+    // A database is scaled to 0 and back while a forgotten move has locked both copies.
+    &[Deploy, Wait(2), SaveManagers, Move(Node(3)), Wait(3), RestoreManagers(Target), Fail(StopDaemon, Data), Abandon,
+        Scale(0)],
 ];
 
 #[test]

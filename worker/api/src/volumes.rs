@@ -3,9 +3,9 @@
 mod archives;
 pub mod pause;
 mod project;
-mod trash;
 pub mod saving;
 pub mod schedules;
+mod trash;
 
 use background::blocking;
 use selection::volume::Candidate;

@@ -41,11 +41,12 @@ const IMPORTS: &str = ".imports";
 const TASKS: &str = ".tasks";
 const SHADOWS: &str = ".shadows";
 const WAITING: &str = ".waiting";
-/// Contains the entries of the trash. Earlier releases leave it alone, but empty [`TRASH`].
+/// Contains the entries of the trash. Earlier releases leave it alone, but empty [`DISCARDED`].
 const KEPT: &str = ".kept";
-const TRASH: &str = ".trash";
+/// Contains what is being deleted. Despite its name, it is not the trash that users see.
+const DISCARDED: &str = ".trash";
 
-/// Makes the names in [`TRASH`] unique.
+/// Makes the names in [`DISCARDED`] unique.
 static DISCARD_COUNT: AtomicU64 = AtomicU64::new(0);
 
 #[derive(Debug)]
@@ -57,13 +58,13 @@ impl Directory {
     /// Opens the directory and removes the remains of interrupted operations in the background.
     pub(crate) fn open(path: &Path) -> Result<Self, FileError> {
         let directory = Self { root: path.to_owned() };
-        for dir in [path, &path.join(TASKS), &path.join(TRASH)] {
+        for dir in [path, &path.join(TASKS), &path.join(DISCARDED)] {
             files::create_private_dir(dir).map_err(failed_to("create", dir))?;
         }
         directory.discard(&directory.root.join(NEW))?;
         directory.discard(&directory.root.join(IMPORTS))?;
         directory.discard_expired_files()?;
-        directory.empty_trash();
+        directory.delete_discarded();
         Ok(directory)
     }
 
@@ -153,11 +154,11 @@ impl Directory {
         save_json(&self.root.join(&volume.name).join(METADATA), volume)
     }
 
-    /// Removes a volume durably. Its files are removed in the background.
+    /// Deletes a volume durably. Its files are removed in the background.
     pub(crate) fn remove(&self, volume: &Volume) -> Result<(), FileError> {
         self.discard(&self.root.join(&volume.name))?;
         self.sync_root()?;
-        self.empty_trash();
+        self.delete_discarded();
         Ok(())
     }
 
@@ -174,7 +175,7 @@ impl Directory {
 
     pub(crate) fn remove_of_task(&self, task: TaskId) -> Result<(), FileError> {
         self.discard(&self.task_dir(task))?;
-        self.empty_trash();
+        self.delete_discarded();
         Ok(())
     }
 
@@ -187,7 +188,7 @@ impl Directory {
         if is_interrupted && is_unused {
             self.discard(&data)?;
             create_data_dir(&data).map_err(failed_to("create", &data))?;
-            self.empty_trash();
+            self.delete_discarded();
         }
         let mut entries = std::fs::read_dir(&data).map_err(failed_to("read", &data))?;
         if entries.next().is_some() {
@@ -228,11 +229,11 @@ impl Directory {
         self.root.join(&volume.name).join(COPYING)
     }
 
-    /// Moves a directory to the trash, if it exists.
+    /// Moves a directory to [`DISCARDED`], if it exists.
     fn discard(&self, path: &Path) -> Result<(), FileError> {
         let number = DISCARD_COUNT.fetch_add(1, Ordering::Relaxed);
         let name = format!("{}-{}-{number}", Timestamp::now().0, std::process::id());
-        match std::fs::rename(path, self.root.join(TRASH).join(name)) {
+        match std::fs::rename(path, self.root.join(DISCARDED).join(name)) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 Err(failed_to("remove", path)(error))
             }
@@ -240,21 +241,21 @@ impl Directory {
         }
     }
 
-    /// Removes the files of removed volumes in the background: there can be millions. If the trash
+    /// Deletes the discarded files in the background: there can be millions. If their directory
     /// cannot be read, the next removal tries again.
-    pub(crate) fn empty_trash(&self) {
+    pub(crate) fn delete_discarded(&self) {
         let directory = Self { root: self.root.clone() };
         let thread = std::thread::Builder::new().name("removal".to_owned());
-        if let Err(error) = thread.spawn(move || directory.empty_trash_now()) {
+        if let Err(error) = thread.spawn(move || directory.delete_discarded_now()) {
             tracing::error!(%error, "failed to start removing the files of removed volumes");
         }
     }
 
-    /// Like [`Self::empty_trash`], for a caller that needs the space.
-    pub(crate) fn empty_trash_now(&self) {
-        let trash = self.root.join(TRASH);
-        for name in entry_names(&trash).unwrap_or_default() {
-            let path = trash.join(name);
+    /// Like [`Self::delete_discarded`], for a caller that needs the space.
+    pub(crate) fn delete_discarded_now(&self) {
+        let discarded = self.root.join(DISCARDED);
+        for name in entry_names(&discarded).unwrap_or_default() {
+            let path = discarded.join(name);
             if let Err(error) = files::remove_tree(&path) {
                 let path = path.display();
                 tracing::error!(%path, %error, "failed to remove the files of a removed volume");

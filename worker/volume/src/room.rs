@@ -69,7 +69,7 @@ impl VolumeStore {
             return Ok(());
         }
         // The files of an earlier removal may still be on the disk.
-        directory.empty_trash_now();
+        directory.delete_discarded_now();
         while !self.shared.trash.is_empty() && !is_enough(directory.space()?) {
             // Waiting for the space of each single entry would be too slow for a busy writer.
             let mut missing_bytes = directory.space()?.missing_bytes(wanted_bytes);
@@ -87,7 +87,7 @@ impl VolumeStore {
     pub(crate) fn complete_removals(&self, is_enough: impl Fn(Space) -> bool) -> Result<(), Error> {
         let directory = &self.shared.directory;
         let has_ended = || directory.space().is_ok_and(&is_enough);
-        directory.empty_trash_now();
+        directory.delete_discarded_now();
         if !has_ended() {
             // Btrfs only frees blocks when it commits a transaction.
             directory.sync_all()?;

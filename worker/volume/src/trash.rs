@@ -220,7 +220,7 @@ impl VolumeStore {
             }
             Ok(())
         });
-        self.shared.directory.empty_trash_now();
+        self.shared.directory.delete_discarded_now();
         // Btrfs only frees blocks when it commits a transaction.
         self.shared.directory.sync_all()?;
         discarded.map(|()| deleted)
@@ -257,7 +257,7 @@ impl VolumeStore {
         };
         while let Some(id) = oldest_expired() {
             self.discard_entry(&id, "it has expired")?;
-            self.shared.directory.empty_trash_now();
+            self.shared.directory.delete_discarded_now();
         }
         let mut saved_time = trash.saved_time.lock();
         if now.saturating_sub(*saved_time) >= CLOCK_SAVE_PERIOD && !trash.is_empty() {
@@ -325,7 +325,7 @@ impl VolumeStore {
         entries.sort_by_key(|kept| kept.record.entered);
         drop(entries);
         self.finish_entry();
-        self.shared.directory.empty_trash();
+        self.shared.directory.delete_discarded();
         Ok(entry)
     }
 
@@ -355,7 +355,7 @@ impl VolumeStore {
             self.shared.directory.sync_trash()?;
             while let Some(record) = policy::excess(&self.shared.trash.records()) {
                 self.discard_entry(&record.entry.id, "the trash has reached a limit")?;
-                self.shared.directory.empty_trash();
+                self.shared.directory.delete_discarded();
             }
             Ok(())
         };

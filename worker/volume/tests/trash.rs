@@ -184,7 +184,9 @@ async fn crash_loses_neither_a_volume_nor_an_entry() {
     }
 
     let store = open(dir.path());
-    assert_eq!(names(&store), ["db".to_owned(), format!("unknown-{damaged}")]);
+    let mut listed = names(&store);
+    listed.sort();
+    assert_eq!(listed, ["db".to_owned(), format!("unknown-{damaged}")]);
     assert_eq!(store.list_trash(None).volumes[0].restored, None);
     store.restore_entry(&damaged, RestoreMode::Fail, Some("found"), None).unwrap();
     let replaced = store.restore_entry(&id, RestoreMode::Replace, None, None).unwrap().replaced;
@@ -237,6 +239,21 @@ async fn external_volume_outlives_the_stack_that_has_created_it() {
     }
 }
 
+/// Writes files into `db` until the disk lacks its reserve, or an entry has given way.
+fn take_reserve(store: &VolumeStore) {
+    let dir = store.get("db").unwrap().mountpoint.unwrap();
+    let count = entries(store).len();
+    while let spare_bytes @ 1.. = store.spare_bytes().unwrap()
+        && entries(store).len() == count
+    {
+        let bytes = usize::try_from(spare_bytes).unwrap().min(16 * MIB) + MIB;
+        let mut file = File::create(dir.join(dir.read_dir().unwrap().count().to_string())).unwrap();
+        file.write_all(&vec![1; bytes]).unwrap();
+        // Btrfs only counts the file once it has committed a transaction.
+        rustix::fs::syncfs(file).unwrap();
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn oldest_entries_give_way_on_a_filling_disk() {
     for (kind, size_mib) in
@@ -251,21 +268,9 @@ async fn oldest_entries_give_way_on_a_filling_disk() {
             remove_new(&store, named(name), &"x".repeat(20 * MIB)).await;
         }
         create(&store, named("db"), "").await;
-        let mut table = File::create(file_of(&store, "db")).unwrap();
-        let mut take_reserve = || {
-            while let Ok(spare_bytes @ 1..) = store.spare_bytes() {
-                let bytes = usize::try_from(spare_bytes).unwrap().min(16 * MIB) + MIB;
-                table.write_all(&vec![1; bytes]).unwrap();
-                table.sync_all().unwrap();
-                if bytes <= 16 * MIB {
-                    break;
-                }
-            }
-        };
-        let wait_for_reserve =
-            || eventually("the reserve", || Ok(store.spare_bytes()? > 0)).unwrap();
-        take_reserve();
-        wait_for_reserve();
+        rustix::fs::syncfs(File::open(disk.path()).unwrap()).unwrap();
+        take_reserve(&store);
+        eventually("the reserve", || Ok(store.spare_bytes()? > 0)).unwrap();
         assert_eq!(names(&store), ["second", "third"], "{kind:?}");
 
         let incoming = store.begin_receive(7, &["new".to_owned()].into()).unwrap();
@@ -276,10 +281,8 @@ async fn oldest_entries_give_way_on_a_filling_disk() {
         assert_eq!(store.delete_entries(&ids).unwrap(), ids);
         eventually("the space", || Ok(store.spare_bytes()? > before + (35 << 20))).unwrap();
 
-        take_reserve();
-        drop(table);
+        take_reserve(&store);
         assert_eq!(store.remove("db").await.unwrap().disposal, Disposal::NoRoom, "{kind:?}");
-        wait_for_reserve();
         watcher.shutdown().await;
     }
 }

@@ -2,8 +2,8 @@
 
 mod archives;
 mod project;
-mod trash;
 mod saving;
+mod trash;
 
 use proto::daemon as wire;
 use proto::daemon::volumes_server::Volumes as Rpc;
@@ -14,8 +14,8 @@ use types::volume_owner::Ownership;
 use worker_api::volumes::{NewVolume, VolumeSummary, Volumes};
 
 use self::project::{compare_files, stage_files};
-use self::trash::{empty_trash, list_trash, restore_from_trash};
 use self::saving::save;
+use self::trash::{empty_trash, list_trash, restore_from_trash};
 use crate::service::{Reply, service};
 use crate::status;
 

@@ -5,7 +5,7 @@ use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::output::{self, human};
 use proto::daemon::RemoveVolumeRequest;
-use types::volume_trash::RestoreMode;
+use types::volume_trash::{Disposal, RestoreMode, TrashReason};
 
 use super::trash::{self, Found, NodeTrash, Trash};
 
@@ -43,6 +43,12 @@ impl Restore {
         let trash = trash::list(&connection).await?;
         let select = |key: &String| only(&trash, key, &matches(&trash, key));
         let selected = self.keys.iter().map(select).collect::<Result<Vec<_>, _>>()?;
+        for node in trash.unlisted.iter().filter(|node| !node.is_too_old) {
+            output::note(format_args!(
+                "warning: node {} has not answered, and may have newer data",
+                node.hostname
+            ));
+        }
         let mut errors = vec![];
         for found in selected {
             errors.extend(self.restore(&connection, &trash, found).await.err());
@@ -104,7 +110,12 @@ impl Restore {
         match trash::on_node(connection, other.node).volumes()?.remove(request).await {
             Ok(removed) => {
                 output::note(format_args!("Removed the newer volume {name} on node {hostname}."));
-                trash::note_replaced(name, &removed.disposal.unwrap_or_default().into());
+                match removed.disposal.unwrap_or_default().into() {
+                    Disposal::InTrash(id) => output::note(format_args!(
+                        "To get at its data, run `swarmctl volume restore --as NAME {id}`."
+                    )),
+                    other => trash::note_removed([(name.clone(), other.into())]),
+                }
                 Ok(())
             }
             Err(status) if status.code() == tonic::Code::PermissionDenied => {
@@ -121,7 +132,11 @@ impl Restore {
 /// The entries with this complete ID, else with this volume, else with this start of an ID.
 fn matches<'a>(trash: &'a Trash, key: &str) -> Vec<Found<'a>> {
     let by_id = trash.with_id(key);
-    let by_name: Vec<_> = trash.entries().filter(|found| found.entry.volume == key).collect();
+    let mut by_name: Vec<_> = trash.entries().filter(|found| found.entry.volume == key).collect();
+    // The name of a removed volume means its last data, and not a copy from before a deployment.
+    if by_name.iter().any(|found| found.entry.reason == TrashReason::Removed) {
+        by_name.retain(|found| found.entry.reason != TrashReason::Saved);
+    }
     // The name of a volume whose entry has gone, such as `db`, must not select another by its ID.
     let is_id = by_id.iter().any(|found| found.entry.id == key)
         || (by_name.is_empty() && key.len() >= ID_PREFIX_MIN);
@@ -213,6 +228,19 @@ mod tests {
         }
         let error = only(&trash, "web", &matches(&trash, "web")).unwrap_err().to_string();
         assert!(error.contains("db01aa") && error.contains("cafe02"), "{error}");
+    }
+
+    #[test]
+    fn name_of_a_removed_volume_skips_its_saved_copies() {
+        use TrashReason::{Removed, ReplacedByRollback, Saved};
+        for (reasons, count) in
+            [([Saved, Removed], 1), ([Saved, ReplacedByRollback], 2), ([Removed; 2], 2)]
+        {
+            let mut only = node(1, &[("01", "db"), ("02", "db")]);
+            [only.entries[0].reason, only.entries[1].reason] = reasons;
+            let trash = Trash { nodes: vec![only], unlisted: vec![] };
+            assert_eq!(matches(&trash, "db").len(), count, "{reasons:?}");
+        }
     }
 
     #[test]

@@ -27,7 +27,7 @@ impl Directory {
     /// Like [`Self::begin_import`], for a copy that stays until [`Self::retain_shadows`].
     pub(crate) fn begin_shadow(&self, name: &str) -> Result<(PathBuf, PathBuf), FileError> {
         let dirs = self.create_staging(&self.root.join(SHADOWS).join(name));
-        self.empty_trash();
+        self.delete_discarded();
         dirs
     }
 
@@ -46,7 +46,7 @@ impl Directory {
         self.remove_entries(&replaced, &entry_names(&replaced)?)
     }
 
-    /// Moves a lasting copy to the trash. A full disk can refuse even that, so it is then removed.
+    /// Discards a lasting copy. A full disk can refuse even that, so it is then removed.
     pub(crate) fn discard_shadow(&self, name: &str) -> Result<(), FileError> {
         let path = self.root.join(SHADOWS).join(name);
         self.discard(&path)
@@ -56,7 +56,7 @@ impl Directory {
     fn remove_entries(&self, dir: &Path, names: &[String]) -> Result<(), FileError> {
         names.iter().try_for_each(|name| self.discard(&dir.join(name)))?;
         if !names.is_empty() {
-            self.empty_trash();
+            self.delete_discarded();
         }
         Ok(())
     }
@@ -107,7 +107,7 @@ impl Directory {
     /// Removes the files of a failed import, or the empty volume that it has replaced, in the background.
     pub(crate) fn end_import(&self, name: &str) -> Result<(), FileError> {
         self.discard(&self.import_dir(name))?;
-        self.empty_trash();
+        self.delete_discarded();
         Ok(())
     }
 }

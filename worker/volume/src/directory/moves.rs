@@ -31,7 +31,7 @@ impl Directory {
         self.discard(&dir.join(REPLACED))?;
         let removed = files::remove(&dir.join(FENCE)).and_then(|()| files::sync_dir(&dir));
         removed.map_err(failed_to("unlock", &dir))?;
-        self.empty_trash();
+        self.delete_discarded();
         Ok(())
     }
 

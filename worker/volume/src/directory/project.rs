@@ -39,7 +39,7 @@ impl Directory {
             let staged_at = dir.metadata().and_then(|metadata| metadata.modified());
             if staged_at.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > WAITING_MAX)) {
                 self.discard(&dir)?;
-                self.empty_trash();
+                self.delete_discarded();
             }
         }
         Ok(())

@@ -124,7 +124,7 @@ impl Directory {
         self.sync_root()
     }
 
-    /// Removes an entry, whose files [`Self::empty_trash`] then deletes. A full disk can refuse
+    /// Removes an entry, whose files [`Self::delete_discarded`] then deletes. A full disk can refuse
     /// even that, so they are then deleted in place.
     pub(crate) fn discard_entry(&self, dir: &str) -> Result<(), FileError> {
         let path = self.entry_dir(dir);

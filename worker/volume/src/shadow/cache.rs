@@ -85,7 +85,7 @@ impl Drop for Loan {
         if let Err(error) = shared.directory.discard_shadow(&self.name) {
             tracing::warn!(%error, "failed to remove the copy of a volume");
         }
-        shared.directory.empty_trash();
+        shared.directory.delete_discarded();
     }
 }
 
@@ -110,7 +110,7 @@ impl CachedShadow {
         let growth = own_bytes.saturating_sub(mirror.own_bytes(Usage::of(&mirror.path)));
         if directory.space()?.spare_bytes() <= growth {
             // The shadow of an earlier daemon may still be there.
-            directory.empty_trash_now();
+            directory.delete_discarded_now();
         }
         let wanted_bytes = growth + store.shared.shadows.promised_bytes();
         let spare_bytes = directory.space()?.spare_bytes();
@@ -267,7 +267,7 @@ impl VolumeStore {
         Ok(directory.space()?)
     }
 
-    /// Moves a shadow to the trash: one that is growing, or else an idle one, and the largest first.
+    /// Discards a shadow: one that is growing, or else an idle one, and the largest first.
     fn remove_one_shadow(&self) -> Result<(), Error> {
         let cache = &self.shared.shadows.0;
         let mut entries = cache.lock();

@@ -110,7 +110,7 @@ impl VolumeStore {
             None => {
                 // This is the empty volume, if any. After an error, the next start discards it.
                 drop(directory.discard_entry(&dir));
-                directory.empty_trash();
+                directory.delete_discarded();
                 Disposal::NothingKept
             }
         };

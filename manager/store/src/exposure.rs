@@ -1,6 +1,6 @@
 //! The routes and published ports of services after a rollback, which opens nothing.
 //!
-//! What the present version has removed stays removed. For example, a release removes the route of
+//! Those that the present version lacks stay removed. For example, a release removes the route of
 //! an admin tool and then fails, and its rollback leaves that route out. But if a service has got
 //! another route or port in place of its earlier ones, those return: the rollback removes the new
 //! one, and would otherwise close the site. [`keep_protections`] then decides about the options.
@@ -93,7 +93,7 @@ impl<'s> Versions<'s> {
         let successors = self.successors(spec);
         let mut staying = spec.routes();
         staying.retain(|route| self.present_routes.iter().any(|now| now.has_name_of(route)));
-        // A redirect admits nobody, and a path below a route that stays reaches the service anyway.
+        // A redirect admits no one, and a path below a route that stays reaches the service anyway.
         let opens = |route: &Route| {
             route.redirect.is_none() && serving(staying.iter(), &route.host, &route.path).is_none()
         };

@@ -309,7 +309,6 @@ const ALLOWED_EXTERNAL: &[(&str, &[&str])] = &[
     ("swarm-allocator", &["ipnet"]),
     ("swarm-scheduler", &[]),
     ("swarm-volumes", &[]),
-    ("swarm-risks", &[]),
     // jiff reads no files here, because the time zones are compiled into the program.
     ("swarm-orchestrator", &["croner", "jiff"]),
     (

@@ -36,7 +36,7 @@ pub struct Inputs<'s> {
 
 pub(crate) type Rows<'s> = Vec<Rc<Row<'s>>>;
 
-/// Who writes which source, on which node, and at which path.
+/// The writers of each source, with their nodes and paths.
 pub struct Table<'s> {
     pub(crate) state: &'s State,
     pub(crate) volumes: Volumes<'s>,

@@ -100,8 +100,8 @@ pub(crate) async fn roll_back_data(
     let rollback = if starts && !dry_run {
         api.start_after_data(&name, present).await?
     } else {
-        let volumes = volumes.into_iter().map(TryInto::try_into).collect::<Result<_, _>>();
-        let volumes = volumes.map_err(malformed)?;
+        let decoded = volumes.into_iter().map(TryInto::try_into).collect::<Result<_, _>>();
+        let volumes = decoded.map_err(malformed)?;
         api.stop_for_data(ReturnData { stack: name, to, dry_run, present, volumes }).await?
     };
     Ok((&rollback).into())

@@ -9,9 +9,11 @@
 
 pub mod data;
 pub mod progress;
+mod returned;
 mod table;
 pub mod verdict;
 
+pub use self::returned::{DataReturn, ReturnedVolume};
 pub use self::table::{Effect, Event, Phase, TABLE};
 use crate::{ChangePlan, SecretBytes, Timestamp, Version};
 
@@ -61,7 +63,7 @@ pub struct Deployment {
     /// The commit of the compose files, if they were deployed from a Git checkout.
     pub commit: Option<Commit>,
     /// Present for the rollback of a stack that also returns its data.
-    pub data: Option<data::DataReturn>,
+    pub data: Option<DataReturn>,
 }
 
 /// The state of a Git checkout.

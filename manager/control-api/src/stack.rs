@@ -23,6 +23,7 @@ mod rules;
 mod saving;
 mod sequence;
 mod sources;
+mod stopped;
 mod target;
 mod unnamed;
 mod write;

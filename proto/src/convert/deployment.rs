@@ -1,8 +1,11 @@
 //! Conversions of deployments.
 
-use types::deployment::data::{DataProgress, DataReturn, DataRollback, ReturnedVolume};
+use types::deployment::data::{DataProgress, DataRollback};
 use types::deployment::verdict::{Cause, Goal, Verdict};
-use types::deployment::{Commit, Deployment, DeploymentView, Outcome, Rollout, Stage, Working};
+use types::deployment::{
+    Commit, DataReturn, Deployment, DeploymentView, Outcome, ReturnedVolume, Rollout, Stage,
+    Working,
+};
 
 use super::message::{enums, messages};
 use crate::{control, objects};

@@ -269,7 +269,7 @@ fn service_roundtrips() {
                 replaced: Outcome::Failed,
                 changes: SecretBytes::new(vec![7]),
                 commit: Some(types::deployment::Commit { hash: "5a".into(), has_changes: true }),
-                data: Some(types::deployment::data::DataReturn { target: 2, volumes: vec![] }),
+                data: Some(types::deployment::DataReturn { target: 2, volumes: vec![] }),
             }),
             is_stopped: true,
         };

@@ -11,39 +11,9 @@
 //! The specs keep their numbers of replicas, and the deployment has the selection. So any client
 //! can finish a return that another one has begun.
 
-use super::{Outcome, Rollout, Working};
+use super::{DataReturn, Outcome, Rollout, Working};
 use crate::volume_view::VolumeView;
-use crate::{ChangePlan, NodeId, Service, Timestamp};
-
-/// The data that a rollback returns.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct DataReturn {
-    /// The number of the deployment to whose data the stack returns.
-    pub target: u64,
-    pub volumes: Vec<ReturnedVolume>,
-}
-
-/// A volume, and the saved copy that replaces it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReturnedVolume {
-    pub name: String,
-    /// `None` if no node has the volume, and it returns from a backup.
-    pub node: Option<NodeId>,
-    pub saved_at: Timestamp,
-    /// The ID of an entry in the trash of the node, or of a snapshot.
-    pub source: String,
-    /// For a snapshot, the name of the service that it belongs to. It is empty for an entry.
-    pub service: String,
-    /// For a snapshot, the slot of that service.
-    pub slot: u64,
-}
-
-impl ReturnedVolume {
-    #[must_use]
-    pub fn is_from_backup(&self) -> bool {
-        !self.service.is_empty()
-    }
-}
+use crate::{ChangePlan, Service, Timestamp};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DataProgress {

@@ -16,7 +16,8 @@ use tokio::time::Instant;
 use tonic::Code;
 use types::backup::Snapshot;
 use types::change_plan::{FieldChange, ObjectEffect, ObjectPlan};
-use types::deployment::data::{DataProgress, DataRollback, ReturnedVolume};
+use types::deployment::ReturnedVolume;
+use types::deployment::data::{DataProgress, DataRollback};
 use types::volume_trash::{Disposal, RestoreMode};
 use types::{ChangePlan, Timestamp};
 
@@ -89,7 +90,7 @@ impl<'c> DataReturn<'c> {
         }
     }
 
-    /// Prints the target, and what becomes of each volume.
+    /// Prints the target, and the effect on each volume.
     pub(super) fn print(&self) -> Result<(), Error> {
         output::line(self.headline())?;
         let width = self.choices.iter().map(|choice| choice.label.len()).max().unwrap_or(0);

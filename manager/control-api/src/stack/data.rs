@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use store::{Action, Earlier, Kind, ObjectId, State};
 use types::change_plan::{ChangePlan, ObjectEffect, ObjectPlan};
-use types::deployment::data::{DataProgress, DataReturn, DataRollback, ReturnedVolume};
-use types::deployment::{Deployment, Outcome};
+use types::deployment::data::{DataProgress, DataRollback};
+use types::deployment::{DataReturn, Deployment, Outcome, ReturnedVolume};
 use types::feature_level::DATA_RETURN_LEVEL;
 use types::node::NodeState;
 use types::stack::STACK_LABEL;
@@ -16,6 +16,7 @@ use volumes::{Volumes, hostname};
 
 use super::draft::Draft;
 use super::restore;
+use super::stopped::is_stopped;
 use super::target::{RollbackGoal, select};
 use super::write::Recording;
 use crate::api::STALE_RETRIES_MAX;
@@ -166,22 +167,6 @@ impl ControlApi {
             "volume {name} on node {hostname} cannot return, because {obstacle}"
         )))
     }
-}
-
-/// Whether a rollback has stopped the stack, and its data may not have returned yet.
-pub(super) fn is_stopped(state: &State, name: &str) -> bool {
-    stack_services(state, name).any(|service| service.is_stopped)
-}
-
-/// A deployment must not start a stack of whose volumes only some have returned.
-pub(super) fn check_not_stopped(state: &State, name: &str) -> Result<(), Error> {
-    if !is_stopped(state, name) {
-        return Ok(());
-    }
-    Err(Error::Precondition(format!(
-        "stack {name} is stopped for a return of its data: finish that with `swarmctl rollback \
-         --data {name}`, or start it with its data as it is with `swarmctl rollback {name}`"
-    )))
 }
 
 fn present_deployment(state: &State, name: &str) -> Deployment {

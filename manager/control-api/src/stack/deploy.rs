@@ -11,7 +11,7 @@ use types::{ConfigId, Network, NetworkSpec, SecretId, Service, ServiceId, Servic
 
 use super::draft::Draft;
 use super::inputs::{Inputs, ServiceInput, UNKNOWN_FIELD, problem_of};
-use super::{data, rules, sequence, sources};
+use super::{rules, sequence, sources, stopped};
 use crate::image::{forget_unused_logins, store_login};
 use crate::plan::fields;
 use crate::{Error, ObjectProblem, network, validate};
@@ -19,7 +19,7 @@ use crate::{Error, ObjectProblem, network, validate};
 /// Adds the changes that the request in `inputs` needs to the draft. An invalid object is recorded
 /// there as a problem, so that the user gets all problems at once.
 pub(super) fn plan(draft: &mut Draft<'_>, inputs: &Inputs) -> Result<(), Error> {
-    data::check_not_stopped(&draft.before, &draft.stack)?;
+    stopped::check_not_stopped(&draft.before, &draft.stack)?;
     rules::check_request(draft, inputs)?;
     draft.problems.clone_from(&inputs.problems);
     if inputs.prune {

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use store::{Action, Kind, Object, ObjectId, ProposeError, State, Transaction};
 use types::change_plan::{ChangePlan, ObjectEffect, ObjectPlan};
-use types::deployment::Phase;
-use types::deployment::data::DataReturn;
+use types::deployment::{DataReturn, Phase};
 use types::feature_level::ROUTE_EXCHANGE_LEVEL;
 use types::risk::Risk;
 use types::secret::ContentId;

@@ -5,8 +5,8 @@ use types::Timestamp;
 use types::change_plan::{ChangePlan, FieldChange, ObjectEffect};
 use types::deployment::{Deployment, DeploymentView, Outcome};
 
-use super::data::is_stopped;
 use super::draft::{Draft, KINDS, stack_objects};
+use super::stopped::is_stopped;
 use crate::history::HistoryEntry;
 use crate::plan::fields;
 use crate::service::{PresentOutcomes, stack_services};

@@ -5,8 +5,8 @@ use types::deployment::Deployment;
 use types::stack::{ServiceCredentials, Stack, StackObjects};
 use types::{Meta, Service, ServiceSpec, StackId};
 
-use super::data::is_stopped;
 use super::draft::{Draft, stack_objects};
+use super::stopped::is_stopped;
 use super::write::fits_in_transaction;
 
 impl Draft<'_> {

@@ -10,10 +10,10 @@ use types::service::JobStatus;
 use types::stack::ServiceCredentials;
 use types::{Meta, Network, Service, ServiceId, ServiceSpec};
 
-use super::data::is_stopped;
 use super::deploy::has_paused_update;
 use super::draft::{Draft, positions_of};
 use super::sequence;
+use super::stopped::is_stopped;
 use super::target::{RollbackGoal, Scope, lacks_data, select};
 use crate::Error;
 use crate::backup::check_shared_volumes;

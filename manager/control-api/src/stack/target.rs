@@ -24,8 +24,8 @@ use types::update::UpdateState;
 use types::{Service, ServiceSpec};
 
 use super::ancestry;
-use super::data::is_stopped;
 use super::history::present_entry;
+use super::stopped::is_stopped;
 use crate::plan::fields::REPLICAS_FIELD;
 use crate::service::stack_services;
 use crate::{ControlApi, Error, history};

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use store::State;
 use swarm_tests::scenario::World;
-use types::deployment::data::{DataRollback, ReturnedVolume};
+use types::deployment::ReturnedVolume;
+use types::deployment::data::DataRollback;
 use types::stack::saving::{Place, SavePlan};
 use types::{NodeId, Timestamp};
 

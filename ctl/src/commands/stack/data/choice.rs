@@ -6,7 +6,8 @@ use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_local::volume::trash::{NodeTrash, Trash};
 use types::backup::Snapshot;
-use types::deployment::data::{DataRollback, ReturnedVolume};
+use types::deployment::ReturnedVolume;
+use types::deployment::data::DataRollback;
 use types::stack::volumes::Derived;
 use types::volume_trash::TrashEntry;
 use types::volume_view::VolumeView;
@@ -14,7 +15,7 @@ use types::{NodeId, Timestamp};
 
 use crate::commands::service::last_snapshots_of;
 
-/// A volume on one node, and what becomes of it.
+/// A volume on one node, and the effect of the rollback on it.
 #[derive(Debug)]
 pub(super) struct Choice {
     name: String,
@@ -107,7 +108,7 @@ pub(super) fn of_trash(
             }
         }
     }
-    // Single files of the project belong to the program, so nobody expects a copy of them.
+    // Single files of the project belong to the program, so no user expects a copy of them.
     fates.retain(|(name, _), fate| {
         *fate != Fate::NotSaved || !matches!(Derived::of(name), Some((_, Derived::Files)))
     });

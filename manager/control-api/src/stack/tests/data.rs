@@ -1,7 +1,7 @@
 //! Tests for the managers' steps in a rollback with data.
 
-use types::deployment::Outcome;
-use types::deployment::data::{DataProgress, DataRollback, ReturnedVolume};
+use types::deployment::data::{DataProgress, DataRollback};
+use types::deployment::{Outcome, ReturnedVolume};
 
 use super::history::run_step;
 use super::*;

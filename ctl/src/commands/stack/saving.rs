@@ -194,17 +194,20 @@ impl Report {
             Tense::Done => ["Saved", "Not saved:", "Backing up", "Not backed up:"],
         };
         let mut names = self.saved().join(", ");
-        if !names.is_empty() {
-            let size = size(self.volumes.iter().map(|volume| volume.size_bytes).sum());
-            names = match self.pause.as_secs_f64() {
-                _ if self.pause.is_zero() => format!("{names} ({size})"),
-                secs => format!("{names} ({size}, paused for {:.1} s)", secs.max(0.1)),
-            };
+        let mut slots = successes(&self.backups).join(", ");
+        let pause = (!self.pause.is_zero())
+            .then(|| format!("paused for {:.1} s", self.pause.as_secs_f64().max(0.1)));
+        let size = size(self.volumes.iter().map(|volume| volume.size_bytes).sum());
+        match pause {
+            Some(pause) if !names.is_empty() => names = format!("{names} ({size}, {pause})"),
+            Some(pause) if !slots.is_empty() => slots = format!("{slots} ({pause})"),
+            None if !names.is_empty() => names = format!("{names} ({size})"),
+            Some(_) | None => {}
         }
         let sentences = [
             (saved, names),
             (unsaved, omissions(self.volumes.iter().chain(&self.elsewhere))),
-            (started, successes(&self.backups).join(", ")),
+            (started, slots),
             (unstarted, omissions(&self.backups)),
         ];
         let filled = sentences.into_iter().filter(|(_, list)| !list.is_empty());
@@ -271,7 +274,10 @@ mod tests {
             pause: Duration::from_millis(470),
         };
         let idle = Report { volumes: vec![saved("db", 1)], ..Report::default() };
+        let large =
+            Report { backups: vec![saved("db.1", 0)], pause: full.pause, ..Report::default() };
         for (report, tense, expected) in [
+            (&large, Tense::Done, "Backing up db.1 (paused for 0.5 s)."),
             (&Report::default(), Tense::Done, ""),
             (&idle, Tense::Done, "Saved db (1 MiB)."),
             (&idle, Tense::Planned, "Would save db (1 MiB)."),

@@ -53,5 +53,5 @@ pub use project_files::{Comparison, Error as ProjectFilesError, Owner};
 pub use saving::{Cost, Measurement, TrashCopy};
 pub use shadow::Shadow;
 pub use shadow::cache::CachedShadow;
-pub use store::{Removed, VolumeStore};
-pub use volume::{NewVolume, Volume, VolumeSummary};
+pub use store::VolumeStore;
+pub use volume::{NewVolume, Removed, Volume, VolumeSummary};

@@ -22,7 +22,6 @@ use types::volume::{ANONYMOUS_LABEL, DriverConfig};
 use types::volume_move::MoveReport;
 use types::{Event, EventKind, Labels, TaskId, Timestamp};
 
-pub use self::removal::Removed;
 use crate::collector::Collector;
 use crate::directory::{self, Directory};
 use crate::plugin::{PluginOptions, Plugins};
@@ -30,7 +29,7 @@ use crate::reservation::Purpose;
 use crate::room::Room;
 use crate::shadow::cache::Cache;
 use crate::trash::Trash;
-use crate::volume::{NewVolume, Volume, VolumeSummary};
+use crate::volume::{NewVolume, Volume, VolumeSummary, hexadecimal};
 use crate::{Error, local};
 
 /// Number of recently removed volumes whose names a node reports to the managers.
@@ -500,8 +499,4 @@ fn random_name() -> String {
 /// The name of a task's anonymous volume at the path `target`. It is the same after a restart.
 pub(crate) fn name_for_task(task: TaskId, target: &str) -> String {
     hexadecimal(&Sha256::digest(format!("{task}{target}")))
-}
-
-pub(crate) fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

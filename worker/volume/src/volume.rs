@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use types::volume::{DriverConfig, LOCAL_DRIVER, is_valid_volume_name, plugin_name};
 use types::volume_owner::Ownership;
-use types::volume_trash::TrashEntry;
+use types::volume_trash::{Disposal, TrashEntry};
 use types::{FormatVersion, Labels, TaskId, Timestamp};
 
 use crate::Error;
@@ -180,4 +180,29 @@ pub struct VolumeSummary {
     pub mountpoint: Option<PathBuf>,
     /// Names of the tasks that use it.
     pub tasks: Vec<String>,
+}
+
+/// A volume that was removed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Removed {
+    pub name: String,
+    /// Its last owners, such as `service shop_db`.
+    pub(crate) holder: Option<String>,
+    pub disposal: Disposal,
+}
+
+impl Removed {
+    /// A warning if a service has owned the volume.
+    #[must_use]
+    pub fn warning(&self) -> Option<String> {
+        let name = &self.name;
+        let holder = self.holder.as_ref()?;
+        Some(format!(
+            "the removed volume {name} belonged to {holder}; any copies on other nodes stay"
+        ))
+    }
+}
+
+pub(crate) fn hexadecimal(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

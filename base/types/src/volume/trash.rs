@@ -86,7 +86,7 @@ pub struct TrashListing {
     pub volumes: Vec<PresentVolume>,
 }
 
-/// What a restore does if its volume exists and has files.
+/// The behavior of a restore whose volume exists and has files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RestoreMode {
     #[default]
@@ -96,7 +96,7 @@ pub enum RestoreMode {
     Rollback,
 }
 
-/// What has become of the files of a volume that was removed or replaced.
+/// The fate of the files of a volume that was removed or replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Disposal {
     /// It was empty, had no name and was new, or had its files elsewhere.

@@ -10,34 +10,13 @@ use types::{Event, EventKind, Timestamp};
 
 use super::{Activity, State, VolumeStore};
 use crate::reservation::{Purpose, Reservation};
-use crate::{Error, Volume, VolumeRequest};
+use crate::{Error, Removed, Volume, VolumeRequest};
 
 /// How long a removal waits for the node to delete the containers of tasks that have ended.
 const RELEASE_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How long the removal of a stack's volumes waits for the leader to report that they have no owner.
 const OWNERS_WAIT_MAX: Duration = Duration::from_secs(15);
 const RELEASE_POLL: Duration = Duration::from_millis(20);
-
-/// A volume that was removed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Removed {
-    pub name: String,
-    /// Its last owners, such as `service shop_db`.
-    holder: Option<String>,
-    pub disposal: Disposal,
-}
-
-impl Removed {
-    /// A warning if a service has owned the volume.
-    #[must_use]
-    pub fn warning(&self) -> Option<String> {
-        let name = &self.name;
-        let holder = self.holder.as_ref()?;
-        Some(format!(
-            "the removed volume {name} belonged to {holder}; any copies on other nodes stay"
-        ))
-    }
-}
 
 impl State {
     /// Fails if a container needs a volume. The ended tasks of a slot that has moved to another

@@ -76,8 +76,8 @@ impl VolumeStore {
         let name = import.name();
         let existing = import.replaceable_volume()?;
         let mut entries = self.shared.trash.entries.lock();
-        let position = entries.iter().position(|kept| kept.record.entry.id == entry.id);
-        let position = position.ok_or_else(|| Error::NoEntry(entry.id.clone()))?;
+        let found = entries.iter().position(|kept| kept.record.entry.id == entry.id);
+        let position = found.ok_or_else(|| Error::NoEntry(entry.id.clone()))?;
         let dir = entries[position].dir.clone();
         let mut former = directory.read_entry_volume(&dir, name)?;
         if name != entry.volume {

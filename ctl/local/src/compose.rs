@@ -34,7 +34,7 @@ mod top;
 mod undo;
 mod up;
 mod version;
-pub(crate) mod volumes;
+mod volumes;
 mod watch;
 
 use clap::{Args, Subcommand};

@@ -24,7 +24,7 @@ use crate::volume::reason_to_keep;
 /// Time limit for asking the managers about the volumes of other nodes.
 const MANAGERS_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(crate) async fn list(connection: &Connection) -> Result<Vec<Volume>, Error> {
+pub(super) async fn list(connection: &Connection) -> Result<Vec<Volume>, Error> {
     Ok(connection.volumes()?.list(ListVolumesRequest::default()).await?.volumes)
 }
 

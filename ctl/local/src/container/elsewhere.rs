@@ -6,16 +6,15 @@ use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::flags::node;
 use ctl_client::output;
+use proto::daemon::ListVolumesRequest;
 use types::Node;
 use types::container_spec::{Mount, MountKind};
 use types::volume::{is_old_copy_name, is_restored_name};
 
-use crate::compose::volumes;
-
 /// Containers also start on a manager without a quorum.
 const MANAGERS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Fails for a copy from a restore or a move that this node lacks, because nobody wants a new volume
+/// Fails for a copy from a restore or a move that this node lacks, because no user wants a new volume
 /// with such a name. Any other name may be meant for each node, so it only gets a warning.
 pub(super) async fn check_volumes(connection: &Connection, mounts: &[Mount]) -> Result<(), Error> {
     let named =
@@ -24,7 +23,7 @@ pub(super) async fn check_volumes(connection: &Connection, mounts: &[Mount]) -> 
     if names.is_empty() {
         return Ok(());
     }
-    let existing = volumes::list(connection).await?;
+    let existing = connection.volumes()?.list(ListVolumesRequest::default()).await?.volumes;
     names.retain(|name| existing.iter().all(|volume| volume.name != *name));
     if names.is_empty() {
         return Ok(());

@@ -18,8 +18,8 @@ impl ControlApi {
                 return Err(Error::Precondition(problem.to_owned()));
             }
             let state = self.state();
-            let service = state.service_by_name(name).filter(|service| service.spec.name == name);
-            let service = service.ok_or_else(|| key::not_found(store::Kind::Service, name))?;
+            let found = state.service_by_name(name).filter(|service| service.spec.name == name);
+            let service = found.ok_or_else(|| key::not_found(store::Kind::Service, name))?;
             // The earlier snapshots can be those of a removed service of someone else.
             generation_min = service.meta.created_at.since(types::Timestamp::default()).as_secs();
         }

@@ -1,4 +1,4 @@
-//! What has changed since the snapshot of a restore, and the migrations that it therefore repeats.
+//! The changes since the snapshot of a restore, and the migrations that it therefore repeats.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

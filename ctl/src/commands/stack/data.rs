@@ -215,21 +215,7 @@ impl<'c> DataReturn<'c> {
     }
 
     async fn call(&self, request: RollbackStackDataRequest) -> Result<DataRollback, Error> {
-        match self.connection.control().rollback_stack_data(request).await {
-            Ok(response) => Ok(response.try_into()?),
-            Err(status) if status.code() == Code::Unimplemented => Err(Error::Failed(
-                "the manager is too old for --data: run `swarmctl upgrade`".to_owned(),
-            )),
-            // An older daemon also denies the RPCs that it does not know.
-            Err(status) if status.code() == Code::PermissionDenied => Err(Error::Several(vec![
-                status.into(),
-                Error::Advice(
-                    "--data needs the role operator or deployer, and managers later than 0.4.0."
-                        .to_owned(),
-                ),
-            ])),
-            Err(status) => Err(status.into()),
-        }
+        Ok(self.connection.control().rollback_stack_data(request).await?.try_into()?)
     }
 
     /// How to continue. `state` is "is" or "may be".

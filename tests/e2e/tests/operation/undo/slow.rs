@@ -87,7 +87,7 @@ fn manager_of_the_last_release_prevents_a_return() {
     laptop.refuses("rollback --data --yes", "upgrade all managers first");
     let line = format!("-H unix://{} rollback --data --yes", lab.node(old).socket().display());
     let direct = Finished::run(laptop.command(&laptop.swarmctl).args(words(&line)), "");
-    assert!(direct.code == 1 && direct.errors.contains("too old"), "{direct:#?}");
+    assert!(direct.code == 1 && direct.errors.contains("earlier version"), "{direct:#?}");
     assert_eq!(history(lab.node(0)).len(), 2);
 }
 

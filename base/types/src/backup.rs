@@ -6,7 +6,6 @@
 //! keeps the schedule by itself, and returns a [`BackupResult`].
 
 mod health;
-mod migrations;
 mod repository;
 mod retention;
 mod settings;
@@ -16,7 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub use health::{Health, RestoreTest, TEST_PERIOD, TestFailure, TestOrder, TestResult};
-pub use migrations::{UndoneMigration, undone_migrations};
 pub use repository::{IMAGE_DEFAULT, Repository, SWARM_REPOSITORY};
 pub use retention::Retention;
 pub use settings::BackupSettings;
@@ -291,7 +289,7 @@ pub struct Restore {
     pub kind: RestoreKind,
     /// `None` if the service and its volumes were saved under their present names.
     pub origin: Option<Origin>,
-    /// Whether the [`undone_migrations`] that the present program needs run again.
+    /// Whether the migrations since the snapshot run again, if the present program needs them.
     pub repeats_migrations: bool,
     /// Their names, from the switch on.
     pub migrations: Vec<String>,

@@ -1,6 +1,7 @@
 //! Stacks: the networks, secrets, configs and services that are deployed as one application.
 
 pub mod builds;
+pub mod migrations;
 pub mod saving;
 pub mod volumes;
 

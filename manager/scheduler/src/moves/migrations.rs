@@ -9,9 +9,10 @@ use std::sync::Arc;
 
 use store::{Action, State};
 use types::Timestamp;
-use types::backup::{Restore, undone_migrations};
+use types::backup::Restore;
 use types::deployment::Stage;
 use types::stack::STACK_LABEL;
+use types::stack::migrations::undone_migrations;
 use types::volume_move::{MovePhase, VolumeMove};
 
 /// The value for [`Restore::migrations`], if the snapshot was made at `saved_at`.

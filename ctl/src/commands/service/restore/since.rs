@@ -8,9 +8,10 @@ use ctl_client::error::Error;
 use ctl_client::output;
 use proto::control::list_deployments_request::Of;
 use proto::control::{GetServiceRequest, ListSecretsRequest, ListTasksRequest};
-use types::backup::{Snapshot, UndoneMigration, undone_migrations};
+use types::backup::Snapshot;
 use types::secret::SecretReference;
 use types::stack::STACK_LABEL;
+use types::stack::migrations::{UndoneMigration, undone_migrations};
 use types::{Service, Timestamp};
 
 use crate::commands::service::{Operation, WaitFlags};

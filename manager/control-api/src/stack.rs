@@ -24,6 +24,7 @@ mod saving;
 mod sequence;
 mod sets;
 mod sources;
+mod stopped;
 mod target;
 mod unnamed;
 mod write;

@@ -32,5 +32,6 @@ mod teams;
 mod terminal;
 mod traces;
 mod trash;
+mod undo;
 mod waiting;
 mod yesterday;

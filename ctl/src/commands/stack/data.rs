@@ -16,7 +16,8 @@ use tokio::time::Instant;
 use tonic::Code;
 use types::backup::Snapshot;
 use types::change_plan::{FieldChange, ObjectEffect, ObjectPlan};
-use types::deployment::data::{DataProgress, DataRollback, ReturnedVolume};
+use types::deployment::ReturnedVolume;
+use types::deployment::data::{DataProgress, DataRollback};
 use types::volume_trash::{Disposal, RestoreMode};
 use types::{ChangePlan, Timestamp};
 
@@ -89,7 +90,7 @@ impl<'c> DataReturn<'c> {
         }
     }
 
-    /// Prints the target, and what becomes of each volume.
+    /// Prints the target, and the effect on each volume.
     pub(super) fn print(&self) -> Result<(), Error> {
         output::line(self.headline())?;
         let width = self.choices.iter().map(|choice| choice.label.len()).max().unwrap_or(0);
@@ -143,24 +144,25 @@ impl<'c> DataReturn<'c> {
             report(&format!("Stopping stack {}", self.stack));
         }
         let stop = RollbackStackDataRequest { dry_run: false, ..self.dry_run() };
-        let stopped = match persist(async || self.call(stop.clone()).await).await {
-            Ok(stopped) => stopped,
-            Err(error) if is_transient(&error) || error.is_lost_connection() => {
-                return Err(Error::Several(vec![error, Error::Advice(self.advice("may be"))]));
+        let stopped = self.change(&stop).await?;
+        // Another client may have begun this return, so the recorded volumes count.
+        if stopped.progress == DataProgress::Stopped {
+            let returned = Box::pin(self.return_volumes(&stopped.data.volumes, report)).await;
+            returned.map_err(|error| self.left_stopped(error))?;
+        }
+        report(&format!("Starting stack {}", self.stack));
+        let start = RollbackStackDataRequest { starts: true, present: stopped.present, ..stop };
+        Ok(self.change(&start).await?.plan)
+    }
+
+    /// Stops or starts the stack. Unless the managers have refused that, an error hides the result.
+    async fn change(&self, request: &RollbackStackDataRequest) -> Result<DataRollback, Error> {
+        persist(async || self.call(request.clone()).await).await.map_err(|error| {
+            if error.has_code(Code::FailedPrecondition) || error.has_code(Code::InvalidArgument) {
+                return error;
             }
-            Err(error) => return Err(error),
-        };
-        let rest = async {
-            // Another client may have begun this return, so the recorded volumes count.
-            if stopped.progress == DataProgress::Stopped {
-                Box::pin(self.return_volumes(&stopped.data.volumes, report)).await?;
-            }
-            report(&format!("Starting stack {}", self.stack));
-            let start =
-                RollbackStackDataRequest { starts: true, present: stopped.present, ..stop.clone() };
-            persist(async || self.call(start.clone()).await).await
-        };
-        Ok(rest.await.map_err(|error| self.left_stopped(error))?.plan)
+            Error::Several(vec![error, Error::Advice(self.advice("may be"))])
+        })
     }
 
     async fn return_volumes(
@@ -213,21 +215,7 @@ impl<'c> DataReturn<'c> {
     }
 
     async fn call(&self, request: RollbackStackDataRequest) -> Result<DataRollback, Error> {
-        match self.connection.control().rollback_stack_data(request).await {
-            Ok(response) => Ok(response.try_into()?),
-            Err(status) if status.code() == Code::Unimplemented => Err(Error::Failed(
-                "the manager is too old for --data: run `swarmctl upgrade`".to_owned(),
-            )),
-            // An older daemon also denies the RPCs that it does not know.
-            Err(status) if status.code() == Code::PermissionDenied => Err(Error::Several(vec![
-                status.into(),
-                Error::Advice(
-                    "--data needs the role operator or deployer, and managers later than 0.4.0."
-                        .to_owned(),
-                ),
-            ])),
-            Err(status) => Err(status.into()),
-        }
+        Ok(self.connection.control().rollback_stack_data(request).await?.try_into()?)
     }
 
     /// How to continue. `state` is "is" or "may be".

@@ -76,8 +76,8 @@ impl VolumeStore {
         let name = import.name();
         let existing = import.replaceable_volume()?;
         let mut entries = self.shared.trash.entries.lock();
-        let position = entries.iter().position(|kept| kept.record.entry.id == entry.id);
-        let position = position.ok_or_else(|| Error::NoEntry(entry.id.clone()))?;
+        let found = entries.iter().position(|kept| kept.record.entry.id == entry.id);
+        let position = found.ok_or_else(|| Error::NoEntry(entry.id.clone()))?;
         let dir = entries[position].dir.clone();
         let mut former = directory.read_entry_volume(&dir, name)?;
         if name != entry.volume {
@@ -110,7 +110,7 @@ impl VolumeStore {
             None => {
                 // This is the empty volume, if any. After an error, the next start discards it.
                 drop(directory.discard_entry(&dir));
-                directory.empty_trash();
+                directory.delete_discarded();
                 Disposal::NothingKept
             }
         };

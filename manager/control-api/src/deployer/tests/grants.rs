@@ -13,7 +13,8 @@ async fn swarm_with_clients(grants: &str) -> Fixture {
     for (number, name, role, confinement) in
         [(1, "ci", ClientRole::Deployer, confinement), (2, "laptop", ClientRole::Operator, None)]
     {
-        let (created_at, expires_at) = (Timestamp::default(), Timestamp::default());
+        let created_at = Timestamp::default();
+        let expires_at = created_at;
         let name = name.to_owned();
         let client =
             Client { name, role, created_at, expires_at, confinement, is_locked_out: false };

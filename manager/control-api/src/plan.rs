@@ -72,7 +72,11 @@ impl ControlApi {
                 after.tasks_in_slot(task.service_id, task.slot).any(|next| next.is_runnable())
             };
             let stopped = services.iter().flat_map(|id| stopped_tasks(&state, &after, *id));
-            let replaced = stopped.filter(has_successor);
+            // The next run of a migration has a warning of its own.
+            let is_migration = |task: &Task| {
+                state.service(task.service_id).is_some_and(|service| service.is_migration())
+            };
+            let replaced = stopped.filter(has_successor).filter(|task| !is_migration(task));
             plan.objections = replaced.flat_map(|task| stops.objections(task, None)).collect();
             Ok(plan)
         })

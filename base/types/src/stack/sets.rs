@@ -10,6 +10,7 @@
 //! proxy                 image db, command `haproxy`                        in no set
 //! ```
 
+use super::volumes::FROM_IMAGE_LABEL;
 use crate::ServiceSpec;
 use crate::container_spec::{ContainerSpec, Mount, MountKind};
 use crate::service::ServiceMode;
@@ -39,8 +40,7 @@ pub fn set_of<'s>(
     set
 }
 
-/// The number of slots that can be members. Jobs end, and global services are agents
-/// of their nodes.
+/// The number of slots that can be members. Jobs end, and global services are agents of their nodes.
 fn slots(service: &ServiceSpec) -> u64 {
     match service.mode {
         ServiceMode::Replicated { replicas } => replicas,
@@ -94,9 +94,11 @@ fn has_own_volume(service: &ServiceSpec, alike: &[&ServiceSpec]) -> bool {
                 && !mount.source.contains(".Service.")
                 && (!is_per_node || other.task.placement.constraints == placement.constraints)
         };
+        // Each replica of a web server gets a volume for the `VOLUME` of its image, and is no member.
+        let is_declared = !mount.volume.labels.contains_key(FROM_IMAGE_LABEL);
         let differs_by_slot = slots(service) == 1
-            || mount.source.contains(".Task.Slot")
-            || (is_per_node && placement.max_replicas == 1);
+            || (is_declared && mount.source.contains(".Task.Slot"))
+            || (is_declared && is_per_node && placement.max_replicas == 1);
         differs_by_slot && !alike.iter().any(is_shared_with)
     })
 }

@@ -105,11 +105,7 @@ impl<'f> Deployment<'f> {
             }
         };
         let rules = choice.rules(stored.rules);
-        if rules == Rules::Compose && stored.has_old_manager {
-            let problem = "the manager is too old for Compose's rules: run `swarmctl upgrade`, or \
-                           use `swarmctl stack deploy`";
-            return Err(Error::Failed(problem.to_owned()));
-        }
+        stored.check_rules(rules)?;
         let changes_rules = stored.rules.is_some_and(|present| present != rules);
         let deployed = stored.deployed.services.clone();
         let saving = Saving { scope: SaveData::None, has_old_manager: !stored.plans_saving };

@@ -65,6 +65,16 @@ pub(super) struct Stored {
 }
 
 impl Stored {
+    /// Fails if the manager does not know these rules.
+    pub(super) fn check_rules(&self, rules: Rules) -> Result<(), Error> {
+        if rules == Rules::Compose && self.has_old_manager {
+            let problem = "the manager is too old for Compose's rules: run `swarmctl upgrade`, or \
+                           use `swarmctl stack deploy`";
+            return Err(Error::Failed(problem.to_owned()));
+        }
+        Ok(())
+    }
+
     pub(super) async fn read(connection: &Connection, stack: &str) -> Result<Self, Error> {
         let control = connection.control();
         let request = GetStackRulesRequest { name: stack.to_owned() };

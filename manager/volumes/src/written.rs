@@ -20,17 +20,23 @@ impl Volumes<'_> {
     #[must_use]
     pub fn written_by_stack(&self, stack: &str) -> Vec<WrittenData> {
         let mut data = BTreeSet::new();
+        let mut of_members = BTreeSet::new();
         for service in self.state.services_of_stack(stack) {
             let (local, shared): (Vec<&Mount>, Vec<&Mount>) =
                 written_volumes(service).partition(|mount| is_directory(mount));
             let binds = data_binds(&service.spec.task.container);
             data.extend(binds.map(|mount| on_no_node(&mount.source, Place::Bind)));
             data.extend(shared.iter().map(|mount| on_no_node(&mount.source, Place::Shared)));
+            let is_member = !self.state.set_of(service).is_empty();
             for view in self.views_of(service) {
                 if view.state == VolumeState::New
                     || view.is_tmpfs
                     || !local.iter().any(|mount| can_name(&mount.source, &view.name))
                 {
+                    continue;
+                }
+                if is_member {
+                    of_members.insert(view.name);
                     continue;
                 }
                 data.insert(match view.node.filter(|_| view.state.has_data()) {
@@ -44,6 +50,9 @@ impl Volumes<'_> {
                 });
             }
         }
+        // Another service can mount the volume of a member too.
+        data.retain(|other| !of_members.contains(&other.name));
+        data.extend(of_members.iter().map(|name| on_no_node(name, Place::Member)));
         Vec::from_iter(data)
     }
 }

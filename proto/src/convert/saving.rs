@@ -23,6 +23,7 @@ impl Field<control::WrittenData> for WrittenData {
             Place::Shared => (written_data::Place::Shared, String::new()),
             Place::Bind => (written_data::Place::Bind, String::new()),
             Place::Missing => (written_data::Place::Missing, String::new()),
+            Place::Member => (written_data::Place::Member, String::new()),
         };
         control::WrittenData {
             name: self.name.clone(),
@@ -38,6 +39,7 @@ impl Field<control::WrittenData> for WrittenData {
             written_data::Place::Shared => Place::Shared,
             written_data::Place::Bind => Place::Bind,
             written_data::Place::Missing => Place::Missing,
+            written_data::Place::Member => Place::Member,
         };
         Ok(Self { name: message.name, place, hostname: message.hostname })
     }

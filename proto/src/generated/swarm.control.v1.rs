@@ -1107,6 +1107,7 @@ pub mod written_data {
         Node = 1,
         Shared = 2,
         Bind = 3,
+        Member = 4,
     }
     impl Place {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -1119,6 +1120,7 @@ pub mod written_data {
                 Self::Node => "NODE",
                 Self::Shared => "SHARED",
                 Self::Bind => "BIND",
+                Self::Member => "MEMBER",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1128,6 +1130,7 @@ pub mod written_data {
                 "NODE" => Some(Self::Node),
                 "SHARED" => Some(Self::Shared),
                 "BIND" => Some(Self::Bind),
+                "MEMBER" => Some(Self::Member),
                 _ => None,
             }
         }

@@ -36,6 +36,9 @@ pub enum Place {
     Bind,
     /// The node has lost the volume, or was removed.
     Missing,
+    /// A member of a [set](super::sets) writes to the volume. A pause could cost the set its leader,
+    /// and copies from several nodes would not be of one moment.
+    Member,
 }
 
 /// Identifies the images of services. Their order and their other settings do not count.

@@ -102,6 +102,7 @@ impl Saving {
                 Place::Missing => report.volumes.push(omitted(name, "not found on its node")),
                 Place::Shared => report.elsewhere.push(omitted(name, "on other storage")),
                 Place::Bind => report.elsewhere.push(omitted(name, "bind mount")),
+                Place::Member => report.elsewhere.push(omitted(name, "a set is not paused")),
             }
         }
         let requests = by_node.into_iter().map(|((hostname, id), names)| {

@@ -8,7 +8,9 @@ use types::deployment::data::{DataProgress, DataReturn, DataRollback, ReturnedVo
 use types::deployment::{Deployment, Outcome};
 use types::feature_level::DATA_RETURN_LEVEL;
 use types::node::NodeState;
+use types::service::labels::BACKUP;
 use types::stack::STACK_LABEL;
+use types::stack::saving::Place;
 use types::volume::is_valid_volume_name;
 use types::volume_view::{VolumeState, VolumeView};
 use types::{Service, ServiceId, Task, TaskState, Timestamp};
@@ -93,9 +95,14 @@ impl ControlApi {
         };
         fill_draft(&mut preview)?;
         let volumes = volumes_of(&preview.state, name);
+        let way_of_sets = way_of_sets(&preview.state, name);
+        if let Some(way) = way_of_sets.as_ref().filter(|_| volumes.is_empty()) {
+            return Err(Error::Precondition(format!("nothing was changed, because {way}")));
+        }
         // The record has the volumes, so it must not follow the stop in a later transaction.
-        let (plan, ids) =
+        let (mut plan, ids) =
             self.change_stack(name, *dry_run, Recording::WithServices, fill_draft).await?;
+        plan.warnings.extend(way_of_sets);
         let (progress, present) = if *dry_run {
             (DataProgress::Planned, present)
         } else {
@@ -285,12 +292,33 @@ fn suitable_deployments(state: &State, name: &str, target: u64) -> Vec<Timestamp
     std::iter::once(first).chain(following).map(|entry| entry.deployment.created_at).collect()
 }
 
-/// The existing volumes to which a stack writes, once for each of their services.
+/// The existing volumes to which a stack writes, once for each of their services. Those of sets are
+/// left out, because members that return to different moments would contradict each other.
 fn volumes_of(state: &State, name: &str) -> Vec<VolumeView> {
     let volumes = Volumes::new(state);
-    let written = volumes.written_by_stack(name);
+    let mut written = volumes.written_by_stack(name);
+    written.retain(|data| data.place != Place::Member);
     let views = stack_services(state, name).flat_map(|service| volumes.views_of(service));
     views.filter(|view| written.iter().any(|data| data.name == view.name)).collect()
+}
+
+/// How to return the data of the stack's sets, if it has any.
+fn way_of_sets(state: &State, name: &str) -> Option<String> {
+    let mut members = Vec::from_iter(stack_services(state, name));
+    members.retain(|service| !state.set_of(service).is_empty());
+    members.sort_unstable_by_key(|service| &service.spec.name);
+    let way = match members.iter().find(|service| service.spec.labels.contains_key(BACKUP)) {
+        Some(member) => format!(
+            "select a snapshot with `swarmctl backup ls {0}`, restore it beside the set with \
+             `swarmctl service restore --copy --snapshot ID {0}`, and load the data from that copy",
+            member.spec.name
+        ),
+        None => format!(
+            "no member has the label {BACKUP}, so restore a backup that the program has made"
+        ),
+    };
+    let names = Vec::from_iter(members.iter().map(|service| service.spec.name.as_str())).join(", ");
+    (!members.is_empty()).then(|| format!("the data of a set does not return ({names}): {way}"))
 }
 
 fn may_run(task: &Task) -> bool {

@@ -6,7 +6,7 @@ use store::Action;
 use types::Service;
 use types::deployer::PENDING_BUILD_LABEL;
 use types::deployment::Outcome;
-use types::stack::saving::{Place, SavePlan, images_hash};
+use types::stack::saving::{Place, SavePlan, WrittenData, images_hash};
 use types::volume_trash::SavedCopy;
 use volumes::Volumes;
 
@@ -29,8 +29,13 @@ pub(super) fn plan(draft: &Draft<'_>) -> SavePlan {
     }
     let mut data = BTreeSet::from_iter(Volumes::new(before).written_by_stack(stack));
     // New services can mount volumes that exist already, such as those of a removed stack.
-    let planned = Volumes::new(state).written_by_stack(stack).into_iter();
-    data.extend(planned.filter(|volume| matches!(volume.place, Place::Node(_))));
+    let mut planned = Volumes::new(state).written_by_stack(stack);
+    planned.retain(|volume| {
+        let is_of_member =
+            |old: &WrittenData| old.place == Place::Member && old.name == volume.name;
+        matches!(volume.place, Place::Node(_)) && !data.iter().any(is_of_member)
+    });
+    data.extend(planned);
     if data.is_empty() {
         return SavePlan::default();
     }

@@ -19,6 +19,9 @@ async fn only_new_images_and_migrations_stop_for_the_written_data() {
         (&["new=/d", ""], &["new=/d", "db:1"], ""),
         (&["/srv=/d", ""], &["/srv=/d", "db:1"], "/srv"),
         (&[], &["d=/d /srv=/e"], "d on n2"),
+        (&["d=/d", "e=/d", "f=/d"], &["d=/d", "e=/d", "f=/d", "db:1"], "d of a set"),
+        (&["d=/d", "e=/d", "f=/d"], &["d=/d db:1", "e=/d", "f=/d"], "d of a set"),
+        (&["d=/d"], &["d=/d", "e=/d", "f=/d"], "d on n2"),
     ] {
         let fixture = swarm().await;
         add_volume(&fixture, "n2", "d").await;
@@ -28,6 +31,7 @@ async fn only_new_images_and_migrations_stop_for_the_written_data() {
         let saving = accept(&fixture, stopping).await.saving;
         let names = saving.data.iter().map(|data| match data.place {
             Place::Node(_) => format!("{} on {}", data.name, data.hostname),
+            Place::Member => format!("{} of a set", data.name),
             Place::Shared | Place::Bind | Place::Missing => data.name.clone(),
         });
         assert_eq!(Vec::from_iter(names).join(", "), expected, "{old:?} to {new:?}");

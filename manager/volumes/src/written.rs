@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use store::volume_mounts;
 use types::Service;
 use types::container_spec::Mount;
-use types::stack::saving::{Place, WrittenData};
+use types::stack::saving::{Storage, WrittenData};
 use types::stack::volumes::Derived;
 use types::volume::can_name;
 use types::volume_layout::data_binds;
@@ -24,8 +24,8 @@ impl Volumes<'_> {
             let (local, shared): (Vec<&Mount>, Vec<&Mount>) =
                 written_volumes(service).partition(|mount| is_directory(mount));
             let binds = data_binds(&service.spec.task.container);
-            data.extend(binds.map(|mount| on_no_node(&mount.source, Place::Bind)));
-            data.extend(shared.iter().map(|mount| on_no_node(&mount.source, Place::Shared)));
+            data.extend(binds.map(|mount| on_no_node(&mount.source, Storage::Bind)));
+            data.extend(shared.iter().map(|mount| on_no_node(&mount.source, Storage::Shared)));
             for view in self.views_of(service) {
                 if view.state == VolumeState::New
                     || view.is_tmpfs
@@ -34,13 +34,13 @@ impl Volumes<'_> {
                     continue;
                 }
                 data.insert(match view.node.filter(|_| view.state.has_data()) {
-                    _ if view.is_shared => on_no_node(&view.name, Place::Shared),
+                    _ if view.is_shared => on_no_node(&view.name, Storage::Shared),
                     Some(node) => WrittenData {
                         name: view.name,
-                        place: Place::Node(node),
+                        storage: Storage::Node(node),
                         hostname: view.hostname.unwrap_or_default(),
                     },
-                    None => on_no_node(&view.name, Place::Missing),
+                    None => on_no_node(&view.name, Storage::Missing),
                 });
             }
         }
@@ -62,6 +62,6 @@ fn written_volumes(service: &Service) -> impl Iterator<Item = &Mount> {
     })
 }
 
-fn on_no_node(name: &str, place: Place) -> WrittenData {
-    WrittenData { name: name.to_owned(), place, hostname: String::new() }
+fn on_no_node(name: &str, storage: Storage) -> WrittenData {
+    WrittenData { name: name.to_owned(), storage, hostname: String::new() }
 }

@@ -1,6 +1,6 @@
 //! Conversions of the data that a deployment saves.
 
-use types::stack::saving::{Place, SavePlan, WrittenData};
+use types::stack::saving::{SavePlan, Storage, WrittenData};
 use types::volume_trash::SavedCopy;
 
 use super::ConvertError;
@@ -18,27 +18,27 @@ messages! {
 
 impl Field<control::WrittenData> for WrittenData {
     fn encode(&self) -> control::WrittenData {
-        let (place, node_id) = match self.place {
-            Place::Node(id) => (written_data::Place::Node, id.to_string()),
-            Place::Shared => (written_data::Place::Shared, String::new()),
-            Place::Bind => (written_data::Place::Bind, String::new()),
-            Place::Missing => (written_data::Place::Missing, String::new()),
+        let (storage, node_id) = match self.storage {
+            Storage::Node(id) => (written_data::Storage::Node, id.to_string()),
+            Storage::Shared => (written_data::Storage::Shared, String::new()),
+            Storage::Bind => (written_data::Storage::Bind, String::new()),
+            Storage::Missing => (written_data::Storage::Missing, String::new()),
         };
         control::WrittenData {
             name: self.name.clone(),
-            place: place.into(),
+            storage: storage.into(),
             node_id,
             hostname: self.hostname.clone(),
         }
     }
 
     fn decode(message: control::WrittenData) -> Result<Self, ConvertError> {
-        let place = match message.place() {
-            written_data::Place::Node => Place::Node(decode("node_id", message.node_id)?),
-            written_data::Place::Shared => Place::Shared,
-            written_data::Place::Bind => Place::Bind,
-            written_data::Place::Missing => Place::Missing,
+        let storage = match message.storage() {
+            written_data::Storage::Node => Storage::Node(decode("node_id", message.node_id)?),
+            written_data::Storage::Shared => Storage::Shared,
+            written_data::Storage::Bind => Storage::Bind,
+            written_data::Storage::Missing => Storage::Missing,
         };
-        Ok(Self { name: message.name, place, hostname: message.hostname })
+        Ok(Self { name: message.name, storage, hostname: message.hostname })
     }
 }

@@ -22,7 +22,7 @@ use crate::{Error, Export, Volume, VolumeStore, directory};
 /// Makes the names of staging directories unique.
 static COPY_COUNT: AtomicU64 = AtomicU64::new(0);
 
-/// What a copy takes from the disk. Cloned files have no bytes.
+/// The space that a copy takes from the disk. Cloned files have no bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cost {
     pub bytes: u64,

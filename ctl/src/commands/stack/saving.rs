@@ -10,7 +10,7 @@ use ctl_client::output;
 use futures::StreamExt as _;
 use proto::daemon::{SaveResult, SaveVolumesRequest, SaveVolumesResponse};
 use types::container_spec::MountKind;
-use types::stack::saving::{Place, SavePlan, WrittenData};
+use types::stack::saving::{SavePlan, Storage, WrittenData};
 use types::{NodeId, ServiceSpec};
 
 const CONCURRENT_NODES_MAX: usize = 16;
@@ -62,7 +62,7 @@ impl Saving {
         stack: &str,
         plan: &SavePlan,
     ) -> Result<(), Error> {
-        let report = self.ask_nodes(connection, stack, plan, Tense::Done).await;
+        let report = self.request_all(connection, stack, plan, Tense::Done).await;
         report.line(Tense::Done).map(output::line).transpose()?;
         if self.scope == SaveData::All && report.volumes.iter().any(is_omitted) {
             return Err(Error::Failed(
@@ -74,7 +74,7 @@ impl Saving {
         Ok(())
     }
 
-    /// What [`Self::save`] would do.
+    /// Returns the results that [`Self::save`] would have.
     pub(super) async fn preview(
         self,
         connection: &Connection,
@@ -84,10 +84,10 @@ impl Saving {
         if !self.is_planned() {
             return Report::default();
         }
-        self.ask_nodes(connection, stack, plan, Tense::Planned).await
+        self.request_all(connection, stack, plan, Tense::Planned).await
     }
 
-    async fn ask_nodes(
+    async fn request_all(
         self,
         connection: &Connection,
         stack: &str,
@@ -96,12 +96,12 @@ impl Saving {
     ) -> Report {
         let mut report = Report::default();
         let mut by_node: BTreeMap<(&str, NodeId), Vec<String>> = BTreeMap::new();
-        for WrittenData { name, place, hostname } in &plan.data {
-            match place {
-                Place::Node(id) => by_node.entry((hostname, *id)).or_default().push(name.clone()),
-                Place::Missing => report.volumes.push(omitted(name, "not found on its node")),
-                Place::Shared => report.elsewhere.push(omitted(name, "on other storage")),
-                Place::Bind => report.elsewhere.push(omitted(name, "bind mount")),
+        for WrittenData { name, storage, hostname } in &plan.data {
+            match storage {
+                Storage::Node(id) => by_node.entry((hostname, *id)).or_default().push(name.clone()),
+                Storage::Missing => report.volumes.push(omitted(name, "not found on its node")),
+                Storage::Shared => report.elsewhere.push(omitted(name, "on other storage")),
+                Storage::Bind => report.elsewhere.push(omitted(name, "bind mount")),
             }
         }
         let requests = by_node.into_iter().map(|((hostname, id), names)| {
@@ -112,7 +112,9 @@ impl Saving {
                 dry_run: tense == Tense::Planned,
                 saved: Some((&plan.saved).into()),
             };
-            Box::pin(async move { (hostname, ask_node(connection, id, hostname, request).await) })
+            Box::pin(
+                async move { (hostname, request_node(connection, id, hostname, request).await) },
+            )
         });
         let responses = futures::stream::iter(requests).buffered(CONCURRENT_NODES_MAX);
         for (hostname, mut response) in responses.collect::<Vec<_>>().await {
@@ -130,7 +132,7 @@ impl Saving {
 }
 
 /// If the request fails, the response omits all of its volumes.
-async fn ask_node(
+async fn request_node(
     connection: &Connection,
     id: NodeId,
     hostname: &str,

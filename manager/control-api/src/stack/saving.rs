@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use store::Action;
-use types::Service;
 use types::deployer::PENDING_BUILD_LABEL;
 use types::deployment::Outcome;
-use types::stack::saving::{Place, SavePlan, images_hash};
+use types::stack::saving::{SavePlan, Storage};
+use types::stack::volumes::hash;
 use types::volume_trash::SavedCopy;
+use types::{Service, ServiceSpec};
 use volumes::Volumes;
 
 use super::draft::Draft;
@@ -30,7 +31,7 @@ pub(super) fn plan(draft: &Draft<'_>) -> SavePlan {
     let mut data = BTreeSet::from_iter(Volumes::new(before).written_by_stack(stack));
     // New services can mount volumes that exist already, such as those of a removed stack.
     let planned = Volumes::new(state).written_by_stack(stack).into_iter();
-    data.extend(planned.filter(|volume| matches!(volume.place, Place::Node(_))));
+    data.extend(planned.filter(|volume| matches!(volume.storage, Storage::Node(_))));
     if data.is_empty() {
         return SavePlan::default();
     }
@@ -64,4 +65,11 @@ fn present_deployment(draft: &Draft<'_>) -> SavedCopy {
         is_retry: present.outcome != Outcome::Succeeded,
         is_rollback: present.deployment.restores.is_some(),
     }
+}
+
+/// Identifies the images of services. Their order and their other settings do not count.
+pub(super) fn images_hash<'a>(specs: impl IntoIterator<Item = &'a ServiceSpec>) -> String {
+    let line = |spec: &ServiceSpec| format!("{} {}\n", spec.name, spec.task.container.image);
+    let lines: BTreeSet<String> = specs.into_iter().map(line).collect();
+    hash(&String::from_iter(lines))
 }

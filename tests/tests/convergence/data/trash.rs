@@ -7,7 +7,7 @@ use store::State;
 use swarm_tests::scenario::World;
 use types::deployment::ReturnedVolume;
 use types::deployment::data::DataRollback;
-use types::stack::saving::{Place, SavePlan};
+use types::stack::saving::{SavePlan, Storage};
 use types::{NodeId, Timestamp};
 
 use super::disk::Volume;
@@ -35,7 +35,7 @@ impl Site {
     /// Saves the volumes of a plan, as `deploy` does.
     pub(super) fn save(&mut self, plan: &SavePlan) {
         for data in &plan.data {
-            if let Place::Node(node) = data.place
+            if let Storage::Node(node) = data.storage
                 && let Some(machine) = self.machines.get_mut(&node)
                 && machine.is_available(&data.name)
             {

@@ -147,7 +147,7 @@ impl Volumes {
         response.await.map_err(|_| ErrorKind::Internal.error("the save has ended without a result"))
     }
 
-    /// Waits until the copies of which callers have been told are in the trash.
+    /// Waits until the copies that callers know of are in the trash.
     pub(super) async fn until_saved(&self) {
         self.deliveries.closed().await;
     }

@@ -1,10 +1,11 @@
 //! The data that a deployment lets its client save first.
 
 use types::stack::Rules::Docker;
-use types::stack::saving::{Place, images_hash};
+use types::stack::saving::Storage;
 
 use super::rules::{accept, add_volume, request, swarm};
 use super::*;
+use crate::stack::saving::images_hash;
 
 #[tokio::test]
 async fn only_new_images_and_migrations_stop_for_the_written_data() {
@@ -26,9 +27,9 @@ async fn only_new_images_and_migrations_stop_for_the_written_data() {
         let before = fixture.store.state();
         let stopping = DeployStack { stops_for_saving: true, ..request(Docker, new) };
         let saving = accept(&fixture, stopping).await.saving;
-        let names = saving.data.iter().map(|data| match data.place {
-            Place::Node(_) => format!("{} on {}", data.name, data.hostname),
-            Place::Shared | Place::Bind | Place::Missing => data.name.clone(),
+        let names = saving.data.iter().map(|data| match data.storage {
+            Storage::Node(_) => format!("{} on {}", data.name, data.hostname),
+            Storage::Shared | Storage::Bind | Storage::Missing => data.name.clone(),
         });
         assert_eq!(Vec::from_iter(names).join(", "), expected, "{old:?} to {new:?}");
         let is_stored = fixture.store.state().version() != before.version();

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use store::Action;
-use types::Service;
 use types::deployer::PENDING_BUILD_LABEL;
 use types::deployment::Outcome;
-use types::stack::saving::{Place, SavePlan, WrittenData, images_hash};
+use types::stack::saving::{SavePlan, Storage, WrittenData};
+use types::stack::volumes::hash;
 use types::volume_trash::SavedCopy;
+use types::{Service, ServiceSpec};
 use volumes::Volumes;
 
 use super::draft::Draft;
@@ -32,8 +33,8 @@ pub(super) fn plan(draft: &Draft<'_>) -> SavePlan {
     let mut planned = Volumes::new(state).written_by_stack(stack);
     planned.retain(|volume| {
         let is_of_member =
-            |old: &WrittenData| old.place == Place::Member && old.name == volume.name;
-        matches!(volume.place, Place::Node(_)) && !data.iter().any(is_of_member)
+            |old: &WrittenData| old.storage == Storage::Member && old.name == volume.name;
+        matches!(volume.storage, Storage::Node(_)) && !data.iter().any(is_of_member)
     });
     data.extend(planned);
     if data.is_empty() {
@@ -69,4 +70,11 @@ fn present_deployment(draft: &Draft<'_>) -> SavedCopy {
         is_retry: present.outcome != Outcome::Succeeded,
         is_rollback: present.deployment.restores.is_some(),
     }
+}
+
+/// Identifies the images of services. Their order and their other settings do not count.
+pub(super) fn images_hash<'a>(specs: impl IntoIterator<Item = &'a ServiceSpec>) -> String {
+    let line = |spec: &ServiceSpec| format!("{} {}\n", spec.name, spec.task.container.image);
+    let lines: BTreeSet<String> = specs.into_iter().map(line).collect();
+    hash(&String::from_iter(lines))
 }

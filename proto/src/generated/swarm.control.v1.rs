@@ -1080,8 +1080,8 @@ pub struct SavePlan {
 pub struct WrittenData {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    #[prost(enumeration = "written_data::Place", tag = "2")]
-    pub place: i32,
+    #[prost(enumeration = "written_data::Storage", tag = "2")]
+    pub storage: i32,
     /// These two are only set for NODE.
     #[prost(string, tag = "3")]
     pub node_id: ::prost::alloc::string::String,
@@ -1102,14 +1102,14 @@ pub mod written_data {
         ::prost::Enumeration
     )]
     #[repr(i32)]
-    pub enum Place {
+    pub enum Storage {
         Missing = 0,
         Node = 1,
         Shared = 2,
         Bind = 3,
         Member = 4,
     }
-    impl Place {
+    impl Storage {
         /// String value of the enum field names used in the ProtoBuf definition.
         ///
         /// The values are not transformed in any way and thus are considered stable

@@ -3,6 +3,7 @@
 //! In a trial (a canary or blue-green deployment), tasks with the new spec, the candidates, run
 //! beside the stable ones. Each step of the trial gives them a share of the traffic.
 
+mod addresses;
 pub mod autoscale;
 mod change;
 pub mod constraint;

@@ -5,7 +5,7 @@
 //! scheduled like any task, and its node downloads the image while it waits.
 //!
 //! ```text
-//! db.1 (old)  10.0.1.3  is told to stop     db.1 (new)  no address  PENDING, then PREPARING
+//! db.1 (old)  10.0.1.3  is stopping         db.1 (new)  no address  PENDING, then PREPARING
 //! db.1 (old)  10.0.1.3  has ended           db.1 (new)  10.0.1.3    its container is created
 //! ```
 //!
@@ -19,8 +19,8 @@ use ipnet::IpNet;
 use store::{Action, AddressOwner};
 use types::{Network, Service, Task, TaskId, TaskState};
 
-use crate::allocator::AllocationPass;
 use crate::kept;
+use crate::pass::AllocationPass;
 
 /// Takes the addresses of a slot for its task, unless something still has one of them.
 pub(crate) fn take_if_free(

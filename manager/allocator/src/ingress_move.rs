@@ -20,7 +20,8 @@ use types::feature_level::{ADDRESS_CHANGE_LEVEL, supports};
 use types::network::{Subnet, VirtualIp};
 use types::{Network, ServiceId, Task, TaskId, address_conflict};
 
-use crate::allocator::{AllocationPass, IngressMove};
+use crate::allocator::IngressMove;
+use crate::pass::AllocationPass;
 
 impl AllocationPass<'_> {
     pub(crate) fn move_ingress(&mut self, plan: &mut Plan) -> IngressMove {

@@ -13,7 +13,7 @@ use types::feature_level::{KEPT_ADDRESS_LEVEL, unsupporting_manager};
 use types::network::{Endpoint, KeptAddresses, NetworkAttachmentSpec, SlotOwner, Subnet};
 use types::{Network, NetworkId, Service, Task, TaskId};
 
-use crate::allocator::AllocationPass;
+use crate::pass::AllocationPass;
 
 /// The entries that a service should have, ordered by slot. An entry is left out while its network
 /// lacks a subnet or a free address. The slot's task then reports why it waits.

@@ -10,6 +10,7 @@ mod gossip_keys;
 mod handover;
 mod ingress_move;
 mod kept;
+mod pass;
 mod service;
 mod task;
 

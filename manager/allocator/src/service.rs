@@ -8,8 +8,8 @@ use types::network::{
 };
 use types::{Network, NetworkId, Service};
 
-use crate::allocator::{AllocationError, AllocationPass};
 use crate::kept;
+use crate::pass::{AllocationError, AllocationPass};
 
 /// Whether the endpoint of a service certainly matches its spec. This quick check is always false
 /// for a service on a node-local network, which gets no virtual IP but looks like any other in the

@@ -5,7 +5,7 @@ use store::{Action, AddressOwner};
 use types::network::{NetworkAttachment, NetworkAttachmentSpec, PublishedPort};
 use types::{Network, Service, Task, TaskState, TaskStatus, Timestamp};
 
-use crate::allocator::{AllocationError, AllocationPass};
+use crate::pass::{AllocationError, AllocationPass};
 use crate::{handover, kept};
 
 /// Allocates the attachments of a task: to the networks of its spec, and to ingress if its service

@@ -88,7 +88,7 @@ impl Update {
         if self.move_volumes {
             // Planning validates the change, so that an invalid one moves no volume.
             let plan = node_spec::plan(&connection, &self.node, apply).await?;
-            self.ask(&plan, &[ObjectionKind::MemberDown]).await?;
+            self.confirm(&plan, &[ObjectionKind::MemberDown]).await?;
             // The volumes move before the drain: services keep running during the copy, and can
             // start on this node again if a move fails.
             moved_volumes = move_volumes_away(&connection, &self.node).await?;
@@ -138,7 +138,7 @@ impl Update {
         let advice = could_move.then(|| {
             Error::Advice("With --move-volumes, services take their volumes along.".to_owned())
         });
-        if let Err(declined) = self.ask(&plan, kinds).await {
+        if let Err(declined) = self.confirm(&plan, kinds).await {
             Error::join([declined].into_iter().chain(advice).collect())?;
         }
         node_spec::change(connection, &self.node, apply).await?;
@@ -153,7 +153,7 @@ impl Update {
         Ok(warnings)
     }
 
-    async fn ask(&self, plan: &ChangePlan, kinds: &[ObjectionKind]) -> Result<(), Error> {
+    async fn confirm(&self, plan: &ChangePlan, kinds: &[ObjectionKind]) -> Result<(), Error> {
         let objections = plan.objections.iter().filter(|found| kinds.contains(&found.kind));
         self.consent.obtain(&Vec::from_iter(objections)).await
     }

@@ -10,7 +10,7 @@ use types::feature_level::DATA_RETURN_LEVEL;
 use types::node::NodeState;
 use types::service::labels::BACKUP;
 use types::stack::STACK_LABEL;
-use types::stack::saving::Place;
+use types::stack::saving::Storage;
 use types::volume::is_valid_volume_name;
 use types::volume_view::{VolumeState, VolumeView};
 use types::{Service, ServiceId, Task, TaskState, Timestamp};
@@ -282,7 +282,7 @@ fn suitable_deployments(state: &State, name: &str, target: u64) -> Vec<Timestamp
 fn volumes_of(state: &State, name: &str) -> Vec<VolumeView> {
     let volumes = Volumes::new(state);
     let mut written = volumes.written_by_stack(name);
-    written.retain(|data| data.place != Place::Member);
+    written.retain(|data| data.storage != Storage::Member);
     let views = stack_services(state, name).flat_map(|service| volumes.views_of(service));
     views.filter(|view| written.iter().any(|data| data.name == view.name)).collect()
 }

@@ -220,6 +220,14 @@ impl Team {
 
     fn settle(&mut self) -> Verdict {
         self.wait(SETTLE_SECS)?;
+        let must_return = self.goal.is_some_and(|(_, rule)| rule == ROLLS_BACK);
+        if must_return && self.database.is_migrating() && self.service(DATABASE).is_changing() {
+            // The database waits for a migration that hangs, and the team does what the manual says.
+            self.manager.publish();
+            self.database.excuse_migrations();
+            self.runtime.block_on(self.operator.stop_anyway(&[DATABASE.to_owned()])).unwrap();
+            self.wait(SETTLE_SECS)?;
+        }
         let migrations = running(&self.manager.world(), MIGRATION);
         self.wait(HANG_SECS)?;
         // A reboot can fail any step, and a release may wait for an earlier migration that hangs.

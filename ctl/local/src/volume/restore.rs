@@ -11,8 +11,6 @@ use super::trash::{self, Found, NodeTrash, Trash};
 
 /// The number of entries that the error for an ambiguous name lists.
 const CHOICES_MAX: usize = 20;
-/// The minimum number of digits that select an entry by the start of its ID.
-const ID_PREFIX_MIN: usize = 4;
 
 /// Bring volumes back from the trash, each on its node
 #[derive(Args, Debug)]
@@ -137,9 +135,7 @@ fn matches<'a>(trash: &'a Trash, key: &str) -> Vec<Found<'a>> {
     if by_name.iter().any(|found| found.entry.reason == TrashReason::Removed) {
         by_name.retain(|found| found.entry.reason != TrashReason::Saved);
     }
-    // The name of a volume whose entry has gone, such as `db`, must not select another by its ID.
-    let is_id = by_id.iter().any(|found| found.entry.id == key)
-        || (by_name.is_empty() && key.len() >= ID_PREFIX_MIN);
+    let is_id = by_name.is_empty() || by_id.iter().any(|found| found.entry.id == key);
     if is_id { by_id } else { by_name }
 }
 
@@ -228,6 +224,7 @@ mod tests {
         }
         let error = only(&trash, "web", &matches(&trash, "web")).unwrap_err().to_string();
         assert!(error.contains("db01aa") && error.contains("cafe02"), "{error}");
+        assert!(trash.with_id("db").is_empty(), "`--empty db` would delete the data of web");
     }
 
     #[test]

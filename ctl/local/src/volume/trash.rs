@@ -20,6 +20,8 @@ use types::volume_trash::{
 };
 
 const CONCURRENT_NODES_MAX: usize = 32;
+/// The minimum number of digits that select an entry by the start of its ID.
+const ID_PREFIX_MIN: usize = 4;
 /// A node measures each entry once, which takes long if it has millions of files.
 const LIST_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -98,9 +100,10 @@ impl Trash {
         self.nodes.iter().flat_map(|on| on.entries.iter().map(move |entry| Found { on, entry }))
     }
 
-    /// The entries whose ID starts with a key.
+    /// The entries whose ID starts with a key. A short key such as `db` means a volume instead.
     pub(super) fn with_id(&self, key: &str) -> Vec<Found<'_>> {
-        self.entries().filter(|found| !key.is_empty() && found.entry.id.starts_with(key)).collect()
+        let is_meant = |id: &str| id == key || (key.len() >= ID_PREFIX_MIN && id.starts_with(key));
+        self.entries().filter(|found| is_meant(&found.entry.id)).collect()
     }
 
     /// An error for each node that has a trash but has not listed it. The others get a note.

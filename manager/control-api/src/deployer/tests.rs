@@ -1,6 +1,7 @@
 //! The deployer has the stacks `shop` and `pr-*`. An operator has deployed `shop_x`, whose objects
 //! contain [`MARKER`].
 
+mod data;
 mod exec;
 mod fields;
 mod firewall;

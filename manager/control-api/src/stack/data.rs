@@ -48,6 +48,11 @@ impl ControlApi {
     pub async fn stop_for_data(&self, request: ReturnData) -> Result<DataRollback, Error> {
         let name = &request.stack;
         self.check_own_stack(name)?;
+        // An operator who finishes the return restores the recorded snapshots without a question.
+        if self.deployer.is_some() && request.volumes.iter().any(ReturnedVolume::is_from_backup) {
+            let problem = "only an operator can return a volume from a backup";
+            return Err(Error::Precondition(problem.to_owned()));
+        }
         // An older leader would start the tasks at once.
         self.check_feature_level(DATA_RETURN_LEVEL)?;
         let state = self.store.state();

@@ -21,7 +21,6 @@ use futures::future::join_all;
 use proto::control::{ListServicesRequest, ListTasksRequest, RebalanceRequest};
 use proto::convert::{NodeView, ServiceView};
 use proto::maintenance::{GetStatusResponse, Installation, RebootRequest};
-use tonic::Code;
 use types::change_plan::{Objection, ObjectionKind};
 use types::node::{Availability, NodeState};
 use types::reboot::{BootId, InvalidRebootLabel, PendingReboot};
@@ -213,8 +212,7 @@ impl NodeReboot<'_> {
         let has_rebooted =
             pending.as_ref().or(interrupted).is_some_and(|before| before.boot_id != boot_id);
         if !has_rebooted {
-            let overruled = self.wait_for_objections().await?;
-            self.move_tasks_away(&boot_id, &overruled).await?;
+            self.move_tasks_away(&boot_id).await?;
             wait_for_managers(swarm, None).await?;
             if is_own {
                 self.change(restore).await?;
@@ -279,30 +277,20 @@ impl NodeReboot<'_> {
         .await
     }
 
-    async fn move_tasks_away(
-        &self,
-        boot_id: &BootId,
-        overruled: &[Objection],
-    ) -> Result<(), Error> {
+    async fn move_tasks_away(&self, boot_id: &BootId) -> Result<(), Error> {
         let Self { swarm, node, line, timeout, .. } = *self;
+        let mut overruled = self.wait_for_objections().await?;
         line.show("moving its tasks");
         // After earlier reboots, a node can have all replicas of a service. A drain would stop them
         // together, so some of them move first.
         let keys =
             swarm.persist(async |connection| services_only_on(connection, node).await).await?;
-        let mut moves = vec![];
-        for key in keys {
-            let request = RebalanceRequest { keys: vec![key], dry_run: false };
-            let rebalance = async |connection: &Connection| {
-                match connection.control().rebalance(request).await {
-                    // A service that cannot move, such as one whose data is here, waits for the node.
-                    Err(status) if status.code() == Code::FailedPrecondition => Ok(vec![]),
-                    result => Ok(result?.moves),
-                }
-            };
-            moves.extend(swarm.call(rebalance).await?);
-        }
-        if !moves.is_empty() {
+        if !keys.is_empty() {
+            let request = RebalanceRequest { keys, dry_run: false };
+            let moves = swarm
+                .call(async |connection| Ok(connection.control().rebalance(request).await?))
+                .await?
+                .moves;
             retry(timeout, async || {
                 let remaining =
                     swarm.call(async |connection| services_only_on(connection, node).await).await?;
@@ -315,6 +303,9 @@ impl NodeReboot<'_> {
                 }
             })
             .await?;
+            // The moves can take minutes, in which a member can fail or a migration begin.
+            overruled = self.wait_for_objections().await?;
+            line.show("moving its tasks");
         }
         self.change(|spec| {
             PendingReboot::begin(spec, boot_id);
@@ -347,7 +338,8 @@ fn is_serving(task: &Task) -> bool {
     task.status.state == TaskState::Running && task.is_runnable()
 }
 
-/// The names of the replicated services with several replicas that only run on this node.
+/// The names of the replicated services with several replicas that only run on this node, and that
+/// can leave it. A service whose data is here waits for the node.
 async fn services_only_on(connection: &Connection, node: NodeId) -> Result<Vec<String>, Error> {
     let tasks = connection.control().list_tasks(ListTasksRequest::default()).await?.into_tasks()?;
     let is_only_here = |view: &&ServiceView| {
@@ -356,7 +348,11 @@ async fn services_only_on(connection: &Connection, node: NodeId) -> Result<Vec<S
             .filter(|task| task.service_id == view.service.id && is_serving(task))
             .peekable();
         let is_replicated = !view.service.spec.mode.is_global() && view.desired_tasks > 1;
-        is_replicated && serving.peek().is_some() && serving.all(|task| task.node_id == Some(node))
+        let stays = view.service.spec.task.lasting_data().is_some() || view.service.is_migration();
+        is_replicated
+            && !stays
+            && serving.peek().is_some()
+            && serving.all(|task| task.node_id == Some(node))
     };
     Ok(services(connection)
         .await?

@@ -309,10 +309,11 @@ pub(crate) fn find_earlier(
     Err(Error::Precondition(format!("deployment {number} {problem}: {hint}")))
 }
 
-/// The error for an earlier deployment whose settings were too large to keep in the history.
+/// The error for an earlier deployment whose settings the history does not have.
 pub(crate) fn too_large_error(earlier: &Earlier) -> Error {
     Error::Precondition(format!(
-        "deployment {} was too large to keep: deploy its settings again",
+        "deployment {} was too large to keep, or was removed with its stack: deploy its settings \
+         again; `swarmctl volume trash` lists the volumes that were removed",
         earlier.deployment.number
     ))
 }

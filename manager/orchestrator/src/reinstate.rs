@@ -105,10 +105,9 @@ fn needless_replacements<'s>(
     old: &Task,
 ) -> Option<Vec<&'s Task>> {
     let service = state.service(old.service_id)?;
-    if !all_match(&old.spec.placement.constraints, node)
-        || may_lose_data(state, node, old)
-        || state.lacks_addresses(old)
-    {
+    let may_stay = all_match(&old.spec.placement.constraints, node)
+        || state.outlasts_promotion(old, &old.spec, node);
+    if !may_stay || may_lose_data(state, node, old) || state.lacks_addresses(old) {
         return None;
     }
     if service.spec.mode.is_global() {

@@ -84,8 +84,8 @@ impl<'c> DataReturn<'c> {
                 )
             }
             DataProgress::Started => format!(
-                "Stack {stack} has already returned to deployment {target} with its data. To go \
-                 further back, add --to NUMBER."
+                "Stack {stack} has already returned to deployment {target} with its data, so nothing \
+                 changes now: a copy only returns once. To go further back, add --to NUMBER."
             ),
         }
     }
@@ -263,10 +263,11 @@ impl<'c> DataReturn<'c> {
                  --data --to {number} {stack}`."
             )));
         }
-        errors.push(Error::Advice(
-            "`swarmctl volume trash` lists the copies, and `swarmctl backup ls` the backups."
-                .to_owned(),
-        ));
+        errors.push(Error::Advice(format!(
+            "`swarmctl volume trash` lists the copies, and `swarmctl backup ls` the backups. If only \
+             the name or the path of a volume has changed, its data is intact, and `swarmctl \
+             rollback {stack}` mounts it again."
+        )));
         Error::Several(errors)
     }
 }

@@ -124,6 +124,7 @@ impl ControlApi {
         loop {
             let state = self.store.state();
             self.check_own_stack(name)?;
+            self.check_open_stack(&state, name)?;
             check_present(&state, name, present)?;
             let Some(rollback) = begun(&state, name, None) else {
                 return Err(Error::Precondition(format!(

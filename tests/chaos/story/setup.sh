@@ -129,6 +129,42 @@ echo app_1:first > login
 echo anna:password-1 > staff
 touch .env
 
+# A further stack, for the setting `members`. A member needs 10 s to catch up after its start, and then votes unless it is
+# broken. Each node has a client, which prints the time whenever two members have voted.
+mkdir ~/quorum
+cat > ~/quorum/compose.yaml << 'END'
+name: quorum
+x-common: &common
+  image: busybox:1.37
+  restart: always
+  init: true
+  mem_limit: 32m
+x-member: &member
+  <<: *common
+  command: sh -c '[ -e /data/broken ] || echo yes > /data/vote; sleep 10; exec httpd -f -h /data'
+  environment: {ROUND: "${ROUND:-1}"}
+  secrets: [key]
+  healthcheck: {test: "wget -qO /dev/null http://127.0.0.1/vote", interval: 2s, retries: 2}
+  deploy: {update_config: {monitor: 1s}}
+services:
+  m1: {<<: *member, volumes: ["m1:/data"]}
+  m2: {<<: *member, volumes: ["m2:/data"]}
+  m3: {<<: *member, volumes: ["m3:/data"]}
+  client:
+    <<: *common
+    command:
+      - sh
+      - -c
+      - >-
+        while sleep 1; do
+        votes=$$(for member in m1 m2 m3; do timeout 2 wget -qO - http://$$member/vote 2> /dev/null & done | grep -c yes);
+        [ $$votes -lt 2 ] || date +%s; done
+    deploy: {mode: global}
+volumes: {m1: {}, m2: {}, m3: {}}
+secrets: {key: {file: key}}
+END
+echo first > ~/quorum/key
+
 # What the team knows: its commands, the newest and the running version, and the staff's password.
 deploy='swarmctl deploy --wait-timeout 4m' rollback='swarmctl rollback'
 version=1 served=1 password=1
@@ -142,6 +178,26 @@ node_of() { swarmctl service ps --filter desired-state=running --format '{{.Node
 other_than() { if [ "$1" = machine-2 ]; then echo machine-3; else echo machine-2; fi; }
 node_is() { swarmctl node ls --format '{{.Hostname}} {{.Status}}' | grep -x "$1 $2" > /dev/null; }
 
+# What the team does with the members. The first deployment of their stack sets the variable `quorum_checked`.
+members() { [ -z "$quorum_checked" ] || swarmctl service ps --filter desired-state=running --format "$1" quorum_m{1,2,3}; }
+node_of_member() { members '{{.Name}} {{.Node}}' | sed -n "s/^quorum_$1\.1 //p"; }
+member_on() { members '{{.Name}} {{.Node}}' | sed -n "s/\.1 $1\$//p"; }
+await_members() { while swarmctl service ls --format '{{.Name}} {{.Replicas}}' | grep '^quorum_m. 0/' > /dev/null; do sleep 1; done; }
+deploy_members() { (cd ~/quorum && swarmctl deploy "$@"); }
+new_round() { echo ROUND=$RANDOM$RANDOM > ~/quorum/.env; }
+break_member() { swarmctl exec "$1" mv /data/vote /data/broken; }
+mend_member() { swarmctl exec "$1" mv /data/broken /data/vote; }
+# Nothing that runs moves by itself, so after a drain, one node has two members until the team moves one away.
+spread_members() {
+    local full free member
+    await_members
+    full=$(members '{{.Node}}' | sort | uniq -d)
+    [ -n "$full" ] || return 0
+    free=$(printf 'machine-%s\n' 1 2 3 | grep -vxF "$(members '{{.Node}}')" | sed -n 1p)
+    member=$(member_on "$full" | sed -n 1p)
+    swarmctl volume move "$member" --to "$free"
+}
+
 # What the test looks at after each step. Jobs come and go, except that a repetition runs no migration.
 tasks() { swarmctl service ls -q | xargs swarmctl service ps --format '{{.ID}} {{.Name}}' "$@" | sed 's/ *\\_//; s/\..*//'; }
 all_tasks() { tasks | grep -v forum_report; }
@@ -151,6 +207,16 @@ last_result() { swarmctl stack history --format '{{.Result}}' forum | tail -1; }
 login() { printf anna:password-%s "$1" | base64; }
 messages() { cat /mnt/backups/messages 2> /dev/null || true; }
 overview() { swarmctl overview || [ $? = 1 ]; }
+# Since the last check, some client has had two votes at least every 7 s. Two members that stop together are away for longer.
+check_quorum() {
+    [ -n "$quorum_checked" ] || return 0
+    local since=$quorum_checked
+    await_members
+    quorum_checked=$(date +%s)
+    { echo "$since"; swarmctl service logs --raw --since "$since" quorum_client; echo "$quorum_checked"; } | sort -nu |
+        awk 'NR > 1 && $1 - last > 7 { print "no two members have answered for " $1 - last " s after " last; lost = 1 }
+            { last = $1 } END { exit lost }' >&2
+}
 
 # The data begins on the workers.
 swarmctl node update --availability pause machine-1

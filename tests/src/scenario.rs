@@ -10,6 +10,8 @@
 //! service scale web 5 | promote web [--all] | rollback web | rebalance web | rm web
 //! service load web 1.5          Sets the CPUs that its tasks share.
 //! task fail|exit web.1[/v2]     `/v2` selects the task whose image starts with `v2`.
+//! task check db.1 fails|passes  Sets the result of its latest health check.
+//! task check db.1 gives-up      It has failed so many checks that it is unhealthy.
 //! history 5                     Sets the number of tasks that are kept per slot.
 //! leader change | settle | advance 5s | tasks [web] | nodes | services
 //! ```
@@ -47,6 +49,8 @@ pub use world::{Machine, World};
 const NO_SETTLE_SUFFIX: &str = "…";
 /// The error of a task whose container fails.
 const EXIT_ERROR: &str = "task: non-zero exit (1)";
+/// The error of a running task whose latest health check has failed.
+const CHECK_ERROR: &str = "health check failed: exit code 1";
 
 /// Runs a script and returns its output.
 pub fn run(script: &str) -> Result<String> {
@@ -86,6 +90,7 @@ fn execute(world: &mut World, words: &[&str]) -> Result<String> {
         ["service", arguments @ ..] => run_service_command(world, arguments)?,
         ["task", "fail", name] => end_task(world, name, TaskState::Failed, Some(EXIT_ERROR))?,
         ["task", "exit", name] => end_task(world, name, TaskState::Complete, None)?,
+        ["task", "check", name, result] => set_health(world, name, result)?,
         _ => bail!("unknown command"),
     }
     if settles {
@@ -206,6 +211,18 @@ fn service_named(world: &World, name: &str) -> Result<ServiceId> {
 fn end_task(world: &mut World, name: &str, state: TaskState, error: Option<&str>) -> Result<()> {
     let id = running_task(world, name)?;
     ensure!(world.end_task(id, state, error.unwrap_or_default()), "{name} does not run");
+    Ok(())
+}
+
+fn set_health(world: &mut World, name: &str, result: &str) -> Result<()> {
+    let (error, is_unhealthy) = match result {
+        "passes" => ("", false),
+        "fails" => (CHECK_ERROR, false),
+        "gives-up" => (CHECK_ERROR, true),
+        _ => bail!("unknown result of a check"),
+    };
+    let id = running_task(world, name)?;
+    world.workers_mut().set_health(id, error, is_unhealthy);
     Ok(())
 }
 

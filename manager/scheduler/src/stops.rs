@@ -71,12 +71,13 @@ impl<'s> Stops<'s> {
     }
 
     fn missing_member(&self, service: &Service, task: &Task) -> Option<String> {
-        if !self.is_up(task) {
+        let set = self.state.set_of(service);
+        if !self.may_be_needed(task, &set) {
             return None;
         }
         let name = task.name();
-        self.state.set_of(service).into_iter().find_map(|member| {
-            if let Some(down) = self.first_down(member) {
+        set.into_iter().find_map(|member| {
+            if let Some(down) = self.first_down(member, task) {
                 return Some(format!("{down} is down, and is in one set with {name}"));
             }
             // Slots of one service follow each other as its `update_config` says.
@@ -86,10 +87,25 @@ impl<'s> Stops<'s> {
         })
     }
 
-    /// The name of the first slot of a service that has no task which is up.
-    fn first_down(&self, service: &Service) -> Option<String> {
+    /// Whether a task may work for its set, even if the others cannot count on it. A few failed checks
+    /// prove nothing, and a member can fail them for as long as it sends its data to one that starts.
+    fn may_be_needed(&self, task: &Task, set: &[&Service]) -> bool {
+        // A task that has failed its checks before the other one existed has a problem of its own.
+        let may_be_cause = |other: &Task| {
+            other.is_runnable()
+                && other.status.state == TaskState::Starting
+                && !other.status.is_unhealthy()
+                && other.meta.created_at < task.status.applied_at
+        };
+        let mut others = set.iter().flat_map(|member| self.state.tasks_of_service(member.id));
+        self.runs(task) && (!task.status.is_unhealthy() || others.any(|other| may_be_cause(other)))
+    }
+
+    /// The name of the first slot of a service that has no task which is up, except that of `own`.
+    fn first_down(&self, service: &Service, own: &Task) -> Option<String> {
         let tasks = || self.state.tasks_of_service(service.id);
-        let up = BTreeSet::from_iter(tasks().filter(|task| self.is_up(task)).map(|task| task.slot));
+        let counted = tasks().filter(|task| task.id == own.id || self.is_up(task));
+        let up = BTreeSet::from_iter(counted.map(|task| task.slot));
         if up.len() as u64 >= service.spec.mode.replicas()? {
             return None;
         }
@@ -102,18 +118,22 @@ impl<'s> Stops<'s> {
     }
 
     fn up_since(&self, task: &Task) -> Option<Timestamp> {
-        let status = &self.state.node(task.node_id?)?.status;
-        // After an election, nodes are unknown until they connect, and their tasks keep running.
-        let is_present =
-            matches!(status.state, NodeState::Ready | NodeState::Unknown) && !status.is_unreachable;
         // The error of a running task says that its latest health check has failed.
-        let runs = task.is_healthy()
-            && task.status.err.is_empty()
+        let works = self.runs(task) && task.is_healthy() && task.status.err.is_empty();
+        let wait = if task.quick_failures > 0 { RECOVERY_TIME } else { Duration::ZERO };
+        works.then(|| task.status.applied_at.unless_ahead(self.now).plus(wait))
+    }
+
+    /// Whether a task runs and is meant to continue, whatever its health is.
+    fn runs(&self, task: &Task) -> bool {
+        let Some(node) = task.node_id.and_then(|id| self.state.node(id)) else { return false };
+        // After an election, nodes are unknown until they connect, and their tasks keep running.
+        matches!(node.status.state, NodeState::Ready | NodeState::Unknown)
+            && !node.status.is_unreachable
+            && task.status.state == TaskState::Running
             && task.is_runnable()
             && !self.decided.contains(&task.id)
-            && !volumes::is_evicted(self.state, task);
-        let wait = if task.quick_failures > 0 { RECOVERY_TIME } else { Duration::ZERO };
-        (is_present && runs).then(|| task.status.applied_at.unless_ahead(self.now).plus(wait))
+            && !volumes::is_evicted(self.state, task)
     }
 }
 

@@ -84,6 +84,9 @@ struct TaskRecord {
     error: String,
     cause: Option<TaskCause>,
     has_container: bool,
+    is_unhealthy: bool,
+    /// Whether its health has changed since the last report.
+    has_news: bool,
     /// Whether it stays in PREPARING, as while a move locks its volume.
     is_held: bool,
 }
@@ -125,6 +128,15 @@ impl Workers {
         };
         record.end(state, error, now);
         true
+    }
+
+    /// Sets what the health checks of a task have found. `error` is empty if the latest has passed.
+    pub fn set_health(&mut self, task: TaskId, error: &str, is_unhealthy: bool) {
+        for record in self.nodes.values_mut().filter_map(|worker| worker.tasks.get_mut(&task)) {
+            error.clone_into(&mut record.error);
+            record.is_unhealthy = is_unhealthy;
+            record.has_news = true;
+        }
     }
 
     /// Ends all containers of a node at once.
@@ -232,10 +244,11 @@ impl Worker {
         });
     }
 
-    fn report(&self, node: NodeId, store: &State, now: Timestamp, reports: &mut Vec<Action>) {
-        for (id, record) in &self.tasks {
-            if assigned_task(store, node, *id).is_some_and(|task| task.status.state < record.state)
-            {
+    fn report(&mut self, node: NodeId, store: &State, now: Timestamp, reports: &mut Vec<Action>) {
+        for (id, record) in &mut self.tasks {
+            let has_news = std::mem::take(&mut record.has_news);
+            let task = assigned_task(store, node, *id);
+            if task.is_some_and(|task| has_news || task.status.state < record.state) {
                 reports.push(Action::TaskStatus {
                     task: *id,
                     status: TaskStatus {
@@ -246,6 +259,7 @@ impl Worker {
                         cause: record.cause,
                         container_status: record.has_container.then(|| ContainerStatus {
                             regular_check_after: record.behavior.regular_check_after,
+                            is_unhealthy: record.is_unhealthy,
                             ..ContainerStatus::default()
                         }),
                         ..TaskStatus::default()
@@ -278,6 +292,8 @@ impl TaskRecord {
             error: String::new(),
             cause: None,
             has_container: task.status.container_status.is_some(),
+            is_unhealthy: false,
+            has_news: false,
             is_held: false,
         };
         // Restored managers can assign a task whose container the node has removed since.

@@ -1,5 +1,6 @@
 //! The reactions of commands to the objections that the managers have to the stop of a task.
 
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal as _};
 
 use clap::Args;
@@ -53,7 +54,9 @@ impl Consent {
             output::note(format!("warning: {}", objection.reason));
         }
         let asks = !objections.is_empty() && !self.yes && io::stdin().is_terminal();
-        if asks && !output::confirm_or_recommend("This stops these tasks.", "--yes").await? {
+        let services = BTreeSet::from_iter(objections.iter().map(|found| found.service.as_str()));
+        let effect = format!("This stops tasks of {}.", Vec::from_iter(services).join(", "));
+        if asks && !output::confirm_or_recommend(&effect, "--yes").await? {
             return Err(Error::Failed("nothing was changed".to_owned()));
         }
         Ok(())

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
+use ctl_client::node_spec;
 use ctl_client::objections::Consent;
 use ctl_client::output::progress::Progress;
 use ctl_client::output::{self, human};
@@ -13,12 +14,16 @@ use proto::control::{GetVolumeMoveRequest, ListNeededVolumesRequest, MoveVolumeR
 use proto::convert::MoveView;
 use tokio::time::Instant;
 use types::change_plan::{Objection, ObjectionKind};
+use types::node::{Availability, NodeSpec};
 use types::volume::old_copy_name;
 use types::volume_move::{MovePhase, MoveStep};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(40);
 /// How long requests for the progress may fail, for example during an election.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
+const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The time that a member has to become healthy on its new node.
+const MEMBER_WAIT_MAX: Duration = Duration::from_mins(15);
 
 /// Move a volume and its tasks to another node
 #[derive(Args, Debug)]
@@ -85,17 +90,23 @@ pub async fn needed_volumes(connection: &Connection, node: &str) -> Result<Vec<S
 }
 
 /// Moves all volumes that services need away from a node, one after the other, and returns their
-/// names. A failure does not prevent the other moves.
+/// names. A failure does not prevent the other moves. If the node has several members of a set, each
+/// waits for the one before it.
 #[boxed::local_future]
 pub async fn empty_node(connection: &Connection, node: &str) -> Result<BTreeSet<String>, Error> {
     let mut tried = BTreeSet::new();
     let mut errors = vec![];
+    // Older managers cannot plan. If a member is down already, the user has accepted that.
+    let are_sets_whole = missing_member(connection, node).await.is_ok_and(|found| found.is_none());
     loop {
         let mut needed = needed_volumes(connection, node).await?.into_iter();
         let Some(volume) = needed.find(|volume| !tried.contains(volume)) else {
             Error::join(errors)?;
             return Ok(tried);
         };
+        if are_sets_whole && !tried.is_empty() {
+            wait_for_members(connection, node).await?;
+        }
         tried.insert(volume.clone());
         // With an empty `to`, the managers select the target node.
         let request =
@@ -106,6 +117,34 @@ pub async fn empty_node(connection: &Connection, node: &str) -> Result<BTreeSet<
             Err(error) => errors.push(error),
         }
     }
+}
+
+/// Says which member is down, in a set that also has a member on this node.
+async fn missing_member(connection: &Connection, node: &str) -> Result<Option<String>, Error> {
+    let drain = |spec: &mut NodeSpec| {
+        spec.availability = Availability::Drain;
+        Ok(())
+    };
+    let mut objections = node_spec::plan(connection, node, drain).await?.objections.into_iter();
+    Ok(objections.find(|found| found.kind == ObjectionKind::MemberDown).map(|found| found.reason))
+}
+
+async fn wait_for_members(connection: &Connection, node: &str) -> Result<(), Error> {
+    let start = Instant::now();
+    let mut has_said = false;
+    while let Some(reason) = missing_member(connection, node).await? {
+        if start.elapsed() > MEMBER_WAIT_MAX {
+            return Err(Error::Failed(format!(
+                "the other volumes stay on node {node}, because {reason}: repair that member, or \
+                 repeat the command to move them anyway"
+            )));
+        }
+        if !std::mem::replace(&mut has_said, true) {
+            output::note(format!("The next move waits while {reason}."));
+        }
+        tokio::time::sleep(MEMBER_POLL_INTERVAL).await;
+    }
+    Ok(())
 }
 
 /// Starts a move, waits for its end, and returns the moved volumes. A move can include further

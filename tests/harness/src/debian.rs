@@ -14,9 +14,9 @@ const APT_GET: &str = include_str!("../../../deploy/apt-get.sh");
 /// The packages with a shell and the C library that all others need.
 const BASE: &[&str] = &["base-files", "coreutils", "dash", "libc-bin", "libcrypt1"];
 
-/// Packages that only installation scripts need. They are marked as installed to skip them.
+/// Packages that only installation scripts and tools in Perl need. They are marked as installed to skip them.
 const SCRIPT_DEPENDENCIES: &str =
-    "adduser debconf init-system-helpers locales lsb-base perl perl-base ssl-cert ucf";
+    "adduser debconf init-system-helpers libdbi-perl locales lsb-base perl perl-base ssl-cert ucf";
 
 /// A cache of downloaded packages, with one directory for each requested list of names.
 pub struct Debian {

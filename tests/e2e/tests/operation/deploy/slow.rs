@@ -1,5 +1,7 @@
 //! Real applications keep their uploads. `tests/e2e/published/README.md` describes their files.
 
+mod galera;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -20,6 +20,7 @@ mod machine;
 mod notifications;
 mod operator;
 mod passwords;
+mod postgres;
 mod resources;
 mod truth;
 mod wiki;
@@ -52,12 +53,21 @@ pub use self::year::run_year;
 pub fn run(schedule: &Schedule, dir: &Path) -> Result<History> {
     std::fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
     println!("Starting {} nodes", schedule.nodes);
-    if is_long(schedule) {
+    if schedule.tests_postgres_cluster() {
+        // This may download packages, which is impossible in the namespace of the hub.
+        harness::postgres_cluster::base_archive()?;
+    } else if is_long(schedule) {
         // This may download restic, which is impossible in the namespace of the hub.
         Client::DebianRestic.install().context("restic is missing")?;
     }
     let cluster = Cluster::start(schedule)?;
-    let execute = if schedule.tests_failover() { failover::execute } else { execute };
+    let execute = if schedule.tests_failover() {
+        failover::execute
+    } else if schedule.tests_postgres_cluster() {
+        postgres::execute
+    } else {
+        execute
+    };
     let executed = cluster.hub.inside(|| execute(&cluster, schedule));
     finish(&cluster, executed, dir)
 }

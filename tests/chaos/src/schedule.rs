@@ -30,8 +30,15 @@ pub struct Schedule {
 
 /// The value of `--faults` that replaces the application with one database that fails over.
 pub const FAILOVER: &str = "failover";
+/// The value of `--faults` that replaces the application with the example `postgres-cluster`.
+pub const POSTGRES_CLUSTER: &str = "postgres-cluster";
 
 impl Schedule {
+    #[must_use]
+    pub fn tests_postgres_cluster(&self) -> bool {
+        self.faults.as_deref() == Some(POSTGRES_CLUSTER)
+    }
+
     #[must_use]
     pub fn tests_failover(&self) -> bool {
         self.faults.as_deref() == Some(FAILOVER)

@@ -24,6 +24,7 @@ mod monitoring;
 mod options;
 mod other_hosts;
 mod other_nodes;
+mod postgres_cluster;
 mod problems;
 mod refusals;
 mod sets;

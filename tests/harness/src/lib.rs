@@ -32,6 +32,7 @@ pub mod node;
 pub mod pages;
 mod partition;
 pub mod playground;
+pub mod postgres_cluster;
 pub mod probe;
 pub mod programs;
 mod random;

@@ -15,6 +15,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 
 pub use self::guestbook::postgres_archive;
+pub(crate) use self::guestbook::{create_once, layer_of};
 pub use self::packages::check_packages;
 use crate::applications::report_failed_download;
 use crate::authority::Authority;
@@ -22,7 +23,7 @@ use crate::clients::Client;
 use crate::fleet::Fleet;
 use crate::registry::{LabRegistry, Settings};
 use crate::server::Server;
-use crate::{Lab, has_containers, has_package, run};
+use crate::{Lab, has_containers, has_package, postgres_cluster, run};
 
 /// The index of the laptop. The servers `machine-1` to `machine-5` come before it.
 pub const LAPTOP: usize = 5;
@@ -195,6 +196,12 @@ impl Playground {
         }
         if request.trim() == "postgres" {
             self.registry.add(guestbook::POSTGRES_IMAGE, &postgres_archive()?)?;
+            return Ok(fs::remove_file(path)?);
+        }
+        if request.trim() == "postgres-cluster" {
+            let name = format!("library/{}", postgres_cluster::BASE_IMAGE);
+            self.registry.add(&name, &postgres_cluster::base_archive()?)?;
+            postgres_cluster::copy_to(&self.file("postgres-cluster"))?;
             return Ok(fs::remove_file(path)?);
         }
         if request.trim() == "guestbook" {

@@ -25,7 +25,7 @@ use crate::schedule::Schedule;
 
 const MANAGERS: usize = 3;
 const ROUTE_HOST: &str = Subject::Shop.keyword();
-pub(super) const STATE_DISK_MIB: u32 = 512;
+const STATE_DISK_MIB: u32 = 512;
 /// Timeout of a read through Docker's API.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout of other calls that wait for no task.
@@ -60,6 +60,8 @@ pub(super) struct Cluster {
 pub(super) struct Roles {
     pub(super) managers: Vec<usize>,
     pub(super) leader: usize,
+    /// The node of PostgreSQL's leader, in a run with that application.
+    pub(super) database: Option<usize>,
     /// Nodes that the simulated administrator has removed, or has begun to.
     pub(super) absent: BTreeSet<usize>,
     pub(super) full_disks: BTreeSet<usize>,
@@ -113,7 +115,9 @@ impl Cluster {
     pub(super) fn start(schedule: &Schedule) -> Result<Self> {
         let is_aborted = abort_on_signals()?;
         let mut options = LabOptions::new(Programs::find()?);
-        options.host.state_disk_mib = Some(STATE_DISK_MIB);
+        let is_large = schedule.tests_postgres_cluster();
+        options.host.state_disk_mib =
+            Some(if is_large { super::postgres::STATE_DISK_MIB } else { STATE_DISK_MIB });
         let why_no_own_disks = options.host.unavailable();
         if why_no_own_disks.is_some() {
             options.host.state_disk_mib = None;

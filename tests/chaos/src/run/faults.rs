@@ -123,7 +123,10 @@ impl<'a> Injector<'a> {
         let mut nodes: Vec<usize> = match target {
             Target::Node(node) => vec![node],
             Target::Leader => vec![cluster.roles().leader],
-            Target::Database => cluster.witness.database_node().into_iter().collect(),
+            Target::Database => {
+                let leader = cluster.roles().database;
+                leader.or(cluster.witness.database_node()).into_iter().collect()
+            }
             Target::All => cluster.nodes().collect(),
         };
         if kind == FaultKind::LostDisk {
@@ -331,6 +334,9 @@ impl ActiveFault {
     /// Sends a signal to one container of the nodes, or to its shim.
     fn signal_container(&mut self, cluster: &Cluster, target: Target, signal: Signal) {
         let nodes = std::mem::take(&mut self.fault.nodes);
+        if cluster.history().schedule.tests_postgres_cluster() {
+            return self.signal_any_container(cluster, &nodes, signal);
+        }
         let mut victims = cluster.witness.running();
         victims.retain(|victim| {
             let is_database = victim.container.role == Role::Database;
@@ -348,6 +354,23 @@ impl ActiveFault {
             self.signal(cluster, victim.container.node, pid, signal);
             self.fault.nodes = vec![victim.container.node];
             self.fault.container = Some(victim.container.name.clone());
+        }
+    }
+
+    /// Like [`Self::signal_container`], for containers that do not report to the witness.
+    fn signal_any_container(&mut self, cluster: &Cluster, nodes: &[usize], signal: Signal) {
+        let is_for_shim = matches!(self.fault.kind, FaultKind::KillShim | FaultKind::PauseShim);
+        let mut victims = Vec::new();
+        for &index in nodes {
+            let lab = cluster.lab();
+            let node = lab.node(index);
+            let pids = if is_for_shim { node.pids_of("swarm-shim") } else { node.container_pids() };
+            // A node without power fails to list its processes.
+            victims.extend(pids.unwrap_or_default().into_iter().map(|pid| (index, pid)));
+        }
+        if let Some(&(node, pid)) = victims.get(self.random.below(victims.len().max(1))) {
+            self.signal(cluster, node, pid, signal);
+            self.fault.nodes = vec![node];
         }
     }
 

@@ -10,7 +10,7 @@ use harness::{Node, Signal};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::ioctl::{Opcode, Setter, ioctl, opcode};
 
-use super::cluster::{Cluster, STATE_DISK_MIB};
+use super::cluster::Cluster;
 
 const EXT4_IOC_SHUTDOWN: Opcode = opcode::read::<u32>(b'X', 125);
 const FIFREEZE: Opcode = opcode::read_write::<u32>(b'X', 119);
@@ -163,7 +163,7 @@ pub(super) fn restore_power(cluster: &Cluster, node: usize) -> Result<()> {
 pub(super) fn fill_disk(cluster: &Cluster, node: usize) -> Result<()> {
     let path = own_disk(cluster, cluster.lab().node(node))?.join(FILLER_FILE);
     let file = OpenOptions::new().create(true).append(true).open(path)?;
-    let disk_bytes = u64::from(STATE_DISK_MIB) << 20;
+    let disk_bytes = cluster.lab().node(node).dir().join("state.ext4").metadata()?.len();
     let mut length = 0;
     for size in [16_u64 << 20, 1 << 20, 64 << 10, 4 << 10] {
         while length < disk_bytes && fallocate(&file, FallocateFlags::empty(), length, size).is_ok()

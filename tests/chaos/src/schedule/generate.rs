@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use harness::Random;
 
-use super::{Action, FAILOVER, FaultKind, Schedule, Step, Target, WorkKind};
+use super::{Action, FAILOVER, FaultKind, POSTGRES_CLUSTER, Schedule, Step, Target, WorkKind};
 
 /// The names of `--faults`.
 const FAULTS: [(&str, FaultKind); 19] = [
@@ -66,6 +66,12 @@ impl Schedule {
         let mut generator = Generator { random: Random::new(seed), nodes, steps: Vec::new() };
         if faults == Some(FAILOVER) {
             generator.add_long_outages(minutes);
+        } else if faults == Some(POSTGRES_CLUSTER) {
+            // A lost disk needs a command, and this run has none of the usual work.
+            let mut kinds = parse_faults(None)?;
+            kinds.retain(|kind| *kind != FaultKind::LostDisk);
+            generator.add_faults(minutes, &kinds);
+            generator.steps.retain(|step| matches!(step.action, Action::Fault { .. }));
         } else {
             generator.add_work(minutes);
             generator.add_faults(minutes, &parse_faults(faults)?);
@@ -87,7 +93,7 @@ fn parse_faults(list: Option<&str>) -> Result<Vec<FaultKind>> {
         let found = FAULTS.iter().find(|(known, _)| *known == name);
         found.map(|(_, kind)| *kind).with_context(|| {
             let names = FAULTS.map(|(known, _)| known).join(", ");
-            format!("invalid --faults {name:?}: use none, {FAILOVER}, or some of {names}")
+            format!("invalid --faults {name:?}: use none, {FAILOVER}, {POSTGRES_CLUSTER}, or some of {names}")
         })
     };
     match list {

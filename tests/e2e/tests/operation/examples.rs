@@ -36,9 +36,7 @@ impl<'l> Examples<'l> {
         std::fs::create_dir(&copy).unwrap();
         run(Command::new("cp").arg("-r").arg(deploy.join("examples")).arg(&copy)).unwrap();
         let dir = copy.join("examples");
-        for example in ["wiki", "postgres-standby"] {
-            std::fs::write(dir.join(example).join("password"), "correct-horse\n").unwrap();
-        }
+        std::fs::write(dir.join("wiki/password"), "correct-horse\n").unwrap();
         Self { lab, dir }
     }
 
@@ -54,7 +52,6 @@ impl<'l> Examples<'l> {
             .current_dir(self.dir.join(name))
             .env("SWARM_HOST", format!("unix://{}", socket.display()))
             .env("SWARM_NODES", metrics_addresses.join(","))
-            .env("POSTGRES_IMAGE", "postgres:1")
             .env("WEB_IMAGE", "web:1");
         for (image, variable) in IMAGES {
             command.env(variable, format!("{image}:1"));
@@ -201,39 +198,6 @@ fn check_update_and_rollback(examples: &Examples<'_>) {
 
 mod slow {
     use super::*;
-
-    #[test]
-    fn standby_has_every_confirmed_transaction() {
-        let tmpdir = Path::new(env!("CARGO_TARGET_TMPDIR"));
-        let Some(packages) =
-            applications::download(tmpdir, |debian| Packages::download(debian, &["postgres"]))
-        else {
-            return;
-        };
-        let Some(mut lab) = harness::lab() else { return };
-        lab.form_swarm(1, 1).unwrap();
-        let (_name, archive) = packages.write_images(lab.dir()).unwrap().remove(0);
-        lab.node(0).run(&format!("image load {}", archive.display()));
-        lab.node(0).run("node update --label-add postgres=standby n1");
-        lab.node(0).run("node update --label-add postgres=primary n2");
-        let examples = Examples::copy(&lab);
-        examples.stack("postgres-standby", &["deploy", "--wait", "postgres"]);
-        // The entrypoint of this image puts `psql` into the path.
-        let query = |lab: &Lab, service: &str, sql: &str| {
-            let task = format!("postgres_{service}.1");
-            let psql =
-                ["exec", &task, "docker-entrypoint.sh", "psql", "-U", "postgres", "-Atc", sql];
-            wait_ok(sql, || lab.node(0).ctl(&psql))
-        };
-        query(&lab, "standby", "select 1");
-        query(&lab, "primary", "create table rows as select generate_series(1, 100000)");
-        lab.node_mut(1).power_off();
-
-        lab.node(0).run("service rm postgres_primary");
-        query(&lab, "standby", "select pg_promote()");
-        query(&lab, "standby", "insert into rows values (0)");
-        assert_eq!(query(&lab, "standby", "select count(*) from rows"), "100001\n");
-    }
 
     #[test]
     fn stacks_are_deployed_updated_rolled_back_and_removed() {

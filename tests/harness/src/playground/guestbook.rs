@@ -42,7 +42,7 @@ pub fn postgres_archive() -> Result<PathBuf> {
 }
 
 /// Returns a directory that is kept with other downloads. `write` fills it if it is missing.
-fn create_once(name: &str, write: fn(&Debian, &Path) -> Result<()>) -> Result<PathBuf> {
+pub(crate) fn create_once(name: &str, write: fn(&Debian, &Path) -> Result<()>) -> Result<PathBuf> {
     let downloads = clients::directory()?;
     let dir = downloads.join(name);
     let lock = File::create(dir.with_extension("lock"))?;
@@ -56,7 +56,7 @@ fn create_once(name: &str, write: fn(&Debian, &Path) -> Result<()>) -> Result<Pa
     Ok(dir)
 }
 
-fn layer_of(debian: &Debian, names: &[&str]) -> Result<Layer> {
+pub(crate) fn layer_of(debian: &Debian, names: &[&str]) -> Result<Layer> {
     let mut files = LayerFiles::default();
     for package in applications::needed_packages(debian, names)? {
         files.add_package(&package)?;

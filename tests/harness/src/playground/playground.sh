@@ -43,6 +43,12 @@ case "$# ${1:-} ${2:-}" in
         create_swarm
         enable_https
         ;;
+    '1 postgres-cluster ')
+        send postgres-cluster
+        cp -r "$(dirname "$request")/postgres-cluster" ~
+        create_swarm
+        swarmctl node promote machine-2 machine-3
+        ;;
     '2 power-on machine-'[1-5] | '2 power-off machine-'[1-5] | '2 wipe machine-'[1-5] | \
         '2 unplug machine-'[1-5] | '2 plug machine-'[1-5])
         send "$1 $2"
@@ -65,6 +71,7 @@ Usage: playground COMMAND
   swarm               Create the three-node swarm of the tutorial
   shop                Create that swarm, and deploy the shop on it
   guestbook           Create that swarm, and the files and images for the guide to PostgreSQL
+  postgres-cluster    Create a swarm of three managers, and the files and the image for the guide to that example
   postgres            Add the image postgres:15 to the mirror of Docker Hub
   s3                  Start https://s3.example.com/acme, with the keys example-key and example-secret
 END

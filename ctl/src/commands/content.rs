@@ -69,6 +69,24 @@ impl RestartFlags {
         is_limited.then(|| ServiceSelection { keys: self.services.clone() })
     }
 
+    /// The selected services that use the content, and whose update has not ended.
+    async fn unfinished(
+        &self,
+        connection: &Connection,
+        id: ContentId,
+    ) -> Result<Vec<Service>, Error> {
+        if self.no_restart {
+            return Ok(vec![]);
+        }
+        let names = restarted_by(connection, id, &self.services).await?;
+        let list = connection.control().list_services(ListServicesRequest::default()).await?;
+        let services = list.into_views()?.into_iter().map(|view| view.service);
+        Ok(Vec::from_iter(services.filter(|service| {
+            names.contains(&service.spec.name)
+                && service.update_state() == Some(UpdateState::Updating)
+        })))
+    }
+
     /// Lists the services that an update restarts, and prompts on a terminal. False if declined.
     async fn confirm(&self, connection: &Connection, id: ContentId) -> Result<bool, Error> {
         if self.no_restart {

@@ -221,12 +221,18 @@ impl Update {
             return Ok(());
         }
         // If another client changes the object in between, it is read and written again.
-        let services = retry_if_stale(async || {
+        let mut services = retry_if_stale(async || {
             let mut content = Id::get(&connection, &self.key).await?;
             change_labels(&mut content.spec.labels, &self.label_rm, &self.label_add)?;
             Id::update(&connection, &content, data.clone(), self.restart.selection()).await
         })
         .await?;
+        if restarts_services && self.objections.stop_anyway {
+            // A repetition changes no service, but the updates of the first command may still wait.
+            let mut waiting = self.restart.unfinished(&connection, stored.id.into()).await?;
+            waiting.retain(|other| services.iter().all(|service| service.id != other.id));
+            services.extend(waiting);
+        }
         self.objections.apply(&connection, services.iter().map(|user| user.id.as_str())).await?;
         output::line(&self.key)?;
         if data.is_some() {

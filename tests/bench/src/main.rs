@@ -32,6 +32,7 @@ mod idle;
 mod images;
 mod large;
 mod logs;
+mod members;
 mod memory;
 mod mesh;
 mod names;
@@ -88,6 +89,7 @@ const MEASUREMENTS: &[Measurement] = &[
     Measurement { name: "stacks", peer: None, run: stacks::config_and_deploy },
     Measurement { name: "edit", peer: None, run: edit::measure },
     Measurement { name: "saving", peer: None, run: saving::measure },
+    Measurement { name: "members", peer: None, run: members::measure },
     Measurement { name: "exec", peer: None, run: exec::measure_exec },
     Measurement { name: "volumes", peer: None, run: volumes::moves },
     Measurement { name: "releases", peer: None, run: releases::measure },

@@ -98,7 +98,7 @@ fn wait_for_write(writer: &Writer) -> Result<()> {
     eventually("a confirmed write", || writer.check_confirmed(now).map(|()| true))
 }
 
-/// The machine loses its link first, so that nobody sees its connections close.
+/// The machine loses its link first, so that no one sees its connections close.
 fn lose_leader(cluster: &mut dyn Cluster, writer: &Writer) -> Result<()> {
     let leader = cluster.leader()?;
     cluster.lab().node(leader).unplug()?;

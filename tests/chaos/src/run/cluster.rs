@@ -26,6 +26,8 @@ use crate::schedule::Schedule;
 const MANAGERS: usize = 3;
 const ROUTE_HOST: &str = Subject::Shop.keyword();
 const STATE_DISK_MIB: u32 = 512;
+/// The image of the example `postgres-cluster` needs most of it.
+const LARGE_STATE_DISK_MIB: u32 = 3072;
 /// Timeout of a read through Docker's API.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout of other calls that wait for no task.
@@ -117,7 +119,7 @@ impl Cluster {
         let mut options = LabOptions::new(Programs::find()?);
         let is_large = schedule.tests_postgres_cluster();
         options.host.state_disk_mib =
-            Some(if is_large { super::postgres::STATE_DISK_MIB } else { STATE_DISK_MIB });
+            Some(if is_large { LARGE_STATE_DISK_MIB } else { STATE_DISK_MIB });
         let why_no_own_disks = options.host.unavailable();
         if why_no_own_disks.is_some() {
             options.host.state_disk_mib = None;

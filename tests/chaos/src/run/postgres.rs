@@ -15,8 +15,6 @@ use super::witness::node_index;
 use crate::history::{Outcome, Request, RequestKind, Span, Time};
 use crate::schedule::Schedule;
 
-/// The image needs most of it.
-pub(super) const STATE_DISK_MIB: u32 = 3072;
 /// An update replaces six members, one at a time.
 const DEPLOY_TIMEOUT: Duration = Duration::from_mins(8);
 const DEPLOY_PERIOD: Duration = Duration::from_secs(100);

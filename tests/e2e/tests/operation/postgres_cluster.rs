@@ -75,7 +75,7 @@ mod slow {
             }
         }
 
-        /// The machines lose their links first, so that nobody sees their connections close.
+        /// The machines lose their links first, so that no one sees their connections close.
         fn cut_power(&mut self, machines: &[usize]) {
             self.control("unplug", machines);
             self.control("power-off", machines);

@@ -257,7 +257,9 @@ impl<'c> DataReturn<'c> {
             ![target, self.rollback.present].contains(&view.number)
                 && times.contains(&view.created_at)
         });
-        if let Some(number) = earlier.map(|view| view.number).max() {
+        // Earlier copies are on the former node too.
+        let has_moved = self.choices.iter().any(|choice| choice.fate == Fate::Moved);
+        if let Some(number) = earlier.map(|view| view.number).max().filter(|_| !has_moved) {
             errors.push(Error::Advice(format!(
                 "The data of deployment {number} is saved: return to that with `swarmctl rollback \
                  --data --to {number} {stack}`."
@@ -296,7 +298,9 @@ fn describe(fate: &Fate) -> String {
             format!("returns to {}; its present data goes to the trash", origin(copy))
         }
         Fate::NotSaved => "has no saved copy, and stays as it is".to_owned(),
-        Fate::Moved => "has moved away from its saved copy, and stays as it is".to_owned(),
+        Fate::Moved => "has moved away from its saved copy, and stays as it is: `swarmctl volume \
+                        restore --replace ID` brings that copy back"
+            .to_owned(),
         Fate::Unknown(error) => {
             format!("stays as it is, because its backups cannot be read: {error}")
         }

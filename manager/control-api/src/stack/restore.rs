@@ -96,7 +96,8 @@ pub(super) fn no_target(draft: &Draft<'_>) -> Error {
     }
     let problem = "the stack has no earlier deployment: deploy a correction, or remove it with \
                    `swarmctl stack rm`. A stack of `docker stack deploy` has no history, but its \
-                   services have `swarmctl service rollback`";
+                   services have `swarmctl service rollback`. `swarmctl volume trash` lists the \
+                   saved copies of its volumes";
     Error::Precondition(problem.to_owned())
 }
 

@@ -1,19 +1,24 @@
 //! Decides whether a deployment saves the data of its stack first, and what the copies record.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use store::Action;
 use types::deployer::PENDING_BUILD_LABEL;
-use types::deployment::Outcome;
+use types::deployment::{Deployment, Outcome};
 use types::stack::saving::{SavePlan, Storage, WrittenData};
 use types::stack::volumes::hash;
 use types::volume_trash::SavedCopy;
-use types::{Service, ServiceSpec};
+use types::{Service, ServiceSpec, Timestamp};
 use volumes::Volumes;
 
 use super::draft::Draft;
 use super::history::present_entry;
 use crate::service::stack_services;
+
+/// A release that comes later than this after a rollback is a first attempt again, because the data
+/// has gained writes that are worth a lasting copy.
+const RETRY_TIME_MAX: Duration = Duration::from_hours(1);
 
 /// The plan has no data unless the draft changes an image or runs a migration. It covers the whole
 /// stack, because a program that migrates at its start changes a database that is not deployed.
@@ -67,9 +72,19 @@ fn present_deployment(draft: &Draft<'_>) -> SavedCopy {
         deployment: if specs.is_empty() { 0 } else { present.deployment.number },
         deployed_at: present.deployment.created_at,
         images: images_hash(specs),
-        is_retry: present.outcome != Outcome::Succeeded,
+        is_retry: is_retry(&present.deployment, present.outcome, draft.api.system.now()),
         is_rollback: present.deployment.restores.is_some(),
     }
+}
+
+/// Whether a release that follows the `present` deployment repeats a failed attempt. Users often roll
+/// back between their attempts, and such a rollback keeps the damaged data.
+fn is_retry(present: &Deployment, outcome: Outcome, now: Timestamp) -> bool {
+    let is_between_attempts = present.restores.is_some()
+        && present.data.is_none()
+        && present.replaced != Outcome::Succeeded
+        && now.since(present.created_at) < RETRY_TIME_MAX;
+    outcome != Outcome::Succeeded || is_between_attempts
 }
 
 /// Identifies the images of services. Their order and their other settings do not count.
@@ -77,4 +92,26 @@ pub(super) fn images_hash<'a>(specs: impl IntoIterator<Item = &'a ServiceSpec>) 
     let line = |spec: &ServiceSpec| format!("{} {}\n", spec.name, spec.task.container.image);
     let lines: BTreeSet<String> = specs.into_iter().map(line).collect();
     hash(&String::from_iter(lines))
+}
+
+#[cfg(test)]
+mod tests {
+    use Outcome::{Failed, Succeeded};
+
+    use super::*;
+
+    #[test]
+    fn rollback_between_attempts_begins_no_first_attempt() {
+        for (restores, replaced, outcome, minutes, expected) in [
+            (None, Failed, Succeeded, 1, false),
+            (None, Succeeded, Failed, 1, true),
+            (Some(1), Succeeded, Succeeded, 1, false),
+            (Some(1), Failed, Succeeded, 1, true),
+            (Some(1), Failed, Succeeded, 61, false),
+        ] {
+            let present = Deployment { restores, replaced, ..Deployment::default() };
+            let now = Timestamp::from_secs(minutes * 60);
+            assert_eq!(is_retry(&present, outcome, now), expected, "{present:?} at {minutes}");
+        }
+    }
 }

@@ -1,5 +1,5 @@
 //! A run whose application is the example `postgres-cluster`. A client writes all the time, and an
-//! operator changes the members and the password, whatever faults are active.
+//! operator updates the members, whatever faults are active.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -20,12 +20,16 @@ pub(super) const STATE_DISK_MIB: u32 = 3072;
 /// An update replaces six members, one at a time.
 const DEPLOY_TIMEOUT: Duration = Duration::from_mins(8);
 const DEPLOY_PERIOD: Duration = Duration::from_secs(100);
+/// Each third minute has almost no faults. A database that takes no writes could not lose any.
+const GAP_MAX: Duration = Duration::from_mins(5);
 const LOOKUP_PERIOD: Duration = Duration::from_secs(2);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn execute(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
     let dir = cluster.dir.join("postgres-cluster");
     postgres_cluster::copy_to(&dir)?;
+    // It stays the same, because the client would get a new one long before the database.
+    std::fs::write(dir.join("password"), format!("{}first", super::application::SECRET_PREFIX))?;
     let load = format!("image load {}", postgres_cluster::base_archive()?.display());
     cluster.ctl_within(TIMEOUT, 0, &load)?;
     println!("Deploying the application");
@@ -47,7 +51,7 @@ pub(super) fn execute(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
     cluster.print("faults and work have ended");
 
     cluster.record_error("the members", cluster.retry(DEPLOY_TIMEOUT, || check_members(cluster)));
-    // A fault can have failed the migration that sets the password, which only a deployment repeats.
+    // A fault can have paused an update, which only a deployment continues.
     let deployed = cluster.retry(TIMEOUT, || deploy(cluster, &dir, last_version, ""));
     cluster.record_error("the last deployment", deployed);
     let now = Instant::now();
@@ -57,14 +61,12 @@ pub(super) fn execute(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
     cluster.ensure_not_aborted()
 }
 
-/// Each version changes the members of both sets, and each second one the password too.
+/// Each version changes the members of both sets.
 fn deploy(cluster: &Cluster, dir: &Path, version: usize, flags: &str) -> Result<()> {
     let members = ["etcd1", "etcd2", "etcd3", "db1", "db2", "db3"];
     let changes = members.map(|name| format!("  {name}: {{environment: [VERSION={version}]}}\n"));
     let services = format!("services:\n  postgres: {{ports: ['{PORT}:{PORT}']}}\n");
     std::fs::write(dir.join("compose.override.yaml"), services + &changes.concat())?;
-    let password = format!("{}{}", super::application::SECRET_PREFIX, version / 2);
-    std::fs::write(dir.join("password"), password)?;
     // Only the first node has the base image.
     let host = format!("-H unix://{}", cluster.lab().node(0).socket().display());
     let limit = if flags.is_empty() { DEPLOY_TIMEOUT } else { DEPLOY_PERIOD };
@@ -119,6 +121,9 @@ fn check_members(cluster: &Cluster) -> Result<()> {
 fn record(cluster: &Cluster, writer: &Writer, start: Instant) {
     let gap = writer.longest_gap(start);
     cluster.print(&format!("the longest time without a confirmed write was {gap:.1?}"));
+    if gap > GAP_MAX {
+        cluster.history().end.unsettled.push(format!("no write was confirmed for {gap:.0?}"));
+    }
     let rows = cluster.retry(TIMEOUT, || writer.stored_rows(&cluster.hub));
     let rows = cluster.record_error("the rows", rows);
     let mut history = cluster.history();

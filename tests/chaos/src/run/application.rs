@@ -216,5 +216,5 @@ pub(super) fn remove(cluster: &Cluster) -> Result<()> {
             Ok(())
         })?;
     }
-    Ok(())
+    cluster.retry(WORK_TIMEOUT, || cluster.ctl(manager, "volume trash --empty --force")).map(drop)
 }

@@ -227,7 +227,7 @@ impl Update {
             Id::update(&connection, &content, data.clone(), self.restart.selection()).await
         })
         .await?;
-        if restarts_services && self.objections.stop_anyway {
+        if restarts_services {
             // A repetition changes no service, but the updates of the first command may still wait.
             let mut waiting = self.restart.unfinished(&connection, stored.id.into()).await?;
             waiting.retain(|other| services.iter().all(|service| service.id != other.id));

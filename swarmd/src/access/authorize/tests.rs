@@ -91,7 +91,7 @@ fn deployers_call_only_rpcs_that_confine_them() {
         ListServices ListTasks LoadAs Promote RemoveOfStack RemoveService RemoveStack \
         RollbackStack RunCommand RunJob Save ServiceLogs StageFiles UpdateService Wait \
         WatchService WatchStack \
-        ListBackups ListSnapshots RunBackup RollbackStackData ListTrash RestoreFromTrash";
+        ListBackups ListSnapshots RunBackup RollbackStackData ListTrash RestoreFromTrash StopAnyway";
     assert_eq!(methods, expected.split(' ').collect());
 }
 

@@ -39,7 +39,9 @@ fn shell(lab: &Lab, node: &Node, script: &str) -> std::process::Output {
 fn follow_page(lab: &Lab, section: &str) -> String {
     let mut transcript = String::new();
     for Step { machine, command, .. } in steps(section) {
-        let command = command.replace("shop_web", "web");
+        // The service of these tests is in no stack.
+        let command =
+            command.replace("shop_web", "web").replace("rollback shop", "service rollback web");
         let output = shell(lab, lab.node(machine), &command);
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         transcript += &format!("machine-{}# {command}\n{text}", machine + 1);

@@ -1,16 +1,25 @@
 //! `swarmctl volume restore`
 
+use std::time::Duration;
+
 use clap::Args;
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
+use ctl_client::node_spec;
 use ctl_client::output::{self, human};
+use proto::control::ListTasksRequest;
 use proto::daemon::RemoveVolumeRequest;
+use tokio::time::Instant;
+use types::volume::can_name;
 use types::volume_trash::{Disposal, RestoreMode, TrashReason};
+use types::{Task, TaskState};
 
 use super::trash::{self, Found, NodeTrash, Trash};
 
 /// The number of entries that the error for an ambiguous name lists.
 const CHOICES_MAX: usize = 20;
+const REPORT_WAIT_MAX: Duration = Duration::from_secs(30);
+const REPORT_POLL: Duration = Duration::from_millis(100);
 
 /// Bring volumes back from the trash, each on its node
 #[derive(Args, Debug)]
@@ -114,7 +123,7 @@ impl Restore {
                     )),
                     other => trash::note_removed([(name.clone(), other.into())]),
                 }
-                Ok(())
+                until_removal_is_known(connection, other, name).await
             }
             Err(status) if status.code() == tonic::Code::PermissionDenied => {
                 Err(Error::Failed(format!(
@@ -124,6 +133,39 @@ impl Restore {
             }
             Err(status) => Err(Error::from(status).about(&format!("node {hostname}"))),
         }
+    }
+}
+
+/// Waits until a node has reported the removal of a volume, and the managers have deleted the tasks
+/// that used it. Before that, they would start the next task there, on an empty volume.
+async fn until_removal_is_known(
+    connection: &Connection,
+    node: &NodeTrash,
+    name: &str,
+) -> Result<(), Error> {
+    let Some(id) = node.node else { return Ok(()) };
+    let start = Instant::now();
+    loop {
+        let description = node_spec::read(connection, id.as_str()).await?.description;
+        let mut volumes = description.iter().flat_map(|known| &known.volumes);
+        let request = ListTasksRequest { nodes: vec![id.to_string()], ..Default::default() };
+        let tasks = connection.control().list_tasks(request).await?.into_tasks()?;
+        let is_former_user = |task: &Task| {
+            let mut mounts = task.spec.container.mounts.iter();
+            task.desired_state == TaskState::Remove
+                && mounts.any(|mount| can_name(&mount.source, name))
+        };
+        if volumes.all(|volume| volume.name != name) && !tasks.iter().any(is_former_user) {
+            return Ok(());
+        }
+        if start.elapsed() > REPORT_WAIT_MAX {
+            return Err(Error::Failed(format!(
+                "node {} has not reported that removal, so nothing was restored: repeat the \
+                 command once `swarmctl node ls` shows it as ready",
+                node.hostname
+            )));
+        }
+        tokio::time::sleep(REPORT_POLL).await;
     }
 }
 

@@ -13,9 +13,9 @@ use crate::docker::http;
 use crate::node::LOG_LINES_IN_ERRORS;
 use crate::{Node, eventually};
 
-/// Runs the engine in a root file system. Its arguments are that root, the node's directory, and
-/// the options of the engine.
-const SCRIPT: &str = include_str!("dockerd.sh");
+/// Runs the engine in a root file system. Its arguments are that root, the node's directory, the
+/// other directories that it shares with the node, and the options of the engine.
+pub(crate) const SCRIPT: &str = include_str!("dockerd.sh");
 
 /// Starts the engine with further options, and waits until it responds. Downloads it on first use.
 pub fn start(node: &Node, options: &[&str]) -> Result<()> {
@@ -32,6 +32,9 @@ pub fn start(node: &Node, options: &[&str]) -> Result<()> {
         path_text(&script),
         path_text(&rootfs),
         path_text(node.dir()),
+        "/run/swarm".to_owned(),
+        "--host=unix:///run/swarm/docker.sock".to_owned(),
+        format!("--data-root={}/state", node.dir().display()),
         format!("--cgroup-parent=/{}", node.cgroup_parent()),
     ];
     arguments.extend(options.iter().map(|option| (*option).to_owned()));

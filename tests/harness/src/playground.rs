@@ -1,6 +1,7 @@
 //! The machines of the manual: a laptop and five servers on which swarm is installed, with DNS, a
 //! certificate authority and a mirror of Docker Hub. The tutorial and the tests of pages use them.
 
+mod blog;
 mod guestbook;
 pub mod images;
 mod packages;
@@ -192,6 +193,10 @@ impl Playground {
         let Ok(request) = fs::read_to_string(&path) else { return Ok(()) };
         if request.trim() == "s3" {
             self.start_s3()?;
+            return Ok(fs::remove_file(path)?);
+        }
+        if request.trim() == "blog" {
+            self.provide_blog()?;
             return Ok(fs::remove_file(path)?);
         }
         if request.trim() == "postgres" {

@@ -35,6 +35,11 @@ deploy_shop() {
 case "$# ${1:-} ${2:-}" in
     '1 swarm ') create_swarm ;;
     '1 shop ') create_swarm; deploy_shop ;;
+    '1 blog ')
+        send blog
+        ssh -n machine-1 sh "$(dirname "$request")/blog/install.sh"
+        ;;
+    '1 new-wordpress ') ssh -n machine-1 publish-image wordpress:6 ;;
     '1 postgres ') send postgres ;;
     '1 guestbook ')
         send postgres
@@ -70,6 +75,8 @@ Usage: playground COMMAND
   plug MACHINE        Connect it again
   swarm               Create the three-node swarm of the tutorial
   shop                Create that swarm, and deploy the shop on it
+  blog                Install Docker on machine-1, and run WordPress with Docker Compose in /srv/blog
+  new-wordpress       After that, give the tag wordpress:6 a new image in the mirror of Docker Hub
   guestbook           Create that swarm, and the files and images for the guide to PostgreSQL
   postgres-cluster    Create a swarm of three managers, and the files and the image for the guide to that example
   postgres            Add the image postgres:15 to the mirror of Docker Hub

@@ -42,3 +42,4 @@ if [ ! -e /root/.ssh ]; then
     fi
 fi
 [ "$1" = laptop ] || systemctl restart swarmd
+[ ! -e /usr/local/sbin/start-docker ] || start-docker

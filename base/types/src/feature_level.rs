@@ -56,12 +56,15 @@ use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 /// | 12 | deployers, notifications |
 /// | 13 | the firewall for the containers of deployers, stacks with Compose's rules, one-off jobs, the heartbeat, the port of WireGuard, the retention of logs; on nodes also the logs of removed tasks, the history of usage, the origins of tags, spare copies, and loads and saves for clients |
 /// | 14 | redirects, protections, compression and error pages of routes; certificates by DNS |
-/// | 15 | certificates by DNS with version 5 of lego, fixed addresses |
+/// | 15 | certificates by DNS with version 5 of lego, fixed addresses, sidecars, routes to the network of a node |
 pub const FEATURE_LEVEL: u32 = 15;
 
 /// The feature level that managers and nodes need for fixed addresses. Slots only begin to keep their
 /// addresses when all managers support it, which does not raise the level of the cluster.
 pub const KEPT_ADDRESS_LEVEL: u32 = 15;
+
+/// The feature level that managers and nodes need for sidecars, and for routes to the network `host`.
+pub const SHARED_NETWORK_LEVEL: u32 = 15;
 
 /// The feature level that managers need to order certificates with version 5 of lego.
 pub const LEGO_5_LEVEL: u32 = 15;
@@ -232,6 +235,7 @@ pub fn required_level(spec: &ServiceSpec) -> u32 {
         (RELEASE_LEVEL, settings.rebalances),
         (ROUTE_LEVEL, !settings.routes.is_empty()),
         (ROUTE_OPTIONS_LEVEL, settings.routes.iter().any(Route::has_later_options)),
+        (SHARED_NETWORK_LEVEL, spec.has_route_to_node()),
         (BACKUP_LEVEL, settings.backup.is_some()),
         (BACKUP_OPTIONS_LEVEL, settings.backup.is_some_and(|backup| backup.is_in_place)),
         (task_level(&spec.task), true),
@@ -307,6 +311,7 @@ pub fn task_level(spec: &TaskSpec) -> u32 {
         (8, Bandwidth::of(labels).is_ok_and(Bandwidth::is_limited)),
         (COMPOSE_LEVEL, spec.compose.is_some()),
         (KEPT_ADDRESS_LEVEL, spec.has_fixed_address()),
+        (SHARED_NETWORK_LEVEL, spec.sidecar().is_some() || spec.is_sidecar()),
         (ONE_OFF_LEVEL, spec.is_one_off()),
         (FIREWALL_LEVEL, labels.contains_key(BLOCKED_LABEL)),
         (

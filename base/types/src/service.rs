@@ -14,6 +14,7 @@ pub mod preference;
 pub mod rebalance;
 pub mod schedule;
 mod sequence;
+mod sidecar;
 mod sides;
 pub mod trial;
 pub mod update;

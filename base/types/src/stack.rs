@@ -110,13 +110,20 @@ impl std::fmt::Display for Rules {
 }
 
 /// The settings that a task can only have under [`Rules::Compose`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ComposeOptions {
     /// Whether the container's programs can control the node.
     pub privileged: bool,
     /// Whether the container sees the processes of the node.
     pub host_pid: bool,
+    /// The *sidecar*: the service of the same stack whose network namespace the container joins.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub network_of: Option<String>,
+    /// Whether other services join its network namespace. They may be the ones that listen on its
+    /// ports, and their routes lead to its address on the ingress network.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_sidecar: bool,
 }
 
 /// An application as its compose files describe it. All lists have the order of the files.

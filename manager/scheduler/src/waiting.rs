@@ -100,7 +100,7 @@ fn removal_advice(
     task: &Task,
     placement: &Placement,
 ) -> Option<String> {
-    task.spec.compose?;
+    task.spec.compose.as_ref()?;
     let copies = placement.volumes.iter().flat_map(|name| model.copies(name));
     let mut nodes = copies.filter_map(|copy| state.node(copy.node));
     let name = nodes.find(|node| node.status.state == NodeState::Down)?.hostname();

@@ -23,7 +23,7 @@ enums! {
 messages! {
     required TaskEndpoint = dispatcher::TaskEndpoint {
         slot, name, hostname, attachments, serving, weight, is_candidate, other_routes,
-        early_clients, may_have_rival;
+        early_clients, may_have_rival, shared_address;
         task = task_id, service = service_id, node = node_id
     }
     required ServiceEndpoint = dispatcher::ServiceEndpoint {

@@ -18,7 +18,9 @@ enums! {
 
 // If absent, a `required` message is an error, and the others decode as the default.
 messages! {
-    default ComposeOptions = objects::ComposeOptions { privileged, host_pid }
+    default ComposeOptions = objects::ComposeOptions {
+        privileged, host_pid, network_of, is_sidecar
+    }
     required StackSpec = objects::StackSpec { name, networks, secrets, configs, services }
     required Stack = objects::Stack {
         id, meta, name, previous, leaving, deployment, is_firewalled, sources, notes, builds,

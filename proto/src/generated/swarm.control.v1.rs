@@ -1177,7 +1177,7 @@ pub struct GetStackRulesResponse {
     /// Those of the last deployment.
     #[prost(message, optional, tag = "20")]
     pub notes: ::core::option::Option<super::super::objects::v1::FileNotes>,
-    /// False from an earlier manager, which would drop these addresses from a request.
+    /// False from an earlier manager, which would drop fixed addresses and sidecars from a request.
     #[prost(bool, tag = "31")]
     pub knows_fixed_addresses: bool,
     /// Whether the manager knows `stops_for_saving`.

@@ -608,6 +608,9 @@ pub struct TaskEndpoint {
     /// Whether an earlier task of its slot may still use its addresses on another node.
     #[prost(bool, tag = "13")]
     pub may_have_rival: bool,
+    /// If set, proxies connect to this address of the task's node or sidecar.
+    #[prost(string, tag = "14")]
+    pub shared_address: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ServiceEndpoint {

@@ -577,12 +577,18 @@ pub struct TaskSpec {
     #[prost(message, optional, tag = "155")]
     pub compose: ::core::option::Option<ComposeOptions>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ComposeOptions {
     #[prost(bool, tag = "1")]
     pub privileged: bool,
     #[prost(bool, tag = "2")]
     pub host_pid: bool,
+    /// The sidecar: the service whose network namespace the container joins.
+    #[prost(string, optional, tag = "3")]
+    pub network_of: ::core::option::Option<::prost::alloc::string::String>,
+    /// Whether other services join its network namespace.
+    #[prost(bool, tag = "4")]
+    pub is_sidecar: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LogDriver {

@@ -172,7 +172,12 @@ fn task_spec() -> TaskSpec {
             addresses: vec!["10.0.0.9".parse().unwrap()],
         }],
         force_update: 3,
-        compose: Some(types::stack::ComposeOptions { privileged: true, host_pid: true }),
+        compose: Some(types::stack::ComposeOptions {
+            privileged: true,
+            host_pid: true,
+            network_of: Some("shop_vpn".into()),
+            is_sidecar: true,
+        }),
         log_driver: Some(LogDriver { name: "syslog".into(), options: labels() }),
     }
 }

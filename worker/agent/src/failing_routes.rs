@@ -435,6 +435,7 @@ mod tests {
                 weight: 1,
                 is_candidate: false,
                 may_have_rival: false,
+                shared_address: None,
                 other_routes: vec![],
             };
             (task, Arc::new(endpoint))

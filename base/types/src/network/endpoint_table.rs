@@ -57,6 +57,9 @@ pub struct TaskEndpoint {
     pub other_routes: Vec<Route>,
     /// Whether an earlier task of its slot may still use its addresses, on a node that is cut off.
     pub may_have_rival: bool,
+    /// The address to which proxies connect if the task has no network namespace of its own: that of
+    /// its node, or of its sidecar on the ingress network.
+    pub shared_address: Option<IpAddr>,
 }
 
 /// The clients that reach a task through the virtual IP of its service while it is not healthy.

@@ -229,6 +229,7 @@ impl ServiceSpec {
     pub fn needs_ingress(&self) -> bool {
         self.endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress)
             || self.has_routes()
+            || self.task.is_sidecar()
     }
 
     fn setting<T>(&self, key: &str, parse: fn(&str) -> Result<T, String>) -> Option<T> {

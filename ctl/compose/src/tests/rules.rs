@@ -171,8 +171,11 @@ fn only_access_to_the_node_causes_warnings() {
     let project = file(keys, "").load(COMPOSE_STACK).unwrap();
     let paths: Vec<_> = project.warnings.iter().map(|warning| warning.path.as_str()).collect();
     assert_eq!(paths, ["services.a.privileged", "services.a.pid"]);
-    let options = project.stack().services[0].task.compose;
-    assert_eq!(options, Some(ComposeOptions { privileged: true, host_pid: true }));
+    let options = project.stack().services[0].task.compose.clone();
+    assert_eq!(
+        options,
+        Some(ComposeOptions { privileged: true, host_pid: true, ..ComposeOptions::default() })
+    );
 }
 
 #[test]

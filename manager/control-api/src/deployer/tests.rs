@@ -370,20 +370,20 @@ async fn rules_of_compose_give_a_deployer_paths_but_no_privileges() {
         container(&mut spec).labels.insert(format!("swarm.files.{source}"), digest("files"));
         spec
     };
-    let plain = ComposeOptions::default();
+    let plain = ComposeOptions::default;
     for (source, options, expected) in [
-        ("shop.dir.data", ComposeOptions { privileged: true, ..plain }, "cannot use privileged"),
-        ("shop.dir.data", ComposeOptions { host_pid: true, ..plain }, "cannot use pid: host"),
-        ("blog.dir.data", plain, "does not start with shop_"),
-        ("shop.dir.{{.Task.Slot}}", plain, "does not start with shop_"),
-        ("shop_x.dir.data", plain, "also fits another stack"),
+        ("shop.dir.data", ComposeOptions { privileged: true, ..plain() }, "cannot use privileged"),
+        ("shop.dir.data", ComposeOptions { host_pid: true, ..plain() }, "cannot use pid: host"),
+        ("blog.dir.data", plain(), "does not start with shop_"),
+        ("shop.dir.{{.Task.Slot}}", plain(), "does not start with shop_"),
+        ("shop_x.dir.data", plain(), "also fits another stack"),
     ] {
         assert_refused(deploy(&api, application(source, options)).await, expected);
     }
-    let mut without_rules = application("shop.dir.data", plain);
+    let mut without_rules = application("shop.dir.data", plain());
     task(&mut without_rules).compose = None;
     assert_refused(deploy(&api, without_rules).await, "does not start with shop_");
-    let plan = deploy(&api, application("shop.dir.data", plain)).await.unwrap();
+    let plan = deploy(&api, application("shop.dir.data", plain())).await.unwrap();
     assert_eq!(plan.volume_nodes["shop.dir.data"], node_id("n2"));
     assert_refused(api.stack_rules("shop_x"), "cannot use stack shop_x");
 }

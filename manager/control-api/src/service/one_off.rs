@@ -82,6 +82,9 @@ fn job_spec(
         network.aliases.clear();
         network.addresses.clear();
     }
+    if let Some(options) = &mut task.compose {
+        options.is_sidecar = false;
+    }
     set_program(&mut task.container, command);
     task.container.labels.insert(RUN_LABEL.to_owned(), name.clone());
     let mut omitted = vec![];

@@ -219,7 +219,7 @@ fn keep_rules(stored: &ServiceSpec, spec: &mut ServiceSpec) -> Result<(), Error>
         )));
     }
     if spec.task.compose != old.compose {
-        Arc::make_mut(&mut spec.task).compose = old.compose;
+        Arc::make_mut(&mut spec.task).compose.clone_from(&old.compose);
     }
     Ok(())
 }

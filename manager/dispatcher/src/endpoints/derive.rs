@@ -196,6 +196,7 @@ pub(super) fn task_endpoint(
         // The routes for which a task of an earlier spec has another port or protocol.
         other_routes: service.map_or_else(Vec::new, |service| service.other_routes(task)),
         may_have_rival: task.spec.may_keep_addresses(),
+        shared_address: None,
     })
 }
 

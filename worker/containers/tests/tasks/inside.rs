@@ -301,7 +301,7 @@ async fn options_of_compose_lift_only_their_own_restriction() {
         [(1, true, false, "1 0"), (2, false, true, "0 1")]
     {
         let task = with_spec(sh(number, script), |spec| {
-            spec.compose = Some(ComposeOptions { privileged, host_pid });
+            spec.compose = Some(ComposeOptions { privileged, host_pid, ..Default::default() });
         });
         assert_eq!(output(&machine, task).await.trim(), expected);
     }

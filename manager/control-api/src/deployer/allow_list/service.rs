@@ -186,7 +186,14 @@ impl AllowList<'_> {
             restart: _,
             required: _,
         } = dependency;
-        let is_allowed = match (self.state.service_by_name(service), self.stage) {
+        if !self.is_own_service(service) {
+            self.refuse("DependsOn", service, "a dependency outside of its stack");
+        }
+    }
+
+    /// Whether a service belongs to the stack, or would if it existed.
+    fn is_own_service(&self, service: &str) -> bool {
+        match (self.state.service_by_name(service), self.stage) {
             (
                 Some(stored),
                 Stage::Request(_) | Stage::Stored | Stage::Planned | Stage::Restored,
@@ -194,9 +201,6 @@ impl AllowList<'_> {
             (None, Stage::Request(_) | Stage::Stored | Stage::Planned | Stage::Restored) => {
                 self.suffix(service).is_some()
             }
-        };
-        if !is_allowed {
-            self.refuse("DependsOn", service, "a dependency outside of its stack");
         }
     }
 
@@ -211,9 +215,12 @@ impl AllowList<'_> {
             log_driver,
             compose,
         } = task;
-        if let Some(ComposeOptions { privileged, host_pid }) = compose {
+        if let Some(ComposeOptions { privileged, host_pid, network_of, is_sidecar: _ }) = compose {
             self.require(!privileged, "Compose.Privileged", "privileged");
             self.require(!host_pid, "Compose.HostPid", "pid: host");
+            if let Some(sidecar) = network_of.as_ref().filter(|name| !self.is_own_service(name)) {
+                self.refuse("Compose.NetworkOf", sidecar, "a sidecar outside of its stack");
+            }
         }
         self.check_container(container, task.rules());
         self.check_resources(resources);

@@ -46,6 +46,7 @@ fn shop_task(network: NetworkId, service: ServiceId) -> TaskEndpoint {
         early_clients: types::endpoint_table::EarlyClients::None,
         weight: 1,
         may_have_rival: false,
+        shared_address: None,
         other_routes: vec![],
         is_candidate: false,
     }

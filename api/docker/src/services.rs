@@ -169,6 +169,7 @@ fn image_options(
         sealed.map_err(|error| Error::internal(error.to_string()))
     });
     Ok(ImageOptions {
+        needs_registry: false,
         no_resolve: request.version >= CLIENTS_PIN_SINCE,
         credentials: sealed_credentials.transpose()?,
         store_credentials: true,

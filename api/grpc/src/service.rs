@@ -247,6 +247,7 @@ fn update_from_wire(request: wire::UpdateServiceRequest) -> Result<UpdateService
 fn image_options_from_wire(options: Option<wire::ImageOptions>) -> ImageOptions {
     let options = options.unwrap_or_default();
     ImageOptions {
+        needs_registry: false,
         no_resolve: options.no_resolve,
         credentials: options.credentials,
         store_credentials: options.store_credentials,

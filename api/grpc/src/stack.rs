@@ -1,10 +1,12 @@
 //! RPCs for stacks, and for the histories of deployments.
 
 use control_api::{
-    ControlApi, DeployStack, Error, Invalid, ObjectProblem, ResolveImages, ReturnData, RollbackGoal,
+    ControlApi, DeployStack, Error, Invalid, ObjectProblem, OutdatedImage, ResolveImages,
+    ReturnData, RollbackGoal,
 };
 use proto::control as wire;
 use proto::control::list_deployments_request::Of;
+use proto::control::outdated_image::Latest;
 use types::risk::Risk;
 
 use crate::convert::{malformed, object, required};
@@ -46,7 +48,12 @@ pub(crate) async fn deploy(
         accepted_risks: accepted_risks.transpose().map_err(malformed)?,
         notes: request.notes.unwrap_or_default().try_into().map_err(malformed)?,
     };
-    match api.deploy_stack(deployment).await {
+    let result = if request.updates_images {
+        Box::pin(api.update_stack_images(deployment)).await
+    } else {
+        api.deploy_stack(deployment).await
+    };
+    match result {
         Ok(plan) => Ok(wire::DeployStackResponse {
             plan: Some((&plan).into()),
             problems: vec![],
@@ -63,6 +70,23 @@ pub(crate) async fn deploy(
         }),
         Err(error) => Err(error),
     }
+}
+
+pub(crate) async fn list_outdated(
+    api: &ControlApi,
+    request: wire::ListOutdatedImagesRequest,
+) -> Result<wire::ListOutdatedImagesResponse, Error> {
+    let to_wire = |image: OutdatedImage| wire::OutdatedImage {
+        service: image.service.spec.name.clone(),
+        image: image.tag.to_string(),
+        current_digest: image.current_digest().map(str::to_owned),
+        latest: Some(match image.latest_digest() {
+            Ok(digest) => Latest::Digest(digest.to_owned()),
+            Err(reason) => Latest::Error(reason.to_owned()),
+        }),
+    };
+    let images = Box::pin(api.outdated_images(&request.stack, request.credentials)).await?;
+    Ok(wire::ListOutdatedImagesResponse { images: images.into_iter().map(to_wire).collect() })
 }
 
 pub(crate) async fn rules(

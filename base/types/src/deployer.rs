@@ -22,7 +22,7 @@ pub const WORKERS_ONLY: &str = "node.role==worker";
 pub const MANAGERS: &str = "managers";
 
 /// The registry in the names of built images, as in `localhost/shop/web`.
-const BUILT_DOMAIN: &str = "localhost";
+pub const BUILT_DOMAIN: &str = "localhost";
 
 const MEMORY_BYTES_DEFAULT: u64 = 4 << 30;
 const NANO_CPUS_DEFAULT: u64 = 1_000_000_000;

@@ -14,6 +14,7 @@ mod history;
 mod logs;
 mod ls;
 mod notes;
+mod outdated;
 mod plan;
 mod predecessors;
 mod progress;
@@ -52,6 +53,7 @@ pub(crate) enum Command {
     Logs(logs::Logs),
     #[command(alias = "list")]
     Ls(ls::Ls),
+    Outdated(outdated::Outdated),
     #[command(hide = true)]
     Plan(plan::Plan),
     Promote(promote::Promote),
@@ -72,6 +74,7 @@ impl Command {
             Self::History(command) => command.run(host).await,
             Self::Logs(command) => Box::pin(command.run(host)).await,
             Self::Ls(command) => command.run(host).await,
+            Self::Outdated(command) => Box::pin(command.run(host)).await,
             Self::Plan(command) => Box::pin(command.run(host)).await,
             Self::Promote(command) => Box::pin(command.run(host)).await,
             Self::Ps(command) => command.run(host).await,

@@ -56,6 +56,8 @@ pub struct ImageOptions {
     pub credentials: Option<Vec<u8>>,
     /// Store the credentials with the service, so that its nodes can use them.
     pub store_credentials: bool,
+    /// Fail if the registry does not provide the image, instead of using one that the swarm knows.
+    pub needs_registry: bool,
 }
 
 /// An image in a registry or on a node.
@@ -91,7 +93,14 @@ impl ControlApi {
         if options.no_resolve {
             return Ok(None);
         }
-        let Some(client) = &self.registry else { return Ok(None) };
+        let Some(client) = &self.registry else {
+            let problem = "this manager runs no containers, and asks no registry: use another one";
+            return if options.needs_registry {
+                Err(Error::Registry(problem.into()))
+            } else {
+                Ok(None)
+            };
+        };
         let name = match valid("ContainerSpec.Image", spec.task.container.image.value())? {
             ImageName::Reference(name) => name.clone().with_default_tag(),
             ImageName::Id(id) => {
@@ -112,6 +121,9 @@ impl ControlApi {
             None => (Failure::Other, format!("the registry {} does not respond", name.domain())),
         };
         let refusal = || Error::Registry(format!("cannot look up image {name}: {reason}"));
+        if options.needs_registry {
+            return Err(refusal());
+        }
         let Some(known) = self.await_report(|state| known_image(state, &name, stored)).await else {
             if failure != Failure::Other && is_from_registry(&self.store.state(), &name) {
                 return Err(refusal());

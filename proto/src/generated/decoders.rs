@@ -71,6 +71,7 @@
     ("/swarm.control.v1.Control/WatchService", is_valid::<packages::swarm::control::v1::WatchServiceRequest>),
     ("/swarm.control.v1.Control/ServiceLogs", is_valid::<packages::swarm::control::v1::ServiceLogsRequest>),
     ("/swarm.control.v1.Control/DeployStack", is_valid::<packages::swarm::control::v1::DeployStackRequest>),
+    ("/swarm.control.v1.Control/ListOutdatedImages", is_valid::<packages::swarm::control::v1::ListOutdatedImagesRequest>),
     ("/swarm.control.v1.Control/RollbackStack", is_valid::<packages::swarm::control::v1::RollbackStackRequest>),
     ("/swarm.control.v1.Control/RollbackStackData", is_valid::<packages::swarm::control::v1::RollbackStackDataRequest>),
     ("/swarm.control.v1.Control/RemoveStack", is_valid::<packages::swarm::control::v1::RemoveStackRequest>),

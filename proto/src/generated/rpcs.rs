@@ -87,6 +87,7 @@ pub mod control {
     pub const WATCH_SERVICE: Rpc<swarm::control::v1::WatchServiceRequest> = Rpc::new("/swarm.control.v1.Control/WatchService");
     pub const SERVICE_LOGS: Rpc<swarm::control::v1::ServiceLogsRequest> = Rpc::new("/swarm.control.v1.Control/ServiceLogs");
     pub const DEPLOY_STACK: Rpc<swarm::control::v1::DeployStackRequest> = Rpc::new("/swarm.control.v1.Control/DeployStack");
+    pub const LIST_OUTDATED_IMAGES: Rpc<swarm::control::v1::ListOutdatedImagesRequest> = Rpc::new("/swarm.control.v1.Control/ListOutdatedImages");
     pub const ROLLBACK_STACK: Rpc<swarm::control::v1::RollbackStackRequest> = Rpc::new("/swarm.control.v1.Control/RollbackStack");
     pub const ROLLBACK_STACK_DATA: Rpc<swarm::control::v1::RollbackStackDataRequest> = Rpc::new("/swarm.control.v1.Control/RollbackStackData");
     pub const REMOVE_STACK: Rpc<swarm::control::v1::RemoveStackRequest> = Rpc::new("/swarm.control.v1.Control/RemoveStack");

@@ -1049,6 +1049,10 @@ pub struct DeployStackRequest {
     /// Stored for the next deployment, even if nothing else changes.
     #[prost(message, optional, tag = "20")]
     pub notes: ::core::option::Option<super::super::objects::v1::FileNotes>,
+    /// Deploy the stored services with the images that their tags name now. The spec only has a name, so the
+    /// plan of an earlier manager has no objects.
+    #[prost(bool, tag = "50")]
+    pub updates_images: bool,
     /// Change nothing if the plan has data to save. The client saves it, and repeats the request without this.
     #[prost(bool, tag = "30")]
     pub stops_for_saving: bool,
@@ -1183,6 +1187,46 @@ pub struct GetStackRulesResponse {
     /// Whether the manager knows `stops_for_saving`.
     #[prost(bool, tag = "30")]
     pub plans_saving: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListOutdatedImagesRequest {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+    /// As in DeployStackRequest.
+    #[prost(btree_map = "string, bytes", tag = "2")]
+    pub credentials: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::vec::Vec<u8>,
+    >,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListOutdatedImagesResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub images: ::prost::alloc::vec::Vec<OutdatedImage>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OutdatedImage {
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    /// The name of the image with its tag.
+    #[prost(string, tag = "2")]
+    pub image: ::prost::alloc::string::String,
+    /// Absent if the service was deployed without a digest.
+    #[prost(string, optional, tag = "3")]
+    pub current_digest: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(oneof = "outdated_image::Latest", tags = "4, 5")]
+    pub latest: ::core::option::Option<outdated_image::Latest>,
+}
+/// Nested message and enum types in `OutdatedImage`.
+pub mod outdated_image {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Latest {
+        #[prost(string, tag = "4")]
+        Digest(::prost::alloc::string::String),
+        /// The reason why the lookup has failed.
+        #[prost(string, tag = "5")]
+        Error(::prost::alloc::string::String),
+    }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RollbackStackRequest {
@@ -2535,6 +2579,16 @@ pub mod control_client {
                     Requests::single(Box::new(request)),
                 )
         }
+        pub fn list_outdated_images(
+            &self,
+            request: ListOutdatedImagesRequest,
+        ) -> Call<ListOutdatedImagesResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListOutdatedImages",
+                    Requests::single(Box::new(request)),
+                )
+        }
         pub fn rollback_stack(
             &self,
             request: RollbackStackRequest,
@@ -3027,6 +3081,11 @@ pub mod control_server {
             &self,
             request: Request<DeployStackRequest>,
         ) -> Result<Response<DeployStackResponse>, Status>;
+        /// Asks the registries which tags of a stack have moved.
+        async fn list_outdated_images(
+            &self,
+            request: Request<ListOutdatedImagesRequest>,
+        ) -> Result<Response<ListOutdatedImagesResponse>, Status>;
         /// Restores the objects of an earlier deployment.
         async fn rollback_stack(
             &self,
@@ -3296,6 +3355,9 @@ pub mod control_server {
                 }
                 "/swarm.control.v1.Control/DeployStack" => {
                     call.single(self, Self::deploy_stack, one)
+                }
+                "/swarm.control.v1.Control/ListOutdatedImages" => {
+                    call.single(self, Self::list_outdated_images, one)
                 }
                 "/swarm.control.v1.Control/RollbackStack" => {
                     call.single(self, Self::rollback_stack, one)

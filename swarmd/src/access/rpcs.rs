@@ -130,6 +130,7 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         unrecorded(control::WATCH_STACK, READ_STACK),
         unrecorded(control::SERVICE_LOGS, READ_IN_STACK),
         in_raft_log(control::DEPLOY_STACK, WRITE_STACK),
+        unrecorded(control::LIST_OUTDATED_IMAGES, WRITE_STACK),
         in_raft_log(control::ROLLBACK_STACK, WRITE_STACK),
         in_raft_log(control::ROLLBACK_STACK_DATA, WRITE_STACK),
         in_raft_log(control::REMOVE_STACK, WRITE_STACK),

@@ -197,7 +197,7 @@ impl RollBackApplication {
 }
 
 #[derive(Args, Debug)]
-struct Waiting {
+pub(super) struct Waiting {
     /// Return as soon as the swarm has stored the change
     #[arg(short, long, overrides_with = "wait")]
     detach: bool,
@@ -213,7 +213,7 @@ struct Waiting {
 
 impl Waiting {
     /// The flags for the wait. If the user wants none, prints how to follow the stack instead.
-    fn flags(&self, stack: &str) -> Option<WaitFlags> {
+    pub(super) fn flags(&self, stack: &str) -> Option<WaitFlags> {
         if self.detach || !self.wait {
             output::note(format!("Use `swarmctl stack ps {stack}` to check progress."));
             return None;
@@ -223,7 +223,7 @@ impl Waiting {
 }
 
 /// Prints what the stack now is, such as `deployed`, and the addresses of all but the leftovers.
-async fn print_result(
+pub(super) async fn print_result(
     connection: &Connection,
     name: &str,
     result: Option<&str>,

@@ -413,7 +413,7 @@ impl<'f> Deployment<'f> {
 }
 
 /// Fails unless the user accepts the risks that were just printed.
-async fn confirm() -> Result<(), Error> {
+pub(super) async fn confirm() -> Result<(), Error> {
     if std::io::stdin().is_terminal()
         && output::confirm_or_recommend("The warnings above name a risk.", "--yes").await?
     {

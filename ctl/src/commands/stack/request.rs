@@ -12,6 +12,7 @@ use ctl_client::credentials::{
 use ctl_client::error::Error;
 use prost::Message as _;
 use proto::control::{DeployStackRequest, DeployStackResponse, ObjectProblem, ResolveImages};
+use registry::Credentials;
 use seal::CREDENTIALS_CONTEXT;
 use types::deployer::built_image;
 use types::image::{ImageName, Reference};
@@ -91,7 +92,14 @@ impl DeployFlags {
         mut spec: StackSpec,
         known: Option<&ForRequest>,
     ) -> Result<DeployStackRequest, Error> {
-        let credentials = self.registry_credentials(&spec)?;
+        // Unreadable credentials are an error if the nodes need them, and otherwise a warning.
+        let credentials = registry_credentials(&spec.services, |registry| {
+            if self.with_registry_auth {
+                read_credentials(registry)
+            } else {
+                Ok(credentials_or_warn(registry))
+            }
+        })?;
         let mut sealed_credentials = BTreeMap::new();
         if !spec.secrets.is_empty() || !credentials.is_empty() {
             let key = match known {
@@ -139,29 +147,21 @@ impl DeployFlags {
             service.labels.insert(STACK_IMAGE_LABEL.to_owned(), pinned);
         }
     }
+}
 
-    /// The user's credentials for the registries of the images, as JSON by registry.
-    fn registry_credentials(&self, spec: &StackSpec) -> Result<BTreeMap<String, Vec<u8>>, Error> {
-        let mut registries = BTreeSet::new();
-        for service in &spec.services {
-            if let Ok(ImageName::Reference(image)) = service.task.container.image.value() {
-                registries.insert(image.domain().to_owned());
-            }
+/// The user's credentials for the registries of the images, as JSON by registry.
+pub(super) fn registry_credentials(
+    services: &[ServiceSpec],
+    read: impl Fn(&str) -> Result<Option<Credentials>, Error>,
+) -> Result<BTreeMap<String, Vec<u8>>, Error> {
+    let images = services.iter().filter_map(|service| service.task.container.image.reference());
+    let mut found = BTreeMap::new();
+    for registry in BTreeSet::from_iter(images.map(Reference::domain)) {
+        if let Some(credentials) = read(registry)? {
+            found.insert(registry.to_owned(), credentials_json(&credentials));
         }
-        let mut found = BTreeMap::new();
-        for registry in registries {
-            // Unreadable credentials are an error if the nodes need them, and otherwise a warning.
-            let credentials = if self.with_registry_auth {
-                read_credentials(&registry)?
-            } else {
-                credentials_or_warn(&registry)
-            };
-            if let Some(credentials) = credentials {
-                found.insert(registry, credentials_json(&credentials));
-            }
-        }
-        Ok(found)
     }
+    Ok(found)
 }
 
 fn check_size(request: &DeployStackRequest) -> Result<(), Error> {

@@ -6,6 +6,7 @@ use types::secret::{ContentId, ContentKey, ContentVersion};
 use crate::Error;
 
 /// Encodes and compares content. A version here is a number from 1, not an index of the store.
+#[derive(Default)]
 pub(crate) struct Vault {
     /// The key that encrypts secrets in the store. May be `None` if only configs are handled.
     key: Option<StoreKey>,

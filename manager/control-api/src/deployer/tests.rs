@@ -387,3 +387,18 @@ async fn rules_of_compose_give_a_deployer_paths_but_no_privileges() {
     assert_eq!(plan.volume_nodes["shop.dir.data"], node_id("n2"));
     assert_refused(api.stack_rules("shop_x"), "cannot use stack shop_x");
 }
+
+#[tokio::test]
+async fn deployer_only_looks_up_and_updates_its_own_stacks() {
+    let fixture = swarm().await;
+    let api = deployer(&fixture, "");
+    deploy(&api, stack("shop")).await.unwrap();
+    let update = |name: &str| {
+        let spec = StackSpec { name: name.to_owned(), ..StackSpec::default() };
+        api.update_stack_images(DeployStack { spec, ..DeployStack::default() })
+    };
+    assert!(api.outdated_images("shop", [].into()).await.unwrap().is_empty(), "it was built");
+    assert_eq!(update("shop").await.unwrap().objects.len(), 1);
+    assert_refused(api.outdated_images("shop_x", [].into()).await, "cannot use stack shop_x");
+    assert_refused(update("shop_x").await, "cannot use stack shop_x");
+}

@@ -14,7 +14,7 @@ use super::{DeployStack, ResolveImages};
 use crate::{ControlApi, Error, ImageOptions, ObjectProblem};
 
 /// Maximum number of concurrent requests to registries.
-const REQUESTS_MAX: usize = 16;
+pub(super) const REQUESTS_MAX: usize = 16;
 
 /// The resolved images of a stack. `choices` has the order of the services.
 pub(super) struct ResolvedImages {
@@ -51,6 +51,17 @@ impl ImageChoice {
     }
 }
 
+impl DeployStack {
+    pub(super) fn image_options(&self, spec: &ServiceSpec) -> ImageOptions {
+        ImageOptions {
+            no_resolve: self.images == ResolveImages::Never,
+            credentials: self.sealed_credentials_for(spec).map(<[u8]>::to_vec),
+            store_credentials: self.store_credentials,
+            needs_registry: false,
+        }
+    }
+}
+
 impl ControlApi {
     /// Determines the images of all services. Services share a lookup if they request the same
     /// image and have the same one now, which a failed lookup keeps.
@@ -83,7 +94,10 @@ impl ControlApi {
             .collect();
         let mut lookups = vec![];
         for (image, spec) in unresolved {
-            lookups.push(async move { (image, self.resolve_service_image(request, spec).await) });
+            let options = request.image_options(spec);
+            lookups.push(async move {
+                (image, self.resolve_service_image(request, spec, options).await)
+            });
         }
         let answers: BTreeMap<_, _> =
             futures::stream::iter(lookups).buffer_unordered(REQUESTS_MAX).collect().await;
@@ -123,19 +137,15 @@ impl ControlApi {
     }
 
     /// Returns a spec with only the pinned image and its platforms, and a warning if there is one.
-    async fn resolve_service_image(
+    pub(super) async fn resolve_service_image(
         &self,
         request: &DeployStack,
         spec: &ServiceSpec,
+        options: ImageOptions,
     ) -> Result<(Arc<TaskSpec>, Option<String>), Error> {
         let mut task = TaskSpec::default();
         task.container.image = spec.task.container.image.clone();
         let mut only_image = ServiceSpec { task: Arc::new(task), ..ServiceSpec::default() };
-        let options = ImageOptions {
-            no_resolve: request.images == ResolveImages::Never,
-            credentials: request.sealed_credentials_for(spec).map(<[u8]>::to_vec),
-            store_credentials: request.store_credentials,
-        };
         let state = self.state();
         let stored = state.service_by_name(&spec.name).map(AsRef::as_ref);
         let warning = match &self.deployer {

@@ -20,6 +20,7 @@ use crate::{ControlApi, Error, Invalid, ObjectProblem};
 pub(super) const UNKNOWN_FIELD: &str = "";
 
 /// A request with its images resolved and its secrets decrypted.
+#[derive(Default)]
 pub(super) struct Inputs {
     pub(super) networks: Vec<NetworkSpec>,
     /// Each secret with its data, unless a driver provides that.
@@ -50,6 +51,14 @@ pub(super) struct ServiceInput {
 }
 
 impl Inputs {
+    /// The inputs of a deployment that leaves all objects but these services as they are.
+    pub(super) fn of_services(mut services: Vec<ServiceInput>) -> Result<Self, Error> {
+        services.sort_by_key(|service| service.spec.name.clone());
+        let names = services.iter().map(|service| (Kind::Service, &service.spec.name));
+        let positions = positions_of(names);
+        Ok(Self { services: in_dependency_order(services)?, positions, ..Self::default() })
+    }
+
     /// Labels all objects of a request with the stack, resolves its images and decrypts its data.
     pub(super) async fn read(api: &ControlApi, mut request: DeployStack) -> Result<Self, Error> {
         let stack = &mut request.spec;

@@ -4,6 +4,7 @@
 mod builds;
 mod data;
 mod history;
+mod outdated;
 mod protections;
 mod prune;
 mod removal;

@@ -72,7 +72,7 @@ fn from_image(path: &str) -> Mount {
     mount
 }
 
-fn is_from_image(mount: &Mount) -> bool {
+pub(super) fn is_from_image(mount: &Mount) -> bool {
     mount.volume.labels.contains_key(FROM_IMAGE_LABEL)
 }
 

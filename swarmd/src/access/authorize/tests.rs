@@ -87,7 +87,7 @@ fn deployers_call_only_rpcs_that_confine_them() {
         rules().filter(|(_, callers)| *callers != ANYONE && callers.contains(&Caller::Deployer));
     let methods: BTreeSet<_> = rules.filter_map(|(path, _)| path.rsplit('/').next()).collect();
     let expected = "Attach Build CompareFiles DeployStack Exec Forward GetSealKey GetService \
-        GetStackRules GetTask ListDeployments ListNodes ListProcesses ListRoutes \
+        GetStackRules GetTask ListDeployments ListNodes ListOutdatedImages ListProcesses ListRoutes \
         ListServices ListTasks LoadAs Promote RemoveOfStack RemoveService RemoveStack \
         RollbackStack RunCommand RunJob Save ServiceLogs StageFiles UpdateService Wait \
         WatchService WatchStack \

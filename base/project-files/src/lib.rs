@@ -19,6 +19,7 @@
 
 mod listing;
 mod offer;
+mod owners;
 mod path;
 mod source;
 #[cfg(target_os = "linux")]
@@ -29,10 +30,11 @@ mod tests;
 
 pub use listing::{Listing, Version};
 pub use offer::{Change, Comparison, IfChanged, Offer};
+pub use owners::Owner;
 pub use path::FilePath;
-pub use source::{FileId, Source};
+pub use source::{FileId, Source, fingerprint};
 #[cfg(target_os = "linux")]
-pub use store::{Delivery, FileStore, Mounter, Owner};
+pub use store::{Delivery, FileStore, Mounter};
 
 /// Error of listing, sending or applying files.
 #[derive(Debug, thiserror::Error)]

@@ -14,7 +14,7 @@ use crate::path::{FilePath, PATH_BYTES_MAX, RawText};
 
 /// Maximum number of files, links and directories that a deployment sends to one volume.
 pub(crate) const ENTRIES_MAX: usize = 200_000;
-/// The bits of a mode that are sent. Files get another owner, so none keeps set-user-ID.
+/// The bits of a mode that are sent. A file may get another owner, so none keeps set-user-ID.
 pub(crate) const PERMISSIONS: u32 = 0o777;
 /// The bit of a mode in which checkouts with the umasks 002 and 022 differ.
 const GROUP_WRITE: u32 = 0o020;

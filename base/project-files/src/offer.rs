@@ -7,6 +7,7 @@ use oci::Digest;
 use serde::{Deserialize, Serialize};
 
 use crate::listing::{Content, ENTRIES_MAX};
+use crate::owners::Owners;
 use crate::{Error, FilePath, Listing};
 
 const OFFER_BYTES_MAX: u64 = 64 << 20;
@@ -32,6 +33,9 @@ pub struct Offer {
     /// Whether the client applies `Comparison::other_umask`. Those of version 0.4 do not.
     #[serde(default)]
     pub adapts_modes: bool,
+    /// Clients of version 0.4 send none, and its nodes ignore them.
+    #[serde(default)]
+    pub(crate) owners: Owners,
     /// The contents that follow the offer, in this order.
     pub(crate) attached: BTreeSet<Content>,
 }

@@ -8,11 +8,16 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use files::failed_to;
+use oci::{Digest, Hasher};
 use rustix::fs::{Mode, OFlags};
 
 use crate::listing::{Content, Entry, PERMISSIONS};
 use crate::path::RawText;
-use crate::{Error, FilePath, Offer};
+use crate::{Error, FilePath, Offer, Owner};
+
+/// Limits for a [`fingerprint`], which has to be quick.
+const FINGERPRINT_ENTRIES_MAX: usize = 5000;
+const FINGERPRINT_BYTES_MAX: u64 = 32 << 20;
 
 /// The device and the inode of a file, which are the same for all of its names.
 pub type FileId = (u64, u64);
@@ -90,6 +95,7 @@ impl Source {
             if let Some(content) = entry.content() {
                 self.holders.insert(content, local);
             }
+            self.offer.owners.add(&path, Owner::of(&metadata));
             self.offer.listing.0.insert(path, entry);
             self.offer.listing.check_length()?;
         }
@@ -129,6 +135,40 @@ impl Source {
         }
         output.flush().map_err(Error::Transfer)
     }
+}
+
+/// A digest of the names and contents in a directory, with which two machines find out whether they
+/// have the same files. `None` if the directory is too large.
+pub fn fingerprint(dir: &Path) -> io::Result<Option<Digest>> {
+    let mut hasher = Hasher::default();
+    let mut pending = BTreeSet::from([PathBuf::new()]);
+    let mut count = 0;
+    let mut bytes = 0_u64;
+    while let Some(relative) = pending.pop_first() {
+        let local = dir.join(&relative);
+        let metadata = local.symlink_metadata()?;
+        bytes = bytes.saturating_add(if metadata.is_file() { metadata.len() } else { 0 });
+        if bytes > FINGERPRINT_BYTES_MAX {
+            return Ok(None);
+        }
+        let described = match describe(&local, &metadata)? {
+            Some(Entry::Directory { .. }) => {
+                for child in local.read_dir()? {
+                    pending.insert(relative.join(child?.file_name()));
+                    count += 1;
+                    if count > FINGERPRINT_ENTRIES_MAX {
+                        return Ok(None);
+                    }
+                }
+                continue;
+            }
+            Some(Entry::File { content, .. }) => content.digest.hex().into_bytes(),
+            Some(Entry::Link { target }) => target.0,
+            None => continue,
+        };
+        hasher.update(&[relative.as_os_str().as_bytes(), b"\0", &described, b"\0"].concat());
+    }
+    Ok(Some(hasher.finish().0))
 }
 
 fn move_subtree(

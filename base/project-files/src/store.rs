@@ -24,8 +24,7 @@ use std::path::{Path, PathBuf};
 
 use oci::Digest;
 
-use crate::{FilePath, Listing};
-pub use dir::Owner;
+use crate::{FilePath, Listing, Offer, Owner};
 use dir::{Dir, optional};
 pub use record::Mounter;
 use record::Record;
@@ -77,6 +76,15 @@ impl FileStore {
         }
         let is_imported = !imported_names(&volume)?.is_empty();
         Ok(is_imported.then_some(volume))
+    }
+
+    /// An imported archive has no history. Until its first task, the offered files that it has
+    /// therefore count as received.
+    fn adopt(&self, top: &Dir, record: &mut Record, offer: &Offer) -> io::Result<()> {
+        if self.mounted()?.is_some() {
+            return Ok(());
+        }
+        plan::adopt(top, record, &offer.listing)
     }
 
     fn state(&self) -> io::Result<Option<State>> {

@@ -101,6 +101,7 @@ impl World {
                 .get(&number.to_string())
                 .map(|&listing| Version { listing, repeat: 0 }),
             owner: Owner { uid: metadata.uid(), gid: metadata.gid() },
+            keeps_owners: true,
         }
     }
 
@@ -489,4 +490,83 @@ proptest! {
         prop_assert_eq!(listing_of(&world.at("node/files")), original);
         prop_assert_eq!(listing_of(&world.at("outside")), outside);
     }
+}
+
+#[test]
+fn new_files_keep_their_owners_which_no_digest_covers() {
+    if !test_machine::is_root_or_skip() {
+        return;
+    }
+    let give = |world: &World, name: &str, id| {
+        std::os::unix::fs::lchown(world.at("laptop").join(name), Some(id), Some(id)).unwrap();
+    };
+    let owners = |world: &World| {
+        ["", "a", "dir", "dir/b", "link", "high"].map(|name| {
+            let metadata = world.at("node/files").join(name).symlink_metadata().unwrap();
+            assert_eq!((metadata.gid(), metadata.mode() & 0o7000), (metadata.uid(), 0), "{name}");
+            metadata.uid()
+        })
+    };
+    for (keeps_owners, expected) in [(true, [1000, 1000, 33, 0, 7, 0]), (false, [0; 6])] {
+        let mut world = World::new(&[""]);
+        for name in ["a", "dir/b", "high"] {
+            world.write(&format!("laptop/{name}"), "1");
+        }
+        symlink("a", world.at("laptop/link")).unwrap();
+        for (name, id) in [("", 1000), ("a", 1000), ("dir", 33), ("link", 7), ("high", 65536)] {
+            give(&world, name, id);
+        }
+        fs::set_permissions(world.at("laptop/a"), Permissions::from_mode(0o6755)).unwrap();
+        let first = world.stage().unwrap();
+        fs::create_dir(&world.store.volume).unwrap();
+        let mounter = Mounter { keeps_owners, ..world.mounter(0, &first) };
+        world.store.start(&mounter, &[path("")], &|_| true).unwrap();
+        assert_eq!(owners(&world), expected);
+
+        for name in ["", "a", "dir"] {
+            give(&world, name, 1001);
+        }
+        let (source, comparison) = world.compare();
+        assert!(comparison.is_staged);
+        assert_eq!(source.offer.digests(), first);
+        world.write("laptop/a", "2");
+        world.deploy();
+        assert_eq!((world.read("a").as_str(), owners(&world)), ("2", expected));
+    }
+}
+
+#[test]
+fn imported_directory_receives_the_files_that_it_has_in_common_with_the_project() {
+    for (local, is_filled, after_edit) in [
+        (&[("settings", "1")][..], false, "2 1 -"),
+        (&[("settings", "1"), ("logs/.gitkeep", "")], false, "2 1 -"),
+        (&[(".gitkeep", "")], false, "1 1 -"),
+        (&[("settings", "1"), ("rows", "trial")], true, "1 1 -"),
+    ] {
+        let mut world = World::new(&[""]);
+        world.write("node/settings", "1");
+        world.write("node/rows", "1");
+        for (name, text) in local {
+            world.write(&format!("laptop/{name}"), text);
+        }
+        assert_eq!(!world.compare().1.filled.is_empty(), is_filled, "{local:?}");
+        world.deploy();
+        assert_eq!(!world.compare().1.filled.is_empty(), is_filled, "{local:?}");
+        world.write("laptop/settings", "2");
+        world.deploy();
+        assert_eq!(world.read("settings rows .gitkeep"), after_edit, "{local:?}");
+    }
+}
+
+#[test]
+fn fingerprint_covers_names_and_contents_of_small_directories() {
+    let world = World::new(&[]);
+    for (name, text) in [("a/d/f", "1"), ("same/d/f", "1"), ("edit/d/f", "2"), ("name/d/g", "1")] {
+        world.write(name, text);
+    }
+    fs::set_permissions(world.at("same/d/f"), Permissions::from_mode(0o600)).unwrap();
+    let of = |name| fingerprint(&world.at(name)).unwrap();
+    assert_eq!(["same", "edit", "name"].map(|name| of(name) == of("a")), [true, false, false]);
+    fs::File::create(world.at("a/film")).unwrap().set_len(1 << 30).unwrap();
+    assert_eq!(of("a"), None);
 }

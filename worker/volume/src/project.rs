@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use files::failed_to;
 use project_files::{Comparison, Delivery, FilePath, Mounter, Offer, Owner, Version};
 use runtime::volume::{VolumeData, VolumeMount};
+use types::container_spec::{Capability, ContainerSpec};
 use types::deployer::Confinement;
 use types::stack::STACK_LABEL;
 use types::stack::volumes::Derived;
@@ -28,6 +29,20 @@ const SPARE_BYTES: u64 = 16 * MIB;
 fn stack_of(name: &str) -> Option<&str> {
     let (stack, kind) = Derived::of(name)?;
     (kind != Derived::Unnamed && is_valid_volume_name(name)).then_some(stack)
+}
+
+/// Whether root can use the private files of other users, by itself or by becoming their owner.
+fn reaches_files_of_others(container: &ContainerSpec) -> bool {
+    const DAC_OVERRIDE: Capability = Capability::Number(1);
+    const SETUID: Capability = Capability::Number(7);
+    [DAC_OVERRIDE, SETUID].iter().any(|wanted| {
+        let [is_added, is_dropped] =
+            [&container.capability_add, &container.capability_drop].map(|listed| {
+                let mut values = listed.iter().filter_map(|text| text.value().ok());
+                values.any(|value| [wanted, &Capability::All].contains(&value))
+            });
+        is_added || !is_dropped
+    })
 }
 
 fn invalid(problem: String) -> Error {
@@ -129,6 +144,7 @@ impl VolumeStore {
                 service_name: task.service_name.clone(),
                 version: Version::of(&task.spec.container.labels, name),
                 owner,
+                keeps_owners: owner.uid == 0 && reaches_files_of_others(&task.spec.container),
             };
             let _receiving = self.shared.receiving.lock();
             let store = self.shared.directory.file_store(name);

@@ -4,13 +4,12 @@
 use std::fs::{File, Metadata, Permissions};
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::fd::{AsFd as _, AsRawFd as _};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
+use std::os::unix::fs::{PermissionsExt as _, fchown};
 use std::path::Path;
 
 use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid};
-use serde::{Deserialize, Serialize};
 
-use crate::FilePath;
+use crate::{FilePath, Owner};
 
 /// Mode of a directory that no listing describes.
 pub(super) const DIRECTORY_MODE: u32 = 0o755;
@@ -18,18 +17,7 @@ pub(super) const DIRECTORY_MODE: u32 = 0o755;
 const DOCUMENT_BYTES_MAX: u64 = 256 << 20;
 const TEMPORARY: &[u8] = b"temporary";
 
-/// The user and the group of a file on the disk.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Owner {
-    pub uid: u32,
-    pub gid: u32,
-}
-
 impl Owner {
-    pub(super) fn of(metadata: &Metadata) -> Self {
-        Self { uid: metadata.uid(), gid: metadata.gid() }
-    }
-
     /// Gives an open file to this owner.
     pub(super) fn take(self, file: &File, mode: u32) -> io::Result<()> {
         fchown(file, Some(self.uid), Some(self.gid))?;

@@ -205,6 +205,26 @@ fn examine(
     Ok(Found::Entry(Entry::File { mode, content: Content::copy(&mut file, &mut io::sink())? }))
 }
 
+/// Notes the entries of a listing as received, if all its files are there already. Otherwise the
+/// project has other data, such as a database of its own, of which a few files are equal by chance.
+pub(super) fn adopt(top: &Dir, record: &mut Record, listing: &Listing) -> io::Result<()> {
+    let steps = steps(Some(top), record, listing)?;
+    let is_harmless = |step: &Step<'_>| match step.action {
+        Action::Note => true,
+        Action::Write => {
+            step.wanted.is_some_and(|entry| entry.is_directory() || step.path.is_placeholder())
+        }
+        Action::SetMode | Action::Conflict | Action::Blocked | Action::Keep => false,
+    };
+    if steps.iter().all(is_harmless) {
+        // Placeholders and empty directories are not created, because the data may not expect them.
+        for step in steps {
+            record.note_written(&step.path, step.wanted);
+        }
+    }
+    Ok(())
+}
+
 /// The directories above new entries of an offer that were empty until a container filled them.
 pub(super) fn filled(top: &Dir, record: &Record, offer: &Offer) -> io::Result<BTreeSet<FilePath>> {
     let mounts: BTreeSet<&FilePath> = offer.mounts.values().flatten().collect();

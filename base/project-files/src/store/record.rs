@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use types::deployment::DEPLOYMENTS_MAX;
 use types::{ServiceId, TaskId};
 
-use super::Owner;
 use crate::listing::Entry;
-use crate::{FilePath, Version};
+use crate::owners::Owners;
+use crate::{FilePath, Owner, Version};
 
 /// A task that mounts a volume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,8 +19,11 @@ pub struct Mounter {
     pub service_name: String,
     /// `None` if the project has none of the paths that it mounts.
     pub version: Option<Version>,
-    /// The user of its container, who gets new files.
+    /// The user of its container.
     pub owner: Owner,
+    /// Whether new files keep the owners that they have in the project. Otherwise `owner` gets them.
+    #[serde(default)]
+    pub keeps_owners: bool,
 }
 
 impl Mounter {
@@ -43,8 +46,12 @@ pub(super) struct Record {
     pub(super) filled: BTreeSet<FilePath>,
     /// The conflicts that the user has decided, with the entry that wins; `None` removes the path.
     pub(super) overwrites: BTreeMap<FilePath, Option<Entry>>,
+    /// The owners in the latest offer that was staged.
+    pub(super) owners: Owners,
     /// The listing that is being applied. It is finished after a crash.
     pub(super) applying: Option<(Digest, Owner)>,
+    /// [`Mounter::keeps_owners`] for that listing.
+    pub(super) applying_keeps_owners: bool,
     pub(super) services: BTreeMap<String, History>,
     /// The tasks that have not ended, the latest one last.
     pub(super) tasks: Vec<Mounter>,

@@ -9,7 +9,6 @@ use oci::Digest;
 
 use super::dir::Dir;
 use super::plan::{self, Action};
-use super::record::Record;
 use super::{FileStore, State};
 use crate::listing::Content;
 use crate::{Comparison, Error, FilePath, IfChanged, Offer};
@@ -61,10 +60,12 @@ impl FileStore {
     fn comparison(&self, mut offer: Offer) -> io::Result<Comparison> {
         let top = self.top()?;
         let state = self.state()?;
-        let empty = Record::default();
-        let record = state.as_ref().map_or(&empty, |state| &state.record);
+        let record = &mut state.as_ref().map(|state| state.record.clone()).unwrap_or_default();
         let mut comparison = match &top {
-            Some(top) => plan::withhold(&offer, record, &plan::filled(top, record, &offer)?),
+            Some(top) => {
+                self.adopt(top, record, &offer)?;
+                plan::withhold(&offer, record, &plan::filled(top, record, &offer)?)
+            }
             None => Comparison::default(),
         };
         offer.listing.remove(&comparison.withheld);
@@ -114,7 +115,9 @@ impl FileStore {
         let mut state = self.ensure_state()?;
         let record = &mut state.record;
         record.overwrites.clear();
+        record.owners.clone_from(&offer.owners);
         if let Some(top) = self.top()? {
+            self.adopt(&top, record, offer)?;
             let filled = plan::filled(&top, record, offer)?;
             record.filled.extend(filled);
             for step in plan::steps(Some(&top), record, &offer.listing)? {

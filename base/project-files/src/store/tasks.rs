@@ -15,9 +15,10 @@ use types::TaskId;
 use super::dir::{DIRECTORY_MODE, Dir};
 use super::plan::{self, Action};
 use super::write::Writer;
-use super::{FILES, FileStore, Mounter, Owner, State};
+use super::{FILES, FileStore, Mounter, State};
+use crate::owners::Owners;
 use crate::path::INCOMING;
-use crate::{Error, FilePath, Listing};
+use crate::{Error, FilePath, Listing, Owner};
 
 impl FileStore {
     /// Prepares the existing volume for a task that mounts `paths`, and returns the directory that
@@ -108,13 +109,15 @@ impl FileStore {
         listing: Option<&Listing>,
     ) -> io::Result<Dir> {
         let mode = listing.and_then(|listing| listing.0.get(&FilePath::default())?.mode());
-        let top = self.ensure_top(&state.dir, mounter.owner, mode.unwrap_or(DIRECTORY_MODE))?;
+        let owner = state.owners(mounter.keeps_owners).get(&FilePath::default(), mounter.owner);
+        let top = self.ensure_top(&state.dir, owner, mode.unwrap_or(DIRECTORY_MODE))?;
         // The files of an interrupted change would otherwise look like those of a container.
         if let Some((digest, owner)) = state.record.applying.take()
             && let Some(interrupted) = state.listing(digest)?
         {
             let earlier = state.record.copied_back.clone();
-            if let Err(error) = state.apply(&top, digest, &interrupted, owner) {
+            let keeps_owners = state.record.applying_keeps_owners;
+            if let Err(error) = state.apply(&top, digest, &interrupted, owner, keeps_owners) {
                 // A lasting cause must not stop all tasks. A deployment reports the conflicts.
                 tracing::warn!(%error, "failed to finish an interrupted change of a volume's files");
             }
@@ -123,7 +126,7 @@ impl FileStore {
         if let (Some(version), Some(listing)) = (mounter.version, listing) {
             // If this is interrupted, the next task applies its listing, even the earlier one.
             state.record.services.entry(mounter.service_name.clone()).or_default().current = None;
-            state.apply(&top, version.listing, listing, mounter.owner)?;
+            state.apply(&top, version.listing, listing, mounter.owner, mounter.keeps_owners)?;
         }
         // Each one-off job has another name, and needs no history.
         if mounter.version.is_none() && !state.record.services.contains_key(&mounter.service_name) {
@@ -147,12 +150,17 @@ impl State {
         mounter.version.map_or(Ok(None), |version| self.listing(version.listing))
     }
 
+    fn owners(&self, keeps_owners: bool) -> Owners {
+        if keeps_owners { self.record.owners.clone() } else { Owners::default() }
+    }
+
     fn apply(
         &mut self,
         top: &Dir,
         digest: Digest,
         listing: &Listing,
         owner: Owner,
+        keeps_owners: bool,
     ) -> io::Result<()> {
         top.remove_tree(INCOMING)?;
         let mut steps = plan::steps(Some(top), &self.record, listing)?;
@@ -165,9 +173,11 @@ impl State {
             }
         }
         let objects = Dir(self.objects.0.try_clone()?);
-        let writer = Writer { top, objects: &objects, owner, steps: &steps };
+        let owners = self.owners(keeps_owners);
+        let writer = Writer { top, objects: &objects, owners, user: owner, steps: &steps };
         let written = writer.prepare(&self.record).and_then(|incoming| {
             self.record.applying = Some((digest, owner));
+            self.record.applying_keeps_owners = keeps_owners;
             self.save()?;
             writer.commit(&incoming, &mut self.record)
         });

@@ -5,17 +5,21 @@ use std::fs::Permissions;
 use std::io::{self, ErrorKind, Read as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 
-use super::dir::{Dir, Owner, optional};
+use super::dir::{Dir, optional};
 use super::plan::{Action, Step};
 use super::record::Record;
+use crate::Owner;
 use crate::listing::{Content, Entry, PERMISSIONS};
+use crate::owners::Owners;
 use crate::path::INCOMING;
 
 pub(super) struct Writer<'a> {
     pub(super) top: &'a Dir,
     pub(super) objects: &'a Dir,
-    /// The owner of new paths. A replaced file keeps its owner.
-    pub(super) owner: Owner,
+    /// The owners of new paths. A replaced file keeps its owner.
+    pub(super) owners: Owners,
+    /// The user of the container, who gets the other new paths.
+    pub(super) user: Owner,
     pub(super) steps: &'a [Step<'a>],
 }
 
@@ -28,7 +32,8 @@ impl Writer<'_> {
             let (Action::Write, Some(wanted)) = (step.action, step.wanted) else { continue };
             let name = number.to_string().into_bytes();
             let replaced = self.top.find(&step.path)?.filter(|metadata| metadata.is_file());
-            let owner = replaced.as_ref().map_or(self.owner, Owner::of);
+            let owner =
+                replaced.as_ref().map_or_else(|| self.owners.get(&step.path, self.user), Owner::of);
             match wanted {
                 Entry::Directory { .. } => {}
                 Entry::Link { target } => incoming.create_link(&name, &target.0, owner)?,
@@ -92,15 +97,16 @@ impl Writer<'_> {
             }
             (Action::Write, Some(wanted)) => {
                 let parent = step.path.parent().unwrap_or_default();
-                let dir = self.top.ensure_path(&parent, self.owner)?;
+                let dir = self.top.ensure_path(&parent, self.user)?;
                 let is_dir = dir.metadata(name)?.is_some_and(|metadata| metadata.is_dir());
                 if is_dir != wanted.is_directory() && !dir.remove(name)? {
                     return Ok(false);
                 }
                 match wanted {
-                    Entry::Directory { mode } => {
-                        self.owner.take(&dir.ensure_child(name)?.0, *mode)?
-                    }
+                    Entry::Directory { mode } => self
+                        .owners
+                        .get(&step.path, self.user)
+                        .take(&dir.ensure_child(name)?.0, *mode)?,
                     Entry::File { .. } | Entry::Link { .. } => {
                         incoming.rename(number.to_string().as_bytes(), &dir, name)?;
                     }

@@ -138,6 +138,8 @@
     ("/swarm.daemon.v1.Volumes/Prune", is_valid::<packages::swarm::daemon::v1::PruneVolumesRequest>),
     ("/swarm.daemon.v1.Volumes/Export", is_valid::<packages::swarm::daemon::v1::ExportVolumeRequest>),
     ("/swarm.daemon.v1.Volumes/Import", is_valid::<packages::swarm::daemon::v1::ImportVolumeRequest>),
+    ("/swarm.daemon.v1.Volumes/FindDockerProject", is_valid::<packages::swarm::daemon::v1::FindDockerProjectRequest>),
+    ("/swarm.daemon.v1.Volumes/ImportFromDocker", is_valid::<packages::swarm::daemon::v1::ImportFromDockerRequest>),
     ("/swarm.daemon.v1.Volumes/Save", is_valid::<packages::swarm::daemon::v1::SaveVolumesRequest>),
     ("/swarm.daemon.v1.Volumes/CompareFiles", is_valid::<packages::swarm::daemon::v1::ProjectFilesRequest>),
     ("/swarm.daemon.v1.Volumes/StageFiles", is_valid::<packages::swarm::daemon::v1::ProjectFilesRequest>),

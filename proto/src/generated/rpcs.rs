@@ -163,6 +163,8 @@ pub mod volumes {
     pub const PRUNE: Rpc<swarm::daemon::v1::PruneVolumesRequest> = Rpc::new("/swarm.daemon.v1.Volumes/Prune");
     pub const EXPORT: Rpc<swarm::daemon::v1::ExportVolumeRequest> = Rpc::new("/swarm.daemon.v1.Volumes/Export");
     pub const IMPORT: Rpc<swarm::daemon::v1::ImportVolumeRequest> = Rpc::new("/swarm.daemon.v1.Volumes/Import");
+    pub const FIND_DOCKER_PROJECT: Rpc<swarm::daemon::v1::FindDockerProjectRequest> = Rpc::new("/swarm.daemon.v1.Volumes/FindDockerProject");
+    pub const IMPORT_FROM_DOCKER: Rpc<swarm::daemon::v1::ImportFromDockerRequest> = Rpc::new("/swarm.daemon.v1.Volumes/ImportFromDocker");
     pub const SAVE: Rpc<swarm::daemon::v1::SaveVolumesRequest> = Rpc::new("/swarm.daemon.v1.Volumes/Save");
     pub const COMPARE_FILES: Rpc<swarm::daemon::v1::ProjectFilesRequest> = Rpc::new("/swarm.daemon.v1.Volumes/CompareFiles");
     pub const STAGE_FILES: Rpc<swarm::daemon::v1::ProjectFilesRequest> = Rpc::new("/swarm.daemon.v1.Volumes/StageFiles");

@@ -1064,6 +1064,122 @@ pub struct ImportVolumeResponse {
     #[prost(message, optional, tag = "1")]
     pub replaced: ::core::option::Option<VolumeDisposal>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImportFromDockerRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub replace: bool,
+    /// The name of dockerd's volume, or an absolute path.
+    #[prost(string, tag = "3")]
+    pub source: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindDockerProjectRequest {
+    #[prost(string, tag = "1")]
+    pub project: ::prost::alloc::string::String,
+    /// The volumes that the stack mounts. dockerd keeps them after the containers are removed.
+    #[prost(string, repeated, tag = "2")]
+    pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The paths in containers at which bind mounts are examined.
+    #[prost(string, repeated, tag = "3")]
+    pub bind_targets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FindDockerProjectResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub containers: ::prost::alloc::vec::Vec<DockerContainer>,
+    /// The requested volumes in which dockerd has files.
+    #[prost(string, repeated, tag = "2")]
+    pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The time of the import, or 0, by the name of each volume of swarmd. Empty if dockerd has nothing.
+    #[prost(btree_map = "string, uint64", tag = "3")]
+    pub own_volumes: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DockerContainer {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The key in the Compose file. Empty for a container of `docker compose run`.
+    #[prost(string, tag = "2")]
+    pub service: ::prost::alloc::string::String,
+    /// The number of the replica, from 1.
+    #[prost(uint64, tag = "3")]
+    pub number: u64,
+    #[prost(bool, tag = "4")]
+    pub is_running: bool,
+    /// dockerd runs, and will start the container after a reboot even if it was stopped.
+    #[prost(bool, tag = "5")]
+    pub restarts_always: bool,
+    #[prost(uint64, tag = "6")]
+    pub started_at: u64,
+    /// The plain volumes and bind mounts that have data.
+    #[prost(message, repeated, tag = "7")]
+    pub mounts: ::prost::alloc::vec::Vec<DockerMount>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DockerMount {
+    #[prost(enumeration = "docker_mount::Kind", tag = "1")]
+    pub kind: i32,
+    /// The name of a volume, or a path of the node.
+    #[prost(string, tag = "2")]
+    pub source: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub target: ::prost::alloc::string::String,
+    #[prost(bool, tag = "4")]
+    pub is_writable: bool,
+    /// The digest of the files in a small directory.
+    #[prost(string, optional, tag = "5")]
+    pub fingerprint: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// Nested message and enum types in `DockerMount`.
+pub mod docker_mount {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        NamedVolume = 0,
+        UnnamedVolume = 1,
+        Directory = 2,
+        File = 3,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::NamedVolume => "NAMED_VOLUME",
+                Self::UnnamedVolume => "UNNAMED_VOLUME",
+                Self::Directory => "DIRECTORY",
+                Self::File => "FILE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "NAMED_VOLUME" => Some(Self::NamedVolume),
+                "UNNAMED_VOLUME" => Some(Self::UnnamedVolume),
+                "DIRECTORY" => Some(Self::Directory),
+                "FILE" => Some(Self::File),
+                _ => None,
+            }
+        }
+    }
+}
 /// The chunks form an offer, which for `StageFiles` is followed by the contents of files. The crate
 /// `base/project-files` defines these documents, because specs name them by their digests.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1781,6 +1897,26 @@ pub mod volumes_client {
         ) -> Call<ImportVolumeResponse> {
             self.0.call("/swarm.daemon.v1.Volumes/Import", Requests::stream(requests))
         }
+        pub fn find_docker_project(
+            &self,
+            request: FindDockerProjectRequest,
+        ) -> Call<FindDockerProjectResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Volumes/FindDockerProject",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn import_from_docker(
+            &self,
+            request: ImportFromDockerRequest,
+        ) -> Call<ImportVolumeResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Volumes/ImportFromDocker",
+                    Requests::single(Box::new(request)),
+                )
+        }
         pub fn save(&self, request: SaveVolumesRequest) -> Call<SaveVolumesResponse> {
             self.0
                 .call(
@@ -1889,6 +2025,16 @@ pub mod volumes_server {
             &self,
             request: Request<Streaming<ImportVolumeRequest>>,
         ) -> Result<Response<ImportVolumeResponse>, Status>;
+        /// Tells what dockerd has of a Compose project. The node reads its files, so dockerd need not run.
+        async fn find_docker_project(
+            &self,
+            request: Request<FindDockerProjectRequest>,
+        ) -> Result<Response<FindDockerProjectResponse>, Status>;
+        /// Like `Import`, with the files of a volume of dockerd, or of a directory of the node.
+        async fn import_from_docker(
+            &self,
+            request: Request<ImportFromDockerRequest>,
+        ) -> Result<Response<ImportVolumeResponse>, Status>;
         /// Copies volumes of a stack into the trash, with one pause of their containers.
         async fn save(
             &self,
@@ -1947,6 +2093,12 @@ pub mod volumes_server {
                     call.single(self, Self::export, many)
                 }
                 "/swarm.daemon.v1.Volumes/Import" => call.stream(self, Self::import, one),
+                "/swarm.daemon.v1.Volumes/FindDockerProject" => {
+                    call.single(self, Self::find_docker_project, one)
+                }
+                "/swarm.daemon.v1.Volumes/ImportFromDocker" => {
+                    call.single(self, Self::import_from_docker, one)
+                }
                 "/swarm.daemon.v1.Volumes/Save" => call.single(self, Self::save, one),
                 "/swarm.daemon.v1.Volumes/CompareFiles" => {
                     call.stream(self, Self::compare_files, one)

@@ -259,6 +259,8 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         named(volumes::PRUNE, ANY_NODE, Volume, |request| request.names.join(" ")),
         named(volumes::EXPORT, ANY_NODE, Volume, |request| request.name),
         named(volumes::IMPORT, ANY_NODE, Volume, |request| request.name),
+        unrecorded(volumes::FIND_DOCKER_PROJECT, ANY_NODE),
+        named(volumes::IMPORT_FROM_DOCKER, ANY_NODE, Volume, |request| request.name),
         // The node limits a deployer to the volumes of its stacks.
         named(volumes::SAVE, RUN_IN_STACK, Volume, |request| request.names.join(" ")),
         unrecorded(volumes::COMPARE_FILES, RUN_IN_STACK),

@@ -158,7 +158,7 @@ impl From<volume::Error> for Error {
                 ErrorKind::Exists
             }
             Cause::ProjectFiles(volume::ProjectFilesError::Invalid(_)) => ErrorKind::Invalid,
-            Cause::ProjectFiles(_) => ErrorKind::Conflict,
+            Cause::ProjectFiles(_) | Cause::Docker(_) => ErrorKind::Conflict,
             Cause::NoSpace { .. } => ErrorKind::NoSpace,
             Cause::InUse { user, .. } => ErrorKind::VolumeInUse { user },
             Cause::Busy { .. } | Cause::Kept(_) | Cause::External(_) | Cause::NotEmpty(_) => {

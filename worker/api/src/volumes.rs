@@ -15,7 +15,7 @@ use types::deployer::Confinement;
 use types::filter::Filters;
 use types::node::NodeVolume;
 use volume::VolumeStore;
-pub use volume::{NewVolume, Removed, VolumeSummary};
+pub use volume::{DockerContainer, DockerData, DockerMount, NewVolume, Removed, VolumeSummary};
 
 use crate::{ContainerParts, Error, Parts};
 

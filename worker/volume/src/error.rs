@@ -50,6 +50,9 @@ pub enum Error {
     External(String),
     #[error("volume {0} already has files: use --replace to replace them")]
     NotEmpty(String),
+    /// The source of an import from dockerd is unsuitable.
+    #[error("{0}")]
+    Docker(String),
     /// An archive is invalid, or its files cannot be created.
     #[error(transparent)]
     Archive(#[from] archive::Error),

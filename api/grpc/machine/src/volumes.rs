@@ -1,6 +1,7 @@
 //! Service for the volumes of this node.
 
 mod archives;
+mod docker;
 mod project;
 mod saving;
 mod trash;
@@ -13,6 +14,7 @@ use types::volume::DriverConfig;
 use types::volume_owner::Ownership;
 use worker_api::volumes::{NewVolume, VolumeSummary, Volumes};
 
+use self::docker::{find_docker_project, import_from_docker};
 use self::project::{compare_files, stage_files};
 use self::saving::save;
 use self::trash::{empty_trash, list_trash, restore_from_trash};
@@ -27,6 +29,8 @@ service! {
     messages {
         export(wire::ExportVolumeRequest) -> Responses<wire::ExportVolumeResponse>;
         import(Streaming<wire::ImportVolumeRequest>) -> wire::ImportVolumeResponse;
+        import_from_docker(wire::ImportFromDockerRequest) -> wire::ImportVolumeResponse;
+        find_docker_project(wire::FindDockerProjectRequest) -> wire::FindDockerProjectResponse;
         create(wire::CreateVolumeRequest) -> wire::CreateVolumeResponse;
         list(wire::ListVolumesRequest) -> wire::ListVolumesResponse;
         inspect(wire::InspectVolumeRequest) -> wire::InspectVolumeResponse;

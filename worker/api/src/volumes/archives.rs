@@ -1,10 +1,12 @@
 //! Volumes in archives. Each transfer gets its own thread, because a slow client can block it.
 
+use std::collections::BTreeSet;
 use std::io::{Read, Write};
 
 use background::{blocking, on_thread};
+use tokio_util::sync::CancellationToken;
 use types::volume_trash::Disposal;
-use volume::IfNotEmpty;
+use volume::{Docker, DockerContainer, IfNotEmpty};
 
 use super::{Volumes, pause};
 use crate::{Error, ErrorKind};
@@ -48,6 +50,45 @@ impl Volumes {
                 ErrorKind::Invalid.error(format!("could not read the archive: {error}"))
             })?;
             Ok(import.read(archive)?)
+        })
+        .await
+    }
+
+    /// Like [`Self::import`], with the files of a volume of dockerd or of an absolute path.
+    pub async fn import_from_docker(
+        &self,
+        name: String,
+        replace: bool,
+        source: String,
+    ) -> Result<Disposal, Error> {
+        self.note_stopped_containers().await?;
+        let store = self.store.clone();
+        let if_not_empty = if replace { IfNotEmpty::Replace } else { IfNotEmpty::Fail };
+        let cancel = CancellationToken::new();
+        let _cancel_without_client = cancel.clone().drop_guard();
+        on_thread(move || -> Result<Disposal, Error> {
+            let docker = Docker::of_machine()?;
+            Ok(store.import_from_docker(&docker, &name, &source, if_not_empty, &cancel)?)
+        })
+        .await
+    }
+
+    /// The containers that dockerd has of a project, and those of `volumes` in which it has files.
+    pub async fn find_in_docker(
+        &self,
+        project: String,
+        volumes: Vec<String>,
+        bind_targets: BTreeSet<String>,
+    ) -> Result<(Vec<DockerContainer>, Vec<String>), Error> {
+        on_thread(move || -> Result<_, Error> {
+            let docker = Docker::of_machine()?;
+            let mut with_files = vec![];
+            for name in volumes {
+                if docker.has_files(&name)? {
+                    with_files.push(name);
+                }
+            }
+            Ok((docker.containers(&project, &bind_targets)?, with_files))
         })
         .await
     }

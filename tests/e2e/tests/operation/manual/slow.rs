@@ -15,19 +15,28 @@ const REQUEST_PAUSE: Duration = Duration::from_millis(200);
 const ANNOUNCEMENTS_MAX: usize = 100;
 /// The sections of the guide to PostgreSQL that replace the task of the database.
 const RESTARTING_SECTIONS: [u32; 2] = [6, 8];
+/// This guide has its own test, because it needs Docker's engine and large images.
+const MOVE_IN: &str = "howto/move-in.md";
 
 #[test]
 fn guides_work_as_written() {
     let has_commands = |path: &PathBuf| Page::read(path).unwrap().tested_blocks > 0;
-    let results = guides().into_iter().filter(has_commands).map(|path| follow(&path, Mode::Check));
+    let paths = guides().into_iter().filter(|path| has_commands(path) && !path.ends_with(MOVE_IN));
+    let results = paths.map(|path| follow(&path, Mode::Check));
     let errors: Vec<String> =
         results.filter_map(Result::err).map(|error| format!("{error:#}")).collect();
     assert!(errors.is_empty(), "{}", errors.join("\n\n"));
 }
 
+/// The hidden commands of the guide check the uploads, and that no file of Docker has changed.
+#[test]
+fn wordpress_moves_in_from_docker_survives_its_node_and_can_go_back() {
+    follow(&pages::directory().join(MOVE_IN), Mode::Check).unwrap();
+}
+
 #[test]
 fn pages_that_lose_a_node_work_without_pauses() {
-    for page in ["tutorial.md", "howto/published-apps.md", "howto/volumes.md", "howto/backup.md"] {
+    for page in ["tutorial.md", MOVE_IN, "howto/volumes.md", "howto/backup.md"] {
         follow(&pages::directory().join(page), Mode::Paste).unwrap();
     }
 }

@@ -30,6 +30,10 @@ pub const BACKUP_COMMAND: &str = "swarm.backup-command";
 
 const LISTEN_TIMEOUT_DEFAULT: Duration = Duration::from_mins(5);
 
+/// In the request of a deployment, the value of [`BACKUP`] for the case that the service gets an
+/// unnamed volume. Only the managers know the volumes of its image. They do not store this label.
+pub const BACKUP_IF_UNNAMED: &str = "swarm.backup-if-unnamed";
+
 /// The keys of all labels that are settings.
 pub const ALL: [&str; 9] = [
     ROUTE,

@@ -129,6 +129,7 @@ fn deploy_service(
     draft.select_versions(&mut task.container);
     let warning = draft.api.name_volumes(&mut spec, stored.as_ref().map(|stored| &stored.spec));
     draft.changes.warnings.extend(warning.filter(|_| !inputs.may_lack_images));
+    super::unnamed::schedule_backups(&mut spec);
     let old = stored.as_ref().map(|stored| &stored.spec);
     let known = old.map(validate::warnings).unwrap_or_default();
     let added = validate::warnings(&spec).into_iter().filter(|warning| !known.contains(warning));

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use types::ServiceSpec;
 use types::container_spec::{Mount, MountKind, clean_path};
 use types::deployer::CONFINED_LABEL;
+use types::service::labels::{BACKUP, BACKUP_IF_UNNAMED};
 use types::stack::STACK_LABEL;
-use types::stack::volumes::{FROM_IMAGE_LABEL, unnamed_volume};
+use types::stack::volumes::{Derived, FROM_IMAGE_LABEL, unnamed_volume};
 
 use crate::ControlApi;
 
@@ -63,6 +64,17 @@ impl ControlApi {
                 spec.name
             )
         })
+    }
+}
+
+/// Gives a spec whose volumes have their names the schedule that its stack has for unnamed volumes.
+pub(super) fn schedule_backups(spec: &mut ServiceSpec) {
+    let Some(schedule) = spec.labels.remove(BACKUP_IF_UNNAMED) else { return };
+    let had_no_name = |mount: &Mount| {
+        Derived::of(&mount.source).is_some_and(|(_, kind)| kind == Derived::Unnamed)
+    };
+    if spec.task.container.mounts.iter().any(had_no_name) {
+        spec.labels.entry(BACKUP.to_owned()).or_insert(schedule);
     }
 }
 

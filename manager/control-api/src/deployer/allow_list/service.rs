@@ -47,8 +47,12 @@ impl AllowList<'_> {
         let [route, listen, steps, matches, error_rate, autoscale, rebalance, backup, command] =
             labels::ALL;
         let settings = [route, listen, steps, matches, error_rate, autoscale, rebalance, backup];
-        let known =
-            [settings.as_slice(), &[command, STACK_IMAGE_LABEL], &types::schedule::LABELS].concat();
+        let known = [
+            settings.as_slice(),
+            &[command, labels::BACKUP_IF_UNNAMED, STACK_IMAGE_LABEL],
+            &types::schedule::LABELS,
+        ]
+        .concat();
         self.check_labels("Labels", labels, &known);
         spec.routes().iter().for_each(|route| self.check_route(route));
         if let Some(settings) = spec.backup() {

@@ -327,3 +327,21 @@ async fn notes_are_no_deployment_and_end_with_the_stack() {
     fixture.api.remove_stack("s", NO_WAIT).await.unwrap();
     assert_eq!(stored(), FileNotes::default());
 }
+
+#[tokio::test]
+async fn schedule_of_a_stack_reaches_the_volumes_that_images_declare() {
+    use types::service::labels::{BACKUP, BACKUP_IF_UNNAMED};
+
+    let fixture = swarm().await;
+    fixture.api.set_up_backups(&crate::backup::BackupSetup::default()).await.unwrap();
+    let mut deployment = request(Compose, &["db:1", "web:1"]);
+    for spec in &mut deployment.spec.services {
+        spec.labels.insert(BACKUP_IF_UNNAMED.to_owned(), "every=1h".to_owned());
+    }
+    accept(&fixture, deployment).await;
+    for (name, expected) in [("s_1", Some("every=1h")), ("s_2", None)] {
+        let labels = stored_service(&fixture, name).spec.labels;
+        assert_eq!(labels.get(BACKUP).map(String::as_str), expected, "{name}");
+        assert!(!labels.contains_key(BACKUP_IF_UNNAMED));
+    }
+}

@@ -58,6 +58,7 @@ pub(crate) async fn restore(
                 .into_iter()
                 .chain(origin.as_ref().and_then(|_| api.warning_of_partial_restore(id)))
                 .collect(),
+            ..Default::default()
         },
         Restoring::NeedsConfirmation(absent_node) => {
             wire::RestoreServiceResponse { absent_node, ..Default::default() }

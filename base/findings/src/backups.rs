@@ -1,12 +1,12 @@
-//! Problems of scheduled backups, and volumes that have none.
+//! Problems of scheduled backups, and data that has none.
 
 mod limits;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::convert::ServiceView;
 use syntax::human;
-use types::backup::{BackupList, BackupView, DAY, SWARM_RECORD};
+use types::backup::{BackupList, BackupView, DAY, SWARM_RECORD, SavedPath};
 use types::finding::{Check, Finding};
 use types::service::labels::BACKUP;
 use types::stack::STACK_LABEL;
@@ -38,7 +38,8 @@ pub(crate) fn findings(
             settings.and_then(|settings| limits::finding(&view.record.result, settings)),
         ]
         .into_iter()
-        .flatten();
+        .flatten()
+        .chain(refused_paths(view));
         found.extend(of_view.map(|finding| (Subject::Backup(view.record.name.clone()), finding)));
     }
     if list.is_drill {
@@ -49,23 +50,48 @@ pub(crate) fn findings(
             Finding::warning(Check::Backup, problem, remedy),
         ));
     }
-    let specs = services.iter().map(|view| &view.service.spec);
-    let in_stacks: BTreeSet<_> =
-        specs.filter(|spec| spec.labels.contains_key(STACK_LABEL)).map(|spec| &spec.name).collect();
+    found.extend(unsaved(list, services));
+    found
+}
+
+/// The services with volumes or absolute paths that no service saves.
+fn unsaved(list: &BackupList, services: &[ServiceView]) -> Vec<NamedFinding> {
+    let specs = Vec::from_iter(services.iter().map(|view| &view.service.spec));
+    let saving = Vec::from_iter(specs.iter().filter(|spec| spec.backup().is_some()));
+    let mut data: BTreeMap<&String, Vec<String>> =
+        list.unsaved_services.iter().map(|name| (name, vec!["its volumes".to_owned()])).collect();
+    for spec in specs.iter().filter(|spec| spec.mode.replicas().is_some()) {
+        for path in BTreeSet::from_iter(spec.savable_paths()) {
+            if !saving.iter().any(|other| other.accounts_for(&path)) {
+                data.entry(&spec.name).or_default().push(path);
+            }
+        }
+    }
     let setup = if list.address.is_empty() { "run `swarmctl backup setup`, and then " } else { "" };
-    for service in &list.unsaved_services {
-        // The next deployment of a stack would undo the flag.
-        let remedy = if in_stacks.contains(service) {
+    let to_finding = |(name, unsaved): (&String, Vec<String>)| {
+        let spec = specs.iter().find(|spec| spec.name == *name);
+        let remedy = if spec.is_some_and(|spec| spec.backup().is_some()) {
+            format!("add paths=on or exclude=PATH to its label {BACKUP}")
+        } else if spec.is_some_and(|spec| spec.labels.contains_key(STACK_LABEL)) {
+            // The next deployment of a stack would undo the flag.
             format!("{setup}deploy it with `{BACKUP}: every=1h` in deploy.labels")
         } else {
-            format!("{setup}run `swarmctl service update --backup every=1h {service}`")
+            format!("{setup}run `swarmctl service update --backup every=1h {name}`")
         };
-        found.push((
-            Subject::Service(service.clone()),
-            Finding::warning(Check::Backup, "its volumes have no backup", remedy),
-        ));
-    }
-    found
+        let is_plural = unsaved.len() > 1 || list.unsaved_services.contains(name);
+        let verb = if is_plural { "have" } else { "has" };
+        let problem = format!("{} {verb} no backup", unsaved.join(" and "));
+        (Subject::Service(name.clone()), Finding::warning(Check::Backup, problem, remedy))
+    };
+    data.into_iter().map(to_finding).collect()
+}
+
+fn refused_paths(view: &BackupView) -> impl Iterator<Item = Finding> {
+    view.record.result.paths.iter().filter_map(|SavedPath { path, refusal, .. }| {
+        let problem = format!("its backups omit {path}: {}", refusal.as_ref()?);
+        let remedy = format!("mount another path, or add exclude={path} to the label {BACKUP}");
+        Some(Finding::warning(Check::Backup, problem, remedy))
+    })
 }
 
 fn missed(view: &BackupView, now: Timestamp) -> Option<Finding> {
@@ -199,6 +225,7 @@ fn unsafe_failover(view: &BackupView, managers: usize) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use types::backup::BackupRecord;
+    use types::container_spec::{Mount, MountKind};
 
     use super::*;
 
@@ -238,7 +265,25 @@ mod tests {
             crashes: 0,
             needs_managers: None,
         };
-        let [_, (_, in_stack)] = findings(&list, &[member], &[], now).try_into().unwrap();
+        let mut members = [member];
+        let [_, (_, in_stack)] = findings(&list, &members, &[], now).try_into().unwrap();
         assert!(unsaved.remedy.contains("--backup") && in_stack.remedy.contains("deploy.labels"));
+
+        let bind = Mount { kind: MountKind::Bind, source: "/srv".into(), ..Mount::default() };
+        std::sync::Arc::make_mut(&mut members[0].service.spec.task).container.mounts = vec![bind];
+        for (label, expected) in [
+            ("", Some("deploy.labels")),
+            ("every=1h", Some("paths=on")),
+            ("every=1h,paths=on", None),
+            ("every=1h,exclude=/srv", None),
+        ] {
+            members[0].service.spec.labels.insert(BACKUP.to_owned(), label.to_owned());
+            let found = findings(&BackupList::default(), &members, &[], now);
+            assert_eq!(found.len(), usize::from(expected.is_some()), "{label}");
+            for ((_, finding), remedy) in found.iter().zip(expected) {
+                assert_eq!(finding.problem, "/srv has no backup");
+                assert!(finding.remedy.contains(remedy), "{finding:?}");
+            }
+        }
     }
 }

@@ -6,6 +6,7 @@
 //! keeps the schedule by itself, and returns a [`BackupResult`].
 
 mod health;
+mod paths;
 mod repository;
 mod retention;
 mod settings;
@@ -15,9 +16,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub use health::{Health, RestoreTest, TEST_PERIOD, TestFailure, TestOrder, TestResult};
+pub use paths::{PathRefusal, SavedPath, bound_paths, overlap};
 pub use repository::{IMAGE_DEFAULT, Repository, SWARM_REPOSITORY};
 pub use retention::Retention;
-pub use settings::BackupSettings;
+pub use settings::{BackupSettings, PathOptions};
 pub use snapshot::{Line, Release, Snapshot, later_branch, newest, rank, rival};
 
 use crate::{Labels, NodeId, ServiceId, TaskId, Timestamp};
@@ -233,6 +235,8 @@ pub struct BackupResult {
     pub disk_bytes: u64,
     /// The size up to which their second copy fits on the disk; 0 without a limit.
     pub disk_bytes_max: u64,
+    /// The absolute paths, as the last attempt has found them at its beginning.
+    pub paths: Vec<SavedPath>,
 }
 
 /// The answer to a [`BackupOrder`], from which it has the first three fields.
@@ -274,6 +278,8 @@ pub struct BackupOrder {
     pub unreadable_at: Timestamp,
     /// The present deployment.
     pub release: Release,
+    /// The absolute paths that are saved with the volumes.
+    pub paths: BTreeSet<String>,
 }
 
 /// The part of a volume move whose data comes from a snapshot instead of from the source node.
@@ -293,6 +299,8 @@ pub struct Restore {
     pub repeats_migrations: bool,
     /// Their names, from the switch on.
     pub migrations: Vec<String>,
+    /// The absolute paths that the target replaces. With these, `volumes` can be empty.
+    pub paths: BTreeSet<String>,
 }
 
 impl Restore {
@@ -338,7 +346,7 @@ pub struct BackupList {
     /// Empty before `backup setup`, and [`HIDDEN_ADDRESS`] for a deployer.
     pub address: String,
     pub backups: Vec<BackupView>,
-    /// The names of the services that have local volumes, but no backup.
+    /// The names of the services with a local volume that no service saves.
     pub unsaved_services: Vec<String>,
     /// See [`Backups::is_drill`].
     pub is_drill: bool,

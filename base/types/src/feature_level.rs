@@ -27,8 +27,9 @@
 //! * The `builds` of a stack, and the `commit` of a deployment.
 //! * The `used_paths` and the `listed_addrs` of a node.
 //! * Backups: `lines`; `test`, `absence` and `failover` of a record; and `counter`, `is_final`,
-//!   `health` and the sizes of its result.
+//!   `health`, `paths` and the sizes of its result.
 
+use crate::backup::PathOptions;
 use crate::bandwidth::Bandwidth;
 use crate::blocked::BLOCKED_LABEL;
 use crate::cluster::REPLACE_AFTER_DEFAULT;
@@ -121,6 +122,10 @@ pub const RESTORE_ORIGIN_LEVEL: u32 = 13;
 
 /// The feature level that managers need for `copy=off`, and for the options of restic.
 pub const BACKUP_OPTIONS_LEVEL: u32 = 13;
+
+/// The feature level of nodes that save and restore absolute paths. Only the options `paths` and
+/// `exclude` raise the level of the cluster, because an earlier release would ignore their label.
+pub const BACKUP_PATHS_LEVEL: u32 = 15;
 
 /// The feature level that managers and nodes need in a swarm with a mesh.
 pub const MESH_LEVEL: u32 = 10;
@@ -238,6 +243,7 @@ pub fn required_level(spec: &ServiceSpec) -> u32 {
         (SHARED_NETWORK_LEVEL, spec.has_route_to_node()),
         (BACKUP_LEVEL, settings.backup.is_some()),
         (BACKUP_OPTIONS_LEVEL, settings.backup.is_some_and(|backup| backup.is_in_place)),
+        (BACKUP_PATHS_LEVEL, spec.path_options() != PathOptions::default()),
         (task_level(&spec.task), true),
     ])
 }

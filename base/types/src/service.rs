@@ -10,6 +10,7 @@ pub mod constraint;
 pub mod dependency;
 pub mod labels;
 pub mod one_off;
+mod paths;
 pub mod preference;
 pub mod rebalance;
 pub mod schedule;

@@ -189,6 +189,7 @@ fn order(state: &State, backups: &Backups, subject: Subject, node: NodeId) -> Op
         may_create: is_first && !has_repository,
         unreadable_at: backups.unreadable_at(subject),
         release: present_release(state, service),
+        paths: BTreeSet::new(),
     })
 }
 

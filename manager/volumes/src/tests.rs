@@ -194,6 +194,7 @@ fn task_waits_for_the_restore_of_a_copy_that_its_node_does_not_list() {
         origin: None,
         repeats_migrations: false,
         migrations: vec![],
+        paths: [].into(),
     };
     let moving =
         VolumeMove { restore: Some(of_other_service), ..move_to_second_node(MovePhase::Stopping) };

@@ -3,7 +3,7 @@
 use types::backup::{
     Absence, BackupOrder, BackupRecord, BackupResult, BackupSettings, BackupView, Backups,
     Failover, Health, Lease, Origin, Release, Repository, Restore, RestoreKind, RestoreTest,
-    RestoredVolume, SlotResult, Snapshot, Subject, TestFailure, TestOrder, TestResult,
+    RestoredVolume, SavedPath, SlotResult, Snapshot, Subject, TestFailure, TestOrder, TestResult,
 };
 
 use super::message::{enums, messages};
@@ -25,8 +25,9 @@ messages! {
     }
     default BackupResult = objects::BackupResult {
         snapshot, saved_at, generation, node, volumes, pause, error, served_requests, pruned_at,
-        counter, is_final, health, disk_bytes, disk_bytes_max,
+        counter, is_final, health, disk_bytes, disk_bytes_max, paths,
     }
+    required SavedPath = objects::SavedPath { path, bytes, refusal }
     omitted Health = objects::RepositoryHealth {
         revision, damage, is_salvaged, error, is_append_only, care_due_at, checked_at, suspected_at,
         is_suspect, repaired_at, incomplete_snapshots,
@@ -47,13 +48,14 @@ messages! {
     }
     required Restore = objects::Restore {
         subject, service_name, snapshot, volumes, kind, origin, repeats_migrations, migrations,
+        paths,
     }
     omitted Release = objects::BackupRelease { number, created_at }
     required Origin = objects::RestoreOrigin { service, volumes }
     default RestoredVolume = objects::RestoredVolume { name, labels }
     required BackupOrder = dispatcher::BackupOrder {
         task, record, settings, command, volumes, generation, repository, set_up_at, may_prune,
-        may_create, unreadable_at, release,
+        may_create, unreadable_at, release, paths,
     }
     required BackupSettings = dispatcher::BackupSettings { every, keep, pause, failover, is_in_place }
     default BackupView = control::BackupView {
@@ -61,6 +63,6 @@ messages! {
     }
     default Snapshot = backups::Snapshot {
         id, time, slot, line, generation, counter, swarm, volumes, size_bytes, disk_bytes,
-        is_incomplete, is_foreign, release,
+        is_incomplete, is_foreign, release, paths,
     }
 }

@@ -29,7 +29,7 @@ pub struct ListSnapshotsResponse {
     pub is_ranked: bool,
 }
 /// It mirrors the type in `base/types/src/backup/snapshot.rs`, which describes its fields.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Snapshot {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
@@ -57,6 +57,8 @@ pub struct Snapshot {
     pub is_foreign: bool,
     #[prost(message, optional, tag = "13")]
     pub release: ::core::option::Option<super::super::objects::v1::BackupRelease>,
+    #[prost(message, repeated, tag = "14")]
+    pub paths: ::prost::alloc::vec::Vec<super::super::objects::v1::SavedPath>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FetchSwarmRequest {
@@ -68,7 +70,7 @@ pub struct FetchSwarmRequest {
     #[prost(bool, tag = "3")]
     pub with_images: bool,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FetchSwarmResponse {
     #[prost(bytes = "vec", tag = "1")]
     pub chunk: ::prost::alloc::vec::Vec<u8>,
@@ -86,7 +88,7 @@ pub struct ReportRequest {
     #[prost(message, repeated, tag = "3")]
     pub tests: ::prost::alloc::vec::Vec<RestoreTestResult>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SlotResult {
     #[prost(string, tag = "1")]
     pub task: ::prost::alloc::string::String,

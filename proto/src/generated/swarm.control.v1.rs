@@ -439,7 +439,7 @@ pub struct ListBackupsResponse {
     pub address: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "2")]
     pub backups: ::prost::alloc::vec::Vec<BackupView>,
-    /// The names of the services that have local volumes, but no backup.
+    /// The names of the services with a local volume that no service saves.
     #[prost(string, repeated, tag = "3")]
     pub unsaved_services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The swarm was restored for a drill, and makes no backups.
@@ -447,7 +447,7 @@ pub struct ListBackupsResponse {
     pub is_drill: bool,
 }
 /// It mirrors the type in `base/types/src/backup.rs`, which describes its fields.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BackupView {
     #[prost(message, optional, tag = "1")]
     pub record: ::core::option::Option<super::super::objects::v1::BackupRecord>,
@@ -504,6 +504,12 @@ pub struct RestoreServiceRequest {
     /// Run the migrations again that the present program has needed since the snapshot.
     #[prost(bool, tag = "8")]
     pub repeats_migrations: bool,
+    /// The absolute paths that are restored too. Without them, all paths stay as they are.
+    #[prost(string, repeated, tag = "9")]
+    pub paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Start nothing, and return `paths`, `node` and `other_services`. Earlier releases ignore this.
+    #[prost(bool, tag = "10")]
+    pub is_preview: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoreServiceResponse {
@@ -518,6 +524,12 @@ pub struct RestoreServiceResponse {
     pub other_services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "4")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Those of the requested paths that no other restore has brought back.
+    #[prost(string, repeated, tag = "5")]
+    pub paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The hostname of the target.
+    #[prost(string, tag = "6")]
+    pub node: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListNeededVolumesRequest {

@@ -759,7 +759,7 @@ pub struct OwnerList {
     >,
 }
 /// This message and the next one mirror `base/types/src/backup.rs`, which describes their fields.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BackupOrder {
     #[prost(string, tag = "1")]
     pub task: ::prost::alloc::string::String,
@@ -785,6 +785,8 @@ pub struct BackupOrder {
     pub unreadable_at: u64,
     #[prost(message, optional, tag = "12")]
     pub release: ::core::option::Option<super::super::objects::v1::BackupRelease>,
+    #[prost(string, repeated, tag = "13")]
+    pub paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoreTestOrder {

@@ -2219,7 +2219,7 @@ pub struct BackupSubject {
     #[prost(uint64, tag = "2")]
     pub slot: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BackupRecord {
     #[prost(message, optional, tag = "1")]
     pub subject: ::core::option::Option<BackupSubject>,
@@ -2244,7 +2244,7 @@ pub struct BackupRecord {
     #[prost(message, optional, tag = "11")]
     pub failover: ::core::option::Option<BackupFailover>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BackupResult {
     #[prost(string, tag = "1")]
     pub snapshot: ::prost::alloc::string::String,
@@ -2274,6 +2274,17 @@ pub struct BackupResult {
     pub disk_bytes: u64,
     #[prost(uint64, tag = "14")]
     pub disk_bytes_max: u64,
+    #[prost(message, repeated, tag = "15")]
+    pub paths: ::prost::alloc::vec::Vec<SavedPath>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SavedPath {
+    #[prost(string, tag = "1")]
+    pub path: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    #[prost(string, optional, tag = "3")]
+    pub refusal: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RepositoryHealth {
@@ -2394,6 +2405,8 @@ pub struct Restore {
     pub repeats_migrations: bool,
     #[prost(string, repeated, tag = "8")]
     pub migrations: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "9")]
+    pub paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// It mirrors the type in `base/types/src/backup/snapshot.rs`, which describes its fields.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -203,6 +203,7 @@ fn restore() -> Restore {
         origin: Some(types::backup::Origin { service: "old".into(), volumes: labels() }),
         repeats_migrations: true,
         migrations: vec!["shop_migrate".into()],
+        paths: ["/srv".into()].into(),
     }
 }
 
@@ -222,6 +223,11 @@ fn backups() -> Backups {
         health: Health { revision: 1, damage: Some("pack".into()), ..Health::default() },
         disk_bytes: 7,
         disk_bytes_max: 8,
+        paths: vec![types::backup::SavedPath {
+            path: "/srv".into(),
+            bytes: 9,
+            refusal: Some("it is gone".into()),
+        }],
     };
     let record = BackupRecord {
         subject: subject(),

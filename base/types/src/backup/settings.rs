@@ -1,6 +1,9 @@
 //! The options in the label `swarm.backup`, such as `every=1h,keep=7d`.
 
+use std::path::Path;
 use std::time::Duration;
+
+use crate::container_spec::clean_path;
 
 const EVERY_MIN: Duration = Duration::from_mins(1);
 const FAILOVER_MIN: Duration = Duration::from_mins(2);
@@ -35,10 +38,8 @@ impl BackupSettings {
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut settings = Self::HOURLY;
         let mut seen = vec![];
-        for option in text.split(',').map(str::trim).filter(|option| !option.is_empty()) {
-            let (key, value) = option.split_once('=').unwrap_or((option, ""));
-            let key = key.trim().to_ascii_lowercase();
-            let value = value.trim();
+        PathOptions::parse(text)?;
+        for (key, value) in options(text) {
             let within = |min, max| {
                 parse_within(value, min, max).map_err(|problem| format!("{key}: {problem}"))
             };
@@ -52,9 +53,11 @@ impl BackupSettings {
                 "copy" => return Err(format!("copy: {value:?} is invalid: it can only be off")),
                 "failover" if is_off => settings.failover = Duration::ZERO,
                 "failover" => settings.failover = within(FAILOVER_MIN, DURATION_MAX)?,
+                "paths" => {}
+                "exclude" => continue,
                 _ => {
                     return Err(format!(
-                        "unknown option {key:?}: valid are every, keep, pause, copy and failover"
+                        "unknown option {key:?}: valid are every, keep, pause, copy, failover, paths and exclude"
                     ));
                 }
             }
@@ -77,6 +80,52 @@ impl BackupSettings {
     pub fn needs_copy(&self) -> bool {
         !self.is_in_place && !self.pause.is_zero()
     }
+}
+
+/// The options `paths` and `exclude` of the label `swarm.backup`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PathOptions {
+    /// Whether the paths count that the schedule has not had from its beginning.
+    pub takes_all: bool,
+    /// `paths=off` excludes `/`.
+    pub excluded: Vec<String>,
+}
+
+impl PathOptions {
+    /// Ignores all other options.
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        let mut parsed = Self::default();
+        for (key, value) in options(text) {
+            match (key.as_str(), value.to_ascii_lowercase().as_str()) {
+                ("paths", "on") => parsed.takes_all = true,
+                ("paths", "off") => parsed.excluded.push("/".to_owned()),
+                ("paths", _) => {
+                    return Err(format!("paths: {value:?} is invalid: it must be on or off"));
+                }
+                ("exclude", _) if value.starts_with('/') => parsed.excluded.push(clean_path(value)),
+                ("exclude", _) => {
+                    return Err(format!(
+                        "exclude: {value:?} is invalid: it must be an absolute path of the machine"
+                    ));
+                }
+                _ => {}
+            }
+        }
+        Ok(parsed)
+    }
+
+    #[must_use]
+    pub fn excludes(&self, path: &str) -> bool {
+        self.excluded.iter().any(|excluded| Path::new(path).starts_with(excluded))
+    }
+}
+
+/// The keys in lowercase, with their values.
+fn options(text: &str) -> impl Iterator<Item = (String, &str)> {
+    text.split(',').map(str::trim).filter(|option| !option.is_empty()).map(|option| {
+        let (key, value) = option.split_once('=').unwrap_or((option, ""));
+        (key.trim().to_ascii_lowercase(), value.trim())
+    })
 }
 
 /// Also accepts whole days, such as `30d`.
@@ -113,6 +162,8 @@ mod tests {
             ("every=1h,pause=0", "pause: it must be at least"),
             ("every=1h,copy=off", "add the longest pause"),
             ("every=1h,copy=no", "can only be off"),
+            ("every=1h,paths=all", "must be on or off"),
+            ("every=1h,exclude=./movies", "must be an absolute path"),
             ("1h", "unknown option"),
         ] {
             let error = BackupSettings::parse(text).unwrap_err();

@@ -10,6 +10,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use super::SavedPath;
 use crate::Timestamp;
 
 /// restic shows this many characters of an ID.
@@ -43,6 +44,8 @@ pub struct Snapshot {
     pub is_foreign: bool,
     /// The deployment that was the present one when the volumes were copied.
     pub release: Release,
+    /// The absolute paths, sorted. `disk_bytes` includes them.
+    pub paths: Vec<SavedPath>,
 }
 
 /// A deployment of the stack of a service, or of the service itself if it is in no stack. The

@@ -10,7 +10,6 @@ use crate::autoscale::Autoscale;
 use crate::backup::BackupSettings;
 use crate::bandwidth::{RECEIVE_LABEL, SEND_LABEL};
 use crate::blocked::BLOCKED_LABEL;
-use crate::container_spec::MountKind;
 use crate::network::PublishMode;
 use crate::route::{self, Route};
 use crate::trial::{self, Match, Step};
@@ -27,6 +26,8 @@ pub const REBALANCE: &str = "swarm.rebalance";
 pub const BACKUP: &str = "swarm.backup";
 /// A shell command that runs in the task before each backup. Every value is valid.
 pub const BACKUP_COMMAND: &str = "swarm.backup-command";
+/// The absolute paths that a service had when its schedule began. Only the managers set it.
+pub const BACKUP_PATHS: &str = "swarm.backup-paths";
 
 const LISTEN_TIMEOUT_DEFAULT: Duration = Duration::from_mins(5);
 
@@ -51,7 +52,7 @@ pub const ALL: [&str; 9] = [
 pub const OF_CONTAINERS: [&str; 3] = [RECEIVE_LABEL, SEND_LABEL, BLOCKED_LABEL];
 
 /// The words after `swarm.` in the labels that the swarm itself sets.
-const GENERATED: [&str; 4] = ["compose", "confined", "files", "run"];
+const GENERATED: [&str; 5] = ["backup-paths", "compose", "confined", "files", "run"];
 
 /// The advice for a label that starts with `swarm.` and means nothing, with the nearest key.
 #[must_use]
@@ -130,20 +131,19 @@ impl ServiceSpec {
         self.setting(BACKUP, BackupSettings::parse)
     }
 
-    /// Gives the target of a rollback the backups of the `present` spec, if it has volumes but no
-    /// backups of its own.
+    /// Gives the target of a rollback the backups of the `present` spec, if it has data but no
+    /// backups of its own. In any case, a schedule keeps its noted paths.
     pub fn keep_backup_of(&mut self, present: &Self) {
-        let has_volume = self.task.container.mounts.iter().any(|mount| {
-            mount.kind == MountKind::Volume
-                && !mount.source.is_empty()
-                && mount.volume.driver_config.is_directory()
-        });
-        if has_volume && self.backup().is_none() && present.backup().is_some() {
+        if present.backup().is_none() {
+            return;
+        }
+        if self.has_data_to_save() && self.backup().is_none() {
             for key in [BACKUP, BACKUP_COMMAND] {
                 self.labels
                     .extend(present.labels.get(key).map(|value| (key.to_owned(), value.clone())));
             }
         }
+        self.keep_backup_paths_of(present);
     }
 
     /// The steps of the service's trials; empty if its updates have no trial.

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use crate::backup::{Repository, Restore};
+use crate::backup::{Repository, Restore, RestoreKind};
 use crate::{NodeId, TaskId, Timestamp};
 
 /// Volumes that move together, because tasks need them on the same node.
@@ -56,6 +56,12 @@ impl VolumeMove {
     #[must_use]
     pub fn holder(&self) -> NodeId {
         if self.phase == MovePhase::Switched { self.to } else { self.from }
+    }
+
+    /// The absolute paths that a restore replaces on the target.
+    pub fn replaced_paths(&self) -> impl Iterator<Item = &String> {
+        let replacing = self.restore.iter().filter(|restore| restore.kind != RestoreKind::Copy);
+        replacing.flat_map(|restore| &restore.paths)
     }
 
     /// Whether a task must stop, because its volumes leave its node.

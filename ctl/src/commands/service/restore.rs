@@ -106,6 +106,7 @@ impl Restore {
                 is_switched_off: false,
                 origin: None,
                 repeats_migrations: !self.copy && !self.no_migrations,
+                ..RestoreServiceRequest::default()
             };
             let changes = Box::pin(self.choose_snapshot(&connection, &mut request)).await?;
             match self.restore(&connection, request, &mut switched_off).await {

@@ -116,6 +116,7 @@ pub fn plan_restore(
             origin,
             repeats_migrations,
             migrations: vec![],
+            paths: BTreeSet::new(),
         }),
     })
 }

@@ -152,6 +152,7 @@ impl Entry {
             disk_bytes: self.number("disk").unwrap_or(0),
             is_incomplete: self.is_repaired(),
             is_foreign: false,
+            paths: vec![],
             release: Release {
                 number: self.number("deployment").unwrap_or(0),
                 created_at: Timestamp(self.number("deployed").unwrap_or(0)),

@@ -52,6 +52,8 @@ pub enum Step {
     InitDied,
     /// The shim exited before its container.
     ShimDied,
+    /// The container whose network it has joined has exited.
+    NetworkOwnerDied,
 }
 
 impl Step {
@@ -87,6 +89,7 @@ impl Step {
             Self::Signal => "signal",
             Self::InitDied => "start container process",
             Self::ShimDied => "keep shim alive",
+            Self::NetworkOwnerDied => "keep network",
         }
     }
 }
@@ -131,7 +134,7 @@ impl RuntimeError {
         match (self.step, self.errno) {
             (Step::Exec, Some(libc::ENOENT | libc::ENOTDIR)) => 127,
             (Step::Exec, _) => 126,
-            (Step::ShimDied, _) => 137,
+            (Step::ShimDied | Step::NetworkOwnerDied, _) => 137,
             _ => 125,
         }
     }

@@ -17,6 +17,7 @@ pub use types::container_spec::{DeviceKind, Relabel, SelinuxContext};
 use types::container_spec::{MASKED_PATHS, READONLY_PATHS};
 use types::seccomp::SeccompProfile;
 
+use crate::state::Process;
 use crate::volume::VolumeMount;
 
 pub use device::{DeviceNode, DeviceRule, IoKind, IoLimit};
@@ -89,6 +90,8 @@ pub struct RuntimeSpec {
     pub sysctls: BTreeMap<String, String>,
     /// Network namespace.
     pub network: Namespace,
+    /// The init process of the container whose network it joins, if it must not outlast that.
+    pub network_owner: Option<Process>,
     /// PID namespace. If it is shared, its other processes are visible and can be signaled.
     pub pid: Namespace,
     /// IPC namespace: System V IPC, message queues and `/dev/shm`.
@@ -162,6 +165,7 @@ impl Default for RuntimeSpec {
             oom_score_adj: 0,
             sysctls: BTreeMap::new(),
             network: Namespace::Own,
+            network_owner: None,
             pid: Namespace::Own,
             ipc: Namespace::Own,
             shares_hostname: false,

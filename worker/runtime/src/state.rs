@@ -15,8 +15,10 @@
 //! | `etc/`        | shim                   | generated files of `/etc`                         |
 
 use std::io::Read;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
+use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
@@ -140,6 +142,13 @@ impl Process {
     /// Whether it still exists, possibly as a zombie.
     pub fn exists(&self) -> bool {
         Self::of_pid(self.pid).is_ok_and(|now| now == *self)
+    }
+
+    /// Opens a pidfd, if it still exists. Its PID may have been reused, so the start time is
+    /// compared after the descriptor was opened.
+    pub(crate) fn open(&self) -> Option<OwnedFd> {
+        let descriptor = pidfd_open(Pid::from_raw(self.pid)?, PidfdFlags::empty()).ok()?;
+        self.exists().then_some(descriptor)
     }
 }
 

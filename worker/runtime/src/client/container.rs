@@ -80,10 +80,14 @@ impl Container {
         Ok(cgroup.map_or_else(Vec::new, |cgroup| cgroup.all_pids()))
     }
 
+    /// Its first process, which may have exited. Blocks.
+    pub fn init_process(&self) -> Result<state::Process, Error> {
+        Ok(self.read_state()?.ok_or_else(|| self.ended())?.init)
+    }
+
     /// The network of the running container.
     pub fn network(&self) -> Result<ContainerNetwork, Error> {
-        let init = self.read_state()?.ok_or_else(|| self.ended())?.init;
-        let network = ContainerNetwork::of(init).map_err(|error| self.io_error(error))?;
+        let network = ContainerNetwork::of(self.init_process()?).map_err(|error| self.io_error(error))?;
         network.ok_or_else(|| self.ended())
     }
 

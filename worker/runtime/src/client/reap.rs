@@ -6,7 +6,7 @@ use std::path::Path;
 
 use files::failed_to;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use rustix::process::{Signal, pidfd_send_signal};
 
 use super::Error;
 use super::shared::Shared;
@@ -71,7 +71,7 @@ pub(super) fn is_shim_running(dir: &Path) -> bool {
 /// Sends a signal to the init process of a container without its shim, if that process is found.
 pub(super) fn signal_init(dir: &Path, signal: i32) {
     if let Ok(Some(state)) = state::read::<ContainerProcesses>(dir, STATE_FILE)
-        && let Some(init) = open_pidfd(state.init)
+        && let Some(init) = state.init.open()
     {
         // rustix has no safe way to name a real-time signal. The process may exit in between.
         let _ = pidfd_send_signal(&init, Signal::from_named_raw(signal).unwrap_or(Signal::TERM));
@@ -111,20 +111,12 @@ fn remove_leftovers(shared: &Shared, id: &str, dir: &Path) -> Result<(), Runtime
 
 /// Opens a pidfd of the shim, if it exists and the state file is readable.
 fn open_shim(dir: &Path) -> Option<OwnedFd> {
-    open_pidfd(state::read::<ContainerProcesses>(dir, STATE_FILE).ok()??.shim)
-}
-
-/// Opens a pidfd of a recorded process, if it still exists. Its PID may have been reused, so
-/// `exists` compares the start time after the descriptor was opened.
-fn open_pidfd(process: Process) -> Option<OwnedFd> {
-    let pid = Pid::from_raw(process.pid)?;
-    let descriptor = pidfd_open(pid, PidfdFlags::empty()).ok()?;
-    process.exists().then_some(descriptor)
+    state::read::<ContainerProcesses>(dir, STATE_FILE).ok()??.shim.open()
 }
 
 /// Kills a process and waits for its exit.
 fn kill(process: Process) {
-    if let Some(descriptor) = open_pidfd(process) {
+    if let Some(descriptor) = process.open() {
         // The process may exit in between. An unkillable process is reported by its cgroup.
         let _ = pidfd_send_signal(&descriptor, Signal::KILL);
         wait_for_exit(&descriptor);

@@ -67,6 +67,8 @@ struct Supervisor {
     hold: HoldWatch,
     /// The time since the boot at which the container is killed, see [`Request::Lease`].
     lease_end_ms: Option<u64>,
+    /// A pidfd of the spec's `network_owner`, which becomes readable when that exits.
+    network_owner: Option<OwnedFd>,
 }
 
 /// Supervises a created container. Returns after it has exited and only its directory is left.
@@ -76,6 +78,8 @@ pub(super) fn supervise(launched: Launched, config: ShimConfig) -> Result<()> {
     let log = OutputLog::open(PathBuf::from(LOG_DIR), &config.spec.log, pid)
         .during(Step::Shim, "logs")?;
     let output = |pipe, stream| Output::new(pipe, stream).during(Step::Stdio, "pipes");
+    let network_owner = config.spec.network_owner.and_then(|owner| owner.open());
+    let is_orphaned = config.spec.network_owner.is_some() && network_owner.is_none();
     let mut supervisor = Supervisor {
         config,
         pid,
@@ -97,7 +101,11 @@ pub(super) fn supervise(launched: Launched, config: ShimConfig) -> Result<()> {
         release_at_ms: None,
         hold: HoldWatch::default(),
         lease_end_ms: None,
+        network_owner,
     };
+    if is_orphaned {
+        supervisor.end_without_network();
+    }
     loop {
         if let Some(status) = supervisor.run_once()? {
             return supervisor.finish(status);
@@ -109,6 +117,9 @@ impl Supervisor {
     /// Waits for an event and handles it. Returns the status of the init process if it has exited.
     fn run_once(&mut self) -> Result<Option<WaitStatus>> {
         self.wait_for_events()?;
+        if self.network_owner.take_if(|owner| syscall::is_readable(owner)).is_some() {
+            self.end_without_network();
+        }
         let now_ms = syscall::monotonic_ms();
         if is_due(self.kill_at_ms, now_ms) {
             self.kill_at_ms = None;
@@ -144,11 +155,20 @@ impl Supervisor {
     fn enforce_lease(&mut self) {
         if self.lease_end_ms.take_if(|end_ms| *end_ms <= syscall::boot_time_ms()).is_some() {
             let reason = "no manager has renewed its lease, so another node may take over";
-            self.exec_error = Some(RuntimeError::refuse(Step::Exec, "the program", reason));
-            // The container may have ended. A paused one only dies when it is thawed.
-            let _ = syscall::kill(self.pid, libc::SIGKILL);
-            let _ = self.cgroup.set_freezer_state(FreezerState::Thawed);
+            self.abort(RuntimeError::refuse(Step::Exec, "the program", reason));
         }
+    }
+
+    /// Without its owner, the namespace may have lost a tunnel, so there is no grace period.
+    fn end_without_network(&mut self) {
+        self.abort(RuntimeError::refuse(Step::NetworkOwnerDied, "namespace", "its owner has exited"));
+    }
+
+    fn abort(&mut self, error: RuntimeError) {
+        self.exec_error = Some(error);
+        // The container may have ended. A paused one only dies when it is thawed.
+        let _ = syscall::kill(self.pid, libc::SIGKILL);
+        let _ = self.cgroup.set_freezer_state(FreezerState::Thawed);
     }
 
     fn copy_output(&mut self, now_ms: u64) {
@@ -170,6 +190,7 @@ impl Supervisor {
         }
         readable.extend(self.execs.descriptors());
         readable.extend(self.init_channel.iter().map(|channel| channel.as_fd()));
+        readable.extend(self.network_owner.iter().map(|owner| owner.as_fd()));
         readable.extend(self.clients.sockets());
         let mut watched: Vec<_> =
             readable.into_iter().map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)).collect();

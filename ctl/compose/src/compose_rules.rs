@@ -16,6 +16,7 @@ use crate::{aliases, paths};
 pub(crate) fn adapt_project(context: &Context, project: &mut Project) {
     aliases::add_compose_names(context, project);
     apply_default_addresses(project);
+    crate::sidecars::adapt_project(project);
     let indexes = project.service_indexes();
     // In this order, a service has inherited its mounts before it passes them on.
     let order: Vec<_> = project.start_order().iter().map(|next| indexes[&next.name]).collect();

@@ -49,6 +49,7 @@ mod references;
 mod scalar;
 mod service;
 mod service_rules;
+mod sidecars;
 mod source;
 mod stack;
 mod unsupported;

@@ -62,7 +62,8 @@ pub(crate) fn read(fields: &mut Fields, restart: RestartPolicy) -> Local {
         exposed.iter().filter_map(|item| item.parse(syntax::port::exposed)).flatten().collect();
     let (network_mode, network_of) = namespace_mode(fields, "network_mode");
     if !fields.item.context.is_local() {
-        return of_stack(network_mode);
+        let network_of = network_of.filter(|_| fields.item.context.follows_compose());
+        return of_stack(network_mode, network_of);
     }
     let (pid_mode, pid_of) = namespace_mode::<PidMode>(fields, "pid");
     let (ipc_mode, ipc_of) = namespace_mode(fields, "ipc");
@@ -116,11 +117,13 @@ pub(crate) fn read(fields: &mut Fields, restart: RestartPolicy) -> Local {
     }
 }
 
-/// A stack supports none of the local settings, except for three network modes. With any other
-/// mode, the service is on its `networks`. The module `unsupported` reports the other keys.
-fn of_stack(network_mode: NetworkMode) -> Local {
-    let mut local = Local::default();
-    if matches!(network_mode, NetworkMode::Host | NetworkMode::Bridge | NetworkMode::None) {
+/// A stack supports none of the local settings, except for three network modes and a sidecar. With
+/// any other mode, the service is on its `networks`. The module `unsupported` reports the other keys.
+fn of_stack(network_mode: NetworkMode, network_of: Option<String>) -> Local {
+    let mut local = Local { network_of, ..Local::default() };
+    if local.network_of.is_some() {
+        local.spec.network_mode = NetworkMode::None;
+    } else if matches!(network_mode, NetworkMode::Host | NetworkMode::Bridge | NetworkMode::None) {
         local.spec.network_mode = network_mode;
     }
     local

@@ -34,6 +34,7 @@ pub(crate) fn adapt(fields: &mut Fields, service: &mut Service) {
     if task.resources.limits.memory_bytes == 0 {
         task.resources.swap_bytes = None;
     }
+    crate::sidecars::adapt_service(fields, service);
     if let Some(item) = fields.get_if_enabled("ports") {
         let ports = std::mem::take(&mut service.spec.endpoint.ports);
         if matches!(service.local.spec.network_mode, NetworkMode::Host | NetworkMode::None) {

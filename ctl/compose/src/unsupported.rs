@@ -115,14 +115,20 @@ pub(crate) fn report(fields: &mut Fields) {
             fields.reject_unless(key, defaults, advice);
         }
     }
+    let has_sidecar = is_stack && crate::sidecars::is_requested(fields);
     if fields.item.context.is_compose_stack() {
+        if !has_sidecar {
+            let advice = format!("use host, bridge, none or service:SERVICE, or {ON_ONE_NODE}");
+            fields.reject_unless("network_mode", &STACK_NETWORK_MODES, &advice);
+        }
         let advice = format!("tasks cannot share a namespace: remove it, or {ON_ONE_NODE}");
-        fields.reject_unless("network_mode", &STACK_NETWORK_MODES, &advice);
         fields.reject_unless("pid", &["host", "private"], &advice);
         fields.reject_unless("ipc", &["host", "none", "private", "shareable"], &advice);
     } else if is_stack {
         let advice = "tasks use host, bridge or none, or their own network namespace: to reach \
                       another service, connect both services to a network";
+        let bypass = format!("its traffic bypasses the other service, even a VPN: use {DEPLOY}");
+        let advice = if has_sidecar { bypass.as_str() } else { advice };
         fields.warn_unless("network_mode", &STACK_NETWORK_MODES, advice);
         warn_of_applied(fields);
         let policy = fields.get("pull_policy");

@@ -2,6 +2,7 @@
 
 mod connect;
 pub(crate) mod fixed;
+pub(crate) mod sidecar;
 mod target;
 mod verify;
 mod view;

@@ -26,6 +26,7 @@ mod returns;
 mod rollback;
 mod scheduler;
 mod sets;
+mod sidecars;
 mod sources;
 mod spread;
 mod stops;

@@ -18,6 +18,7 @@ use crate::order::Orders;
 use crate::queue::{Batch, BatchKey};
 use crate::returns::returns_to_full_node;
 use crate::sets::Occupancy;
+use crate::sidecars::{self, Tie};
 use crate::spread::{SelectionInputs, Spread};
 use crate::waiting;
 
@@ -116,7 +117,8 @@ impl<'a> Pass<'a> {
     pub(crate) fn decide(&mut self, key: BatchKey, batch: &'a Batch) -> Retry {
         let Some(oldest) = batch.tasks().next() else { return Retry::AfterChange };
         let requirements = Requirements::new(oldest.service_id, &oldest.spec, &oldest.host_ports)
-            .with_trusted_keys(trusted_keys(self.state), &oldest.spec);
+            .with_trusted_keys(trusted_keys(self.state), &oldest.spec)
+            .with_attachments(oldest);
         let count_before = self.assignments.len();
         // A task of another service or slot may still have to release a volume.
         let wait_reason = if let Some(obstacle) = self.volumes.leaving_user(oldest) {
@@ -124,7 +126,14 @@ impl<'a> Pass<'a> {
         } else if let Some(node) = key.node {
             self.confirm_preassigned(oldest, node, &requirements)
         } else {
-            self.place(batch, oldest, requirements)
+            let placement = self.volumes.placement(oldest);
+            let placement = placement.as_ref();
+            match sidecars::tie(self.state, &self.volumes, oldest, placement) {
+                Tie::Free => self.place(batch, oldest, requirements, placement, None),
+                Tie::To(nodes) => self.place(batch, oldest, requirements, placement, Some(&nodes)),
+                Tie::Soon => return Retry::AfterChange,
+                Tie::Blocked(reason) => Some(reason),
+            }
         };
         let placed_count = self.assignments.len() - count_before;
         let Some(reason) = wait_reason else { return Retry::InNextPlan };
@@ -181,14 +190,16 @@ impl<'a> Pass<'a> {
     }
 
     /// Assigns tasks to the nodes that their volumes and groups allow, or returns why they wait.
+    /// `tied` narrows the `placement` of their data to the nodes of a sidecar or its guests.
     fn place(
         &mut self,
         batch: &'a Batch,
         oldest: &Task,
         requirements: Requirements<'_>,
+        placement: Option<&Placement>,
+        tied: Option<&BTreeSet<NodeId>>,
     ) -> Option<String> {
-        let placement = self.volumes.placement(oldest);
-        let nodes = placement.as_ref().map(|placement| &placement.nodes);
+        let nodes = tied.or(placement.map(|placement| &placement.nodes));
         let own = requirements.within(nodes);
         let preferred = match self.nodes_of_groups(oldest, &own) {
             Ok(preferred) => preferred.or_else(|| self.vacant_nodes(oldest, &own)),
@@ -215,7 +226,10 @@ impl<'a> Pass<'a> {
         if has_unplaced_task && self.return_to_full_nodes(batch, placed_count, own) {
             return None;
         }
-        has_unplaced_task.then(|| self.explain(oldest, placement.as_ref(), &own))
+        has_unplaced_task.then(|| match tied.filter(|_| placement.is_none()) {
+            Some(nodes) => sidecars::explain(self.state, self.loads, nodes, &own),
+            None => self.explain(oldest, placement, &own),
+        })
     }
 
     /// Assigns the tasks that found no other node to the full nodes on which they have run. Returns

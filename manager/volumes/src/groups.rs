@@ -4,13 +4,14 @@
 //! form a group. Groups follow from the specs, because a node only reports a volume after the first
 //! task has created it, when the other tasks already have their nodes.
 //!
-//! Under Compose's rules, a shared bind mount and `docker.sock` also form a group, and replicas that
-//! share files belong to it.
+//! Under Compose's rules, a shared bind mount, `docker.sock` and a shared network namespace also
+//! form a group, and replicas that share files belong to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use types::container_spec::Mount;
+use types::one_off::owning_stack;
 use types::service::ServiceMode;
 use types::stack::STACK_LABEL;
 use types::{NodeId, Service, ServiceSpec, Task};
@@ -53,6 +54,9 @@ pub fn runs_on_one_node(spec: &ServiceSpec) -> bool {
     let task = &spec.task;
     if is_single(spec) || !task.rules().keeps_sharers_together() || spec.mode.is_global() {
         return is_single(spec);
+    }
+    if task.sidecar().is_some() || task.is_sidecar() {
+        return true;
     }
     let spreads = task.placement.max_replicas > 0 || !task.placement.preferences.is_empty();
     let local = lasting_volumes(task).filter(|mount| mount.volume.driver_config.is_local());
@@ -111,6 +115,7 @@ impl<'s> Volumes<'s> {
         let mut visited_stacks = BTreeSet::new();
         while let Some(member) = unvisited.pop() {
             let mut found = self.bind_sharers(member);
+            found.extend(self.network_sharers(member));
             if self.needs_socket_node(member)
                 && visited_stacks.insert(member.spec.labels.get(STACK_LABEL))
             {
@@ -156,6 +161,29 @@ impl<'s> Volumes<'s> {
                 && runs_on_one_node(&other.spec)
         });
         sharers.collect()
+    }
+
+    /// The service `name`, unless it is outside of the stack of `guest`, which wants its network.
+    #[must_use]
+    pub fn sidecar(&self, guest: &Service, name: &str) -> Option<&'s Service> {
+        let sidecar = self.state.service_by_name(name)?;
+        (owning_stack(&sidecar.spec.labels) == owning_stack(&guest.spec.labels)).then_some(&**sidecar)
+    }
+
+    /// The services that run in the network namespace of `sidecar`, without one-off jobs.
+    pub fn guests(&self, sidecar: &'s Service) -> impl Iterator<Item = &'s Service> {
+        let siblings = self.compose_services_beside(sidecar);
+        siblings.filter(move |other| other.spec.task.sidecar() == Some(&*sidecar.spec.name))
+    }
+
+    /// A one-off job follows its sidecar, but has no say about the node.
+    fn network_sharers(&self, service: &'s Service) -> Vec<&'s Service> {
+        let task = &service.spec.task;
+        match task.sidecar() {
+            Some(name) if !task.is_one_off() => Vec::from_iter(self.sidecar(service, name)),
+            None if task.is_sidecar() => self.guests(service).collect(),
+            Some(_) | None => vec![],
+        }
     }
 
     /// The members of a service's group that move with it under Compose's rules, including itself.

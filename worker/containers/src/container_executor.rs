@@ -107,6 +107,7 @@ impl ContainerExecutor {
             volume_changes: Mutex::new(volumes.watch()),
             volumes,
             volume_tasks: VolumeTasks::default(),
+            sidecars: crate::sidecars::Sidecars::default(),
             attended: Attended::default(),
             health: HealthLogs::default(),
             networks,

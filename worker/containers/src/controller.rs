@@ -23,6 +23,7 @@ use std::time::Duration;
 use background::blocking;
 use executor::{Controller, Error, Exit, LogStream};
 use futures::{StreamExt as _, stream};
+use network_services::is_tunnel;
 use parking_lot::Mutex;
 use runtime::control::Phase;
 use runtime::{Container, ExitStatus};
@@ -45,6 +46,7 @@ use crate::readiness::{Ports, Sockets};
 use crate::records::Record;
 use crate::resources::{Resource, pull_images};
 use crate::shared::Shared;
+use crate::sidecars::stopped_error;
 
 /// Delay between attempts to attach a running container to another network.
 const ATTACH_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -127,6 +129,7 @@ impl ContainerController {
         });
         // Lets a later task with the same volumes wait until this one has stopped.
         inner.shared.volume_tasks.add(&inner.task);
+        inner.shared.sidecars.add(&inner.task());
         Self { inner }
     }
 }
@@ -136,6 +139,9 @@ impl Controller for ContainerController {
     async fn update(&self, task: Arc<Task>) -> Result<(), Error> {
         // Only the stop grace period and the networks of an existing container can change; `wait`
         // applies the networks.
+        if !task.is_runnable() {
+            self.inner.shared.sidecars.close(task.id);
+        }
         self.inner.task.send_replace(task);
         Ok(())
     }
@@ -145,6 +151,7 @@ impl Controller for ContainerController {
             let task = self.inner.task();
             Span::child("pull image").run(pull_images(&self.inner.shared, &task)).await?;
             self.inner.shared.wait_for_addresses(self.inner.task.subscribe()).await;
+            self.inner.shared.sidecars.wait_until_open(&task).await?;
         }
         let creating = tokio::time::timeout(CREATION_REPORTED_AFTER, self.inner.create());
         creating.await.unwrap_or_else(|_| {
@@ -181,6 +188,10 @@ impl Controller for ContainerController {
         if self.inner.local.is_some() || self.inner.task().spec.is_one_off() {
             return Ok(());
         }
+        // The health check of a sidecar may need its guests. But a tunnel must exist before them.
+        if !is_tunnel(&self.inner.task().spec) {
+            self.inner.shared.sidecars.open(self.inner.id, &container);
+        }
         // The task counts as running, and receives traffic, only once it is ready.
         let outcome = tokio::select! {
             outcome = self.inner.until_ready(&container) => outcome,
@@ -200,6 +211,7 @@ impl Controller for ContainerController {
         let Some(container) = self.inner.find().await? else {
             return Err(self.inner.missing_error());
         };
+        self.inner.shared.sidecars.open(self.inner.id, &container);
         // The task was reported as running, so its container counts as healthy until a check fails.
         let Readiness { probe, ports } = self.inner.readiness().await;
         let target = self.inner.check_target(&container);
@@ -230,6 +242,7 @@ impl Controller for ContainerController {
     }
 
     async fn shutdown(&self) -> Result<(), Error> {
+        self.inner.shared.stop_guests(self.inner.id).await?;
         let Some(container) = self.inner.find_after_creation().await? else { return Ok(()) };
         let grace = self.inner.task().spec.container.stop_grace();
         let inner = Arc::clone(&self.inner);
@@ -259,6 +272,7 @@ impl Controller for ContainerController {
 
     async fn remove(&self) -> Result<(), Error> {
         self.inner.shared.attended.remove(self.inner.id);
+        self.inner.shared.sidecars.close(self.inner.id);
         let container = self.inner.find_after_creation().await?;
         let turn = self.inner.shared.turns.for_create_or_remove().await;
         turn.run(self.inner.remove(container)).await
@@ -364,7 +378,7 @@ impl Inner {
         let early_start = async {
             if !probe.checks_early(self.task().spec.rules()) {
                 std::future::pending::<()>().await;
-            } else if !self.task().ignores_exposed_ports {
+            } else if !self.task().ignores_exposed_ports && !self.task().spec.is_sidecar() {
                 ports.until_listening(sockets).await;
             }
         };
@@ -415,7 +429,11 @@ impl Inner {
     /// Starts the program of the created container.
     async fn start(self: &Arc<Self>, container: &Container) -> Result<(), Error> {
         let inner = Arc::clone(self);
-        blocking(move || inner.record_start()).await?;
+        let sidecar = blocking(move || inner.record_start()).await?;
+        if sidecar.is_some_and(|sidecar| !self.shared.sidecars.is_open(sidecar)) {
+            self.note_exit(&creation::kill_and_wait(container).await?).await;
+            return Err(stopped_error());
+        }
         self.shared.apply_oom_score(&self.task()).await;
         match container.start().await {
             // The container may already have ended. Its exit is then the result of the task.
@@ -434,9 +452,9 @@ impl Inner {
         }
     }
 
-    /// Records that the program is about to start. Blocks.
-    fn record_start(&self) -> Result<(), Error> {
-        let Some(record) = self.shared.records.get(self.id) else { return Ok(()) };
+    /// Records that the program is about to start, and returns its sidecar. Blocks.
+    fn record_start(&self) -> Result<Option<TaskId>, Error> {
+        let Some(record) = self.shared.records.get(self.id) else { return Ok(None) };
         let task = self.task();
         let started = Record {
             is_started: true,
@@ -446,7 +464,8 @@ impl Inner {
             ..record
         };
         let written = self.shared.records.put(self.id, &started);
-        written.map_err(|error| Error::Fatal(format!("failed to record the start: {error}")))
+        written.map_err(|error| Error::Fatal(format!("failed to record the start: {error}")))?;
+        Ok(started.sidecar)
     }
 
     /// Returns the task's container, if it exists.
@@ -500,6 +519,7 @@ impl Inner {
         if self.observed.lock().exit.is_some() {
             return;
         }
+        self.shared.sidecars.close(self.id);
         // If the task is already in a final state, an earlier daemon has reported these events.
         if !self.task().status.state.is_terminal() {
             if exit.oom_killed && !self.observed.lock().is_oom_reported {

@@ -46,6 +46,7 @@ mod records;
 mod resources;
 mod shared;
 mod shutdown;
+mod sidecars;
 mod statistics;
 mod turns;
 mod usage;

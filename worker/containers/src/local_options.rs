@@ -64,6 +64,28 @@ pub struct SharedNetwork {
     pub etc: PathBuf,
 }
 
+impl SharedNetwork {
+    #[must_use]
+    pub fn of(container: &runtime::Container) -> Self {
+        let namespace = format!("/proc/{}/ns/net", container.pid()).into();
+        Self { namespace, etc: container.etc_dir() }
+    }
+
+    pub(crate) fn apply(&self, spec: &mut RuntimeSpec, task: &Task) {
+        spec.network = Namespace::Join(self.namespace.clone());
+        // Default sysctls would overwrite the settings of the container that owns the network.
+        let requested = &task.spec.container.sysctls;
+        spec.sysctls.retain(|name, _| requested.contains_key(&Text::from(name.as_str())));
+        let readonly = spec.readonly_rootfs;
+        let files = ["hosts", "hostname", "resolv.conf"];
+        spec.mounts.extend(files.map(|file| RuntimeMount {
+            target: format!("/etc/{file}"),
+            source: private_bind(self.etc.join(file)),
+            readonly,
+        }));
+    }
+}
+
 /// Host entries and variables that a container gets from its legacy links (`--link`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LinkSettings {
@@ -163,17 +185,7 @@ impl LocalOptions {
             self.share_cgroups(spec, task);
         }
         if let Some(network) = &self.network {
-            spec.network = Namespace::Join(network.namespace.clone());
-            // Default sysctls would overwrite the settings of the container that owns the network.
-            let requested = &task.spec.container.sysctls;
-            spec.sysctls.retain(|name, _| requested.contains_key(&Text::from(name.as_str())));
-            let readonly = spec.readonly_rootfs;
-            let files = ["hosts", "hostname", "resolv.conf"];
-            spec.mounts.extend(files.map(|file| RuntimeMount {
-                target: format!("/etc/{file}"),
-                source: private_bind(network.etc.join(file)),
-                readonly,
-            }));
+            network.apply(spec, task);
         }
         Ok(())
     }

@@ -71,7 +71,7 @@ impl Ports {
         let mut published: BTreeSet<_> =
             ingress_ports.chain(&task.host_ports).map(target).collect();
         let port_of = |route: &Route| (Protocol::Tcp, route.port);
-        let routed: BTreeSet<_> = task.routes.iter().map(port_of).collect();
+        let mut routed: BTreeSet<_> = task.routes.iter().map(port_of).collect();
         published.extend(&routed);
         // A task without routes of its own is reached through the current routes of its service.
         if routed.is_empty() {
@@ -80,8 +80,8 @@ impl Ports {
         }
         let are_published = !published.is_empty();
         // Without a network, no client can reach the ports that are only exposed.
-        let uses_exposed =
-            !are_published && !task.attachments.is_empty() && !task.ignores_exposed_ports;
+        let has_network = !task.attachments.is_empty() || task.spec.sidecar().is_some();
+        let uses_exposed = !are_published && has_network && !task.ignores_exposed_ports;
         let mut awaited = if uses_exposed {
             exposed.iter().filter_map(|port| parse_exposed(port)).collect()
         } else {
@@ -89,6 +89,11 @@ impl Ports {
         };
         // SCTP ports cannot be checked, so the task does not wait for them.
         awaited.retain(|(protocol, _)| PROTOCOLS.contains(protocol));
+        // The programs that listen on the ports of a sidecar may only start after it.
+        if task.spec.is_sidecar() {
+            awaited.clear();
+            routed.clear();
+        }
         let has_address = task.attachments.iter().any(|network| !network.addresses.is_empty());
         Self { awaited, are_published, has_address, routed, listen_timeout: task.listen_timeout }
     }

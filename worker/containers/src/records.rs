@@ -56,6 +56,9 @@ pub(crate) struct Record {
     pub(crate) resources: ReservedNames,
     #[serde(default)]
     pub(crate) log: LogRecord,
+    /// The task whose network namespace it has joined.
+    #[serde(default)]
+    pub(crate) sidecar: Option<TaskId>,
 }
 
 /// The settings that readers of a container's logs need.
@@ -69,6 +72,11 @@ pub(crate) struct LogRecord {
 }
 
 impl Record {
+    /// The grace period for a stop that the container's own controller does not request.
+    pub(crate) fn grace(&self) -> Duration {
+        self.stop_grace.unwrap_or_else(|| types::ContainerSpec::default().stop_grace())
+    }
+
     /// Name of the task without its ID, such as `web.1`. If the labels lack it, returns the ID.
     pub(crate) fn task_name(&self, task: TaskId) -> String {
         let name = self
@@ -99,6 +107,7 @@ struct Claim {
     images: Vec<ImageId>,
     slot: ServiceSlot,
     oom_score: i32,
+    sidecar: Option<TaskId>,
 }
 
 /// The position of a replica in a service; 0 in a global service. The default means no service.
@@ -152,7 +161,7 @@ impl Records {
     /// remove them: see [`crate::ContainerExecutor::image_in_use`].
     pub(crate) fn claim_images(&self, task: TaskId, images: Vec<ImageId>) {
         let slot = ServiceSlot::default();
-        self.claims.lock().insert(task, Claim { images, slot, oom_score: 0 });
+        self.claims.lock().insert(task, Claim { images, slot, oom_score: 0, sidecar: None });
     }
 
     /// Tasks with a record, or with claimed images.
@@ -182,10 +191,18 @@ impl Records {
         self.claims.lock().iter().map(|(task, claim)| (*task, claim.oom_score)).collect()
     }
 
+    /// The containers that have joined the network namespace of a task.
+    pub(crate) fn guests_of(&self, sidecar: TaskId) -> Vec<TaskId> {
+        let claims = self.claims.lock();
+        let guests = claims.iter().filter(|(_, claim)| claim.sidecar == Some(sidecar));
+        guests.map(|(task, _)| *task).collect()
+    }
+
     fn claim_recorded(&self, task: TaskId, record: &Record) {
         let images = record.images();
         let slot = ServiceSlot::of(&record.labels);
-        self.claims.lock().insert(task, Claim { images, slot, oom_score: record.oom_score });
+        let claim = Claim { images, slot, oom_score: record.oom_score, sidecar: record.sidecar };
+        self.claims.lock().insert(task, claim);
     }
 
     /// Reserves generic resources for a container that is about to be created.

@@ -40,6 +40,7 @@ pub(crate) static RESOURCES: &[&dyn Resource] = &[
     // After the devices, which can set variables that the log option `env` selects.
     &log::Log,
     &networks::Networks,
+    &crate::sidecars::SidecarNetwork,
     // Last, because a plugin can take minutes to mount, which a later failure would repeat.
     &volumes::Volumes,
 ];

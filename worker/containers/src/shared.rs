@@ -26,6 +26,7 @@ use crate::health_log::HealthLogs;
 use crate::kept_logs::KeptLogs;
 use crate::local_keys::LocalKeys;
 use crate::records::Records;
+use crate::sidecars::Sidecars;
 use crate::turns::Turns;
 use crate::usage::UsageHistory;
 use crate::volume_tasks::VolumeTasks;
@@ -53,6 +54,7 @@ pub(crate) struct Shared {
     pub(crate) volume_changes: Mutex<watch::Receiver<()>>,
     /// Lets a new task wait until an earlier one with the same named volumes has stopped.
     pub(crate) volume_tasks: VolumeTasks,
+    pub(crate) sidecars: Sidecars,
     pub(crate) attended: Attended,
     pub(crate) health: HealthLogs,
     pub(crate) networks: Arc<Networks>,

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use futures::future::join_all;
 use runtime::{ProgramSource, Runtime, RuntimeOptions};
-use types::{ContainerSpec, TaskId};
+use types::TaskId;
 
 use crate::Error;
 use crate::container_executor::{CONTAINERS_DIR, RECORDS_DIR};
@@ -52,8 +52,14 @@ async fn stop(runtime: &Runtime, records: &Records, task: TaskId) -> Result<(), 
     let noted = container.note_shutdown();
     // A paused program cannot react. This fails if it has just exited, or there is no freezer.
     drop(container.set_paused(false).await);
-    let grace = record.stop_grace.unwrap_or_else(|| ContainerSpec::default().stop_grace());
-    let exit = container.stop(record.stop_signal, grace).await?;
+    // A sidecar keeps its tunnel until its guests have ended. Their own stops report errors.
+    for guest in records.guests_of(task) {
+        if let Ok(Some(other)) = runtime.attach(guest.as_str()).await {
+            let grace = records.get(guest).unwrap_or_default().grace();
+            drop(tokio::time::timeout(grace, other.wait()).await);
+        }
+    }
+    let exit = container.stop(record.stop_signal, record.grace()).await?;
     tracing::info!(container = record.task_name(task), code = exit.code, "stopped a container");
     noted
 }

@@ -45,9 +45,7 @@ impl LocalContainers {
         let spec = &container.spec;
         let mut network = None;
         if let NetworkMode::Container(key) = &spec.network_mode {
-            let other = self.require_running(key).await?;
-            let namespace = namespace_path(&other, "net");
-            network = Some(SharedNetwork { namespace, etc: other.etc_dir() });
+            network = Some(SharedNetwork::of(&self.require_running(key).await?));
         }
         Ok(LocalOptions {
             network,

@@ -181,7 +181,7 @@ fn only_access_to_the_node_causes_warnings() {
 #[test]
 fn keys_that_need_one_machine_suggest_compose_up() {
     for keys in [
-        "network_mode: 'service:b'",
+        "network_mode: 'container:c'",
         "pid: 'service:b'",
         "ipc: 'container:c'",
         "volumes_from: ['container:c']",

@@ -19,7 +19,8 @@ fn keys_that_docker_ignores_have_no_effect_and_warn_unless_ignored() {
     for (keys, expected) in [
         ("privileged: true", "use \"cap_add\""),
         ("links: [c]", "service \"c\" does not exist"),
-        ("network_mode: 'service:b'", "connect both services"),
+        ("network_mode: 'container:c'", "connect both services"),
+        ("network_mode: 'service:b'", "bypasses the other service"),
         ("networks: {default: {ipv4_address: 10.0.0.9}}", "tasks get"),
         ("deploy: {placement: {preferences: [{spread: node.id}]}}", "use node.labels.NAME"),
         ("depends_on: [c]", "service \"c\" does not exist"),

@@ -110,18 +110,23 @@ impl Stored {
     }
 }
 
-/// Fails if a service has a fixed address, which a manager of an earlier release would ignore.
+/// Fails if a service has a fixed address or a sidecar, which a manager of an earlier release would ignore.
 pub(super) fn check_fixed_addresses(project: &Project, manager_knows: bool) -> Result<(), Error> {
     if manager_knows {
         return Ok(());
     }
-    match project.stack().services.iter().find(|service| service.task.has_fixed_address()) {
-        None => Ok(()),
-        Some(service) => Err(Error::Failed(format!(
-            "the manager is too old for the fixed address of service {}: run `swarmctl upgrade`",
+    for service in project.stack().services {
+        let setting = match service.task.sidecar() {
+            Some(_) => "sidecar",
+            None if service.task.has_fixed_address() => "fixed address",
+            None => continue,
+        };
+        return Err(Error::Failed(format!(
+            "the manager is too old for the {setting} of service {}: run `swarmctl upgrade`",
             service.name
-        ))),
+        )));
     }
+    Ok(())
 }
 
 fn decode(stack: &str, number: i32) -> Result<Rules, Error> {

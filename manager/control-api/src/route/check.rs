@@ -5,7 +5,7 @@ use std::time::Duration;
 use acme::Chain;
 use seal::StoreKey;
 use store::State;
-use types::network::PORTS_DYNAMIC;
+use types::network::{NetworkTarget, PORTS_DYNAMIC};
 use types::route::{Route, RouteSettings, Tls};
 use types::secret::ContentId;
 use types::stack::STACK_LABEL;
@@ -35,8 +35,9 @@ pub(crate) fn routes_problem(
     if spec.mode.is_job() {
         return Some("a job cannot have routes".to_owned());
     }
-    if let Some(network) = spec.task.networks.iter().find(|network| network.target.is_exclusive()) {
-        return Some(format!("proxies cannot reach tasks on network {}", network.target));
+    let is_isolated = spec.task.networks.iter().any(|network| network.target == NetworkTarget::None);
+    if is_isolated && spec.task.sidecar().is_none() {
+        return Some("proxies cannot reach tasks on network none".to_owned());
     }
     let stored_routes = stored.map(|stored| stored.spec.routes()).unwrap_or_default();
     let stable_routes = service.stable_spec().task_routes();

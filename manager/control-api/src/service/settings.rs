@@ -5,7 +5,7 @@
 use store::State;
 use types::autoscale::Autoscale;
 use types::feature_level::{
-    BACKUP_LEVEL, RELEASE_LEVEL, ROUTE_LEVEL, ROUTE_OPTIONS_LEVEL, supports,
+    BACKUP_LEVEL, RELEASE_LEVEL, ROUTE_LEVEL, ROUTE_OPTIONS_LEVEL, SHARED_NETWORK_LEVEL, supports,
 };
 use types::network::{NetworkTarget, PublishMode, PublishedPort};
 use types::node::NodeState;
@@ -67,6 +67,7 @@ pub(crate) fn check(
         }
     }
     crate::backup::check_shared_volumes(state, service)?;
+    crate::network::sidecar::check(state, spec)?;
 
     let gains = |has_feature: fn(&Service) -> bool| {
         has_feature(service) && !stored.is_some_and(has_feature)
@@ -82,10 +83,18 @@ pub(crate) fn check(
     if gains(|service| service.spec.routes().iter().any(Route::has_later_options)) {
         check_nodes(state, ROUTE_OPTIONS_LEVEL)?;
     }
+    if gains(|service| has_shared_route(&service.spec)) {
+        check_nodes(state, SHARED_NETWORK_LEVEL)?;
+    }
     if gains(|service| service.spec.backup().is_some()) {
         check_nodes(state, BACKUP_LEVEL)?;
     }
     Ok(())
+}
+
+/// Whether proxies must connect to the node or the sidecar of its tasks.
+fn has_shared_route(spec: &ServiceSpec) -> bool {
+    spec.has_route_to_node() || (spec.task.sidecar().is_some() && spec.has_routes())
 }
 
 /// Whether the setting in the label `key` only works with requests that pass a proxy, such as the
@@ -192,6 +201,7 @@ pub(crate) fn check_nodes(state: &State, level: u32) -> Result<(), Error> {
         ROUTE_LEVEL => "routes",
         ROUTE_OPTIONS_LEVEL => "the new options of routes and certificates",
         BACKUP_LEVEL => "backups",
+        SHARED_NETWORK_LEVEL => "routes to the network of a node or a sidecar",
         _ => "update steps and autoscaling",
     };
     match nodes.find(|node| !supports(node, level)) {

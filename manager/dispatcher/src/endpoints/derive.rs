@@ -174,6 +174,8 @@ pub(super) fn task_endpoint(
     }
     let service = state.service(task.service_id);
     let side = service.map_or(Side::Stable, |service| service.side(task));
+    let shared_address = shared_address(state, task, node);
+    let has_address = shared_address.is_some() || task.spec.sidecar().is_none();
     Some(TaskEndpoint {
         task: id,
         service: task.service_id,
@@ -183,7 +185,7 @@ pub(super) fn task_endpoint(
         hostname: hostname(task, node),
         attachments,
         // A withdrawn task was a candidate of a spec that a later deployment has replaced.
-        serving: side != Side::Withdrawn && is_serving(task, node),
+        serving: side != Side::Withdrawn && has_address && is_serving(task, node),
         early_clients: match early_clients(task) {
             EarlyClients::All if side == Side::Withdrawn || !is_up(node) => EarlyClients::Itself,
             clients => clients,
@@ -196,7 +198,27 @@ pub(super) fn task_endpoint(
         // The routes for which a task of an earlier spec has another port or protocol.
         other_routes: service.map_or_else(Vec::new, |service| service.other_routes(task)),
         may_have_rival: task.spec.may_keep_addresses(),
-        shared_address: None,
+        shared_address,
+    })
+}
+
+/// The IPv4 address at which proxies reach a task that has no network namespace of its own. A task
+/// ends with its sidecar, so that address does not change while it serves.
+fn shared_address(state: &State, task: &Task, node: Option<&Node>) -> Option<IpAddr> {
+    if task.spec.is_on_host_network() {
+        let mut addresses = node?.description.as_ref()?.network.data_path.iter().copied();
+        return addresses.find(IpAddr::is_ipv4);
+    }
+    let service = state.service_by_name(task.spec.sidecar()?)?;
+    let sidecar = state.tasks_of_service(service.id).find(|other| {
+        other.node_id == task.node_id
+            && other.desired_state == TaskState::Running
+            && is_attached(other)
+            && other.spec.sidecar().is_none()
+    })?;
+    shared_address(state, sidecar, node).or_else(|| {
+        let ingress = sidecar.attachments.iter().find(|own| is_ingress(state, own.network))?;
+        ingress.addresses.iter().map(|address| address.addr()).find(IpAddr::is_ipv4)
     })
 }
 

@@ -1,11 +1,12 @@
 //! Converts the exit of a container to the result of its task.
 
 use executor::{Error, Exit};
-use runtime::{Container, ExitStatus, RuntimeError};
+use runtime::{Container, ExitStatus, RuntimeError, Step};
 use types::Task;
 use types::task::{RestartCondition, TaskCause};
 
 use super::{Inner, temporary};
+use crate::sidecars::stopped_error;
 
 /// Exit code of a container that the OOM killer ended: 128 + SIGKILL.
 const OOM_EXIT_CODE: i32 = 137;
@@ -14,6 +15,9 @@ impl Inner {
     /// The result for the task. The exit code after a shutdown says nothing about its work.
     pub(super) fn outcome(&self, container: &Container, exit: &ExitStatus) -> Result<Exit, Error> {
         if !self.task().is_local() && container.has_seen_shutdown().map_err(temporary)? {
+            if self.task().spec.sidecar().is_some() {
+                return Err(stopped_error());
+            }
             let detail = "its machine was shut down".to_owned();
             return Err(Error::Ended { cause: TaskCause::Lost, detail });
         }
@@ -52,5 +56,8 @@ pub(super) fn may_be_server(task: &Task) -> bool {
 }
 
 pub(super) fn start_error(fault: &RuntimeError) -> Error {
+    if fault.step == Step::NetworkOwnerDied {
+        return stopped_error();
+    }
     Error::Fatal(format!("starting container failed: {fault}"))
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use background::blocking;
 use executor::Error;
 use network::Sandbox;
-use network_services::{host_resolv_conf, reachable_resolv_conf};
+use network_services::{forwarding_dns, host_resolv_conf, reachable_resolv_conf};
 use runtime::Container;
 use tokio::sync::watch;
 use trace::Span;
@@ -92,7 +92,7 @@ impl Resource for Networks {
         }
         spec.dns = names::dns_settings(task, sandbox, &node_conf, &conf_without_loopback);
         // A restarted daemon configures the embedded DNS server again from the record.
-        preparation.record.dns = task.spec.container.dns.clone();
+        preparation.record.dns = forwarding_dns(&task.spec);
         Ok(())
     }
 
@@ -107,8 +107,8 @@ impl Resource for Networks {
             preparation.sandbox = networks.reserve(&preparation.task).await?;
         }
         let Some(sandbox) = &preparation.sandbox else { return Ok(()) };
-        let attaching =
-            networks.attach(sandbox, container.pid(), &preparation.task.spec.container.dns);
+        let dns = forwarding_dns(&preparation.task.spec);
+        let attaching = networks.attach(sandbox, container.pid(), &dns);
         Span::child("attach networks").run(attaching).await?;
         report_events(&preparation.shared, sandbox.task, &networks_of(Some(sandbox)), "connect");
         Ok(())

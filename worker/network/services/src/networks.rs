@@ -206,8 +206,7 @@ impl Networks {
         if let Some(container) = self.container(task.id) {
             return self.reserve_container(task.id, &container).await;
         }
-        // With the network `host` or `none`, a task has no interfaces of its own.
-        if task.spec.networks.iter().any(|spec| spec.target.is_exclusive()) {
+        if has_no_interfaces(task) {
             return Ok(None);
         }
         let mut attachments = attachments(task);
@@ -249,10 +248,11 @@ impl Networks {
         let no_new_ports = Vec::new();
         let unlimited = match self.container(task.id) {
             Some(container) => self.prepare_request(task.id, &container).await?,
+            None if has_no_interfaces(task) => return Ok(()),
             None => NetworkRequest::new(task.name(), attachments(task), no_new_ports),
         };
         let request = unlimited.limited(&task.spec.container.labels);
-        let dns = &task.spec.container.dns;
+        let dns = &crate::forwarding_dns(&task.spec);
         match self.handle.adjust(task.id, request.clone()).await {
             Ok(AttachmentChange::Same) => Ok(()),
             // `Unknown` means that nothing was reserved for the task so far.
@@ -571,6 +571,12 @@ pub fn attachments(task: &Task) -> Vec<NetworkAttachment> {
         attachments.push(default_bridge(requested.aliases.clone()));
     }
     attachments
+}
+
+/// With the network `host` or `none`, a task has no interfaces of its own. If it has routes, its
+/// address on the ingress network stays unused.
+fn has_no_interfaces(task: &Task) -> bool {
+    task.spec.networks.iter().any(|spec| spec.target.is_exclusive())
 }
 
 fn default_bridge(aliases: Vec<String>) -> NetworkAttachment {

@@ -4,7 +4,29 @@ use std::net::Ipv4Addr;
 
 use datapath_client::DNS_ADDRESS;
 use datapath_client::resolv_conf::ResolvConf;
+use types::TaskSpec;
 use types::container_spec::DnsConfig;
+
+/// Whether a task is a sidecar that can change the routes of its guests, as a VPN does.
+#[must_use]
+pub fn is_tunnel(spec: &TaskSpec) -> bool {
+    let mut added = spec.container.capability_add.iter();
+    spec.is_sidecar()
+        && (spec.compose.as_ref().is_some_and(|options| options.privileged)
+            || added.any(|capability| ["CAP_NET_ADMIN", "ALL"].contains(&&**capability)))
+}
+
+/// The settings of the embedded DNS server in the container of a task. In a tunnel, it queries the
+/// node's servers from inside the container, so that the queries take the tunnel too. Blocks.
+#[must_use]
+pub fn forwarding_dns(spec: &TaskSpec) -> DnsConfig {
+    let mut dns = spec.container.dns.clone();
+    if dns.nameservers.is_empty() && is_tunnel(spec) {
+        dns.nameservers = reachable_resolv_conf().servers;
+        dns.nameservers.retain(|server| !server.is_loopback());
+    }
+    dns
+}
 
 pub fn user_resolv_conf(dns: &DnsConfig) -> ResolvConf {
     ResolvConf {

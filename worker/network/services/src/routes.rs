@@ -2,6 +2,7 @@
 //! [`Table`] is derived from the [`EndpointTable`]: the services and tasks that the managers send.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -237,13 +238,13 @@ fn proxy_table(endpoints: &EndpointTable) -> Option<Table> {
     })
 }
 
-/// `None` if the task has no IPv4 address on the ingress network, over which the proxy reaches it.
+/// `None` if the task has no IPv4 address: a shared one, or its own on the ingress network.
 fn backend(task: &TaskEndpoint, ingress: NetworkId) -> Option<Backend> {
     let on_ingress = task.attachments.iter().filter(|attachment| attachment.network == ingress);
-    let mut addresses = on_ingress.flat_map(|attachment| &attachment.addresses);
-    let ipv4 = addresses.find_map(|address| match address {
-        IpNet::V4(address) => Some(address.addr()),
-        IpNet::V6(_) => None,
+    let own = on_ingress.flat_map(|attachment| &attachment.addresses).map(IpNet::addr);
+    let ipv4 = task.shared_address.into_iter().chain(own).find_map(|address| match address {
+        IpAddr::V4(address) => Some(address),
+        IpAddr::V6(_) => None,
     })?;
     Some(Backend {
         address: ipv4.into(),

@@ -15,7 +15,7 @@ use crate::node::{Map, Node, Tag, Value};
 use crate::problem::{NO_KEY_PATH, SourceFile};
 use crate::scalar;
 use crate::source::Input;
-use crate::{content_files, user_path, yaml};
+use crate::{content_files, stack_settings, user_path, yaml};
 
 /// Names of the file that describes the project of a directory, the preferred one first.
 const MAIN_NAMES: [&str; 4] =
@@ -243,7 +243,7 @@ impl Documents {
 }
 
 /// Replaces the variables in all values, except below the extension keys (`x-…`) of the top level.
-/// Their values only count where an alias repeats them.
+/// Their values only count where an alias repeats them, unless they are the settings of a stack.
 fn replace_variables(context: &Context, variables: &Variables, document: &mut Node) {
     if context.input.keeps_variables {
         return;
@@ -253,7 +253,9 @@ fn replace_variables(context: &Context, variables: &Variables, document: &mut No
         context.lookup_variable(name, variables)
     };
     let Value::Map(map) = &mut document.value else { return };
-    for (key, node) in map.iter_mut().filter(|(key, _)| !key.starts_with("x-")) {
+    let is_read =
+        |key: &str| !key.starts_with("x-") || (key == stack_settings::KEY && !context.is_local());
+    for (key, node) in map.iter_mut().filter(|(key, _)| is_read(key)) {
         replace_in_node(context, &lookup, node, &mut vec![key.clone()]);
     }
 }

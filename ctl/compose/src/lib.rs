@@ -52,6 +52,7 @@ mod service_rules;
 mod sidecars;
 mod source;
 mod stack;
+mod stack_settings;
 mod unsupported;
 mod used_files;
 mod user_path;

@@ -14,7 +14,9 @@ use crate::problem::Errors;
 use crate::project::Project;
 use crate::service::{self, Service};
 use crate::source::{Input, Source, Target};
-use crate::{aliases, compose_rules, content_files, differences, files, order, origin};
+use crate::{
+    aliases, compose_rules, content_files, differences, files, order, origin, stack_settings,
+};
 
 /// Reads, merges and checks the files of a project.
 pub fn load(input: &Input, source: &dyn Source) -> Result<Project, Errors> {
@@ -70,7 +72,8 @@ fn read(context: &mut Context) -> Option<Project> {
     check_version(&mut root);
     // The name was read above. This marks the key as known.
     root.text("name");
-    let services = read_enabled_services(&mut root);
+    let mut services = read_enabled_services(&mut root);
+    let schedule = stack_settings::read(&mut root, &mut services);
     let used_secrets = source_keys(services.iter().flat_map(all_secrets));
     let used_configs = source_keys(services.iter().flat_map(|service| &service.configs));
     // Docker's rules create all secrets and configs, and Docker Compose only reads the used ones.
@@ -116,6 +119,9 @@ fn read(context: &mut Context) -> Option<Project> {
             Rules::Docker => differences::warn_of_project(context, &project),
             Rules::Compose => compose_rules::adapt_project(context, &mut project),
         }
+    }
+    if let Some(schedule) = schedule {
+        stack_settings::schedule_backups(&mut project, &schedule);
     }
     project.used_files = content_files::used_files(context, &project);
     Some(project)

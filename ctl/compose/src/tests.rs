@@ -11,6 +11,7 @@ mod rules;
 mod samples;
 mod selection;
 mod spellings;
+mod stack_settings;
 mod warnings;
 
 use std::collections::BTreeMap;

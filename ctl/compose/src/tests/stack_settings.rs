@@ -1,0 +1,86 @@
+//! The key `x-swarm`.
+
+use types::service::labels::{BACKUP, ROUTE};
+
+use super::{COMPOSE_STACK, FakeSource};
+use crate::Target;
+
+fn source(services: &str, settings: &str) -> FakeSource {
+    let main = format!(
+        "x-i: &i {{image: i, restart: always}}\nservices: {{{services}}}\nvolumes: {{v: , w: }}"
+    );
+    FakeSource::new(&main).with_file("compose.override.yaml", format!("x-swarm: {settings}"))
+}
+
+#[test]
+fn route_replaces_the_published_port_that_it_selects() {
+    let one = "a: {<<: *i, ports: ['8000:3000', '53:53/udp']}, b: *i";
+    let several =
+        "a: {<<: *i, ports: ['80:80', '443:443', '53:53']}, b: {<<: *i, ports: ['9:5432']}";
+    for (services, route, expected) in [
+        (one, "x.org", "x.org,port=3000 [53] |  []"),
+        (one, "'${HOST}'", "x.org,port=3000 [53] |  []"),
+        (one, "''", " [53, 8000] |  []"),
+        (one, "[x.org, 'y.org,tls=off']", "x.org,port=3000 y.org,port=3000,tls=off [53] |  []"),
+        (one, "'x.org y.org,redirect=x.org'", "x.org,port=3000 y.org,redirect=x.org [53] |  []"),
+        (one, "'x.org,service=b,port=81'", " [53, 8000] | x.org,port=81 []"),
+        (several, "'x.org,port=80'", "x.org [53] |  [9]"),
+        (several, "'x.org,service=b'", " [53, 80, 443] | x.org,port=5432 []"),
+    ] {
+        let files = source(services, &format!("{{route: {route}}}")).with_variable("HOST", "x.org");
+        let specs = files.load(COMPOSE_STACK).unwrap().stack().services;
+        let described = specs.iter().map(|spec| {
+            let ports = Vec::from_iter(spec.endpoint.ports.iter().map(|port| port.published_port));
+            format!("{} {ports:?}", spec.labels.get(ROUTE).map_or("", String::as_str))
+        });
+        assert_eq!(Vec::from_iter(described).join(" | "), expected, "{route}");
+    }
+}
+
+#[test]
+fn invalid_settings_name_their_position_and_the_choices() {
+    let services = "a: {<<: *i, ports: ['8000:80', '22:22']}, b: *i";
+    for (settings, expected) in [
+        ("{route: x.org}", "such as service=a,port=22 or service=a,port=80"),
+        ("{route: 'x.org,port=8000'}", "such as service=a,port=22 or service=a,port=80"),
+        ("{route: 'x.org,service=b'}", "add service=NAME and port=NUMBER"),
+        ("{route: 'x.org,service=c'}", "no service \"c\": use one of a, b"),
+        ("{route: 'x.org,redirect=y.org'}", "must follow another route"),
+        ("{backup: hourly}", "x-swarm.backup: invalid value \"hourly\""),
+        ("{bakup: every=1h}", "did you mean \"backup\""),
+        ("text", "it must be a map"),
+    ] {
+        let files = source(services, settings);
+        let errors = files.errors(COMPOSE_STACK);
+        assert!(
+            errors.contains("compose.override.yaml:1") && errors.contains(expected),
+            "{errors}"
+        );
+        files.load(Target::Containers).expect("local containers ignore the key");
+    }
+}
+
+#[test]
+fn schedule_goes_to_enough_services_for_all_written_data() {
+    let own = |value: &str| format!("deploy: {{labels: {{swarm.backup: '{value}'}}}}");
+    let awaits = "depends_on: {a: {condition: service_completed_successfully}}";
+    for (first, second, expected) in [
+        ("volumes: [v:/v]", "volumes: [w:/w]", "every=1h every=1h"),
+        ("volumes: [v:/v]", "volumes: [v:/v]", "every=1h -"),
+        ("volumes: [v:/v]", "volumes: [v:/v, ./data:/d]", "- every=1h"),
+        ("volumes: [v:/v, w:/w], restart: 'no'", "volumes: [v:/v]", "every=1h every=1h"),
+        ("volumes: [v:/v], restart: 'no'", "volumes: [v:/v]", "- every=1h"),
+        ("volumes: ['v:/v:ro']", "volumes: [/srv/data:/d]", "- every=1h"),
+        ("volumes: ['/films:/f:ro']", "volumes: [/var/run/docker.sock:/s]", "- -"),
+        ("volumes: [v:/v], deploy: {mode: global}", "volumes: [w:/w]", "- every=1h"),
+        ("volumes: [v:/v]", &*format!("volumes: [v:/v], {awaits}"), "- every=1h"),
+        ("volumes: [v:/v]", &*format!("volumes: [v:/v], {}", own("every=5m")), "- every=5m"),
+        ("volumes: [v:/v]", &*format!("volumes: [w:/w], {}", own("")), "every=1h "),
+    ] {
+        let services = format!("a: {{<<: *i, {first}}}, b: {{<<: *i, {second}}}");
+        let specs =
+            source(&services, "{backup: every=1h}").load(COMPOSE_STACK).unwrap().stack().services;
+        let labels = specs.iter().map(|spec| spec.labels.get(BACKUP).map_or("-", String::as_str));
+        assert_eq!(Vec::from_iter(labels).join(" "), expected, "{services}");
+    }
+}

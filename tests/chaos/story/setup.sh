@@ -165,6 +165,34 @@ secrets: {key: {file: key}}
 END
 echo first > ~/quorum/key
 
+# A published application, for the setting `album`. Its makers work on machine-5. It keeps its photos at an absolute path, and
+# only lists them if it has the one from before its first deployment, and the index in its volume.
+mkdir -p ~/album ~/makers/site/cgi-bin
+cat > ~/album/compose.yaml << 'END'
+services:
+  photos:
+    image: registry.example.com:5000/album:1
+    restart: always
+    init: true
+    mem_limit: 64m
+    ports: ["8000:80"]
+    volumes: ["/srv/album:/photos", "index:/index"]
+    deploy: {update_config: {monitor: 1s}, rollback_config: {monitor: 1s}}
+volumes: {index: {}}
+END
+printf '%s\n' x-swarm: '  route: preview.example.com' > ~/album/compose.override.yaml
+printf '%s\n' 'FROM busybox:1.37' 'COPY site /site' 'CMD ["httpd", "-f", "-h", "/site"]' > ~/makers/Dockerfile
+cat > ~/makers/site/cgi-bin/photos << 'END'
+#!/bin/sh
+number=$QUERY_STRING
+case $REQUEST_METHOD in
+    POST) cat > "/photos/.$number" && mv "/photos/.$number" "/photos/$number" ;;
+    GET) [ -e /photos/earlier ] && [ -e /index/created ] && body=$(find /photos -name '[0-9]*' -exec cat {} +) ;;
+esac || echo 'Status: 500 Internal Server Error'
+printf 'Content-Length: %s\n\n%s' ${#body} "$body"
+END
+chmod +x ~/makers/site/cgi-bin/photos
+
 # What the team knows: its commands, the newest and the running version, and the staff's password.
 deploy='swarmctl deploy --wait-timeout 4m' rollback='swarmctl rollback'
 version=1 served=1 password=1
@@ -197,6 +225,27 @@ spread_members() {
     member=$(member_on "$full" | sed -n 1p)
     swarmctl volume move "$member" --to "$free"
 }
+
+# What the team does with the album. Its first deployment sets the variable `album`, and its schedule `album_saved`.
+deploy_album() { (cd ~/album && swarmctl deploy "$@"); }
+node_of_album() { [ -z "$album" ] || swarmctl service ps --filter desired-state=running --format '{{.Node}}' album_photos; }
+album_serves() { test "$(curl -s https://preview.example.com/version)" = "$1"; }
+publish_album() {
+    published=$((${published:-0} + 1))
+    echo $published > ~/makers/site/version
+    tar -cC ~ makers | ssh machine-5 'image=registry.example.com:5000/album:1; tar -x && swarmctl build -q -t $image makers && swarmctl push $image'
+}
+# No command copies an absolute path, so the team does that while the application is stopped.
+move_album() {
+    local from
+    from=$(node_of_album)
+    swarmctl service scale album_photos=0
+    ssh -n "$from" tar -cC /srv album | ssh "$1" 'rm -rf /srv/album; tar -xC /srv'
+    swarmctl stack move --yes --to "$1" album
+    swarmctl service scale album_photos=1
+    ssh -n "$from" rm -r /srv/album
+}
+move_album_off() { [ "$(node_of_album)" != "$1" ] || move_album "$(other_than "$1")"; }
 
 # What the test looks at after each step. Jobs come and go, except that a repetition runs no migration.
 tasks() { swarmctl service ls -q | xargs swarmctl service ps --format '{{.ID}} {{.Name}}' "$@" | sed 's/ *\\_//; s/\..*//'; }

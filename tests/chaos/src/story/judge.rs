@@ -9,9 +9,13 @@ use crate::history::{Outcome, Request, RequestKind, Time};
 /// The name of each task's service, by the ID of the task.
 pub(super) type Tasks = BTreeMap<String, String>;
 
-/// Visitors store odd numbers as rows, and even ones as uploads.
+/// Visitors store numbers as rows and uploads in the forum, and as photos in the album.
 pub(super) fn kind_of_write(number: u64) -> &'static str {
-    if number.is_multiple_of(2) { "uploads" } else { "rows" }
+    match number % 4 {
+        0 => "photos",
+        2 => "uploads",
+        _ => "rows",
+    }
 }
 
 pub(super) fn errors(requests: &[Request], price: &Price) -> Option<String> {
@@ -75,7 +79,7 @@ pub(super) fn data(
         }
     }
     let relevant = stored.iter().filter(|number| attempts.contains_key(number)).copied().collect();
-    let problems = durability::compare("the forum", &attempts, &relevant);
+    let problems = durability::compare("the site", &attempts, &relevant);
     let (_, first) = problems.first()?;
     Some(format!("{first}, and {} others", problems.len() - 1))
 }
@@ -140,6 +144,8 @@ mod tests {
         assert!(data(&requests, &[1, 4].into(), secs(2), &Price::default()).is_some());
         assert!(data(&requests, &[3, 4].into(), secs(2), &restore).is_some());
         assert!(data(&requests, &[1, 3].into(), secs(2), &restore).is_some());
+        let of_album = Price { loses: vec!["photos".to_owned()], ..Price::default() };
+        assert_eq!(data(&requests, &[1, 3].into(), secs(2), &of_album), None);
     }
 
     #[test]

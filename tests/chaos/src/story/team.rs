@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -302,7 +302,10 @@ impl<'a> Team<'a> {
     /// The visitors succeed, the right version answers, and all services have their tasks.
     fn check_site(&mut self) -> Result<()> {
         let requests = self.visitors.visits.lock().requests.clone();
-        let last = requests.last_chunk::<3>().context("no visitor has had an answer")?;
+        let has_album = !self.look("echo $album")?.trim().is_empty();
+        self.visitors.forum.has_album.store(has_album, Ordering::Relaxed);
+        // Each kind of request is among these.
+        let last = requests.last_chunk::<6>().context("no visitor has had an answer")?;
         if let Some(request) = last.iter().find(|request| request.outcome != Outcome::Done) {
             bail!("a visitor gets {:?}", request.outcome);
         }

@@ -1,4 +1,5 @@
-//! The visitors of the forum, who read, write rows, upload files and try the protected path.
+//! The visitors of the forum, who read, write rows, upload files and try the protected path. Once the
+//! album runs, they also add photos to it.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -20,6 +21,7 @@ use crate::run::clients::repeat;
 const PAUSE: Duration = Duration::from_millis(300);
 /// It is long, because a busy host must not look like a failure.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+const ALBUM_PATH: &str = "/cgi-bin/photos";
 
 #[derive(Default)]
 pub(super) struct Visits {
@@ -34,6 +36,9 @@ pub(super) struct Visits {
 pub(super) struct Forum {
     site: Site,
     address: IpAddr,
+    /// The second application, which has visitors from the moment at which `has_album` is set.
+    album: Site,
+    pub(super) has_album: Arc<AtomicBool>,
 }
 
 pub(super) struct Visitors {
@@ -47,7 +52,8 @@ impl Forum {
     fn send(&self, call: &str, header: &str, body: &str) -> Result<Response> {
         let length = format!("Content-Length: {}", body.len());
         let headers = if header.is_empty() { &[&*length][..] } else { &[&*length, header] };
-        self.site.send(self.address, call, headers, body.as_bytes(), RESPONSE_TIMEOUT)
+        let site = if call.contains(ALBUM_PATH) { &self.album } else { &self.site };
+        site.send(self.address, call, headers, body.as_bytes(), RESPONSE_TIMEOUT)
     }
 
     pub(super) fn call(&self, call: &str, body: &str) -> Result<String> {
@@ -62,16 +68,30 @@ impl Forum {
         Ok(self.send("GET /admin/", header, "")?.status)
     }
 
-    /// The numbers in all rows and uploads.
+    /// The numbers in all rows, uploads and photos.
     pub(super) fn stored(&self) -> Result<BTreeSet<u64>> {
         let rows = self.call("GET /cgi-bin/forum/rows", "")?;
         let uploads = self.call("GET /cgi-bin/forum/uploads", "")?;
-        Ok(rows.lines().chain(uploads.lines()).map(str::parse).collect::<Result<_, _>>()?)
+        let photos = self.has_album().then(|| self.call(&format!("GET {ALBUM_PATH}"), ""));
+        let texts = [rows, uploads].into_iter().chain(photos.transpose()?);
+        let mut numbers = BTreeSet::new();
+        for text in texts {
+            numbers.extend(text.lines().map(str::parse).collect::<Result<Vec<u64>, _>>()?);
+        }
+        Ok(numbers)
+    }
+
+    fn has_album(&self) -> bool {
+        self.has_album.load(Ordering::Relaxed)
     }
 
     fn visit(&self, turn: u64, epoch: Instant, visits: &Mutex<Visits>) {
         let start = epoch.elapsed();
         let (kind, result) = match turn % 4 {
+            0 if turn % 8 == 4 && self.has_album() => {
+                let call = format!("POST {ALBUM_PATH}?{turn}");
+                (RequestKind::Write(turn), self.call(&call, &format!("{turn}\n")))
+            }
             0 => (RequestKind::Routed, self.call("GET /version", "")),
             1 | 2 => {
                 let call = format!("POST /cgi-bin/forum/{}?{turn}", kind_of_write(turn));
@@ -96,8 +116,13 @@ impl Forum {
 
 impl Visitors {
     pub(super) fn start(lab: &Lab, epoch: Instant) -> Result<Self> {
-        let site = Site::https("www.example.com", &lab.dir().join("root.crt"))?;
-        let forum = Forum { site, address: lab.node(0).address() };
+        let root = lab.dir().join("root.crt");
+        let forum = Forum {
+            site: Site::https("www.example.com", &root)?,
+            address: lab.node(0).address(),
+            album: Site::https("preview.example.com", &root)?,
+            has_album: Arc::default(),
+        };
         let mut visitors = Self {
             forum: forum.clone(),
             visits: Arc::default(),

@@ -339,6 +339,16 @@ impl Selection {
     }
 }
 
+/// The start of a command line that reaches `host`: without a flag, if it is the user's default.
+pub(crate) fn program_for(host: &Host) -> String {
+    let default = Selection::default().target().and_then(|target| target.host());
+    if default.is_ok_and(|default| default.flag() == host.flag()) {
+        return "swarmctl".to_owned();
+    }
+    let (flag, value) = host.flag();
+    format!("swarmctl {flag} {}", report::quote(value))
+}
+
 /// The daemon or cluster that receives the requests.
 #[derive(Debug)]
 enum Target {

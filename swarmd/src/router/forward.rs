@@ -18,7 +18,8 @@ use tonic::body::Body;
 use tower::ServiceExt as _;
 use transport::authorize::{Caller, CallerIdentity, Origin};
 use types::feature_level::{
-    COMPOSE_LEVEL, IMAGE_ARCHIVES_LEVEL, MACHINE_REQUESTS_LEVEL, STACK_VOLUMES_LEVEL,
+    COMPOSE_LEVEL, IMAGE_ARCHIVES_LEVEL, MACHINE_REQUESTS_LEVEL, STACK_NODE_LEVEL,
+    STACK_VOLUMES_LEVEL,
 };
 use types::image::Reference;
 use types::{ContainerRequest, NodeId, TaskId};
@@ -34,6 +35,7 @@ use crate::peers::{CONTAINER_REQUESTS_MAX, Peers};
 const LOAD_AS: &str = "Images/LoadAs";
 const SAVE: &str = "Images/Save";
 const COMPARE_FILES: &str = "Volumes/CompareFiles";
+const IMPORT_FROM_DOCKER: &str = "Volumes/ImportFromDocker";
 const LIST_TRASH: &str = "Volumes/ListTrash";
 const RESTORE_FROM_TRASH: &str = "Volumes/RestoreFromTrash";
 const REMOVE_OF_STACK: &str = "Volumes/RemoveOfStack";
@@ -252,6 +254,7 @@ impl ContainerRouter {
                 LOAD_AS | SAVE => IMAGE_ARCHIVES_LEVEL,
                 COMPARE_FILES | STAGE_FILES => COMPOSE_LEVEL,
                 REMOVE_OF_STACK => STACK_VOLUMES_LEVEL,
+                IMPORT_FROM_DOCKER => STACK_NODE_LEVEL,
                 _ => MACHINE_REQUESTS_LEVEL,
             };
             api.check_machine_requests(node.id, level).map_err(status::of)?;

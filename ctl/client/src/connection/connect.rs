@@ -31,7 +31,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 use types::access::ClientRole;
 use types::feature_level::MACHINE_REQUESTS_LEVEL;
-use types::{NodeId, Timestamp};
+use types::{Node, NodeId, Timestamp};
 
 pub use self::failover::finish_learning;
 use self::failover::{SshContext, StandIn};
@@ -153,6 +153,25 @@ impl Host {
         if let Some(file) = self.known_file() {
             file.change(|known| drop(known.logins.insert(node.to_string(), login.url())));
         }
+    }
+
+    /// The login with which the user probably reaches a node; `None` for this machine. `connected`
+    /// is the node that answers the requests.
+    pub fn login(&self, node: &Node, connected: NodeId) -> Result<Option<SshHost>, Error> {
+        let known = self.known_file().map(|file| file.read()).unwrap_or_default();
+        let id = node.id.to_string();
+        let is_own = known.own_node.map_or(node.id == connected, |own| own == id);
+        let host = node.status.addr.map_or_else(|| node.hostname(), |addr| addr.to_string());
+        let guess = match self.daemon()? {
+            Some(DaemonAddress::Socket(_)) if is_own => return Ok(None),
+            Some(DaemonAddress::Ssh(own)) if is_own => return Ok(Some(own)),
+            Some(DaemonAddress::Ssh(own)) => SshHost { host, ..own },
+            Some(DaemonAddress::Socket(_)) | None => {
+                SshHost { user: Some("root".to_owned()), host, port: None, socket: None }
+            }
+        };
+        // A node chooses its hostname, which must therefore pass the checks of the parser.
+        known.logins.get(&id).cloned().unwrap_or_else(|| guess.url()).parse().map(Some)
     }
 
     /// Lets the context learn the managers again, after a command has changed them.

@@ -12,36 +12,53 @@ use ctl_client::output;
 use ctl_client::output::progress::Progress;
 use ctl_client::upload::Upload;
 use proto::control::GetNodeRequest;
-use proto::daemon::ImportVolumeRequest;
+use proto::daemon::{ImportFromDockerRequest, ImportVolumeRequest, ImportVolumeResponse};
 use types::Node;
 use types::node::{Availability, NodeState};
 
 /// Time limit for listing the nodes, to find other volumes with the same name.
 const NODE_LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Create a volume from a tar archive
+/// Create a volume from a tar archive, or from Docker's data
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl volume import db db.tar
   gunzip < uploads.tar.gz | swarmctl volume import --replace uploads -
+  swarmctl volume import --node n1 --from-docker blog_db blog_db
 
 A task that waits for a volume with this name then starts on this node.")]
 pub struct Import {
     /// Volume name
     #[arg(value_name = "VOLUME")]
     name: String,
-    /// Archive file, or - for standard input
+    /// Archive file, or - for standard input; with --from-docker, the source on the node
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Replace the files of an existing volume, which go to the trash
     #[arg(long)]
     replace: bool,
+    /// Copy a volume of the node's dockerd, or a directory of the node, with its owners
+    #[arg(long)]
+    from_docker: bool,
 }
 
 impl Import {
-    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let upload = Upload::open(&self.file).await?;
-        let connection = host.connect().await?;
+    async fn copy_on_node(&self, connection: &Connection) -> Result<ImportVolumeResponse, Error> {
+        let source = self.file.to_str().map(str::to_owned).ok_or_else(|| {
+            Error::Usage(format!("the source {} is not valid UTF-8", self.file.display()))
+        })?;
+        let progress = Progress::default();
+        progress.show(format!("copying to volume {}", self.name));
+        let request =
+            ImportFromDockerRequest { name: self.name.clone(), replace: self.replace, source };
+        Ok(connection.volumes()?.import_from_docker(request).await?)
+    }
+
+    async fn send(
+        &self,
+        connection: &Connection,
+        upload: Upload<ImportVolumeRequest>,
+    ) -> Result<ImportVolumeResponse, Error> {
         let volumes = connection.volumes()?;
         let progress = Progress::default();
         let activity = format!("importing volume {}", self.name);
@@ -57,10 +74,16 @@ impl Import {
                 ImportVolumeRequest { chunk: chunk.into(), ..ImportVolumeRequest::default() }
             }
         };
-        let imported =
-            upload.run(to_request, async |requests| volumes.import(requests).await).await?;
-        // Erases the progress line before other output follows.
-        drop(progress);
+        upload.run(to_request, async |requests| volumes.import(requests).await).await
+    }
+
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let upload = if self.from_docker { None } else { Some(Upload::open(&self.file).await?) };
+        let connection = host.connect().await?;
+        let imported = match upload {
+            Some(upload) => self.send(&connection, upload).await?,
+            None => self.copy_on_node(&connection).await?,
+        };
         super::trash::note_replaced(&self.name, &imported.replaced.unwrap_or_default().into());
         // An import also works on a worker, without a swarm and without a leader. The nodes cannot
         // be listed then, so a failure only skips the warning.

@@ -31,13 +31,14 @@ use types::{ChangePlan, ServiceSpec, StackSpec, Timestamp};
 
 use super::builds::StackBuilds;
 use super::notes::Notes;
+use super::predecessors::Predecessors;
 use super::progress::WaitFlags;
 use super::read_ahead::{ForRequest, ReadAhead, Unchanged};
 use super::request::{DeployFlags, plan_or_problems};
 use super::saving::{SaveData, Saving};
 use super::stored::{Choice, Stored};
 use super::transfer::{FileVerdict, IfChanged, Transfer, specs};
-use super::{commit, off_thread, predecessors, report};
+use super::{commit, off_thread, report};
 use crate::commands::route;
 use crate::commands::service::Operation;
 
@@ -67,8 +68,7 @@ pub(super) struct Deployment<'f> {
     /// Whether the managers refuse each risk that a request does not accept. Those without
     /// Compose's rules may be too old, and some risks of a deployer only appear in a preview.
     can_refuse_risks: bool,
-    /// The risks of the containers that `compose up` has created for the same application.
-    predecessors: Vec<Risk>,
+    predecessors: Predecessors,
     /// The services that the stack had when the files were read.
     deployed: Vec<ServiceSpec>,
     /// The ID of the node for each volume with mounted paths, as the preview has selected it.
@@ -121,13 +121,13 @@ impl<'f> Deployment<'f> {
         if let Some(warning) = &mistake {
             output::note(format!("warning: {warning}"));
         }
-        let mut predecessors = vec![];
+        let mut predecessors = Predecessors::default();
         let is_deployer = host.role()? == Some(ClientRole::Deployer);
         if is_deployer {
             flags.rename_for_deployer(&mut project);
         } else if rules == Rules::Compose {
             predecessors =
-                Box::pin(predecessors::find(&connection, &project.stack(), &deployed)).await?;
+                Box::pin(Predecessors::find(host, &connection, &project, &deployed)).await?;
         }
         Ok(Self {
             flags,
@@ -153,7 +153,9 @@ impl<'f> Deployment<'f> {
     /// Deploys the stack, and prints and returns its changes.
     pub(super) async fn apply(&mut self, question: Question) -> Result<ChangePlan, Error> {
         // This precedes the builds, which would take the names of the other application's images.
-        if self.is_mistaken && question == Question::AboutRisks {
+        if (self.is_mistaken || self.predecessors.needs_consent())
+            && question == Question::AboutRisks
+        {
             confirm().await?;
         }
         let directory = self.project.directory.clone();
@@ -206,7 +208,7 @@ impl<'f> Deployment<'f> {
             || !self.project.mounted_paths().is_empty()
             || !self.verdicts_about_specs(None).is_empty()
             || !self.new_paths().is_empty()
-            || !self.predecessors.is_empty()
+            || !self.predecessors.risks.is_empty()
         {
             return Ok(None);
         }
@@ -354,10 +356,11 @@ impl<'f> Deployment<'f> {
         if has_changed_spec {
             plan = self.dry_run().await?;
         }
+        transfer.of_docker.clone_from(&self.predecessors.sent);
         transfer.in_specs = self.verdicts_about_specs(Some(&plan));
         // The managers do not know the mounts of local containers.
         let local =
-            [self.predecessors.clone(), Box::pin(self.local_writers(&plan)).await?].concat();
+            [self.predecessors.risks.clone(), Box::pin(self.local_writers(&plan)).await?].concat();
         plan.warnings.extend(local.iter().map(Risk::to_string));
         plan.risks.extend(local);
         plan.warnings.extend(transfer.warnings(&mut self.notes));

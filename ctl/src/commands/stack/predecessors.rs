@@ -1,64 +1,170 @@
-//! Finds the containers that `compose up` has created for an application that now becomes a stack,
-//! and those that hold its ports. The managers do not know them, so the client asks the nodes.
+//! Finds what `compose up` or Docker has created for an application that now becomes a stack, and
+//! the containers that hold its ports. The managers do not know them, so the client asks the nodes.
+
+mod docker;
 
 use std::collections::BTreeSet;
+use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use ctl_client::connection::connect::Connection;
+use compose::Project;
+use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::flags::node;
 use ctl_client::output;
 use futures::StreamExt as _;
+use proto::control::GetNodeRequest;
+use proto::daemon::{FindDockerProjectRequest, FindDockerProjectResponse};
 use proto::local::{Container, ListRequest, State};
+use tokio::time::timeout;
+use tonic::Code;
+use types::feature_level::{STACK_NODE_LEVEL, supports};
 use types::local::PROJECT_LABEL;
 use types::node::NodeState;
 use types::risk::{Risk, RiskKind};
-use types::{Node, ServiceSpec, StackSpec};
+use types::{Node, NodeId, ServiceSpec};
 
+use self::docker::{Machine, Mounts};
 use super::failure::list;
+use super::off_thread;
 use crate::commands::service::local_ports::{self, fixed_ports};
 
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The node reads files for its answer, perhaps from disks that first have to spin up.
+const DOCKER_TIMEOUT: Duration = Duration::from_secs(30);
 const CONCURRENT_NODES_MAX: usize = 32;
 
-/// The risks of the projects with the name of a new stack. Prints which of the added ports are
-/// taken, and which nodes cannot tell.
-pub(super) async fn find(
-    connection: &Connection,
-    spec: &StackSpec,
-    deployed: &[ServiceSpec],
-) -> Result<Vec<Risk>, Error> {
-    let stack = &spec.name;
-    let known = BTreeSet::from_iter(
-        deployed.iter().flat_map(fixed_ports).map(|port| (port.protocol, port.published_port)),
-    );
-    let mut ports = Vec::from_iter(spec.services.iter().flat_map(fixed_ports));
-    ports.retain(|port| !known.contains(&(port.protocol, port.published_port)));
-    if !deployed.is_empty() && ports.is_empty() {
-        return Ok(vec![]);
-    }
-    let nodes = node::nodes(connection).await?;
-    let ready = nodes.iter().filter(|node| node.status.state == NodeState::Ready);
-    let requests = ready.map(|node| async move {
-        (node.hostname(), tokio::time::timeout(NODE_TIMEOUT, containers_of(connection, node)).await)
-    });
-    let mut answers = futures::stream::iter(requests).buffered(CONCURRENT_NODES_MAX);
-    let mut risks = vec![];
-    let mut silent = BTreeSet::new();
-    while let Some((hostname, answer)) = answers.next().await {
-        if let Ok(Ok(containers)) = answer {
-            risks.extend(describe(stack, &hostname, &containers).filter(|_| deployed.is_empty()));
-            let node = format!("node {hostname}");
-            local_ports::warnings(&ports, &containers, &node).iter().for_each(output::note);
-        } else {
-            silent.insert(hostname);
+/// What the nodes have of the application of a new stack.
+#[derive(Default)]
+pub(super) struct Predecessors {
+    /// Of the containers that `compose up` has created.
+    pub(super) risks: Vec<Risk>,
+    /// The nodes on which dockerd has the project.
+    pub(super) docker_nodes: Vec<NodeId>,
+    /// Whether a warning has named commands for dockerd's copy of the project.
+    has_commands: bool,
+    endangers_data: bool,
+    /// The volumes whose files are dockerd's data on this machine, and so may well be large.
+    pub(super) sent: BTreeSet<String>,
+}
+
+impl Predecessors {
+    /// Asks the nodes. Prints which of the added ports are taken, the commands that get the data of
+    /// dockerd, and which nodes cannot tell.
+    pub(super) async fn find(
+        host: &Host,
+        connection: &Connection,
+        project: &Project,
+        deployed: &[ServiceSpec],
+    ) -> Result<Self, Error> {
+        let spec = project.stack();
+        let known = BTreeSet::from_iter(
+            deployed.iter().flat_map(fixed_ports).map(|port| (port.protocol, port.published_port)),
+        );
+        let mut ports = Vec::from_iter(spec.services.iter().flat_map(fixed_ports));
+        ports.retain(|port| !known.contains(&(port.protocol, port.published_port)));
+        let mut found = Self::default();
+        if !deployed.is_empty() && ports.is_empty() {
+            return Ok(found);
         }
+        let mounts = Mounts::of(project, &spec);
+        let question = &deployed.is_empty().then(|| mounts.request());
+        let nodes = node::nodes(connection).await?;
+        let ready = nodes.iter().filter(|node| node.status.state == NodeState::Ready);
+        let requests = ready.map(|node| async move {
+            let local = timeout(NODE_TIMEOUT, containers_of(connection, node)).await;
+            // A node that has not answered gets no second question.
+            let question = question.clone().filter(|_| matches!(local, Ok(Ok(_))));
+            (node, (local, timeout(DOCKER_TIMEOUT, in_docker(connection, node, question)).await))
+        });
+        let answers = futures::stream::iter(requests).buffered(CONCURRENT_NODES_MAX);
+        let mut silent = BTreeSet::new();
+        for (node, (local, docker)) in answers.collect::<Vec<_>>().await {
+            let hostname = node.hostname();
+            let Ok(Ok(containers)) = local else {
+                silent.insert(hostname);
+                continue;
+            };
+            let risk = describe(&spec.name, &hostname, &containers);
+            found.risks.extend(risk.filter(|_| deployed.is_empty()));
+            let place = format!("node {hostname}");
+            local_ports::warnings(&ports, &containers, &place).iter().for_each(output::note);
+            match docker.unwrap_or_else(|_| Err(Error::Failed("it does not answer".to_owned()))) {
+                Ok(None) => {}
+                Ok(Some(answer)) => {
+                    let machine = machine(host, connection, node, &nodes).await?;
+                    found.add(node, &nodes, mounts.clone(), machine, answer).await?;
+                }
+                Err(error) => output::note(format!(
+                    "warning: cannot check whether Docker on {place} has data of the project: {error}"
+                )),
+            }
+        }
+        if !silent.is_empty() {
+            let names = list(&silent.iter().map(String::as_str).collect());
+            output::note(format!("warning: cannot check the local containers of {names}"));
+        }
+        Ok(found)
     }
-    if !silent.is_empty() {
-        let names = list(&silent.iter().map(String::as_str).collect());
-        output::note(format!("warning: cannot check the local containers of {names}"));
+
+    async fn add(
+        &mut self,
+        node: &Node,
+        nodes: &[Node],
+        mounts: Mounts,
+        machine: Machine,
+        answer: FindDockerProjectResponse,
+    ) -> Result<(), Error> {
+        let others = nodes.iter().filter(|other| other.id != node.id);
+        let volumes = others.flat_map(|other| &other.description).flat_map(|other| &other.volumes);
+        let elsewhere = volumes.map(|volume| volume.name.clone()).collect();
+        let handover = off_thread(move || mounts.handover(&machine, &answer, &elsewhere)).await?;
+        handover.lines.iter().for_each(output::note);
+        self.docker_nodes.push(node.id);
+        self.has_commands |= !handover.lines.is_empty();
+        self.endangers_data |= handover.endangers_data;
+        self.sent.extend(handover.sent);
+        Ok(())
     }
-    Ok(risks)
+
+    /// Whether the user has to agree that the stack starts before the printed commands have run.
+    pub(super) fn needs_consent(&self) -> bool {
+        self.endangers_data || (self.has_commands && std::io::stdin().is_terminal())
+    }
+}
+
+/// `None` if dockerd has nothing of the project, there is no question, or the node is too old.
+async fn in_docker(
+    connection: &Connection,
+    node: &Node,
+    question: Option<FindDockerProjectRequest>,
+) -> Result<Option<FindDockerProjectResponse>, Error> {
+    let Some(request) = question.filter(|_| supports(node, STACK_NODE_LEVEL)) else {
+        return Ok(None);
+    };
+    match connection.on_node(node.id.as_str()).volumes()?.find_docker_project(request).await {
+        Ok(found) => Ok((found != FindDockerProjectResponse::default()).then_some(found)),
+        // A manager of version 0.4 does not forward this method.
+        Err(status) if status.code() == Code::Unimplemented => Ok(None),
+        Err(status) => Err(status.into()),
+    }
+}
+
+async fn machine(
+    host: &Host,
+    connection: &Connection,
+    node: &Node,
+    nodes: &[Node],
+) -> Result<Machine, Error> {
+    let response = connection.control().get_node(GetNodeRequest { key: "self".to_owned() }).await?;
+    let hostname = node.hostname();
+    let is_ambiguous = nodes.iter().filter(|other| other.hostname() == hostname).count() > 1;
+    Ok(Machine {
+        key: if is_ambiguous { node.id.to_string() } else { hostname.clone() },
+        hostname,
+        login: host.login(node, response.into_view()?.node.id)?,
+        swarmctl: crate::cli::program_for(host),
+    })
 }
 
 async fn containers_of(connection: &Connection, node: &Node) -> Result<Vec<Container>, Error> {
@@ -66,7 +172,7 @@ async fn containers_of(connection: &Connection, node: &Node) -> Result<Vec<Conta
     match connection.on_node(node.id.as_str()).local_containers()?.list(request).await {
         Ok(listed) => Ok(listed.containers),
         // A daemon without this method has no local containers.
-        Err(status) if status.code() == tonic::Code::Unimplemented => Ok(vec![]),
+        Err(status) if status.code() == Code::Unimplemented => Ok(vec![]),
         Err(status) => Err(status.into()),
     }
 }

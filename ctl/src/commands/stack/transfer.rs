@@ -9,7 +9,7 @@ pub(super) mod specs;
 mod upload;
 mod volume;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -45,6 +45,8 @@ pub(super) struct Transfer {
     missing: Vec<(String, Missing)>,
     /// The verdicts of [`specs::verdicts`].
     pub(super) in_specs: Vec<FileVerdict>,
+    /// The volumes that take over the data of dockerd, so that their size is no sign of a mistake.
+    pub(super) of_docker: BTreeSet<String>,
 }
 
 #[derive(Clone)]
@@ -139,7 +141,7 @@ impl Transfer {
                 volumes.push(volume);
             }
         }
-        Ok(Self { places, volumes, missing, in_specs: vec![] })
+        Ok(Self { places, volumes, missing, ..Self::default() })
     }
 
     /// Asks the nodes, whose IDs `volume_nodes` has, what would change. Returns whether their
@@ -301,7 +303,10 @@ impl Transfer {
                  data, move its directory out of the project, and the node keeps its own"
             )
         }));
-        let bytes_of = |volume: &VolumeFiles| volume.source.offer.attached_bytes();
+        let bytes_of = |volume: &VolumeFiles| {
+            let is_expected = self.of_docker.contains(&volume.name);
+            if is_expected { 0 } else { volume.source.offer.attached_bytes() }
+        };
         let bytes: u64 = self.volumes.iter().map(bytes_of).sum();
         if bytes > UNASKED_BYTES_MAX
             && let Some(largest) = self.volumes.iter().max_by_key(|volume| bytes_of(volume))

@@ -66,11 +66,19 @@ impl Volumes {
         let if_not_empty = if replace { IfNotEmpty::Replace } else { IfNotEmpty::Fail };
         let cancel = CancellationToken::new();
         let _cancel_without_client = cancel.clone().drop_guard();
-        on_thread(move || -> Result<Disposal, Error> {
-            let docker = Docker::of_machine()?;
-            Ok(store.import_from_docker(&docker, &name, &source, if_not_empty, &cancel)?)
+        let volume = name.clone();
+        let replaced = on_thread(move || {
+            store.import_from_docker(&Docker::of_machine()?, &name, &source, if_not_empty, &cancel)
         })
-        .await
+        .await?;
+        // A deployment follows at once, and the managers select its node by this volume.
+        if !self.store.until_reported(&volume).await {
+            return Err(ErrorKind::Conflict.error(format!(
+                "volume {volume} is complete, but the managers do not know it yet: deploy once \
+                 `swarmctl volume ls --all-nodes` lists it"
+            )));
+        }
+        Ok(replaced)
     }
 
     /// The containers that dockerd has of a project, and those of `volumes` in which it has files.

@@ -1,5 +1,6 @@
 //! `swarmctl deploy` sends the files of a project, and keeps the data beside them.
 
+mod docker;
 mod private;
 mod questions;
 mod saving;
